@@ -160,6 +160,11 @@ export class ClusterMember {
       this.#identity = { ...this.#identity, role };
       await this.#deps.home.identity.keep(this.#identity);
     }
+    if (role === 'manager' && this.#manager?.isSuperseded === true) {
+      // The state is that of another cluster than the one in which this host is a manager now.
+      await this.#manager.leave();
+      this.#manager = undefined;
+    }
     const { signal } = this.#ending;
     this.#manager = await followRole(this.#manager, this.#managerOptions(), this.#identity, signal);
   }
@@ -205,6 +210,10 @@ export class ClusterMember {
         ...{ clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, log, engine, onFailure, onRemoved },
         ...{ reconciler, certificate: this.certificate },
         recoveries: this.recoveries,
+        onRole: (role) => {
+          // The certificate may be right already, and does not change then.
+          if (role === 'manager' && this.#manager?.isSuperseded) void this.#keepFollowingRole();
+        },
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },
       {

@@ -68,6 +68,7 @@ export class ManagerHost {
   readonly #state: StateHolder;
   #server: TlsServer | undefined;
   #isLocked = false;
+  #isSuperseded = false;
   /** Settles when an outdated state is saved. */
   #saved: Promise<boolean> | undefined;
   /** True while this host makes its state the latest one. */
@@ -156,6 +157,7 @@ export class ManagerHost {
       await host.#source.prepare().catch(() => {});
       const stateKey = await host.#home.stateKey.read().catch(() => undefined);
       const side = await host.#home.superseded.read().catch(() => undefined);
+      host.#isSuperseded = side !== undefined;
       if (side !== undefined) await host.#state.halt(supersededBy(side));
       else if (stateKey?.kind === 'locked') host.#isLocked = true;
       else await host.#open();
@@ -292,9 +294,15 @@ export class ManagerHost {
       const facts = { kind: 'force', hostname, revision: running.openedAt } as const;
       await running.manager.recover({ ...facts, nodeId: this.#nodeId, known });
       await this.#home.superseded.remove();
+      this.#isSuperseded = false;
     } finally {
       this.#isRecovering = false;
     }
+  }
+
+  /** True if this manager has stopped in favour of a recovered cluster. */
+  get isSuperseded(): boolean {
+    return this.#isSuperseded;
   }
 
   /** True while this manager has the state of the cluster that was recovered last, as far as this host knows. */
@@ -317,6 +325,7 @@ export class ManagerHost {
 
   async #supersede(side: RecoveredSide): Promise<void> {
     const reason = supersededBy(side);
+    this.#isSuperseded = true;
     const { log } = this.#options;
     log.error({}, reason);
     this.#upkeep.stop();

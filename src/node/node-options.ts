@@ -21,6 +21,8 @@ export interface NodeDeps {
   readonly onFailure: (error: Error) => void;
   /** Gossip has declared another node dead. */
   readonly onPeerFailed: (nodeId: string) => void;
+  /** Takes the role that the managers give to this node, whenever they assign anything. */
+  readonly onRole: (role: 'worker' | 'manager') => void;
   /** Tells the cluster that this host follows from the clusters before a recovery. */
   readonly recoveries: RecoveryWatch;
   /** This host's Docker engine, which need not answer; undefined if none is to be used. */

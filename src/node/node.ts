@@ -491,6 +491,7 @@ export class Node {
   async #assigned({ gossipKeys, contents = [], ...assignments }: AssignmentSet): Promise<void> {
     if (this.#isClosed) return;
     this.#deps.certificate.expect(assignments.certificate);
+    this.#deps.onRole(assignments.certificate.role);
     await this.#gossip.takeKeys(gossipKeys);
     this.#gossip.compareSettings(assignments.gossip);
     // Networks, names and this host's own port are there before tasks need them.

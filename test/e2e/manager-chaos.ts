@@ -1,5 +1,6 @@
 // Managers and workers are killed, restarted, cut off, and run out of disk or jump in time at random, while a service
-// is updated and clients write; at the end everything must be as it was acknowledged. Run by hand: `npm test` has it
+// is updated and clients write. Now and then the cluster is forced to go on with one manager, or is restored from a
+// backup. At the end everything must be as it was acknowledged, but for what managers have listed as given up. Run by hand: `npm test` has it
 // only when it is named. CHAOS_SEED and CHAOS_SECONDS make another run of it, or a longer one:
 // `TAP_TIMEOUT=1500 CHAOS_SECONDS=600 npm test -- test/e2e/manager-chaos.ts`.
 import { setTimeout as delay } from 'node:timers/promises';
@@ -16,12 +17,15 @@ import {
 } from '../support/manager-hosts.ts';
 import { seededRandom } from '../support/manager-lab.ts';
 import { MISHAPS, prepareForMishaps } from '../support/mishaps.ts';
+import { Recoveries } from '../support/recoveries.ts';
 import { statusOf } from '../support/services.ts';
 
 const SEED = Number(process.env.CHAOS_SEED ?? 1);
 const SECONDS = Number(process.env.CHAOS_SECONDS ?? 20);
 const REPLICAS = 6;
 const WAIT_MS = 120_000;
+/** Share of the turns in which the cluster is forced or restored. */
+const RECOVERY_SHARE = 0.2;
 
 interface Task {
   readonly ServiceID: string;
@@ -55,14 +59,19 @@ test('random mishaps cost neither writes nor tasks', {
   const ledger = new WriteLedger(managers);
   const addresses = new AddressWatch(agents);
   t.teardown(() => addresses.end());
-  const done = await trouble(t, cluster, seededRandom(SEED));
+  const random = seededRandom(SEED);
+  const recoveries = new Recoveries(lab, managers, random);
+  const done = await trouble(t, cluster, random, recoveries);
   await leaderOf(managers);
   await ledger.nextAcknowledged();
+  const { missing, phantoms } = await ledger.end(first);
+  const unlisted = missing.filter((name) => !recoveries.isGivenUp(name));
   t.same(
-    await ledger.end(first),
-    { missing: [], phantoms: [] },
+    { unlisted, phantoms },
+    { unlisted: [], phantoms: [] },
     'writes are as they were answered',
   );
+  t.comment(`${missing.length} writes were given up by recoveries, and listed`);
   await settled(t, agents);
   t.same(await addresses.end(), [], 'no address was given twice at any time');
   await checkPorts(t, agents);
@@ -78,6 +87,7 @@ async function trouble(
   t: Test,
   { lab, managers, agents }: ManagedCluster,
   random: Random,
+  recoveries: Recoveries,
 ): Promise<Readonly<Record<string, number>>> {
   const pick = <T>(all: readonly T[]): T => all[Math.floor(random.next() * all.length)] as T;
   const done: Record<string, number> = {};
@@ -90,6 +100,14 @@ async function trouble(
     if (turn % 5 === 0) {
       const create = ['service', 'create', '-d', '--runtime', 'process', '--name', `more${turn}`];
       await leader.weft(...create, '-p', '80', 'sleep', 'infinity').catch(() => {});
+    }
+    const chance = random.next();
+    if (chance < RECOVERY_SHARE) {
+      const kind = chance < RECOVERY_SHARE / 2 ? 'force' : 'restore';
+      t.comment(`${turn}: ${kind}`);
+      await recoveries[kind]();
+      done[kind] = (done[kind] ?? 0) + 1;
+      continue;
     }
     // Now and then two at once: of three managers too few are left then.
     const first = random.next() < 0.4 ? leader : pick(agents);

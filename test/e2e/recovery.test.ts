@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { AddressWatch } from '../support/address-watch.ts';
 import { allReady, eventually, LabAgent } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
-import { leaderOf, type ManagedCluster, startManagers } from '../support/manager-hosts.ts';
+import { leaderOf, type ManagedCluster, setRole, startManagers } from '../support/manager-hosts.ts';
 
 const SLOW_MS = 120_000;
 
@@ -100,6 +100,18 @@ test('a forced cluster takes the place of the one before', {
   t.match(said, /this manager has stopped: the cluster was forced to go on on host1/);
   t.match(said, /"backup":"[^"]+-outdated-[^"]+"/, 'and kept in a backup');
   t.match(said, /tasks end that the cluster does not have/);
+
+  for (const agent of [second, third]) {
+    await setRole(first, agent, 'manager');
+    await eventually(
+      `${agent.host.name} is a manager of the cluster`,
+      async () => {
+        const names = await serviceNames(agent).catch(() => []);
+        return names.join() === 'before,forced' ? true : undefined;
+      },
+      SLOW_MS,
+    );
+  }
 
   const backup = join(lab.folder, 'backup');
   await first.weft('store', 'backup', backup);

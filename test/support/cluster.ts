@@ -1,6 +1,7 @@
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
+import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../src/core/ip.ts';
 import { HttpClient } from '../../src/io/http-client.ts';
@@ -27,6 +28,8 @@ export class LabAgent {
   #process: ChildProcess | undefined;
   /** What the agent wrote to its log since it was started, the last part of it. */
   log = '';
+  /** Takes each whole line of the log. */
+  onLog: (line: string) => void = () => {};
 
   /**
    * @param program - The `weft.mjs` to run.
@@ -71,6 +74,7 @@ export class LabAgent {
     const child = this.#lab.spawn(this.host, command, { env });
     this.#process = child;
     this.log = '';
+    if (child.stderr !== null) createInterface(child.stderr).on('line', (line) => this.onLog(line));
     const ready = new Promise<void>((resolve, reject) => {
       child.stderr?.on('data', (chunk) => {
         this.log = (this.log + String(chunk)).slice(-100_000);

@@ -22,6 +22,7 @@ const MAY_PASS: ReadonlySet<StoreErrorDetail['code']> = new Set([
   'STORE_NO_QUORUM',
   'STORE_FENCED',
   'STORE_UNAVAILABLE',
+  'STORE_CLOSED',
 ]);
 /** In a refusal of a manager that has found out by this request that it leads no more: nothing was done. */
 export const FENCED_HEADER = 'weft-fenced';
