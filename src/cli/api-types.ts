@@ -90,6 +90,7 @@ export interface SystemInfo {
     readonly NodeID?: string;
     readonly NodeAddr?: string;
     readonly LocalNodeState?: string;
+    readonly Warnings?: readonly string[];
     readonly RemoteManagers?:
       | readonly { readonly NodeID?: string; readonly Addr?: string }[]
       | null;
@@ -317,6 +318,14 @@ export interface AgentStatus {
   readonly version?: string;
   /** Faults of the state directory, with the command or event that ends them. */
   readonly problems?: readonly string[];
+  /** Last recovery of the cluster, and this host's losses by it. */
+  readonly recovery?: {
+    readonly description?: string;
+    readonly tasks?: readonly string[];
+    readonly changes?: readonly string[];
+    readonly backup?: string;
+    readonly advice?: string;
+  };
   readonly node?: {
     readonly id?: string;
     readonly hostname?: string;
@@ -340,6 +349,8 @@ export interface AgentStatus {
     readonly id?: string;
     readonly managers?: readonly string[];
     readonly connected?: boolean;
+    /** Reason why the node has no session. */
+    readonly reason?: string;
   } | null;
   readonly dataPlane?: {
     /** Threads that handle packets. */

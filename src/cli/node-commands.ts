@@ -170,6 +170,7 @@ async function listNodes(
     .map((node) => nodeRow(node, info.Swarm?.NodeID))
     .sort((a, b) => compareNames(String(a.Hostname), String(b.Hostname)));
   printList(cli.terminal, NODE_COLUMNS, rows, options);
+  for (const warning of info.Swarm?.Warnings ?? []) cli.terminal.writeError(`${warning}\n`);
 }
 
 function nodeRow(node: Node, selfId: string | undefined): Row {

@@ -38,6 +38,7 @@ export function formatStatus(status: AgentStatus, nowMs: number): string {
     problemsSection(status),
     certificateSection(status, nowMs),
     clusterSection(status),
+    recoverySection(status),
     dataPlaneSection(status),
     pathsSection(status),
     sessionsSection(status),
@@ -93,6 +94,17 @@ function clusterSection({ cluster, manager, problems = [] }: AgentStatus): strin
     ['Managers', cluster.managers?.join(', ')],
     ['This manager', manager && managerStanding(manager)],
     ['Session', cluster.connected === undefined ? undefined : connection(cluster.connected)],
+    ['Reason', cluster.reason],
+  ]);
+}
+
+function recoverySection({ recovery }: AgentStatus): string {
+  return section('Recovery', [
+    ['Cluster', recovery?.description],
+    ['Ended tasks', recovery?.tasks?.join(', ')],
+    ['Lost changes', recovery?.changes?.join('; ')],
+    ['Earlier state', recovery?.backup],
+    ['To return to it', recovery?.advice],
   ]);
 }
 

@@ -98,6 +98,16 @@ export class ManagerClient {
     return await this.#http.json('GET', '/weft/v1/recovery');
   }
 
+  /** Tells a manager of an earlier cluster about the recovered one. */
+  async announceRecovery(side: object, signal: AbortSignal): Promise<void> {
+    await this.#http.json('POST', '/weft/v1/recovery', { body: side, signal });
+  }
+
+  /** Reads the origin and the objects of a recovered cluster. */
+  async inventory(): Promise<unknown> {
+    return await this.#http.json('GET', '/weft/v1/recovery/inventory');
+  }
+
   /** Says that the node is gone for good. */
   async leave(): Promise<void> {
     await this.#http.json('POST', '/weft/v1/leave');

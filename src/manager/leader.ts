@@ -4,6 +4,8 @@ import type { HistogramCounts } from '../core/histogram.ts';
 import type { HostRoute } from '../ipam/address-space.ts';
 import type { CertificateMaker } from '../pki/authority.ts';
 import type { Sha256 } from './objects/join-tokens.ts';
+import { inventoryOf } from './objects/lost-changes.ts';
+import { sideFor } from './objects/recover-cluster.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
 import type { Schedule } from './orchestration/schedule.ts';
 import { Dispatcher } from './session/dispatcher.ts';
@@ -16,7 +18,6 @@ import type {
   JoinRequest,
   JoinResponse,
 } from './session/session-protocol.ts';
-import { clusterOf } from './state/cluster.ts';
 import type { ClusterState } from './state/cluster-state.ts';
 import type { NodeRecord } from './state/records.ts';
 import type { StateWriter } from './state/state-writer.ts';
@@ -67,10 +68,8 @@ export class Leader {
       logRelay: this.logRelay,
       networkRequests: new NetworkRequests(deps),
       api: deps.api,
-      side: () => {
-        const { recovery } = clusterOf(deps.state);
-        return { ...(recovery === undefined ? {} : { recovery }), managers: deps.managers() };
-      },
+      side: (nodeId) => sideFor(deps.state, nodeId, deps.managers()),
+      inventory: () => inventoryOf(deps.state),
       invite: deps.invite,
       log: deps.log,
     });

@@ -31,6 +31,7 @@ import { ManagerError } from './state/errors.ts';
 import { newId } from './state/ids.ts';
 import { GOSSIP_KEYS_KEY } from './state/keys.ts';
 import type { NodeRecord, NodeState } from './state/records.ts';
+import type { Recovery } from './state/recovery.ts';
 import { StateWriter } from './state/state-writer.ts';
 
 /** What a manager needs of the world. */
@@ -172,9 +173,9 @@ export class Manager {
   }
 
   /** Makes this manager the only one: see {@link recoverCluster}. */
-  async recover(request: RecoveryRequest): Promise<void> {
+  async recover(request: RecoveryRequest): Promise<Recovery> {
     const { clock, random } = this.#deps;
-    await this.#writer.write((draft) =>
+    return await this.#writer.write((draft) =>
       recoverCluster(draft, request, { nowMs: clock.epochMs(), id: newId(random) }),
     );
   }

@@ -21,6 +21,8 @@ export interface AddressLeasesDeps {
   readonly request: (request: AddressRequest) => Promise<AddressResponse>;
   /** The network with this id, as the manager assigned it. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
+  /** Returns the id of the cluster's last recovery; undefined if there was none. */
+  readonly recoveryId?: () => string | undefined;
 }
 
 interface Lease extends LeasedAddress {
@@ -30,7 +32,9 @@ interface Lease extends LeasedAddress {
   readonly holder?: string;
   /** Present if labels of its container asked for it, and not the engine. */
   readonly purpose?: typeof LABELLED;
-  /** Taken again when it was on its way back: a manager that has heard of that is asked for it anew. */
+  /** Service that the labels name. */
+  readonly service?: string;
+  /** True if the lease needs a new claim: it was on its way back, or the cluster was recovered. */
   readonly isReused?: true;
 }
 
@@ -67,11 +71,13 @@ const leaseSchema = z.object({
   address6: z.string().exactOptional(),
   holder: z.string().exactOptional(),
   purpose: z.literal('labels').exactOptional(),
+  service: z.string().exactOptional(),
   isReused: z.literal(true).exactOptional(),
 });
 const savedSchema = z.object({
   leases: z.array(leaseSchema).max(LEASES_MAX),
   returned: z.array(leaseSchema).max(LEASES_MAX + UNANSWERED_MAX),
+  recoveryId: z.string().exactOptional(),
 });
 
 /**
@@ -90,6 +96,8 @@ export class AddressLeases implements Leases {
   #used: ReadonlySet<string> = new Set();
   /** Requests go one after the other. */
   #tail: Promise<unknown> = Promise.resolve();
+  /** Last recovery of the cluster that has granted the leases. */
+  #recoveryId: string | undefined;
   #mustTend = false;
   #isTending = false;
   #isClosed = false;
@@ -99,6 +107,7 @@ export class AddressLeases implements Leases {
     this.#saved = new SavedValue(deps.file, () => ({
       leases: [...this.#leases.values()],
       returned: [...this.#returned.values()],
+      recoveryId: this.#recoveryId,
     }));
   }
 
@@ -106,7 +115,8 @@ export class AddressLeases implements Leases {
   async recall(): Promise<void> {
     const saved = await this.#saved.read();
     if (saved === undefined) return;
-    const { leases, returned } = savedSchema.parse(saved);
+    const { leases, returned, recoveryId } = savedSchema.parse(saved);
+    this.#recoveryId = recoveryId;
     for (const lease of leases) this.#leases.set(lease.leaseId, lease);
     for (const lease of returned) this.#returned.set(lease.leaseId, lease);
   }
@@ -128,8 +138,8 @@ export class AddressLeases implements Leases {
   ): Promise<LeasedAddress> {
     const spare = this.#spares(network.id).find((lease) => fits(lease, certain));
     const lease = spare ?? (await this.#claimOrReuse(network, certain, use));
-    const { purpose: _, ...bare } = lease; // of who had it before
-    this.#put({ ...bare, holder: UNNAMED, ...(use && { purpose: use.purpose }) });
+    const { purpose: _, service: __, ...bare } = lease; // of who had it before
+    this.#put({ ...bare, holder: UNNAMED, ...use });
     await this.#saved.save();
     this.#tendSoon();
     return lease;
@@ -180,6 +190,7 @@ export class AddressLeases implements Leases {
     try {
       while (this.#mustTend && !this.#isClosed) {
         this.#mustTend = false;
+        this.#followRecovery();
         this.#dropSpares();
         const claims = this.#wanted();
         for (let at = 0; at < claims.length; at += CLAIMS_MAX / 2) {
@@ -231,6 +242,17 @@ export class AddressLeases implements Leases {
     return [...this.#leases.values()].filter(
       (lease) => lease.networkId === networkId && lease.holder === undefined,
     );
+  }
+
+  /** Claims the containers' addresses again after a recovery: the recovered cluster may count them as free. */
+  #followRecovery(): void {
+    const recoveryId = this.#deps.recoveryId?.();
+    if (recoveryId === undefined || recoveryId === this.#recoveryId) return;
+    this.#recoveryId = recoveryId;
+    for (const lease of [...this.#leases.values()]) {
+      if (lease.holder === undefined) this.#return(lease);
+      else this.#put({ ...lease, isReused: true });
+    }
   }
 
   /** Gives spare addresses back of networks that are not in use, or are to go. */
@@ -363,6 +385,7 @@ export class AddressLeases implements Leases {
         ...(address6 === undefined ? {} : { address6 }),
         ...(holder === undefined ? {} : { holder: known?.holder ?? holder }),
         ...(known?.purpose === undefined ? {} : { purpose: known.purpose }),
+        ...(known?.service === undefined ? {} : { service: known.service }),
       });
     }
     await this.#saved.save();

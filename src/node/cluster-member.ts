@@ -3,7 +3,7 @@ import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../io/system.ts';
-import { describeRecovery, type RecoveredSide } from '../manager/state/recovery.ts';
+import type { AssignmentSet } from '../manager/session/session-protocol.ts';
 import type { HostEngine } from './host-engine.ts';
 import type { HostOptions } from './host-options.ts';
 import type { HostReconciler } from './host-reconciler.ts';
@@ -15,7 +15,7 @@ import { followRole, loadManager, managerOptions } from './manager-role.ts';
 import { Node } from './node.ts';
 import { NodeCertificate } from './node-certificate.ts';
 import type { NodeHome } from './node-home.ts';
-import { RecoveryWatch, readSide } from './recovery-watch.ts';
+import { NodeRecovery } from './node-recovery.ts';
 import type { ManagerHostOptions } from './running-manager.ts';
 
 /** What a {@link ClusterMember} works with. */
@@ -49,8 +49,7 @@ export interface MemberFacts {
 /** This host in its cluster: what it proves itself with, its node, and its manager while it is one. */
 export class ClusterMember {
   readonly certificate: NodeCertificate;
-  /** Tells the cluster that this host follows from the clusters before a recovery. */
-  readonly recoveries: RecoveryWatch;
+  readonly recovery: NodeRecovery;
   readonly underlay: Underlay;
   readonly #deps: ClusterMemberDeps;
   readonly #options: HostOptions;
@@ -81,14 +80,17 @@ export class ClusterMember {
       },
       tls,
     );
-    this.recoveries = new RecoveryWatch(
-      {
-        log,
-        ask: (manager) => readSide(manager, () => this.certificate.identity),
-        onFollow: (side) => this.#followSide(side),
+    this.recovery = new NodeRecovery({
+      log,
+      trust: () => this.certificate.identity,
+      identity: () => this.#identity,
+      remember: (change) => this.#remember(change),
+      node: () => this.#node,
+      checkManager: async () => {
+        await this.#manager?.recovery.check();
+        if (this.#isPromotedAnew(this.#node?.session.assignments)) void this.#keepFollowingRole();
       },
-      identity.recovered,
-    );
+    });
   }
 
   /**
@@ -156,13 +158,9 @@ export class ClusterMember {
   async followRole(): Promise<void> {
     if (this.#node === undefined) return;
     const { role } = this.certificate.owner;
-    if (role !== this.#identity.role) {
-      this.#identity = { ...this.#identity, role };
-      await this.#deps.home.identity.keep(this.#identity);
-    }
-    if (role === 'manager' && this.#manager?.isSuperseded === true) {
-      // The state is that of another cluster than the one in which this host is a manager now.
-      await this.#manager.leave();
+    if (role !== this.#identity.role) await this.#remember({ role });
+    if (this.#isPromotedAnew(this.#node.session.assignments)) {
+      await this.#manager?.leave();
       this.#manager = undefined;
     }
     const { signal } = this.#ending;
@@ -181,7 +179,7 @@ export class ClusterMember {
    */
   async leave(keepsState = false): Promise<void> {
     const { home } = this.#deps;
-    this.recoveries.close();
+    this.recovery.watch.close();
     await this.#node?.leave();
     this.#node = undefined;
     await this.#manager?.leave(keepsState);
@@ -193,7 +191,7 @@ export class ClusterMember {
 
   /** Lets go of everything; tasks and flows go on until the next agent. */
   async close(): Promise<void> {
-    this.recoveries.close();
+    this.recovery.watch.close();
     await this.certificate.close();
     await this.#node?.close();
     this.#node = undefined;
@@ -209,11 +207,8 @@ export class ClusterMember {
       {
         ...{ clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, log, engine, onFailure, onRemoved },
         ...{ reconciler, certificate: this.certificate },
-        recoveries: this.recoveries,
-        onRole: (role) => {
-          // The certificate may be right already, and does not change then.
-          if (role === 'manager' && this.#manager?.isSuperseded) void this.#keepFollowingRole();
-        },
+        recoveries: this.recovery.watch,
+        onAssigned: (assignments, before) => this.#assigned(assignments, before),
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },
       {
@@ -229,17 +224,27 @@ export class ClusterMember {
       },
       threads,
     );
+    this.recovery.resume();
   }
 
-  /** Leaves the managers of the cluster before the recovery; they include this host's own one. */
-  async #followSide(side: RecoveredSide): Promise<void> {
-    const { home, log } = this.#deps;
-    const { managers, recovery } = side;
-    log.warn({ managers }, `the cluster was ${describeRecovery(recovery)}: this host follows it`);
-    this.#identity = { ...this.#identity, recovered: side };
-    await home.identity.keep(this.#identity);
-    await this.#manager?.checkSide();
-    if (this.#manager?.isLatest !== true) this.#node?.seek(managers);
+  async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {
+    // The certificate of a superseded manager names the role already, so no renewal starts the promotion.
+    if (this.#isPromotedAnew(assignments)) void this.#keepFollowingRole();
+    await this.recovery.assigned(assignments, before);
+  }
+
+  /** Says if the recovered cluster wants this host as a manager, while the host still has a superseded state. */
+  #isPromotedAnew(assignments: AssignmentSet | undefined): boolean {
+    return (
+      this.#manager?.recovery.isSuperseded === true &&
+      assignments?.certificate.role === 'manager' &&
+      assignments.recovery?.id === this.recovery.watch.followed?.recovery.id
+    );
+  }
+
+  async #remember(change: Partial<Identity>): Promise<void> {
+    this.#identity = { ...this.#identity, ...change };
+    await this.#deps.home.identity.keep(this.#identity);
   }
 
   #managerOptions(): ManagerHostOptions {

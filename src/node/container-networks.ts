@@ -34,6 +34,8 @@ export interface ContainerNetworksDeps {
   readonly ports: EndpointPorts;
   /** Networks as the managers said last. */
   readonly networks: () => readonly NetworkAssignment[];
+  /** Returns the id of the cluster's last recovery; undefined if there was none. */
+  readonly recoveryId: () => string | undefined;
   /** Asks managers. */
   readonly addresses: (request: AddressRequest) => Promise<AddressResponse>;
   readonly network: (request: NetworkRequest) => Promise<NetworkAssignment>;
@@ -75,6 +77,7 @@ export class ContainerNetworks {
     const find = (id: string) => deps.networks().find((network) => network.id === id);
     this.#leases = new AddressLeases({
       ...{ log, random, file: leasesFileIn(stateDir), request: deps.addresses, network: find },
+      recoveryId: deps.recoveryId,
     });
     this.resolvers = this.#makeResolvers(records);
     this.#engineNames = new EngineNames({

@@ -119,6 +119,7 @@ export class EngineSide {
       {
         ...{ log, random, engine, ports, mtuBytes, names },
         networks: () => known.networks,
+        recoveryId: () => known.current?.recovery?.id,
         addresses: (request) => requests.addresses(request),
         network: (request) => requests.network(request),
         expected: (networkId, address) => tasks().expected(networkId, address),

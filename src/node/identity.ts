@@ -39,6 +39,17 @@ export interface Identity {
   readonly gossip?: GossipSettings | undefined;
   /** Recovered cluster that this node follows; absent if the node knows of no recovery. */
   readonly recovered?: RecoveredSide;
+  readonly losses?: RecoveryLosses;
+}
+
+/** Losses of a host that has changed over to a recovered cluster. */
+export interface RecoveryLosses {
+  /** Names of the tasks that ended. */
+  readonly tasks?: readonly string[];
+  /** Changes that this host's manager had, and the recovered cluster lacks. */
+  readonly changes?: readonly string[];
+  /** Path of the backup that has these changes. */
+  readonly backup?: string;
 }
 
 const gossipSchema = z.object({
@@ -67,6 +78,13 @@ const identitySchema: z.ZodType<Identity> = z.object({
   generation: z.number().int(),
   gossip: gossipSchema.optional(),
   recovered: recoveredSideSchema.exactOptional(),
+  losses: z
+    .object({
+      tasks: z.array(z.string()).exactOptional(),
+      changes: z.array(z.string()).exactOptional(),
+      backup: z.string().exactOptional(),
+    })
+    .exactOptional(),
 });
 
 /** The file in the state directory that holds the node's identity. A host without this file is in no cluster. */

@@ -160,6 +160,6 @@ function statusOf(error: Error): 400 | 500 | 503 {
   if (error instanceof BackupError) return 400;
   if (!(error instanceof StoreError)) return 500;
   const { code } = error.detail;
-  if (code === 'STORE_NO_QUORUM' || code === 'STORE_FENCED') return 503;
+  if (code === 'STORE_NO_QUORUM' || code === 'STORE_FENCED' || code === 'STORE_LOCKED') return 503;
   return code.startsWith('UNLOCK_KEY') ? 400 : 500;
 }

@@ -9,7 +9,7 @@ import { type StateSettings, stateSettingsSchema } from './manager-state.ts';
 /** Files and directories that make up the state; backups are not among them. */
 const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'etcd'] as const;
 /** Files that say where the state is, and who has it. */
-const SETTINGS_FILES = ['managers.json', 'state.json', 'superseded.json'] as const;
+const SETTINGS_FILES = ['managers.json', 'state.json', 'superseded.json', 'forcing'] as const;
 /** Marks a state that is being made or removed: nobody misses it if that does not end. */
 const INCOMPLETE = 'incomplete';
 
@@ -20,6 +20,8 @@ export class ManagerHome {
   readonly stateKey: StateKeyFile;
   /** Recovered cluster in whose favour this host has stopped managing with this state. */
   readonly superseded: VersionedFile<RecoveredSide>;
+  /** Mark of a `--force-new-cluster` that has begun and not finished. */
+  readonly forcing: VersionedFile<object>;
   readonly #settings: VersionedFile<StateSettings>;
   readonly #incomplete: VersionedFile<object>;
 
@@ -32,6 +34,7 @@ export class ManagerHome {
     const side = { schema: recoveredSideSchema, migrations: [] };
     this.superseded = new VersionedFile(`${this.directory}/superseded.json`, side);
     const mark = { schema: z.object({}), migrations: [] };
+    this.forcing = new VersionedFile(`${this.directory}/forcing`, mark);
     this.#incomplete = new VersionedFile(`${this.directory}/${INCOMPLETE}`, mark);
   }
 

@@ -10,6 +10,7 @@ import { type Backup, readBackup } from '../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256 } from '../io/system.ts';
 import type { ManagerSnapshot } from '../manager/manager.ts';
 import { managerAddress, managersOf } from '../manager/objects/managers.ts';
+import { nodeWarnings } from '../manager/objects/node-warnings.ts';
 import type { SessionBindings } from '../manager/session/session-api.ts';
 import type {
   CertificateRequest,
@@ -17,17 +18,17 @@ import type {
   JoinRequest,
   JoinResponse,
 } from '../manager/session/session-protocol.ts';
-import { clusterOf } from '../manager/state/cluster.ts';
 import { ManagerError, preconditionFailed } from '../manager/state/errors.ts';
 import { newId } from '../manager/state/ids.ts';
 import { type InitClusterOptions, initCluster } from '../manager/state/init-cluster.ts';
-import { describeRecovery, isBefore, type RecoveredSide } from '../manager/state/recovery.ts';
+import type { RecoveredSide } from '../manager/state/recovery.ts';
 import { requireNoLeader } from './former-managers.ts';
 import { PULSE_PATH, pulses } from './leader-watch.ts';
 import { ManagerHome } from './manager-home.ts';
 import type { ManagerPeer } from './manager-peers.ts';
+import { ManagerRecovery } from './manager-recovery.ts';
+import { readBody } from './manager-relay.ts';
 import type { ManagerState, StateSettings } from './manager-state.ts';
-import { saveOutdatedState } from './outdated-state.ts';
 import { type ManagerHostOptions, RunningManager } from './running-manager.ts';
 import { isDamage, restoreAdvice } from './state-advice.ts';
 import { StateHolder } from './state-holder.ts';
@@ -38,7 +39,8 @@ import { type ManagerStanding, type StoreReport, storeReport } from './store-rep
 /** How long who makes a host a manager waits until it is one. */
 const ENTRY_TIMEOUT_MS = 60_000;
 /** How long a manager that goes on without the others waits until it leads. */
-const LEAD_TIMEOUT_MS = 10_000;
+const LEAD_TIMEOUT_MS = 30_000;
+const RECOVERY_PATH = '/weft/v1/recovery';
 
 /** Where the state of a new cluster is to be, and what is to be in it. */
 export interface StateWish {
@@ -58,6 +60,7 @@ export type ClusterWishes = Omit<
  * the cluster's state is, which may take other managers, or an unlock key.
  */
 export class ManagerHost {
+  readonly recovery: ManagerRecovery;
   readonly #options: ManagerHostOptions;
   /** This host's node: the first one of a new cluster is known by this before it has joined. */
   readonly #nodeId: string;
@@ -68,11 +71,6 @@ export class ManagerHost {
   readonly #state: StateHolder;
   #server: TlsServer | undefined;
   #isLocked = false;
-  #isSuperseded = false;
-  /** Settles when an outdated state is saved. */
-  #saved: Promise<boolean> | undefined;
-  /** True while this host makes its state the latest one. */
-  #isRecovering = false;
   /** `host:port` of the managers that a restored backup names. */
   #formerManagers: readonly string[] = [];
   /** Resolves when it has stood for the leadership for the first time. */
@@ -99,6 +97,12 @@ export class ManagerHost {
       adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#home) : undefined),
     });
     this.#upkeep = new StateUpkeep(this.#source, () => this.#state.running, log);
+    this.recovery = new ManagerRecovery({
+      options,
+      home: this.#home,
+      source: this.#source,
+      state: this.#state,
+    });
   }
 
   /**
@@ -156,11 +160,8 @@ export class ManagerHost {
       // A damaged file is reported by whoever opens the state.
       await host.#source.prepare().catch(() => {});
       const stateKey = await host.#home.stateKey.read().catch(() => undefined);
-      const side = await host.#home.superseded.read().catch(() => undefined);
-      host.#isSuperseded = side !== undefined;
-      if (side !== undefined) await host.#state.halt(supersededBy(side));
-      else if (stateKey?.kind === 'locked') host.#isLocked = true;
-      else await host.#open();
+      host.#isLocked = stateKey?.kind === 'locked';
+      if (!host.#isLocked) await host.#open();
       return host;
     } catch (error) {
       await host.close();
@@ -198,9 +199,9 @@ export class ManagerHost {
     const state = await this.#source.restore(settings, backup);
     const { manager } = await this.#state.take(state);
     this.#formerManagers = managersOf(manager.state).map(managerAddress);
-    manager.lead();
     const { hostname } = this.#options;
     await manager.recover({ kind: 'restore', hostname, revision: backup.revision });
+    manager.lead();
   }
 
   /** Makes sure that nobody manages a restored cluster any more. @throws {LocalApiError} */
@@ -271,6 +272,7 @@ export class ManagerHost {
    * @throws {ManagerError} PRECONDITION if other managers use it where it is; {StoreError}
    */
   async moveState(settings: StateSettings): Promise<void> {
+    this.#requireUnlocked();
     if (this.managers > 1) {
       throw preconditionFailed('The state of a cluster with several managers stays where it is');
     }
@@ -282,71 +284,15 @@ export class ManagerHost {
    * recovered cluster supersedes that cluster now.
    */
   async forceNewCluster(): Promise<void> {
-    this.#isRecovering = true;
-    try {
-      await this.#saved;
-      this.#saved = undefined;
-      await this.#state.pause(() => this.#source.forceNew());
-      const running = this.#state.required();
-      await running.terms?.whoLeads(LEAD_TIMEOUT_MS);
-      const { hostname, recovered } = this.#options;
-      const known = recovered()?.recovery;
-      const facts = { kind: 'force', hostname, revision: running.openedAt } as const;
-      await running.manager.recover({ ...facts, nodeId: this.#nodeId, known });
-      await this.#home.superseded.remove();
-      this.#isSuperseded = false;
-    } finally {
-      this.#isRecovering = false;
-    }
-  }
-
-  /** True if this manager has stopped in favour of a recovered cluster. */
-  get isSuperseded(): boolean {
-    return this.#isSuperseded;
-  }
-
-  /** True while this manager has the state of the cluster that was recovered last, as far as this host knows. */
-  get isLatest(): boolean {
-    const { running } = this.#state;
-    if (running === undefined) return false;
-    const { recovery } = clusterOf(running.manager.state);
-    return !isBefore(recovery, this.#options.recovered()?.recovery);
-  }
-
-  /** Stops managing if the cluster was recovered elsewhere since this manager's state was written. */
-  async checkSide(): Promise<void> {
-    const { running } = this.#state;
-    const side = this.#options.recovered();
-    if (running === undefined || side === undefined || this.#isRecovering || this.isLatest) return;
-    // Another manager may have written the recovery a moment ago.
-    if (running.relay !== undefined && (await running.relay.isCurrent()) && this.isLatest) return;
-    if (running === this.#state.running) await this.#supersede(side);
-  }
-
-  async #supersede(side: RecoveredSide): Promise<void> {
-    const reason = supersededBy(side);
-    this.#isSuperseded = true;
-    const { log } = this.#options;
-    log.error({}, reason);
-    this.#upkeep.stop();
-    await this.#state.halt(reason);
-    await this.#home.superseded.write(side).catch((error: unknown) => {
-      log.warn(
-        { error: String(error) },
-        'the next agent has to find out again that the state is outdated',
-      );
-    });
-    await this.#saveOutdated(side);
-  }
-
-  /** Saves an outdated state once. @returns false if that failed */
-  async #saveOutdated({ recovery }: RecoveredSide): Promise<boolean> {
-    this.#saved ??= saveOutdatedState(this.#source, recovery, this.#options.log);
-    return await this.#saved;
+    this.#requireUnlocked();
+    const side = await this.recovery.force(this.#nodeId).finally(() => this.#stand());
+    void this.#options.recovery()?.watch.follow(side);
+    await this.#state.required().terms?.whoLeads(LEAD_TIMEOUT_MS);
   }
 
   /** Writes a backup of the cluster's state to a file of this host. @param secret - What opens it. */
   async backUp(path: string, secret?: string): Promise<void> {
+    this.#requireUnlocked();
     const { manager, state } = this.#state.required();
     await this.#source.backUp(path, state, backupFacts(manager.state, secret));
   }
@@ -376,6 +322,14 @@ export class ManagerHost {
     return storeReport(await this.#home.settings(), this.standing, this.#state.running);
   }
 
+  /** Warnings about other nodes, each with the command that helps. */
+  get warnings(): readonly string[] {
+    const { running } = this.#state;
+    return running === undefined
+      ? []
+      : [...running.strangers, ...nodeWarnings(running.manager.state)];
+  }
+
   /** How many managers the cluster has; 0 while that is not known. */
   get managers(): number {
     const state = this.#state.running?.manager.state;
@@ -403,11 +357,10 @@ export class ManagerHost {
    * @param keepsState - Leaves the files of the state where they are.
    */
   async leave(keepsState = false): Promise<void> {
-    const side = this.#options.recovered();
-    const isOutdated = side !== undefined && !this.isLatest;
+    const { rival } = this.recovery;
     this.#state.retire();
     this.#upkeep.stop();
-    if (isOutdated && !keepsState) return await this.#leaveOutdated(side);
+    if (rival !== undefined && !keepsState) return await this.#leaveOutdated(rival);
     await this.#state.running?.terms?.resign();
     await this.#source.depart().catch((error: unknown) => {
       this.#options.log.warn(
@@ -421,8 +374,7 @@ export class ManagerHost {
 
   /** Removes the files of an outdated state once a backup has all of it. Otherwise they are moved aside. */
   async #leaveOutdated(side: RecoveredSide): Promise<void> {
-    await this.#state.close();
-    const isSaved = await this.#saveOutdated(side);
+    const isSaved = await this.recovery.supersede(side);
     await this.close();
     if (isSaved) await this.#source.erase();
     else await this.#source.setAside();
@@ -433,12 +385,14 @@ export class ManagerHost {
     this.#upkeep.stop();
     await this.#state.close();
     await this.#server?.close();
+    await this.recovery.settled();
     await this.#source.close();
     await this.#state.settled();
   }
 
   /** Waits for the state if it is this host's alone; else what is missing may come at any time. */
   async #open(): Promise<void> {
+    if (await this.recovery.recall()) return;
     const { kind } = await this.#home.settings().catch(() => ({ kind: 'file' }));
     await this.#state.open(kind === 'file');
   }
@@ -462,7 +416,9 @@ export class ManagerHost {
 
   async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     if (this.#state.retirement.aborted) return;
-    await this.#source.setPeers(peers).catch((error: unknown) => {
+    // Until the recovery is written, the state still lists the managers that the force gives up.
+    const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
+    await this.#source.setPeers(kept).catch((error: unknown) => {
       this.#options.log.error({ error: String(error) }, 'cannot note who the managers are');
     });
   }
@@ -471,9 +427,10 @@ export class ManagerHost {
   #stand(): void {
     const { advertiseAddress, trust, log } = this.#options;
     const { running } = this.#state;
-    if (this.#server === undefined || running === undefined) return;
-    if (!this.#isRecovering && !this.isLatest) {
-      void this.checkSide();
+    if (this.#server === undefined || running === undefined || this.recovery.isForcing) return;
+    if (running.terms !== undefined) return;
+    if (this.recovery.rival !== undefined) {
+      void this.recovery.check();
       return;
     }
     const address = formatHostPort(advertiseAddress, this.#server.port);
@@ -481,6 +438,10 @@ export class ManagerHost {
     this.#state.arrive();
     this.#ready.resolve();
     this.#upkeep.start();
+  }
+
+  #requireUnlocked(): void {
+    if (this.#isLocked) throw new StoreError({ code: 'STORE_LOCKED' });
   }
 
   #refusal(): Response {
@@ -499,28 +460,38 @@ export class ManagerHost {
   }
 
   async #session(request: Request, bindings: SessionBindings): Promise<Response> {
-    if (new URL(request.url).pathname === PULSE_PATH) return this.#pulse(bindings);
+    const { pathname } = new URL(request.url);
+    if (pathname === PULSE_PATH || (pathname === RECOVERY_PATH && request.method === 'POST')) {
+      const { peer } = bindings;
+      const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
+      const isOurs = isManager && peer.identity.clusterId === this.#options.clusterId();
+      if (!isOurs) return Response.json({ message: 'for managers alone' }, { status: 403 });
+      return pathname === PULSE_PATH
+        ? this.#pulse()
+        : await this.#hear(peer.identity.nodeId, request);
+    }
     const relay = (await this.#state.arrived())?.relay;
     return relay === undefined ? this.#refusal() : await relay.session(request, bindings);
   }
 
+  /** Takes the announcement of a recovery, also without the state: this manager may be locked or lack a quorum. */
+  async #hear(nodeId: string, request: Request): Promise<Response> {
+    const body = await readBody(request);
+    const text = body instanceof Uint8Array ? Buffer.from(body).toString() : '';
+    try {
+      this.#options.recovery()?.watch.hear(nodeId, JSON.parse(text));
+      return new Response(null, { status: 204 });
+    } catch {
+      return Response.json({ message: 'expected a recovery in JSON' }, { status: 400 });
+    }
+  }
+
   /** Shows other managers that this one leads. */
-  #pulse({ peer }: SessionBindings): Response {
+  #pulse(): Response {
     const { terms, manager } = this.#state.running ?? {};
-    const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
-    if (!isManager) return Response.json({ message: 'for managers alone' }, { status: 403 });
     if (terms === undefined || manager?.isLeading !== true) {
       return Response.json({ message: 'this manager does not lead' }, { status: 503 });
     }
     return new Response(pulses(terms.term));
   }
-}
-
-/** Says why a manager does not manage, and which command makes its state the latest one. */
-function supersededBy({ recovery, managers }: RecoveredSide): string {
-  return (
-    `this manager has stopped: the cluster was ${describeRecovery(recovery)}, ` +
-    `where its managers are ${managers.join(', ')}. ` +
-    'To go on with the state of this host in place of theirs: weft init --force-new-cluster'
-  );
 }

@@ -192,7 +192,7 @@ function refusal(message: string, status = 503): Response {
 }
 
 /** The whole body, so that it can be sent again. The leader has the same bound, and closer ones. */
-async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
+export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
   if (body === null) return null;
   const chunks: Uint8Array[] = []; // BOUNDED by BODY_BYTES_MAX
   let bytes = 0;

@@ -41,6 +41,11 @@ export class ManagerRequests {
     return await this.#ask((client) => client.invitation());
   }
 
+  /** Reads the origin and the objects of a recovered cluster. */
+  async inventory(): Promise<unknown> {
+    return await this.#ask((client) => client.inventory());
+  }
+
   /** Says that the node is gone for good. */
   async leave(): Promise<void> {
     await this.#ask((client) => client.leave());
@@ -67,6 +72,6 @@ export class ManagerRequests {
 }
 
 /** Others would say the same. A status of 5xx is of one manager: it knows no leader, or is about to leave. */
-function isRefusal({ detail }: HttpError): boolean {
+export function isRefusal({ detail }: HttpError): boolean {
   return detail.code === 'STATUS' && detail.status < 500;
 }

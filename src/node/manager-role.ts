@@ -45,10 +45,11 @@ export function managerOptions(
     listen: listenOn(listenAddress, underlay),
     advertiseAddress: underlay.address,
     nodeId: () => member()?.identity.nodeId,
+    clusterId: () => member()?.identity.clusterId,
     trust: () => required().certificate.identity,
     addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
     invitation: (signal) => untilInvited(required().requests, log, signal),
-    recovered: () => member()?.recoveries.followed,
+    recovery: () => member()?.recovery,
     taskLogs: (taskId, options) => member()?.node?.taskLogs(taskId, options),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
   };

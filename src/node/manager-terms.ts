@@ -3,6 +3,7 @@ import { StoreError } from '../core/store-error.ts';
 import type { LeadershipState } from '../io/etcd/leadership.ts';
 import type { ManagerTrust } from '../io/manager-client.ts';
 import type { Manager } from '../manager/manager.ts';
+import { announceRecovery } from './former-managers.ts';
 import { LeaderWatch } from './leader-watch.ts';
 import type { Candidacy, Leader, ManagerState } from './manager-state.ts';
 
@@ -125,6 +126,7 @@ export class ManagerTerms {
     this.#term = new AbortController();
     manager.lead();
     log.info({}, 'this manager leads');
+    void announceRecovery(manager, this.#deps.trust, this.term);
     this.#tell();
   }
 

@@ -32,8 +32,9 @@ import { leavingManager, loadManager, managerOptions } from './manager-role.ts';
 import type { Node } from './node.ts';
 import type { NodeCertificate } from './node-certificate.ts';
 import { NodeHome } from './node-home.ts';
+import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
-import { seekManagers } from './seek-managers.ts';
+import { seekManagers, untilReady } from './seek-managers.ts';
 import { StartGate } from './start-gate.ts';
 import type { StoreReport } from './store-report.ts';
 import { type ChosenAddresses, chooseAddresses } from './swarm-addresses.ts';
@@ -102,12 +103,18 @@ export class Membership {
     return this.#member?.certificate;
   }
 
-  /** Faults of the state directory, the run directory and the interfaces, with the command or event that ends them. */
+  /** Last recovery of this host's cluster; undefined if the host knows of none. */
+  get recovery(): RecoveryReport | undefined {
+    return this.#member?.recovery.report;
+  }
+
+  /** Faults of this host's directories and interfaces, and of other nodes, with the command or event that ends them. */
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
     const hasPorts = this.node?.assignments?.services.some(({ ports }) => ports.length > 0);
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
-    return [this.#obstacle, this.#home.problem, room, ...closed].filter(
+    const others = this.manager?.warnings ?? [];
+    return [this.#obstacle, this.#home.problem, room, ...closed, ...others].filter(
       (problem) => problem !== undefined,
     );
   }
@@ -276,6 +283,7 @@ export class Membership {
       try {
         const managers = request.RemoteAddrs;
         const member = await this.#become(joined, { ...addresses, key, managers });
+        await untilReady(member.node);
         await member.followRole();
       } catch (error) {
         // The managers have let it in already: a node that never was must not stay in their list as ready.
@@ -455,31 +463,47 @@ export class Membership {
     return member;
   }
 
-  /** A node whose certificate has expired proves by the old one who it is, and by a token that it may come back. */
+  /** Brings a node back to its cluster: after its certificate has expired, its managers have moved, or a recovery. */
   async #joinAgain(
+    member: ClusterMember,
+    request: JoinClusterRequest,
+    digest: Uint8Array,
+  ): Promise<void> {
+    const { node, certificate, underlay, recovery } = member;
+    const { RemoteAddrs: managers } = request;
+    if (node === undefined) return this.#requireNoCluster();
+    const ingressAddress = node.assignments?.ingressAddress;
+    const isExpired = certificate.validity.notAfterMs <= SYSTEM_CLOCK.epochMs();
+    if (!isExpired) {
+      if (node.manager !== undefined) {
+        if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
+        if (!node.session.isOutdated) return; // the node has found the recovered cluster by itself
+      }
+      await seekManagers(node, managers, () => node.session.isUnknown);
+    }
+    if (isExpired || node.session.isUnknown) {
+      await this.#certifyAgain(member, request, digest);
+      await seekManagers(node, managers);
+    }
+    // A node takes its address on the ingress network at its start.
+    if (node.assignments?.ingressAddress !== ingressAddress) await this.#move(member, underlay);
+  }
+
+  /** Gets a new certificate. The old one proves who the node is, and the token that the node may return. */
+  async #certifyAgain(
     { certificate, underlay, identity }: ClusterMember,
     request: JoinClusterRequest,
     digest: Uint8Array,
   ): Promise<void> {
-    if (certificate.validity.notAfterMs > SYSTEM_CLOCK.epochMs()) {
-      return await this.#seekManagers(request.RemoteAddrs);
-    }
     const { listenAddress } = identity;
     const { key, ...joining } = await this.#joinRequest({ underlay, listenAddress });
     const joined = await askToJoin(
       request.RemoteAddrs,
       digest,
-      { ...joining, availability: 'active', token: request.JoinToken },
+      { ...joining, availability: request.Availability || 'active', token: request.JoinToken },
       certificate.identity,
     );
     await certificate.replace({ certificate: joined.certificate, trust: joined.trust, key });
-  }
-
-  /** Finds the managers of this node's cluster after their addresses have changed. */
-  async #seekManagers(managers: readonly string[]): Promise<void> {
-    const { node } = this.#requireMember();
-    if (node === undefined || node.manager !== undefined) return this.#requireNoCluster();
-    await seekManagers(node, managers);
   }
 
   async #tellManagers(managers: readonly string[], tls: TlsIdentity): Promise<void> {

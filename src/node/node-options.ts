@@ -1,5 +1,5 @@
 import type { Clock, Log, Random } from '../core/capabilities.ts';
-import type { NodeDescription } from '../manager/session/session-protocol.ts';
+import type { AssignmentSet, NodeDescription } from '../manager/session/session-protocol.ts';
 import type { GossipKeyFile } from './gossip-key-file.ts';
 import type { HostEngine } from './host-engine.ts';
 import type { HostReconciler } from './host-reconciler.ts';
@@ -21,8 +21,11 @@ export interface NodeDeps {
   readonly onFailure: (error: Error) => void;
   /** Gossip has declared another node dead. */
   readonly onPeerFailed: (nodeId: string) => void;
-  /** Takes the role that the managers give to this node, whenever they assign anything. */
-  readonly onRole: (role: 'worker' | 'manager') => void;
+  /** Takes assignments before the node applies them. */
+  readonly onAssigned: (
+    assignments: AssignmentSet,
+    before: AssignmentSet | undefined,
+  ) => Promise<void>;
   /** Tells the cluster that this host follows from the clusters before a recovery. */
   readonly recoveries: RecoveryWatch;
   /** This host's Docker engine, which need not answer; undefined if none is to be used. */

@@ -11,7 +11,6 @@ import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { systemSchedule } from '../io/system.ts';
 import { GOSSIP_SETTINGS_BEFORE, type GossipSettings } from '../manager/session/gossip-protocol.ts';
 import type { AssignmentSet } from '../manager/session/session-protocol.ts';
-import { describeRecovery } from '../manager/state/recovery.ts';
 import type { TaskExecutor } from '../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
 import { type Encryption, encryptedPeers } from './encryption.ts';
@@ -33,7 +32,6 @@ import { NodeTasks } from './node-tasks.ts';
 import type { PathMonitor } from './path-monitor.ts';
 import type { Peers } from './peers.ts';
 import { PublishedPorts } from './published-ports.ts';
-import { SIDE_KEY } from './recovery-watch.ts';
 import { Session } from './session.ts';
 import { Tunnels } from './tunnels.ts';
 
@@ -187,6 +185,10 @@ export class Node {
   /** The manager that answers, as `host:port`. */
   get manager(): string | undefined {
     return this.#manager;
+  }
+
+  get session(): Session {
+    return this.#session;
   }
 
   get tasks(): TaskExecutor {
@@ -391,7 +393,7 @@ export class Node {
         leases: () => this.engineSide?.leases,
         labelled: () => this.engineSide?.labelReports,
         taskLog: (taskId, logOptions) => this.taskLogs(taskId, logOptions),
-        recovery: () => recoveries.followed?.recovery,
+        followed: () => recoveries.followed,
         assignedRecovery: () => this.assignments?.recovery,
       },
       identity.managers,
@@ -491,7 +493,7 @@ export class Node {
   async #assigned({ gossipKeys, contents = [], ...assignments }: AssignmentSet): Promise<void> {
     if (this.#isClosed) return;
     this.#deps.certificate.expect(assignments.certificate);
-    this.#deps.onRole(assignments.certificate.role);
+    await this.#deps.onAssigned(assignments, this.assignments);
     await this.#gossip.takeKeys(gossipKeys);
     this.#gossip.compareSettings(assignments.gossip);
     // Networks, names and this host's own port are there before tasks need them.
@@ -514,24 +516,10 @@ export class Node {
   }
 
   async #know(assignments: AssignmentSet): Promise<void> {
-    this.#announceSide(assignments);
     this.#known.current = assignments;
     this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();
     this.engineSide?.assignmentsChanged();
-  }
-
-  /** Tells the other nodes which recovered cluster this node follows, and the log which tasks that cluster ends. */
-  #announceSide({ recovery, managers, tasks }: AssignmentSet): void {
-    if (recovery === undefined) return;
-    this.peers.announce(SIDE_KEY, JSON.parse(JSON.stringify({ recovery, managers })));
-    const { current } = this.#known;
-    if (current === undefined || current.recovery?.id === recovery.id) return;
-    const kept = new Set(tasks.map(({ id }) => id));
-    const ended = current.tasks.filter(({ id }) => !kept.has(id)).map(({ name }) => name);
-    if (ended.length === 0) return;
-    const message = `tasks end that the cluster does not have since it was ${describeRecovery(recovery)}`;
-    this.#deps.log.warn({ tasks: ended }, message);
   }
 
   /** Handles an interface that somebody has deleted. The host's own one is made anew, and a task is replaced. */

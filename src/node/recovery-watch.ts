@@ -39,7 +39,7 @@ export interface RecoveryWatchDeps {
 export class RecoveryWatch {
   readonly #deps: RecoveryWatchDeps;
   #followed: RecoveredSide | undefined;
-  /** Announced clusters by node id. BOUNDED by the members of gossip. */
+  /** Announced clusters by node id. BOUNDED by the members of gossip and the managers. */
   readonly #announced = new Map<string, RecoveredSide>();
   readonly #stop = new AbortController();
   #isAsking = false;
@@ -53,6 +53,11 @@ export class RecoveryWatch {
   /** The recovered cluster that this host follows; undefined if this host knows of no recovery. */
   get followed(): RecoveredSide | undefined {
     return this.#followed;
+  }
+
+  /** Ids of the nodes that announce a recovered cluster. */
+  get announcers(): readonly string[] {
+    return [...this.#announced.keys()];
   }
 
   /** Follows a cluster if its recovery is later than the known one. Never rejects. */

@@ -10,7 +10,6 @@ import { managerAddress, managersOf } from '../manager/objects/managers.ts';
 import type { TaskLogs } from '../manager/session/log-stream.ts';
 import type { Invite } from '../manager/session/session-api.ts';
 import { UNLOCK_KEY } from '../manager/state/keys.ts';
-import type { RecoveredSide } from '../manager/state/recovery.ts';
 import type { CertificateMaker } from '../pki/authority.ts';
 import { HOST_DEVICE } from './host-port.ts';
 import { ownRecords } from './log-answers.ts';
@@ -18,6 +17,7 @@ import type { ManagerPeer } from './manager-peers.ts';
 import { ManagerRelay } from './manager-relay.ts';
 import type { Leader, ManagerState } from './manager-state.ts';
 import { ManagerTerms } from './manager-terms.ts';
+import type { NodeRecovery } from './node-recovery.ts';
 import { hostFacts } from './status.ts';
 
 /** What a manager needs of its host. */
@@ -34,14 +34,15 @@ export interface ManagerHostOptions {
   readonly advertiseAddress: string;
   /** This host's node; undefined until it has joined. */
   readonly nodeId: () => string | undefined;
+  readonly clusterId: () => string | undefined;
   /** What this host proves itself with now. */
   readonly trust: () => TlsIdentity;
   /** Returns the address that gossip has for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Asks the leading manager to let this host be one, until `signal` says that nobody waits for it. */
   readonly invitation: (signal: AbortSignal) => Promise<unknown>;
-  /** Returns the recovered cluster that this host follows; undefined if the host knows of no recovery. */
-  readonly recovered: () => RecoveredSide | undefined;
+  /** Returns this host's part in recoveries; undefined until the host has joined. */
+  readonly recovery: () => NodeRecovery | undefined;
   readonly taskLogs: TaskLogs;
   /** Names the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
@@ -67,11 +68,11 @@ export interface RunningManagerOptions extends ManagerHostOptions {
 export class RunningManager {
   readonly manager: Manager;
   readonly state: ManagerState;
+  readonly #options: RunningManagerOptions;
   readonly #events: RunningManagerEvents;
   #terms: ManagerTerms | undefined;
   #relay: ManagerRelay | undefined;
   #told = '';
-  #openedAt = 0;
 
   private constructor(
     options: RunningManagerOptions,
@@ -81,6 +82,7 @@ export class RunningManager {
     const { log, nodeId, taskLogs, portHolders, hostname, certificates } = options;
     const ip = new IpCommand();
     this.state = state;
+    this.#options = options;
     this.#events = events;
     this.manager = new Manager(
       {
@@ -101,6 +103,7 @@ export class RunningManager {
         nodeId,
         leaderId: () => this.terms?.leader?.nodeId,
         isStateShared: () => state.isShared,
+        warnings: () => this.strangers,
       },
     );
   }
@@ -122,7 +125,6 @@ export class RunningManager {
 
   async #begin(): Promise<void> {
     await this.manager.start();
-    this.#openedAt = this.manager.state.revision;
     this.#tell();
     this.manager.state.subscribe(() => this.#tell());
   }
@@ -136,9 +138,17 @@ export class RunningManager {
     return terms;
   }
 
-  /** Revision of the state when this manager opened the state. */
-  get openedAt(): number {
-    return this.#openedAt;
+  /** Warnings about live nodes that follow this cluster, and that the cluster lacks since a recovery. */
+  get strangers(): readonly string[] {
+    const { recovery, addressOf } = this.#options;
+    return (recovery()?.watch.announcers ?? [])
+      .filter((nodeId) => this.manager.state.find('nodes', nodeId) === undefined)
+      .flatMap((nodeId) => addressOf(nodeId) ?? [])
+      .map(
+        (address) =>
+          `The host at ${address} is a node of the earlier cluster, and unknown to this one. ` +
+          'Run the command of "weft join-token worker" on it, or "weft leave"',
+      );
   }
 
   get terms(): ManagerTerms | undefined {

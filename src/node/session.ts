@@ -13,6 +13,7 @@ import type {
   TaskStatusReport,
 } from '../manager/session/session-protocol.ts';
 import {
+  type ClusterSide,
   describeRecovery,
   isBefore,
   type RecoveredSide,
@@ -20,6 +21,7 @@ import {
 } from '../manager/state/recovery.ts';
 import { applyChange } from './assignments.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
+import { isRefusal } from './manager-requests.ts';
 import { pause } from './pause.ts';
 import { readSide } from './recovery-watch.ts';
 
@@ -68,8 +70,8 @@ export interface SessionDeps {
   /** Containers whose labels name services; undefined while that is not known, or nothing to this node. */
   readonly labelled?: () => readonly LabelledContainer[] | undefined;
   readonly taskLog: ReadTaskLog;
-  /** Last recovery of the cluster that this node knows. Managers of the cluster before the recovery do not count. */
-  readonly recovery?: () => Recovery | undefined;
+  /** Returns the recovered cluster that this node follows. Managers of earlier clusters do not count. */
+  readonly followed?: () => RecoveredSide | undefined;
   /** Last recovery of the cluster that has assigned anything to this node. */
   readonly assignedRecovery?: () => Recovery | undefined;
 }
@@ -81,10 +83,13 @@ export interface SessionDeps {
 export class Session {
   readonly #deps: SessionDeps;
   readonly #stop = new AbortController();
+  /** Ends the pause between two attempts. */
+  #wake = new AbortController();
   #managers: readonly string[];
   /** `host:port` of the managers that the node joined by. Names among them outlive a change of all addresses. */
   #joinedBy: readonly string[];
   #connected: ManagerClient | undefined;
+  #reportedTo: ManagerClient | undefined;
   /** The manager that is asked now, and what ends its session. */
   #asked: { readonly manager: string; readonly end: AbortController } | undefined;
   /** Counts the managers that were asked, to ask each in its turn. */
@@ -100,13 +105,45 @@ export class Session {
   /** Whether the node's description is among that. */
   #hasNewDescription = false;
   #hasOtherLabels = false;
+  /** Reason why the last attempt failed. */
+  #failure: string | undefined;
+  /** Reason that needs an administrator, until the next session. It says more than the silence of other managers. */
+  #refusal: string | undefined;
+  /** Managers that {@link Session.seek} has named, and that have not been asked since. */
+  #sought: string[] = [];
+  #isUnknown = false;
   #loop: Promise<void> = Promise.resolve();
 
   /** @param managers - `host:port` of those that the node joined by; a session brings the current list. */
   constructor(deps: SessionDeps, managers: readonly string[]) {
     this.#deps = deps;
     this.#managers = managers;
-    this.#joinedBy = managers;
+    this.#joinedBy = [...(deps.followed?.()?.managers ?? []), ...managers];
+  }
+
+  /** The last assignments that a manager has sent. The node may not have applied them yet. */
+  get assignments(): AssignmentSet | undefined {
+    return this.#current;
+  }
+
+  /** True once the manager of the present session has taken a report. */
+  get hasReported(): boolean {
+    return this.#connected !== undefined && this.#reportedTo === this.#connected;
+  }
+
+  /** True until the recovered cluster that this node follows has sent assignments. */
+  get isOutdated(): boolean {
+    return isBefore(this.#current?.recovery, this.#deps.followed?.()?.recovery);
+  }
+
+  /** True if a recovered cluster has refused this node, because the node joined an earlier cluster. */
+  get isUnknown(): boolean {
+    return this.#isUnknown;
+  }
+
+  /** Reason why this node has no session; undefined while it has one. */
+  get failure(): string | undefined {
+    return this.#connected === undefined ? (this.#refusal ?? this.#failure) : undefined;
   }
 
   /**
@@ -136,8 +173,9 @@ export class Session {
   seek(managers: readonly string[]): void {
     this.#joinedBy = managers;
     this.#managers = [...new Set([...managers, ...this.#managers])];
-    this.#turn = -1; // the next one is the first of these
+    this.#sought = [...managers];
     this.#asked?.end.abort();
+    this.#wake.abort();
   }
 
   /** Ends the session with a manager that has moved, which is silent from now on. */
@@ -173,13 +211,14 @@ export class Session {
     let failures = 0;
     for (; !this.#stop.signal.aborted; this.#turn += 1) {
       const managers = this.#candidates(failures);
-      const manager = managers[this.#turn % managers.length] ?? '';
+      const manager = this.#sought.shift() ?? managers[this.#turn % managers.length] ?? '';
       const startedAt = performance.now();
       try {
         await this.#serve(manager);
       } catch (error) {
         if (await this.#isRemoved(error, manager)) return;
         if (this.#stop.signal.aborted) return;
+        this.#failure = error instanceof Error ? error.message : String(error);
         this.#deps.log.warn({ manager, error: String(error) }, 'session ended');
       } finally {
         failures = this.#connected === undefined ? failures + 1 : 0;
@@ -187,9 +226,18 @@ export class Session {
       }
       // A session that lasted starts the backoff anew.
       if (performance.now() - startedAt > BACKOFF_MS_MAX) backoffMs = BACKOFF_MS_MIN;
-      await pause(backoffMs * (0.5 + Math.random() / 2), this.#stop.signal);
-      backoffMs = Math.min(BACKOFF_MS_MAX, backoffMs * 2);
+      await this.#backOff(backoffMs);
+      backoffMs =
+        this.#sought.length > 0 ? BACKOFF_MS_MIN : Math.min(BACKOFF_MS_MAX, backoffMs * 2);
     }
+  }
+
+  /** Waits before the next attempt, unless there are new managers to ask. */
+  async #backOff(backoffMs: number): Promise<void> {
+    if (this.#sought.length > 0) return;
+    this.#wake = new AbortController();
+    const signal = AbortSignal.any([this.#stop.signal, this.#wake.signal]);
+    await pause(backoffMs * (0.5 + Math.random() / 2), signal);
   }
 
   /** Managers that the node joined by may be gone for good: they are asked once all others have failed. */
@@ -224,9 +272,13 @@ export class Session {
   }
 
   #accept(message: SessionMessage, manager: string, client: ManagerClient): 'removed' | undefined {
-    if (message.kind === 'complete') this.#requireLatest(message.assignments, manager);
+    if (message.kind === 'complete') this.#requireLatest(message.assignments.recovery, manager);
+    if (message.kind === 'change')
+      this.#requireLatest(message.change.recovery ?? this.#current?.recovery, manager);
     if (this.#connected !== client) {
       this.#connected = client;
+      this.#refusal = undefined;
+      this.#isUnknown = false;
       this.#full = true;
       this.#deps.events.connected(manager);
       this.#reportIn(0);
@@ -261,8 +313,8 @@ export class Session {
   }
 
   /** Refuses a manager of the cluster as it was before a recovery. @throws {Error} */
-  #requireLatest({ recovery }: AssignmentSet, manager: string): void {
-    const known = this.#deps.recovery?.();
+  #requireLatest(recovery: Recovery | undefined, manager: string): void {
+    const known = this.#deps.followed?.()?.recovery;
     if (known === undefined || !isBefore(recovery, known)) return;
     throw new Error(
       `The manager at ${manager} manages the cluster as it was before it was ${describeRecovery(known)}`,
@@ -276,16 +328,36 @@ export class Session {
   async #isRemoved(error: unknown, manager: string): Promise<boolean> {
     if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') return false;
     if (error.detail.status !== UNAUTHORIZED || this.#stop.signal.aborted) return false;
-    const side = await readSide(manager, this.#deps.trust).catch(() => undefined);
-    if (side !== undefined && side.recovery?.id !== this.#deps.assignedRecovery?.()?.id) {
-      const recovery = side.recovery && describeRecovery(side.recovery);
-      this.#deps.log.warn({ manager, recovery }, 'the manager’s cluster does not know this node');
-      return false;
-    }
+    if (!(await this.#confirmsRemoval(manager))) return false;
     this.#stop.abort();
     this.#deps.log.error({ error: error.message }, 'the cluster does not know this node any more');
     this.#deps.events.removed();
     return true;
+  }
+
+  /** Asks a manager that does not know this node whether a removal or a recovery is the reason. */
+  async #confirmsRemoval(manager: string): Promise<boolean> {
+    const { trust, followed, assignedRecovery, events, log } = this.#deps;
+    let side: ClusterSide;
+    try {
+      side = await readSide(manager, trust);
+    } catch (error) {
+      // Older managers do not know the question.
+      if (!(error instanceof HttpError && isRefusal(error))) return false;
+      side = { managers: [] };
+    }
+    const { recovery, managers, isRemoved = false } = side;
+    if (isBefore(recovery, followed?.()?.recovery)) return false;
+    if (recovery === undefined) return true;
+    events.recovered?.({ recovery, managers });
+    if (isRemoved || recovery.id === assignedRecovery?.()?.id) return true;
+    const refusal =
+      `The cluster was ${describeRecovery(recovery)}, from a state without this node. ` +
+      `To return, run: weft join --token TOKEN ${manager}`;
+    if (!this.#isUnknown) log.error({}, refusal);
+    this.#isUnknown = true;
+    this.#refusal = refusal;
+    return false;
   }
 
   #disconnected(): void {
@@ -339,6 +411,7 @@ export class Session {
         ...(describes ? this.#described() : {}),
         ...(full ? this.#leases() : {}),
       });
+      this.#reportedTo = client;
       this.#heartbeatMs = response.heartbeatMs;
       this.#deps.events.labelsRefused?.(response.labelRefusals ?? []);
     } catch (error) {

@@ -35,6 +35,7 @@ export class StateHolder {
   /** Reason that the log has already, until the state is opened. */
   #reported = '';
   #isDamaged = false;
+  #isHalted = false;
   readonly #retirement = new AbortController();
   #retry: NodeJS.Timeout | undefined;
   /** Of whoever opens the state, or has opened it. */
@@ -102,6 +103,7 @@ export class StateHolder {
 
   /** Lets go of the state, and opens it again when `change` is done. */
   async pause(change: () => Promise<void>): Promise<void> {
+    this.#isHalted = false;
     const turn = this.#nextTurn();
     await this.#letGo();
     try {
@@ -115,12 +117,15 @@ export class StateHolder {
   async halt(reason: string): Promise<void> {
     this.#nextTurn();
     this.#absence = reason;
-    await this.#letGo();
+    this.#isHalted = true;
+    const closed = this.#letGo();
     this.#arrival.resolve();
+    await closed;
   }
 
   /** Opens the state anew: what there was of it is of no use. */
   async restart(error: unknown): Promise<void> {
+    if (this.#isHalted) return;
     const { source, log } = this.#options;
     log.warn({ error: String(error) }, 'the cluster’s state is opened anew');
     const turn = this.#nextTurn();

@@ -62,6 +62,8 @@ export class StateSource {
   readonly #backups: RotatingBackups;
   #stateKey: Uint8Array | undefined;
   #members: EtcdMembers | undefined;
+  /** Shared by concurrent callers: two instances would write the same file and take the same sockets. */
+  #opening: Promise<EtcdMembers> | undefined;
   #isLost = false;
 
   constructor(home: ManagerHome, options: StateSourceOptions, nodeId: string) {
@@ -142,6 +144,7 @@ export class StateSource {
     const members = await this.#openMembers();
     await members.setPeers([]);
     await members.start({ kind: 'force-new' });
+    this.#isLost = false;
   }
 
   /** Writes a backup that is kept until somebody removes it. @returns the path */
@@ -283,8 +286,9 @@ export class StateSource {
   }
 
   async close(): Promise<void> {
-    await this.#members?.release();
-    this.#members = undefined;
+    const members = this.#members;
+    await members?.release();
+    if (this.#members === members) this.#members = undefined;
   }
 
   async #stopMember(): Promise<void> {
@@ -316,8 +320,14 @@ export class StateSource {
       onLost(error);
     };
     const options = { runDirectory, log, trust, addressOf, onLost: lost };
-    this.#members ??= await EtcdMembers.open(this.#home, options, this.#nodeId);
-    return this.#members;
+    if (this.#members !== undefined) return this.#members;
+    this.#opening ??= EtcdMembers.open(this.#home, options, this.#nodeId);
+    try {
+      this.#members = await this.#opening;
+      return this.#members;
+    } finally {
+      this.#opening = undefined;
+    }
   }
 
   async #reach(

@@ -20,14 +20,14 @@ import type { NodeCertificate } from './node-certificate.ts';
 /** What this host is to a cluster. */
 type HostMembership = Pick<
   Membership,
-  'identity' | 'node' | 'certificate' | 'manager' | 'problems'
+  'identity' | 'node' | 'certificate' | 'manager' | 'problems' | 'recovery'
 >;
 
 /** What `weft status` shows of this host, in a cluster or not. */
 export async function nodeStatus(
   version: string,
   hostname: string,
-  { identity, node, certificate, manager, problems }: HostMembership,
+  { identity, node, certificate, manager, problems, recovery }: HostMembership,
 ): Promise<Readonly<Record<string, unknown>>> {
   if (identity === undefined || node === undefined) {
     return { version, problems, node: { hostname }, cluster: undefined };
@@ -53,7 +53,9 @@ export async function nodeStatus(
       id: identity.clusterId,
       managers: node.assignments?.managers ?? identity.managers,
       connected: node.manager !== undefined,
+      reason: node.session.failure,
     },
+    recovery,
     dataPlane: {
       threads: node.dataPlane.threads,
       ports,

@@ -49,4 +49,6 @@ export interface LocalNode {
   readonly leaderId: () => string | undefined;
   /** Whether managers on other hosts can reach the cluster's state. */
   readonly isStateShared: () => boolean;
+  /** Lists faults of the cluster that only this host knows, each with the command that helps. */
+  readonly warnings?: () => readonly string[];
 }

@@ -1,5 +1,6 @@
 import type { Hono } from 'hono';
 import { managerAddress, managersOf } from '../objects/managers.ts';
+import { nodeWarnings } from '../objects/node-warnings.ts';
 import { clusterObject } from '../objects/swarm.ts';
 import { isFinished } from '../orchestration/task-states.ts';
 import type { ApiContext } from './api-context.ts';
@@ -42,6 +43,7 @@ function swarmInfo({ state, local }: ApiContext): DockerObject {
   const nodes = [...state.all('nodes')];
   const managers = managersOf(state);
   const node = state.find('nodes', local.nodeId() ?? '');
+  const warnings = [...(local.warnings?.() ?? []), ...nodeWarnings(state)];
   return {
     NodeID: local.nodeId() ?? '',
     NodeAddr: node?.advertiseAddress ?? '',
@@ -55,5 +57,6 @@ function swarmInfo({ state, local }: ApiContext): DockerObject {
     Nodes: nodes.length,
     Managers: managers.length,
     Cluster: clusterObject(state),
+    ...(warnings.length > 0 && { Warnings: warnings.map((text) => `WARNING: ${text}`) }),
   };
 }

@@ -1,10 +1,19 @@
 import { skipSpace } from '../../ipam/address-space.ts';
 import { skipAddresses } from '../../ipam/pool.ts';
 import { clusterOf } from '../state/cluster.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/keys.ts';
-import type { Recovery } from '../state/recovery.ts';
+import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts';
+import type { ClusterSide, Recovery } from '../state/recovery.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { managersOf } from './managers.ts';
+import { managerAddress, managersOf } from './managers.ts';
+
+/** Timeout for a worker to return to a restored cluster. An administrator may have to run `weft join` on the worker. */
+export const RETURN_TIMEOUT_MS = 600_000;
+/** Maximum number of removed nodes that the cluster's record keeps from earlier recoveries. */
+const REMOVED_NODES_MAX = 1_000;
+/** Maximum number of earlier recoveries in the cluster's record. */
+const RECOVERIES_MAX = 64;
 
 /** Facts of the host that goes on without the other managers. */
 export interface RecoveryRequest extends Pick<Recovery, 'kind' | 'hostname' | 'revision'> {
@@ -23,18 +32,83 @@ export function recoverCluster(
   draft: Draft,
   { nodeId, known, ...facts }: RecoveryRequest,
   { nowMs, id }: { readonly nowMs: number; readonly id: string },
-): void {
+): Recovery {
   const managers = managersOf(draft);
   const cluster = clusterOf(draft);
   const atMs = Math.max(nowMs, (cluster.recovery?.atMs ?? 0) + 1, (known?.atMs ?? 0) + 1);
   const recovery = { ...facts, atMs, id };
-  draft.put(CLUSTER_KEY, { ...cluster, recovery, updatedAtMs: nowMs });
-  for (const node of managers) {
-    if (node.id !== nodeId) draft.save('nodes', { ...node, role: 'worker' });
+  draft.put(CLUSTER_KEY, {
+    ...cluster,
+    recovery,
+    earlierRecoveries: recoveriesOf(cluster).slice(-RECOVERIES_MAX),
+    formerNodes: [
+      ...removedNodes(draft).slice(-REMOVED_NODES_MAX),
+      ...Array.from(draft.all('nodes'), formerNode),
+    ],
+    updatedAtMs: nowMs,
+  });
+  for (const node of [...draft.all('nodes')]) {
+    if (node.id === nodeId) draft.save('nodes', { ...node, role: 'manager' });
+    else if (node.hasLeft !== true) draft.save('nodes', awaitedNode(node, facts.kind, nowMs));
   }
   // The side that goes on as before has the first part. A restored cluster, whose host is no manager yet, has the last.
   const index = managers.findIndex((node) => node.id === nodeId);
   skipAllAddresses(draft, ((index < 0 ? managers.length : index) + 1) / (managers.length + 2));
+  return recovery;
+}
+
+/** Lists the recoveries that lead to a cluster, oldest first. */
+export function recoveriesOf({
+  earlierRecoveries = [],
+  recovery,
+}: ClusterRecord): readonly Recovery[] {
+  return recovery === undefined ? [] : [...earlierRecoveries, recovery];
+}
+
+/** Describes the cluster to a node, which need not be a member. */
+export function sideFor(view: StateView, nodeId: string, managers: readonly string[]): ClusterSide {
+  const { recovery } = clusterOf(view);
+  if (recovery === undefined) return { managers };
+  const isRemoved = removedNodes(view).some(({ id }) => id === nodeId);
+  return { recovery, managers, ...(isRemoved && { isRemoved }) };
+}
+
+/**
+ * Lists the addresses at which managers of an earlier cluster may listen. That cluster may have promoted any node.
+ *
+ * @returns `host:port`, former managers first
+ */
+export function possibleRivals(view: StateView): readonly string[] {
+  const removed = removedNodes(view).flatMap((node) => node.managerAddress ?? []);
+  const nodes = [...view.all('nodes')];
+  const awaitedAs = (role: NodeRecord['role']): readonly string[] =>
+    nodes.filter(({ awaited }) => awaited?.role === role).map(managerAddress);
+  const rivals = new Set([...awaitedAs('manager'), ...removed, ...awaitedAs('worker')]);
+  for (const node of nodes) if (node.awaited === undefined) rivals.delete(managerAddress(node));
+  return [...rivals];
+}
+
+function removedNodes(view: StateView): readonly FormerNode[] {
+  const { formerNodes = [] } = clusterOf(view);
+  return formerNodes.filter(({ id }) => view.find('nodes', id) === undefined);
+}
+
+function formerNode(node: NodeRecord): FormerNode {
+  const wasManager = formerRole(node) === 'manager';
+  return { id: node.id, ...(wasManager && { managerAddress: managerAddress(node) }) };
+}
+
+function formerRole({ awaited, role }: NodeRecord): NodeRecord['role'] {
+  return awaited?.role ?? role;
+}
+
+/** Makes a node a worker that gets no new tasks until its next session. */
+function awaitedNode(node: NodeRecord, kind: Recovery['kind'], nowMs: number): NodeRecord {
+  const role = formerRole(node);
+  if (node.state === 'down') return { ...node, role: 'worker', awaited: { role } };
+  const keepsTasks = kind === 'restore' && role === 'worker';
+  const awaited = { role, ...(keepsTasks && { untilMs: nowMs + RETURN_TIMEOUT_MS }) };
+  return { ...node, role: 'worker', awaited, state: 'unknown', stateSinceMs: nowMs };
 }
 
 function skipAllAddresses(draft: Draft, share: number): void {

@@ -60,7 +60,7 @@ export class Admission {
     const member = this.#memberBehind(peer);
     const { role, ...certificate } =
       member === undefined
-        ? await this.#admit(request, tokenRole, nodeId)
+        ? await this.#admit(request, tokenRole, this.#forgottenId(peer) ?? nodeId)
         : { role: member.role, nodeId: member.id, ...(await this.renew(member, request)) };
     const { hostname } = request.description;
     log.info({ nodeId: certificate.nodeId, hostname, role }, 'node joined');
@@ -121,10 +121,22 @@ export class Admission {
    *
    * @throws {ManagerError} UNAUTHENTICATED
    */
-  authenticateHolder(peer: Peer): void {
+  authenticateHolder(peer: Peer): NodeIdentity {
     const refusal = refusalOf(peer, clusterOf(this.#deps.state).id);
-    if (refusal === undefined) return;
+    if (refusal === undefined && peer.kind === 'node') return peer.identity;
     throw new ManagerError({ code: 'UNAUTHENTICATED' }, `not a node of this cluster: ${refusal}`);
+  }
+
+  /**
+   * Checks that a request comes from a host that has a manager's certificate, or was a manager at a recovery.
+   *
+   * @throws {ManagerError} UNAUTHENTICATED, or FORBIDDEN for a worker
+   */
+  authenticateFormerManager(peer: Peer): void {
+    const { nodeId, role } = this.authenticateHolder(peer);
+    const former = clusterOf(this.#deps.state).formerNodes?.find(({ id }) => id === nodeId);
+    if (role === 'manager' || former?.managerAddress !== undefined) return;
+    throw new ManagerError({ code: 'FORBIDDEN' }, `node ${nodeId} is not a manager`);
   }
 
   /**
@@ -146,6 +158,18 @@ export class Admission {
     const node = state.find('nodes', peer.identity.nodeId);
     const isMember = peer.identity.clusterId === clusterOf(state).id && node?.hasLeft !== true;
     return isMember ? node : undefined;
+  }
+
+  /** Returns the id of a node that a recovered cluster lacks: the node joined the cluster before the recovery. */
+  #forgottenId(peer: Peer): string | undefined {
+    const { state } = this.#deps;
+    const { id, recovery, formerNodes = [] } = clusterOf(state);
+    if (recovery === undefined || peer.kind === 'none' || peer.identity?.clusterId !== id)
+      return undefined;
+    const { nodeId } = peer.identity;
+    const isKnown =
+      state.find('nodes', nodeId) !== undefined || formerNodes.some((node) => node.id === nodeId);
+    return isKnown ? undefined : nodeId;
   }
 
   async #admit(

@@ -85,7 +85,8 @@ export class Dispatcher {
   start(): void {
     const { state, clock } = this.#deps;
     for (const node of state.all('nodes')) {
-      if (node.state !== 'down') this.#liveness.expect(node.id, clock.nowMs());
+      const extraMs = Math.max(0, (node.awaited?.untilMs ?? 0) - clock.epochMs());
+      if (node.state !== 'down') this.#liveness.expect(node.id, clock.nowMs() + extraMs);
     }
     this.#endSubscription = state.subscribe(() => this.#stateChanged());
     this.#planPing();

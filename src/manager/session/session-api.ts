@@ -6,6 +6,7 @@ import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/peer.ts';
 import { answerErrors, limitBody } from '../api/http-errors.ts';
 import { parseBody } from '../api/request-body.ts';
+import type { Inventory } from '../objects/lost-changes.ts';
 import { ManagerError } from '../state/errors.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ClusterSide } from '../state/recovery.ts';
@@ -173,7 +174,8 @@ export interface SessionApiDeps {
   /** The API for people, as other managers hand it on. */
   readonly api: (request: Request) => Response | Promise<Response>;
   readonly invite: Invite;
-  readonly side: () => ClusterSide;
+  readonly side: (nodeId: string) => ClusterSide;
+  readonly inventory: () => Inventory;
   readonly log: Log;
 }
 
@@ -257,8 +259,12 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     return context.json(await networkRequests.answer(request));
   });
   app.get('/weft/v1/recovery', (context) => {
-    admission.authenticateHolder(peerOf(context));
-    return context.json(deps.side());
+    const { nodeId } = admission.authenticateHolder(peerOf(context));
+    return context.json(deps.side(nodeId));
+  });
+  app.get('/weft/v1/recovery/inventory', (context) => {
+    admission.authenticateFormerManager(peerOf(context));
+    return context.json(deps.inventory());
   });
   app.post('/weft/v1/leave', async (context) => {
     await dispatcher.leave(nodeOf(context).id);

@@ -17,6 +17,8 @@
  * - `POST /weft/v1/certificate` {@link CertificateRequest} -> {@link CertificateResponse}
  * - `POST /weft/v1/leave` -> 204
  * - `GET  /weft/v1/recovery` -> {@link ClusterSide}; also for a node that the cluster does not know
+ * - `POST /weft/v1/recovery` {@link RecoveredSide} -> 204; from a recovered cluster to a manager of an earlier one
+ * - `GET  /weft/v1/recovery/inventory` -> {@link Inventory}; for managers of this cluster and of an earlier one
  * - `POST /weft/v1/invitation` -> what a node that has become a manager needs for that; for managers alone
  * - `/weft/v1/api/…`: a request of people that another manager hands on; for managers alone
  *

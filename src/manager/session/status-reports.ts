@@ -35,7 +35,7 @@ export function applyReport(
   if (describesAnew(node, report)) {
     const description = report.description ?? node.description;
     const { portConflicts, gossipKeys } = report;
-    const { gossipKeys: _, advertiseAddress: __, isAddressMissing: ___, ...rest } = node;
+    const { gossipKeys: _, awaited: __, isAddressMissing: ___, ...rest } = node;
     const keys = gossipKeys === undefined ? {} : { gossipKeys };
     const address = addressFields(node, report);
     const told = { description, portConflicts, ...keys, ...address };
@@ -89,6 +89,7 @@ function describesAnew(node: NodeRecord, report: StatusReport): boolean {
   const { description = node.description, portConflicts, gossipKeys } = report;
   const { advertiseAddress, isAddressMissing } = addressFields(node, report);
   return (
+    node.awaited !== undefined ||
     advertiseAddress !== node.advertiseAddress ||
     isAddressMissing !== node.isAddressMissing ||
     JSON.stringify(gossipKeys) !== JSON.stringify(node.gossipKeys) ||

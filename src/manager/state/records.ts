@@ -50,6 +50,17 @@ export interface ClusterRecord extends ObjectRecord {
   readonly autolock?: boolean;
   /** Last recovery; absent in a cluster that was never forced or restored. */
   readonly recovery?: Recovery;
+  /** Recoveries before the last one, oldest first. */
+  readonly earlierRecoveries?: readonly Recovery[];
+  /** Nodes that the cluster had at its recoveries. An entry outlives the removal of its node. */
+  readonly formerNodes?: readonly FormerNode[];
+}
+
+/** A node as the cluster had it at a recovery. */
+export interface FormerNode {
+  readonly id: string;
+  /** `host:port`; absent if the node was a worker. */
+  readonly managerAddress?: string;
 }
 
 /** How the nodes of a cluster gossip. Whether they encrypt is told by the keys that there are. */
@@ -94,6 +105,16 @@ export interface NodeRecord extends ObjectRecord {
   readonly portConflicts: readonly PortConflict[];
   /** The keys of gossip that it has confirmed; absent before, and if its agent knows none. */
   readonly gossipKeys?: GossipKeysReport;
+  /** Present from a recovery of the cluster until the node's first report. */
+  readonly awaited?: AwaitedNode;
+}
+
+/** A node that has not reported since the cluster was recovered. */
+export interface AwaitedNode {
+  /** Role of the node before the recovery. */
+  readonly role: NodeRole;
+  /** Time until which the node keeps its tasks, in milliseconds since the Unix epoch. Absent: heartbeats decide. */
+  readonly untilMs?: number;
 }
 
 /** The containers of one node whose labels name services. */

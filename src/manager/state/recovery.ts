@@ -22,17 +22,19 @@ export interface ClusterSide {
   readonly recovery?: Recovery;
   /** `host:port` of the managers. */
   readonly managers: readonly string[];
+  /** True if the cluster had the asking node at a recovery, and has removed the node since. */
+  readonly isRemoved?: true;
 }
 
 /** A cluster that was recovered. */
-export type RecoveredSide = Required<ClusterSide>;
+export type RecoveredSide = Required<Pick<ClusterSide, 'recovery' | 'managers'>>;
 
 /** Latest time that a `Date` can hold. */
 const TIME_MS_MAX = 8_640_000_000_000_000;
 /** Maximum number of managers that one host tells another one. */
 const MANAGERS_MAX = 64;
 
-const recoverySchema: z.ZodType<Recovery> = z.object({
+export const recoverySchema: z.ZodType<Recovery> = z.object({
   atMs: z.int().min(1).max(TIME_MS_MAX),
   id: z.string().regex(/^[0-9a-z]{1,64}$/),
   kind: z.enum(['force', 'restore']),
@@ -44,6 +46,7 @@ const managersSchema = z.array(z.string().max(300)).max(MANAGERS_MAX);
 
 export const clusterSideSchema: z.ZodType<ClusterSide> = z.object({
   recovery: recoverySchema.exactOptional(),
+  isRemoved: z.literal(true).exactOptional(),
   managers: managersSchema,
 });
 
@@ -62,6 +65,6 @@ export function isBefore(recovery: Recovery | undefined, other: Recovery | undef
 
 /** Describes a recovery for people: `restored on host1 at 2026-01-31T12:00:00Z`. */
 export function describeRecovery({ kind, hostname, atMs }: Recovery): string {
-  const verb = kind === 'restore' ? 'restored' : 'forced to go on';
+  const verb = kind === 'restore' ? 'restored' : 'forced';
   return `${verb} on ${hostname} at ${new Date(atMs).toISOString().replace(/\.\d+Z$/, 'Z')}`;
 }

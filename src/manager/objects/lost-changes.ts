@@ -1,0 +1,78 @@
+import { z } from 'zod';
+import { clusterOf } from '../state/cluster.ts';
+import type { ClusterState, StateView } from '../state/cluster-state.ts';
+import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/keys.ts';
+import { type Recovery, recoverySchema } from '../state/recovery.ts';
+import { recoveriesOf } from './recover-cluster.ts';
+
+/** Tables of the objects that people create, change and remove. */
+const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
+
+/** Origin and objects of a recovered cluster. A superseded manager compares its own state with them. */
+export interface Inventory {
+  readonly recoveries: readonly Recovery[];
+  /** Objects that the cluster has from before its last recovery. */
+  readonly objects: readonly {
+    readonly table: NamedTable;
+    readonly id: string;
+    readonly name: string;
+    readonly createdAtMs: number;
+  }[];
+}
+
+export const inventorySchema: z.ZodType<Inventory> = z.object({
+  recoveries: z.array(recoverySchema),
+  objects: z.array(
+    z.object({ table: z.enum(TABLES), id: z.string(), name: z.string(), createdAtMs: z.number() }),
+  ),
+});
+
+/** Builds the {@link Inventory} of a cluster. */
+export function inventoryOf(view: StateView): Inventory {
+  const cluster = clusterOf(view);
+  const objects = TABLES.flatMap((table) =>
+    Array.from(view.all(table))
+      .filter(({ createdAtMs }) => createdAtMs < (cluster.recovery?.atMs ?? 0))
+      .map((record) => ({
+        table,
+        id: record.id,
+        name: nameOf(record),
+        createdAtMs: record.createdAtMs,
+      })),
+  );
+  return { recoveries: recoveriesOf(cluster), objects };
+}
+
+/** Names the changes of `state` that a recovered cluster lacks: `services: web, db`, `removal of secrets: key`. */
+export function lostChanges(state: ClusterState, recovered: Inventory): readonly string[] {
+  const own = recoveriesOf(clusterOf(state));
+  const theirs = without(recovered.recoveries, own);
+  // The two states are the same up to the first recovery that only one of them has.
+  const forks = [...theirs, ...without(own, recovered.recoveries)];
+  const commonRevision = Math.min(...forks.map(({ revision }) => revision));
+  const forkedAtMs = Math.min(...forks.map(({ atMs }) => atMs));
+  const objects = TABLES.flatMap((table) => {
+    const changed = Array.from(state.all(table))
+      .filter(({ id }) => state.revisionOf(recordKey(table, id)) > commonRevision)
+      .map(nameOf);
+    const removed = recovered.objects
+      .filter((object) => object.table === table && object.createdAtMs < forkedAtMs)
+      .filter(({ id }) => state.find(table, id) === undefined)
+      .map(({ name }) => name);
+    return [...listed(table, changed), ...listed(`removal of ${table}`, removed)];
+  });
+  const hasSettings = state.revisionOf(CLUSTER_KEY) > commonRevision;
+  return hasSettings ? [...objects, 'cluster: settings or join tokens'] : objects;
+}
+
+function without(all: readonly Recovery[], others: readonly Recovery[]): readonly Recovery[] {
+  return all.filter(({ id }) => !others.some((other) => other.id === id));
+}
+
+function listed(heading: string, names: readonly string[]): readonly string[] {
+  return names.length === 0 ? [] : [`${heading}: ${names.toSorted().join(', ')}`];
+}
+
+function nameOf(record: Tables[NamedTable]): string {
+  return 'name' in record ? record.name : (record.spec.Name ?? record.id);
+}

@@ -1,0 +1,34 @@
+import { clusterOf } from '../state/cluster.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { NodeRecord } from '../state/records.ts';
+import { describeRecovery, type Recovery } from '../state/recovery.ts';
+import { managerAddress } from './managers.ts';
+
+/** Lists the nodes that need an administrator, each with the command that helps. */
+export function nodeWarnings(view: StateView): readonly string[] {
+  const { recovery } = clusterOf(view);
+  return Array.from(view.all('nodes'))
+    .filter(({ hasLeft }) => hasLeft !== true)
+    .flatMap((node) => [recovery && absenceWarning(node, recovery)])
+    .filter((warning) => warning !== undefined)
+    .sort();
+}
+
+function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefined {
+  const { awaited, state } = node;
+  if (awaited === undefined || state === 'ready') return undefined;
+  const { hostname } = node.description;
+  const absence = `has not returned since the cluster was ${describeRecovery(recovery)}`;
+  const removal = `If the host is lost: weft node rm --force ${node.id}`;
+  if (awaited.role === 'manager') {
+    return (
+      `Former manager ${hostname} (${managerAddress(node)}) ${absence}. ` +
+      `It may manage the earlier cluster until it meets this one: connect its host, or stop its agent. ${removal}`
+    );
+  }
+  const deadline =
+    state === 'down' || awaited.untilMs === undefined
+      ? ''
+      : ` Its tasks are replaced after ${new Date(awaited.untilMs).toISOString()}.`;
+  return `Node ${hostname} ${absence}.${deadline} Run the command of "weft join-token worker" on it. ${removal}`;
+}
