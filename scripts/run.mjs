@@ -92,6 +92,7 @@ const SLOW = [
   'test/manager/wrong-input.test.ts',
   'test/node/recorded-states.test.ts',
   'test/node/readiness.test.ts',
+  'test/node/recovery-model.test.ts',
   'test/node/table-model.test.ts',
   'test/noise/secure-channels.test.ts',
   'test/routing-mesh/flow-table-reader.test.ts',

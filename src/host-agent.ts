@@ -143,6 +143,8 @@ export class HostAgent {
       hasStarted: () => membership.hasStarted(),
       isInCluster: () => membership.identity !== undefined,
       obstacle: () => membership.obstacle,
+      standing: () => membership.standing,
+      recovery: () => membership.recovery,
       init: (request) => membership.init(request),
       join: (request) => membership.join(request),
       leave: (force) => membership.leave(force),
@@ -198,6 +200,6 @@ function managerApiFor(
   path: string,
   manager: Membership['manager'],
 ): ManagerHost['api'] | undefined {
-  if (manager === undefined || manager.isLocked) return undefined;
+  if (manager === undefined || manager.isLocked || manager.isLeaving) return undefined;
   return manager.isReady || !OF_HOST.has(path) ? manager.api : undefined;
 }

@@ -132,7 +132,11 @@ export interface Node extends Versioned {
     /** The node has no interface with `Addr`. */
     readonly AddrMissing?: boolean;
   };
-  readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability?: string } | null;
+  readonly ManagerStatus?: {
+    readonly Leader?: boolean;
+    readonly Reachability?: string;
+    readonly State?: string;
+  } | null;
 }
 
 export interface IpamConfig {
@@ -454,7 +458,7 @@ export interface AgentStatus {
 
 /** How a host's manager stands. */
 export interface ManagerStanding {
-  /** `leading`, `following`, `waiting` or `locked`. */
+  /** `leading`, `following`, `starting`, `waiting` or `locked`. */
   readonly state?: string;
   /** What it waits for. */
   readonly reason?: string;
@@ -475,6 +479,7 @@ export interface StoreStatus {
     readonly isLeader?: boolean;
     /** `reachable`, `unreachable` or `unknown`. */
     readonly reachability?: string;
+    readonly state?: string;
   }[];
 }
 

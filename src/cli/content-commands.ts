@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
 import { toBase64 } from '../core/base64.ts';
+import { humanDuration } from '../core/durations.ts';
 import type { ContentKind } from './agent-client.ts';
 import type { Content } from './api-types.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
-import { humanDuration } from './durations.ts';
 import { refused } from './errors.ts';
 import { filter, toFilters } from './filters.ts';
 import { readInputFile } from './input-file.ts';

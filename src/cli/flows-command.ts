@@ -1,6 +1,6 @@
+import { shortDuration } from '../core/durations.ts';
 import type { Flow } from './api-types.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { shortDuration } from './durations.ts';
 import { listFormat, printRecords, shortId } from './output.ts';
 import { formatTable } from './table.ts';
 import { integer, nonEmpty } from './values.ts';

@@ -1,7 +1,7 @@
+import { humanDuration } from '../core/durations.ts';
 import type { AgentClient } from './agent-client.ts';
 import type { GossipKeys } from './api-types.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { humanDuration } from './durations.ts';
 import { refused } from './errors.ts';
 import { addListOptions, type Column, type ListOptions, printList, type Row } from './output.ts';
 import type { Terminal } from './terminal.ts';

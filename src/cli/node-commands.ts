@@ -192,7 +192,7 @@ function nodeState({ Status: status }: Node): string {
 
 function managerStatus({ ManagerStatus: status }: Node): string {
   if (status === undefined || status === null) return '';
-  return status.Leader === true ? 'Leader' : capitalise(status.Reachability ?? '');
+  return status.Leader === true ? 'Leader' : capitalise(status.State ?? status.Reachability ?? '');
 }
 
 async function inspectNodes(

@@ -69,7 +69,7 @@ function formatStore(status: StoreStatus): string {
   ] as const;
   const rows = managers.map(({ id = '', hostname = '', address = '', ...other }) => [
     ...[id, hostname, address],
-    other.isLeader === true ? 'Leader' : capitalise(other.reachability ?? ''),
+    other.isLeader === true ? 'Leader' : capitalise(other.state ?? other.reachability ?? ''),
   ]);
   const table = formatTable(['ID', 'HOSTNAME', 'ADDRESS', 'MANAGER STATUS'], rows);
   return (

@@ -4,6 +4,7 @@ import { remoteAuthority } from '../io/pki/remote-authority.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import type { JoinRequest, JoinResponse } from '../manager/session/session-protocol.ts';
 import { invalid } from '../manager/state/errors.ts';
+import { clockFault } from './clock-offset.ts';
 import { LocalApiError } from './local-api-error.ts';
 
 /**
@@ -27,7 +28,8 @@ export async function askToJoin(
       const trust = await remoteAuthority(splitHostPort(manager, MANAGER_PORT), digest);
       return await new ManagerClient(manager, () => ({ ...before, trust })).join(request);
     } catch (error) {
-      last = error instanceof Error ? error : new Error(String(error));
+      const message = error instanceof Error ? error.message : String(error);
+      last = new Error((await clockFault(error, manager)) ?? message, { cause: error });
       if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') continue;
       if (error.detail.status === UNAUTHORIZED) throw invalid(error.message, 'JoinToken', error);
       break;

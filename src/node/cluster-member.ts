@@ -3,7 +3,7 @@ import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../io/system.ts';
-import type { AssignmentSet } from '../manager/session/session-protocol.ts';
+import type { AssignmentSet, ReportedManagerState } from '../manager/session/session-protocol.ts';
 import type { HostEngine } from './host-engine.ts';
 import type { HostOptions } from './host-options.ts';
 import type { HostReconciler } from './host-reconciler.ts';
@@ -17,6 +17,7 @@ import { NodeCertificate } from './node-certificate.ts';
 import type { NodeHome } from './node-home.ts';
 import { NodeRecovery } from './node-recovery.ts';
 import type { ManagerHostOptions } from './running-manager.ts';
+import type { ManagerStanding } from './store-report.ts';
 
 /** What a {@link ClusterMember} works with. */
 export interface ClusterMemberDeps {
@@ -35,6 +36,15 @@ export interface ClusterMemberDeps {
 
 /** Before a role that could not be taken up is tried again. */
 const ROLE_RETRY_MS = 1_000;
+
+/** States that the leader gets, by the standing of this host's manager. */
+const REPORTED_STATES: Readonly<Record<ManagerStanding['state'], ReportedManagerState>> = {
+  leading: 'reachable',
+  following: 'reachable',
+  locked: 'locked',
+  starting: 'starting',
+  waiting: 'unreachable',
+};
 
 /** Who a host is in its cluster. */
 export interface MemberFacts {
@@ -56,6 +66,9 @@ export class ClusterMember {
   #identity: Identity;
   #node: Node | undefined;
   #manager: ManagerHost | undefined;
+  /** Reason why the last attempt to become a manager failed. */
+  #promotionFailure: string | undefined;
+  #roleRetry: NodeJS.Timeout | undefined;
   /** Ends with this host's part in the cluster, and before whoever is in the way of that. */
   readonly #ending = new AbortController();
 
@@ -128,6 +141,14 @@ export class ClusterMember {
     return this.#manager;
   }
 
+  /** State of this host's manager, from its promotion on; undefined on a worker. */
+  get standing(): ManagerStanding | undefined {
+    if (this.#manager !== undefined || this.#identity.role !== 'manager')
+      return this.#manager?.standing;
+    const reason = this.#promotionFailure;
+    return { state: 'starting', ...(reason !== undefined && { reason }) };
+  }
+
   /** What this host asks of managers by itself. */
   get requests(): ManagerRequests {
     return new ManagerRequests({
@@ -144,10 +165,26 @@ export class ClusterMember {
   /** Takes up the manager that this host had under the last agent, if it had one. */
   async resumeManager(): Promise<void> {
     const { role, nodeId } = this.#identity;
-    if (role !== 'manager') return;
-    const { ManagerHost } = await loadManager();
-    const { identity } = this.certificate;
-    this.#manager = await ManagerHost.open(this.#managerOptions(), identity, nodeId);
+    if (role === 'manager') {
+      const { ManagerHost } = await loadManager();
+      const options = this.#managerOptions();
+      // The last agent may have ended in the middle of a promotion.
+      const hasOthers = (this.#node?.assignments?.managers.length ?? 0) > 1;
+      if (hasOthers && !(await ManagerHost.hasState(options))) this.retryRole();
+      else this.#manager = await ManagerHost.open(options, this.certificate.identity, nodeId);
+    }
+    if (role !== this.certificate.owner.role) this.retryRole();
+  }
+
+  /** Starts the session. Call it once this host's own manager listens, which the session may ask first. */
+  connect(): void {
+    this.#node?.session.start(this.likelyManagers);
+  }
+
+  /** Takes up the role of the certificate in the background, as soon as that is possible. */
+  retryRole(): void {
+    clearTimeout(this.#roleRetry);
+    this.#roleRetry = setTimeout(() => void this.#keepFollowingRole(), ROLE_RETRY_MS).unref();
   }
 
   /**
@@ -164,7 +201,19 @@ export class ClusterMember {
       this.#manager = undefined;
     }
     const { signal } = this.#ending;
-    this.#manager = await followRole(this.#manager, this.#managerOptions(), this.#identity, signal);
+    try {
+      this.#manager = await followRole(
+        this.#manager,
+        this.#managerOptions(),
+        this.#identity,
+        signal,
+      );
+      this.#promotionFailure = undefined;
+    } catch (error) {
+      this.#promotionFailure = error instanceof Error ? error.message : String(error);
+      throw error;
+    }
+    this.#node?.session.managerChanged();
   }
 
   /** This host is about to stop, or to leave: it does not wait any longer for others to let it be a manager. */
@@ -208,6 +257,10 @@ export class ClusterMember {
         ...{ clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, log, engine, onFailure, onRemoved },
         ...{ reconciler, certificate: this.certificate },
         recoveries: this.recovery.watch,
+        managerState: () => {
+          const { standing } = this;
+          return standing === undefined ? 'none' : REPORTED_STATES[standing.state];
+        },
         onAssigned: (assignments, before) => this.#assigned(assignments, before),
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },
@@ -266,7 +319,7 @@ export class ClusterMember {
     } catch (error) {
       if (this.#node === undefined || this.#ending.signal.aborted) return;
       log.warn({ error: String(error) }, 'cannot change over to the role of this node yet');
-      setTimeout(() => void this.#keepFollowingRole(), ROLE_RETRY_MS).unref();
+      this.retryRole();
     }
   }
 }

@@ -10,6 +10,8 @@ import type { PeerTunnels } from '../io/etcd/peer-tunnels.ts';
 import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../io/manager-client.ts';
 import { tlsClientOptions } from '../io/pki/tls-options.ts';
 import { agreeToUpgrade, connectUpgraded } from '../io/upgrade.ts';
+import { preconditionFailed } from '../manager/state/errors.ts';
+import type { NodeRecord } from '../manager/state/records.ts';
 import type { Peer } from '../pki/peer.ts';
 import type { ManagerHome } from './manager-home.ts';
 import { type ManagerPeer, ManagerPeers } from './manager-peers.ts';
@@ -125,29 +127,46 @@ export class EtcdMembers {
   }
 
   /**
-   * Lets a node's member in, which has no data.
+   * Lets a node's member in, which has no data. etcd takes no member while another one is down. So managers that are
+   * down lose their members first, and get new ones when they return.
    *
-   * @returns the names that it starts with
-   * @throws {StoreError} STORE_NO_QUORUM if others are joining, or one that is down keeps it out
+   * @returns the names that the member starts with
+   * @throws {StoreError} STORE_NO_QUORUM if others are joining; {ManagerError} PRECONDITION if managers are locked
    */
-  async invite(name: string): Promise<readonly string[]> {
+  async invite(name: string, managers: readonly NodeRecord[]): Promise<readonly string[]> {
     const roster = await this.#roster();
+    const others = managers.filter(({ id }) => id !== name && id !== this.#name);
+    const lost = others.filter(({ state }) => state === 'down').map(({ id }) => id);
     const deadlineMs = performance.now() + INVITATION_TIMEOUT_MS;
     for (;;) {
       const answer = await roster.invite(name);
       if (answer.kind === 'invited') return answer.members;
       if (performance.now() > deadlineMs) {
         const reason = answer.kind === 'busy' ? answer.reason : 'its old member is still there';
-        throw new StoreError({
-          code: 'STORE_NO_QUORUM',
-          reason: `node ${name} cannot be a manager yet: ${reason}`,
-        });
+        throw this.#refusal(`node ${name} cannot be a manager yet: ${reason}`, others);
       }
-      if (answer.kind === 'member') {
-        const others = (await roster.list()).filter((member) => member.name !== name);
-        await roster.retain(new Set(others.map((member) => member.name)));
-      } else await delay(INVITATION_RETRY_MS);
+      const unwanted = answer.kind === 'member' ? [name, ...lost] : lost;
+      await roster.remove(new Set(unwanted));
+      await delay(INVITATION_RETRY_MS);
     }
+  }
+
+  /** Names the manager that keeps a new member out, if there is one. */
+  #refusal(reason: string, others: readonly NodeRecord[]): Error {
+    const live = others.filter(({ state }) => state !== 'down');
+    const locked = live.find(({ managerState }) => managerState === 'locked')?.description.hostname;
+    if (locked !== undefined) {
+      return preconditionFailed(
+        `manager ${locked} is locked: run "weft unlock" on it, or "weft node demote ${locked}"`,
+      );
+    }
+    const silent = live.find(
+      ({ id, managerState }) =>
+        managerState === 'unreachable' || this.#options.addressOf(id) === undefined,
+    )?.description.hostname;
+    const advice =
+      silent === undefined ? '' : `. If manager ${silent} is lost: weft node demote ${silent}`;
+    return new StoreError({ code: 'STORE_NO_QUORUM', reason: reason + advice });
   }
 
   /** Gives votes to those who have caught up, and removes those whose nodes are no managers any more. */

@@ -19,8 +19,10 @@ const RETRY_MS = 500;
 export interface LeaderWatchDeps {
   readonly trust: () => ManagerTrust;
   readonly log: Log;
-  /** The leader was there, and is no more. */
-  readonly onDead: (leader: Leader) => void;
+  /** Takes the first pulse of each connection. */
+  readonly onHeard: () => void;
+  /** Acts on a silent leader; the watch goes on afterwards. `wasThere`: the leader answered until now. Never rejects. */
+  readonly onSilent: (wasThere: boolean) => Promise<void>;
 }
 
 /**
@@ -51,11 +53,12 @@ export class LeaderWatch {
       if (signal.aborted) return;
       if (wasThere && !isThere) {
         this.#deps.log.warn({ ...leader }, 'the leading manager does not answer any more');
-        this.#deps.onDead(leader);
-        return;
       }
-      wasThere ||= isThere;
-      if (!isThere) await delay(RETRY_MS, undefined, { signal }).catch(() => {});
+      if (!isThere) {
+        await this.#deps.onSilent(wasThere);
+        await delay(RETRY_MS, undefined, { signal }).catch(() => {});
+      }
+      wasThere = isThere;
     }
   }
 
@@ -72,6 +75,7 @@ export class LeaderWatch {
         signal: AbortSignal.any([signal, silence.signal]),
       });
       for await (const _ of pulses) {
+        if (!isHeard && !signal.aborted) this.#deps.onHeard();
         isHeard = true;
         clearTimeout(timer);
         timer = setTimeout(() => silence.abort(), SILENCE_MS);

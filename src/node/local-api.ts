@@ -13,7 +13,9 @@ import { httpStatusOf, ManagerError } from '../manager/state/errors.ts';
 import type { Insight } from './insight.ts';
 import { insightApi } from './insight-api.ts';
 import { LocalApiError } from './local-api-error.ts';
-import type { StoreReport } from './store-report.ts';
+import { promotionText } from './manager-role.ts';
+import type { RecoveryReport } from './node-recovery.ts';
+import type { ManagerStanding, StoreReport } from './store-report.ts';
 import {
   type BackupRequest,
   backupSchema,
@@ -52,6 +54,10 @@ export interface LocalAgent {
   readonly unlock: (unlockKey: string) => Promise<void>;
   /** Whether this host's manager needs an unlock key. */
   readonly isLocked: () => boolean;
+  /** Returns the state of this host's manager; undefined on a worker. */
+  readonly standing: () => ManagerStanding | undefined;
+  /** Returns the last recovery of this host's cluster. */
+  readonly recovery: () => RecoveryReport | undefined;
   /** Where the cluster's state is, if this host is a manager. */
   readonly store: () => Promise<StoreReport>;
   readonly moveState: (state: InitState) => Promise<void>;
@@ -138,11 +144,26 @@ export function localApi(agent: LocalAgent): Hono {
       case '/version':
         return context.json(agent.version());
     }
-    const absence = agent.isInCluster() ? NOT_A_MANAGER : notInCluster(agent.obstacle());
-    const message = agent.isLocked() ? LOCKED : absence;
-    return context.json({ message }, 503);
+    return refuseAsNoManager(context, agent);
   });
   return app;
+}
+
+/** Says why this host cannot answer for the cluster. Clients wait for a promotion that nothing obstructs. */
+function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
+  if (agent.isLocked()) return context.json({ message: LOCKED }, 503);
+  if (!agent.isInCluster()) return context.json({ message: notInCluster(agent.obstacle()) }, 503);
+  const standing = agent.standing();
+  if (standing?.state === 'starting') {
+    const headers = standing.reason === undefined ? { 'retry-after': '1' } : {};
+    return context.json({ message: promotionText(standing) }, 503, headers);
+  }
+  const { backup, description } = agent.recovery() ?? {};
+  const reason =
+    backup === undefined
+      ? ''
+      : ` This host stopped managing when the cluster was ${description}: see "weft status".`;
+  return context.json({ message: NOT_A_MANAGER + reason }, 503);
 }
 
 /** Advises no new cluster where that would refuse, because this host has files of an earlier one. */

@@ -28,7 +28,7 @@ import { ManagerHome } from './manager-home.ts';
 import type { ManagerPeer } from './manager-peers.ts';
 import { ManagerRecovery } from './manager-recovery.ts';
 import { readBody } from './manager-relay.ts';
-import type { ManagerState, StateSettings } from './manager-state.ts';
+import { type ManagerState, noLeader, type StateSettings } from './manager-state.ts';
 import { type ManagerHostOptions, RunningManager } from './running-manager.ts';
 import { isDamage, restoreAdvice } from './state-advice.ts';
 import { StateHolder } from './state-holder.ts';
@@ -71,6 +71,8 @@ export class ManagerHost {
   readonly #state: StateHolder;
   #server: TlsServer | undefined;
   #isLocked = false;
+  /** True from a promotion until this manager has the state. */
+  #isEntering = false;
   /** `host:port` of the managers that a restored backup names. */
   #formerManagers: readonly string[] = [];
   /** Resolves when it has stood for the leadership for the first time. */
@@ -169,6 +171,11 @@ export class ManagerHost {
     }
   }
 
+  /** Says if this host has files of a cluster's state. */
+  static async hasState({ stateDirectory }: ManagerHostOptions): Promise<boolean> {
+    return await new ManagerHome(stateDirectory).hasState();
+  }
+
   /**
    * Makes this host one more manager of its cluster, which the leading manager has to let it be.
    *
@@ -181,6 +188,7 @@ export class ManagerHost {
     ending: AbortSignal,
   ): Promise<ManagerHost> {
     const host = new ManagerHost(options, nodeId);
+    host.#isEntering = true;
     try {
       await host.serve(options.trust());
       await host.#source.accept(await options.invitation(ending));
@@ -254,6 +262,11 @@ export class ManagerHost {
     return this.#ready.promise;
   }
 
+  /** True once this host has begun to give up its manager. */
+  get isLeaving(): boolean {
+    return this.#state.retirement.aborted;
+  }
+
   /** Whether it has the cluster's state. */
   get isReady(): boolean {
     return this.#state.running?.relay !== undefined;
@@ -287,6 +300,11 @@ export class ManagerHost {
     this.#requireUnlocked();
     const side = await this.recovery.force(this.#nodeId).finally(() => this.#stand());
     void this.#options.recovery()?.watch.follow(side);
+    await this.untilLed();
+  }
+
+  /** Waits until a manager leads. @throws {StoreError} STORE_NO_QUORUM */
+  async untilLed(): Promise<void> {
     await this.#state.required().terms?.whoLeads(LEAD_TIMEOUT_MS);
   }
 
@@ -311,10 +329,13 @@ export class ManagerHost {
   /** What this manager does, or waits for. */
   get standing(): ManagerStanding {
     if (this.#isLocked) return { state: 'locked' };
+    if (this.#state.isStarting) return { state: 'starting' };
     if (this.#state.running === undefined) return { state: 'waiting', reason: this.#state.absence };
     if (this.#state.running.manager.isLeading) return { state: 'leading' };
     const isLed = this.#state.running.terms?.leader !== undefined;
-    return isLed ? { state: 'following' } : { state: 'waiting', reason: 'no manager leads' };
+    return isLed
+      ? { state: 'following' }
+      : { state: 'waiting', reason: noLeader(this.#state.running.state) };
   }
 
   /** Where the cluster's state is, and who the managers are. */
@@ -403,7 +424,8 @@ export class ManagerHost {
       managers: (peers: readonly ManagerPeer[]) => void this.#setPeers(peers),
       unlockKey: (key: string | undefined) => void this.#lock(key),
       lost: (error: unknown) => void this.#state.restart(error),
-      invite: (nodeId: string) => this.#source.invite(nodeId),
+      invite: (nodeId: string) =>
+        this.#source.invite(nodeId, managersOf(this.#state.required().manager.state)),
     };
     return await RunningManager.start(options, state, events).catch((error: unknown) => {
       const isEmpty = error instanceof ManagerError && error.detail.code === 'UNAVAILABLE';
@@ -425,7 +447,7 @@ export class ManagerHost {
 
   /** Once there are a state, and an address to be found at. */
   #stand(): void {
-    const { advertiseAddress, trust, log } = this.#options;
+    const { advertiseAddress } = this.#options;
     const { running } = this.#state;
     if (this.#server === undefined || running === undefined || this.recovery.isForcing) return;
     if (running.terms !== undefined) return;
@@ -434,7 +456,8 @@ export class ManagerHost {
       return;
     }
     const address = formatHostPort(advertiseAddress, this.#server.port);
-    running.stand({ nodeId: this.#nodeId, address }, { trust, log });
+    running.stand({ nodeId: this.#nodeId, address });
+    this.#isEntering = false;
     this.#state.arrive();
     this.#ready.resolve();
     this.#upkeep.start();
@@ -445,7 +468,14 @@ export class ManagerHost {
   }
 
   #refusal(): Response {
-    return Response.json({ message: this.#state.absence }, { status: 503 });
+    const isStarting = this.standing.state === 'starting';
+    const message = this.#isLocked
+      ? 'the manager is locked: "weft unlock" on its host opens it'
+      : this.#state.absence;
+    return Response.json(
+      { message },
+      { status: 503, headers: isStarting ? { 'retry-after': '1' } : {} },
+    );
   }
 
   /** Keeps this host's copy of the state key as the cluster wants it: locked, or not. */
@@ -470,6 +500,8 @@ export class ManagerHost {
         ? this.#pulse()
         : await this.#hear(peer.identity.nodeId, request);
     }
+    // The node has other managers to ask, and must not wait for this one.
+    if (this.#isLocked || this.#isEntering) return this.#refusal();
     const relay = (await this.#state.arrived())?.relay;
     return relay === undefined ? this.#refusal() : await relay.session(request, bindings);
   }

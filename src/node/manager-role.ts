@@ -3,6 +3,7 @@ import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Underlay } from '../io/host-facts.ts';
+import { HttpError } from '../io/http-client.ts';
 import { portHolders } from '../io/linux/listeners.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
@@ -11,11 +12,12 @@ import type { HostOptions } from './host-options.ts';
 import type { Identity } from './identity.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { ManagerHost } from './manager-host.ts';
-import type { ManagerRequests } from './manager-requests.ts';
+import { isRefusal, type ManagerRequests } from './manager-requests.ts';
 import type { ManagerHostOptions } from './running-manager.ts';
+import type { ManagerStanding } from './store-report.ts';
 import type { ChosenAddresses } from './swarm-addresses.ts';
 
-/** How long a host that is to be a manager waits to be let in. */
+/** Timeout for the managers to let a host in. The command line waits longer, so that it gets the reason. */
 const INVITATION_TIMEOUT_MS = 60_000;
 const INVITATION_RETRY_MS = 1_000;
 
@@ -49,6 +51,7 @@ export function managerOptions(
     trust: () => required().certificate.identity,
     addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
     invitation: (signal) => untilInvited(required().requests, log, signal),
+    onStanding: () => member()?.node?.session.managerChanged(),
     recovery: () => member()?.recovery,
     taskLogs: (taskId, options) => member()?.node?.taskLogs(taskId, options),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
@@ -98,6 +101,7 @@ export async function untilInvited(
     try {
       return await abortable(requests.invitation(), signal);
     } catch (error) {
+      if (error instanceof HttpError && isRefusal(error)) throw error;
       if (signal.aborted || SYSTEM_CLOCK.nowMs() > deadlineMs) throw error;
       log.info({ error: String(error) }, 'the managers are asked again to let this one in');
       await abortable(delay(INVITATION_RETRY_MS), signal);
@@ -124,4 +128,10 @@ export function leavingManager(manager: ManagerHost): LocalApiError {
     503,
     `You are attempting to leave the swarm on a node that is participating as a manager. ${consequence}`,
   );
+}
+
+/** Says that a promoted node is no manager yet, and why. @returns undefined if no promotion is under way */
+export function promotionText(standing: ManagerStanding | undefined): string | undefined {
+  if (standing?.state !== 'starting') return undefined;
+  return `The manager of this node is starting: ${standing.reason ?? 'try again in a moment'}`;
 }

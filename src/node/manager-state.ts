@@ -54,6 +54,8 @@ export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'clos
 export interface ManagerState {
   /** Whether managers of other hosts can reach it. */
   readonly isShared: boolean;
+  /** Steps that end a loss of the quorum; absent if weft does not run the store. */
+  readonly quorumAdvice?: string | undefined;
   /** Its values are in clear here. */
   readonly store: Store;
   /** The same as it is kept: sealed. */
@@ -71,6 +73,11 @@ export interface ManagerState {
    */
   stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
   close(): Promise<void>;
+}
+
+/** Says that no manager leads, and what an administrator can do. */
+export function noLeader({ quorumAdvice }: ManagerState): string {
+  return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
 }
 
 /** How managers know the one that leads. */
@@ -109,9 +116,9 @@ export function fileState(
 export async function etcdState(
   settings: EtcdSettings,
   stateKey: Uint8Array,
-  options: { readonly log: Log; readonly baseRevision: number },
+  options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
 ): Promise<ManagerState> {
-  const { log, baseRevision } = options;
+  const { log, baseRevision, quorumAdvice } = options;
   const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
     import('../io/etcd/etcd-client.ts'),
     import('../io/store/etcd.ts'),
@@ -120,6 +127,7 @@ export async function etcdState(
   const { endpoints, prefix, tls, credentials } = settings;
   const client = await EtcdClient.open({
     ...{ endpoints, log },
+    quorumAdvice,
     ...(tls === undefined ? {} : { tls }),
     ...(credentials === undefined ? {} : { credentials }),
   });
@@ -128,6 +136,7 @@ export async function etcdState(
     const store = new SealedStore(etcd, stateKey, new RecordFormats());
     return {
       isShared: true,
+      quorumAdvice,
       ...{ store, sealed: etcd },
       head: () => etcd.head(),
       stand: (value, onChange) =>

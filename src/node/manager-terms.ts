@@ -5,7 +5,7 @@ import type { ManagerTrust } from '../io/manager-client.ts';
 import type { Manager } from '../manager/manager.ts';
 import { announceRecovery } from './former-managers.ts';
 import { LeaderWatch } from './leader-watch.ts';
-import type { Candidacy, Leader, ManagerState } from './manager-state.ts';
+import { type Candidacy, type Leader, type ManagerState, noLeader } from './manager-state.ts';
 
 /** What {@link ManagerTerms} works with. */
 export interface ManagerTermsDeps {
@@ -13,6 +13,8 @@ export interface ManagerTermsDeps {
   readonly state: ManagerState;
   readonly log: Log;
   readonly trust: () => ManagerTrust;
+  /** Called when another manager leads, or none. */
+  readonly onChange: () => void;
 }
 
 /** Makes this host's manager lead when it is its turn, and knows who leads otherwise. */
@@ -22,6 +24,8 @@ export class ManagerTerms {
   readonly #watch: LeaderWatch;
   readonly #candidacy: Candidacy;
   #state: LeadershipState = { kind: 'none' };
+  /** True if the store names a leader that is gone. Without a quorum the store cannot end that leader's lease. */
+  #isLeaderLost = false;
   /** Ends with the present state. */
   #change = Promise.withResolvers<void>();
   /** Ends with the term in which this host's manager leads. */
@@ -32,12 +36,18 @@ export class ManagerTerms {
     const { trust, log, state } = deps;
     this.#deps = deps;
     this.#own = own;
-    this.#watch = new LeaderWatch({ trust, log, onDead: () => void this.#takeOver() });
+    this.#watch = new LeaderWatch({
+      trust,
+      log,
+      onHeard: () => this.#setLost(false),
+      onSilent: (wasThere) => this.#leaderSilent(wasThere),
+    });
     this.#candidacy = state.stand(own, (change) => this.#changed(change));
   }
 
   /** Who leads, as far as is known. */
   get leader(): Leader | undefined {
+    if (this.#isLeaderLost) return undefined;
     if (this.#state.kind === 'following') return this.#state.leader as unknown as Leader;
     return this.#deps.manager.isLeading ? this.#own : undefined;
   }
@@ -59,7 +69,7 @@ export class ManagerTerms {
     for (;;) {
       const leftMs = deadlineMs - performance.now();
       if (leftMs <= 0)
-        throw new StoreError({ code: 'STORE_NO_QUORUM', reason: 'no manager leads' });
+        throw new StoreError({ code: 'STORE_NO_QUORUM', reason: noLeader(this.#deps.state) });
       await Promise.race([this.nextChange(leftMs), outage]);
       if (this.leader !== undefined) return this.leader;
     }
@@ -103,6 +113,7 @@ export class ManagerTerms {
   #changed(state: LeadershipState): void {
     const { manager, log } = this.#deps;
     this.#state = state;
+    this.#isLeaderLost = false;
     this.#term.abort();
     manager.follow();
     if (state.kind === 'leading') void this.#lead(state);
@@ -130,16 +141,31 @@ export class ManagerTerms {
     this.#tell();
   }
 
-  async #takeOver(): Promise<void> {
-    this.#tell(); // nobody is to wait for its answers
-    if (this.#state.kind !== 'following') return;
-    await this.#candidacy.takeOver(this.#state.term).catch((error: unknown) => {
-      this.#deps.log.warn({ error: String(error) }, 'cannot take over yet');
-    });
+  /** Deposes a leader that has fallen silent. A leader that was not reached counts while the store has a quorum. */
+  async #leaderSilent(wasThere: boolean): Promise<void> {
+    const state = this.#state;
+    if (state.kind !== 'following') return;
+    if (wasThere) {
+      this.#setLost(true);
+      await this.#candidacy.takeOver(state.term).catch((error: unknown) => {
+        this.#deps.log.warn({ error: String(error) }, 'cannot take over yet');
+      });
+      return;
+    }
+    const revision = await this.#deps.state.head().catch(() => undefined);
+    if (state !== this.#state) return;
+    this.#setLost(revision === undefined);
+  }
+
+  #setLost(isLost: boolean): void {
+    if (isLost === this.#isLeaderLost) return;
+    this.#isLeaderLost = isLost;
+    this.#tell();
   }
 
   #tell(): void {
     this.#change.resolve();
     this.#change = Promise.withResolvers();
+    this.#deps.onChange();
   }
 }

@@ -2,6 +2,7 @@ import { formatHostPort } from '../core/ip.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
 import { hostRoutes, type Underlay } from '../io/host-facts.ts';
+import { HttpError } from '../io/http-client.ts';
 import { IpCommand } from '../io/linux/ip-command.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
@@ -28,7 +29,7 @@ import { type HostJoinRequest, newJoinRequest } from './join-request.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { ManagerHost } from './manager-host.ts';
 import { ManagerRequests } from './manager-requests.ts';
-import { leavingManager, loadManager, managerOptions } from './manager-role.ts';
+import { leavingManager, loadManager, managerOptions, promotionText } from './manager-role.ts';
 import type { Node } from './node.ts';
 import type { NodeCertificate } from './node-certificate.ts';
 import { NodeHome } from './node-home.ts';
@@ -36,7 +37,7 @@ import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
 import { seekManagers, untilReady } from './seek-managers.ts';
 import { StartGate } from './start-gate.ts';
-import type { StoreReport } from './store-report.ts';
+import type { ManagerStanding, StoreReport } from './store-report.ts';
 import { type ChosenAddresses, chooseAddresses } from './swarm-addresses.ts';
 import type {
   BackupRequest,
@@ -103,6 +104,11 @@ export class Membership {
     return this.#member?.certificate;
   }
 
+  /** State of this host's manager; undefined on a worker. */
+  get standing(): ManagerStanding | undefined {
+    return this.#member?.standing;
+  }
+
   /** Last recovery of this host's cluster; undefined if the host knows of none. */
   get recovery(): RecoveryReport | undefined {
     return this.#member?.recovery.report;
@@ -114,7 +120,8 @@ export class Membership {
     const hasPorts = this.node?.assignments?.services.some(({ ports }) => ports.length > 0);
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
     const others = this.manager?.warnings ?? [];
-    return [this.#obstacle, this.#home.problem, room, ...closed, ...others].filter(
+    const clock = this.node?.session.clock.warning;
+    return [this.#obstacle, this.#home.problem, room, clock, ...closed, ...others].filter(
       (problem) => problem !== undefined,
     );
   }
@@ -185,6 +192,7 @@ export class Membership {
     }
     const member = await this.#enter({ identity, tls, underlay }, threads);
     await member.resumeManager();
+    member.connect();
     this.#starting = undefined;
     void this.#gate.open(member.manager);
   }
@@ -252,6 +260,9 @@ export class Membership {
         const managers = [formatHostPort(addresses.underlay.address, joining.managerPort)];
         const member = await this.#become(joined, { ...addresses, key, managers, manager });
         await manager.serve(member.certificate.identity);
+        await manager.untilLed();
+        member.connect();
+        await untilReady(member.node);
         return joined.nodeId;
       } catch (error) {
         await this.#abandon(manager);
@@ -283,14 +294,23 @@ export class Membership {
       try {
         const managers = request.RemoteAddrs;
         const member = await this.#become(joined, { ...addresses, key, managers });
+        member.connect();
         await untilReady(member.node);
         await member.followRole();
       } catch (error) {
+        if (error instanceof HttpError) throw this.#postponePromotion(error);
         // The managers have let it in already: a node that never was must not stay in their list as ready.
         await this.#tellManagers(request.RemoteAddrs, { ...joined, key });
         throw error;
       }
     });
+  }
+
+  /** Keeps a node that has joined, and that the managers cannot let in as one of them yet. */
+  #postponePromotion(cause: HttpError): LocalApiError {
+    this.#member?.retryRole();
+    const message = `This node has joined, and becomes a manager by itself once this is resolved: ${cause.message}`;
+    return new LocalApiError(503, message, { cause });
   }
 
   /**
@@ -376,7 +396,10 @@ export class Membership {
 
   #requireManager(): ManagerHost {
     if (this.manager !== undefined) return this.manager;
-    throw new LocalApiError(503, 'This node is not a swarm manager');
+    throw new LocalApiError(
+      503,
+      promotionText(this.standing) ?? 'This node is not a swarm manager',
+    );
   }
 
   async #orphan(): Promise<OrphanedState> {

@@ -1,5 +1,9 @@
 import type { Clock, Log, Random } from '../core/capabilities.ts';
-import type { AssignmentSet, NodeDescription } from '../manager/session/session-protocol.ts';
+import type {
+  AssignmentSet,
+  NodeDescription,
+  ReportedManagerState,
+} from '../manager/session/session-protocol.ts';
 import type { GossipKeyFile } from './gossip-key-file.ts';
 import type { HostEngine } from './host-engine.ts';
 import type { HostReconciler } from './host-reconciler.ts';
@@ -21,6 +25,8 @@ export interface NodeDeps {
   readonly onFailure: (error: Error) => void;
   /** Gossip has declared another node dead. */
   readonly onPeerFailed: (nodeId: string) => void;
+  /** Returns the state of this host's manager. */
+  readonly managerState: () => ReportedManagerState;
   /** Takes assignments before the node applies them. */
   readonly onAssigned: (
     assignments: AssignmentSet,

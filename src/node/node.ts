@@ -110,7 +110,7 @@ export class Node {
   }
 
   /**
-   * Starts the node: what ran under an earlier agent is taken over before a manager is asked.
+   * Starts the node: what ran under an earlier agent is taken over. The caller starts the session.
    *
    * @param threads - For the data plane, if they have been made already: as many as there are to be.
    * @throws {Error} if a port is taken or a file is damaged; nothing runs then
@@ -394,6 +394,7 @@ export class Node {
         labelled: () => this.engineSide?.labelReports,
         taskLog: (taskId, logOptions) => this.taskLogs(taskId, logOptions),
         followed: () => recoveries.followed,
+        managerState: this.#deps.managerState,
         assignedRecovery: () => this.assignments?.recovery,
       },
       identity.managers,
@@ -439,7 +440,6 @@ export class Node {
     if (told !== undefined) await this.publishedPorts.publish(told);
     await this.#gossip.start();
     this.peers.join(told?.gossipSeeds ?? []);
-    this.#session.start(this.likelyManagers);
     this.engineSide?.start();
   }
 

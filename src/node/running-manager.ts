@@ -15,7 +15,7 @@ import { HOST_DEVICE } from './host-port.ts';
 import { ownRecords } from './log-answers.ts';
 import type { ManagerPeer } from './manager-peers.ts';
 import { ManagerRelay } from './manager-relay.ts';
-import type { Leader, ManagerState } from './manager-state.ts';
+import { type Leader, type ManagerState, noLeader } from './manager-state.ts';
 import { ManagerTerms } from './manager-terms.ts';
 import type { NodeRecovery } from './node-recovery.ts';
 import { hostFacts } from './status.ts';
@@ -43,6 +43,8 @@ export interface ManagerHostOptions {
   readonly invitation: (signal: AbortSignal) => Promise<unknown>;
   /** Returns this host's part in recoveries; undefined until the host has joined. */
   readonly recovery: () => NodeRecovery | undefined;
+  /** Called when the manager's standing may have changed. */
+  readonly onStanding: () => void;
   readonly taskLogs: TaskLogs;
   /** Names the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
@@ -103,7 +105,7 @@ export class RunningManager {
         nodeId,
         leaderId: () => this.terms?.leader?.nodeId,
         isStateShared: () => state.isShared,
-        warnings: () => this.strangers,
+        warnings: () => (this.terms?.leader === undefined ? [noLeader(state)] : this.strangers),
       },
     );
   }
@@ -130,9 +132,11 @@ export class RunningManager {
   }
 
   /** Begins to stand for the leadership. */
-  stand(own: Leader, { trust, log }: Pick<ManagerHostOptions, 'trust' | 'log'>): ManagerTerms {
+  stand(own: Leader): ManagerTerms {
+    const { trust, log, onStanding: onChange } = this.#options;
     const { manager, state } = this;
-    const terms = new ManagerTerms({ manager, state, trust, log }, own);
+    manager.follow(); // the manager that created the cluster has led without a term
+    const terms = new ManagerTerms({ manager, state, trust, log, onChange }, own);
     this.#terms = terms;
     this.#relay = new ManagerRelay({ manager, state, terms, trust, log });
     return terms;

@@ -1,6 +1,7 @@
 import type { Log } from '../core/capabilities.ts';
 import { HttpError, UNAUTHORIZED } from '../io/http-client.ts';
 import { ManagerClient, type ManagerTrust } from '../io/manager-client.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
 import type { GossipKeysReport } from '../manager/session/gossip-protocol.ts';
 import type {
   AdvertisedAddress,
@@ -8,6 +9,7 @@ import type {
   LabelledContainer,
   LabelRefusal,
   NodeDescription,
+  ReportedManagerState,
   SessionMessage,
   StatusReport,
   TaskStatusReport,
@@ -20,6 +22,7 @@ import {
   type Recovery,
 } from '../manager/state/recovery.ts';
 import { applyChange } from './assignments.ts';
+import { ClockOffset, clockFault } from './clock-offset.ts';
 import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
 import { isRefusal } from './manager-requests.ts';
 import { pause } from './pause.ts';
@@ -70,6 +73,8 @@ export interface SessionDeps {
   /** Containers whose labels name services; undefined while that is not known, or nothing to this node. */
   readonly labelled?: () => readonly LabelledContainer[] | undefined;
   readonly taskLog: ReadTaskLog;
+  /** Returns the state of this host's manager. */
+  readonly managerState?: () => ReportedManagerState;
   /** Returns the recovered cluster that this node follows. Managers of earlier clusters do not count. */
   readonly followed?: () => RecoveredSide | undefined;
   /** Last recovery of the cluster that has assigned anything to this node. */
@@ -81,6 +86,7 @@ export interface SessionDeps {
  * answers it keeps trying, and the node goes on with what it knows.
  */
 export class Session {
+  readonly clock: ClockOffset;
   readonly #deps: SessionDeps;
   readonly #stop = new AbortController();
   /** Ends the pause between two attempts. */
@@ -107,16 +113,16 @@ export class Session {
   #hasOtherLabels = false;
   /** Reason why the last attempt failed. */
   #failure: string | undefined;
-  /** Reason that needs an administrator, until the next session. It says more than the silence of other managers. */
+  /** Refusal by a recovered cluster that lacks this node, until the next session. */
   #refusal: string | undefined;
   /** Managers that {@link Session.seek} has named, and that have not been asked since. */
   #sought: string[] = [];
-  #isUnknown = false;
   #loop: Promise<void> = Promise.resolve();
 
   /** @param managers - `host:port` of those that the node joined by; a session brings the current list. */
   constructor(deps: SessionDeps, managers: readonly string[]) {
     this.#deps = deps;
+    this.clock = new ClockOffset(deps.log);
     this.#managers = managers;
     this.#joinedBy = [...(deps.followed?.()?.managers ?? []), ...managers];
   }
@@ -138,7 +144,7 @@ export class Session {
 
   /** True if a recovered cluster has refused this node, because the node joined an earlier cluster. */
   get isUnknown(): boolean {
-    return this.#isUnknown;
+    return this.#refusal !== undefined;
   }
 
   /** Reason why this node has no session; undefined while it has one. */
@@ -192,6 +198,12 @@ export class Session {
     this.#reportIn(REPORT_DELAY_MS);
   }
 
+  /** Reports the state of this host's manager as soon as a manager listens. */
+  managerChanged(): void {
+    this.#hasNews = true;
+    this.#reportIn(REPORT_DELAY_MS);
+  }
+
   /** Reports what the node says about itself as soon as a manager listens. */
   descriptionChanged(): void {
     this.#hasNewDescription = true;
@@ -218,8 +230,7 @@ export class Session {
       } catch (error) {
         if (await this.#isRemoved(error, manager)) return;
         if (this.#stop.signal.aborted) return;
-        this.#failure = error instanceof Error ? error.message : String(error);
-        this.#deps.log.warn({ manager, error: String(error) }, 'session ended');
+        await this.#failed(error, manager);
       } finally {
         failures = this.#connected === undefined ? failures + 1 : 0;
         this.#disconnected();
@@ -230,6 +241,12 @@ export class Session {
       backoffMs =
         this.#sought.length > 0 ? BACKOFF_MS_MIN : Math.min(BACKOFF_MS_MAX, backoffMs * 2);
     }
+  }
+
+  async #failed(error: unknown, manager: string): Promise<void> {
+    const clock = await clockFault(error, manager);
+    this.#failure = clock ?? (error instanceof Error ? error.message : String(error));
+    this.#deps.log.warn({ manager, error: clock ?? String(error) }, 'session ended');
   }
 
   /** Waits before the next attempt, unless there are new managers to ask. */
@@ -278,7 +295,6 @@ export class Session {
     if (this.#connected !== client) {
       this.#connected = client;
       this.#refusal = undefined;
-      this.#isUnknown = false;
       this.#full = true;
       this.#deps.events.connected(manager);
       this.#reportIn(0);
@@ -354,8 +370,7 @@ export class Session {
     const refusal =
       `The cluster was ${describeRecovery(recovery)}, from a state without this node. ` +
       `To return, run: weft join --token TOKEN ${manager}`;
-    if (!this.#isUnknown) log.error({}, refusal);
-    this.#isUnknown = true;
+    if (!this.isUnknown) log.error({}, refusal);
     this.#refusal = refusal;
     return false;
   }
@@ -390,6 +405,26 @@ export class Session {
     return labelled === undefined ? {} : { labelled };
   }
 
+  /** Converts the times of statuses to the leader's clock, by which people read them. */
+  #onLeaderClock(
+    statuses: readonly TaskStatusReport[],
+  ): Pick<StatusReport, 'tasks' | 'clockOffsetMs'> {
+    const clockOffsetMs = this.clock.ms;
+    if (clockOffsetMs === 0) return { tasks: statuses };
+    const tasks = statuses.map((status) => ({
+      ...status,
+      timestampMs: Math.max(0, status.timestampMs - clockOffsetMs),
+    }));
+    return { tasks, clockOffsetMs };
+  }
+
+  #compareClocks(leaderMs: number | undefined, sentAtMs: number): void {
+    if (leaderMs === undefined) return;
+    const roundTripMs = SYSTEM_CLOCK.nowMs() - sentAtMs;
+    if (this.clock.measure({ leaderMs, ownMs: SYSTEM_CLOCK.epochMs(), roundTripMs }))
+      this.#hasNews = true;
+  }
+
   async #report(): Promise<void> {
     const client = this.#connected;
     if (client === undefined) return;
@@ -398,13 +433,16 @@ export class Session {
     const tasks = full ? this.#deps.allStatuses() : [...this.#changed.values()];
     this.#changed.clear();
     const labelled = this.#labelled(full || this.#hasOtherLabels);
+    const managerState = this.#deps.managerState?.();
     this.#full = false;
     this.#hasNews = false;
     this.#hasNewDescription = false;
     this.#hasOtherLabels = false;
     try {
+      const sentAtMs = SYSTEM_CLOCK.nowMs();
       const response = await client.report({
-        tasks,
+        ...this.#onLeaderClock(tasks),
+        ...(managerState !== undefined && { managerState }),
         portConflicts: this.#deps.portConflicts(),
         gossipKeys: this.#deps.gossipKeys(),
         ...labelled,
@@ -412,6 +450,7 @@ export class Session {
         ...(full ? this.#leases() : {}),
       });
       this.#reportedTo = client;
+      this.#compareClocks(response.nowMs, sentAtMs);
       this.#heartbeatMs = response.heartbeatMs;
       this.#deps.events.labelsRefused?.(response.labelRefusals ?? []);
     } catch (error) {

@@ -10,6 +10,7 @@ const RETRY_MS = 1_000;
 const REPAIR_RETRY_MS = 10_000;
 /** How long a request waits for a manager that is about to have the state. */
 const PATIENCE_MS = 10_000;
+const STARTING = 'the manager is starting';
 
 /** What a {@link StateHolder} works with. */
 export interface StateHolderOptions {
@@ -31,7 +32,7 @@ export class StateHolder {
   readonly #options: StateHolderOptions;
   #running: RunningManager | undefined;
   /** Why there is no state yet, for people. */
-  #absence = 'the manager is starting';
+  #absence = STARTING;
   /** Reason that the log has already, until the state is opened. */
   #reported = '';
   #isDamaged = false;
@@ -57,6 +58,11 @@ export class StateHolder {
   /** Why there is none, for people. */
   get absence(): string {
     return this.#absence;
+  }
+
+  /** True while the state is being opened, and no attempt has failed. */
+  get isStarting(): boolean {
+    return this.#running?.relay === undefined && this.#absence === STARTING;
   }
 
   /** True if the state of this host is missing or damaged. */
@@ -232,6 +238,7 @@ export class StateHolder {
     else {
       this.#running = running;
       this.#isDamaged = false;
+      this.#absence = STARTING;
       this.#reported = '';
       this.#options.onStarted();
     }

@@ -9,6 +9,7 @@ import { type Backup, type BackupSource, restoreBackup, writeBackup } from '../i
 import { checkFinished, copyStore } from '../io/store/copy.ts';
 import { RotatingBackups } from '../io/store/rotating-backups.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
+import type { NodeRecord } from '../manager/state/records.ts';
 import type { Peer } from '../pki/peer.ts';
 import { EtcdMembers } from './etcd-members.ts';
 import type { ManagerHome } from './manager-home.ts';
@@ -34,6 +35,10 @@ const invitationSchema = z.object({
 
 /** Whose state a backup is, and what opens it. */
 export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
+
+const QUORUM_ADVICE =
+  'More than half of the managers must run: start or unlock the others. ' +
+  'If they are lost for good, run "weft init --force-new-cluster" on one that is left';
 
 /** Backups that a manager keeps by itself. */
 const BACKUPS_KEPT = 24;
@@ -205,9 +210,9 @@ export class StateSource {
   }
 
   /** Lets a node be a manager, too. */
-  async invite(nodeId: string): Promise<Json> {
+  async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Json> {
     const settings = await this.#home.settings();
-    const members = await this.#members?.invite(nodeId);
+    const members = await this.#members?.invite(nodeId, managers);
     return {
       settings: JSON.parse(JSON.stringify(settings)),
       stateKey: Buffer.from(await this.#openKey()).toString('base64'),
@@ -343,6 +348,9 @@ export class StateSource {
     const options = { log, baseRevision };
     if (settings.kind === 'etcd') return await etcdState(settings, stateKey, options);
     const endpoint = await (await this.#openMembers()).start(start);
-    return await etcdState({ endpoints: [endpoint], prefix: ETCD_PREFIX }, stateKey, options);
+    return await etcdState({ endpoints: [endpoint], prefix: ETCD_PREFIX }, stateKey, {
+      ...options,
+      quorumAdvice: QUORUM_ADVICE,
+    });
   }
 }

@@ -20,14 +20,14 @@ import type { NodeCertificate } from './node-certificate.ts';
 /** What this host is to a cluster. */
 type HostMembership = Pick<
   Membership,
-  'identity' | 'node' | 'certificate' | 'manager' | 'problems' | 'recovery'
+  'identity' | 'node' | 'certificate' | 'standing' | 'problems' | 'recovery'
 >;
 
 /** What `weft status` shows of this host, in a cluster or not. */
 export async function nodeStatus(
   version: string,
   hostname: string,
-  { identity, node, certificate, manager, problems, recovery }: HostMembership,
+  { identity, node, certificate, standing, problems, recovery }: HostMembership,
 ): Promise<Readonly<Record<string, unknown>>> {
   if (identity === undefined || node === undefined) {
     return { version, problems, node: { hostname }, cluster: undefined };
@@ -48,7 +48,7 @@ export async function nodeStatus(
       ...(node.isAddressMissing ? { isAddressMissing: true } : {}),
     },
     certificate: certificate && certificateStatus(certificate),
-    manager: manager?.standing,
+    manager: standing,
     cluster: {
       id: identity.clusterId,
       managers: node.assignments?.managers ?? identity.managers,

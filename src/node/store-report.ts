@@ -1,5 +1,10 @@
-import { managerAddress, managersOf } from '../manager/objects/managers.ts';
-import type { NodeRecord } from '../manager/state/records.ts';
+import {
+  type ManagerStatus,
+  managerAddress,
+  managerStatusOf,
+  managersOf,
+  reachabilityOf,
+} from '../manager/objects/managers.ts';
 import type { StateSettings } from './manager-state.ts';
 import type { RunningManager } from './running-manager.ts';
 
@@ -8,6 +13,8 @@ export type ManagerStanding =
   | { readonly state: 'leading' | 'following' }
   /** It needs an unlock key. */
   | { readonly state: 'locked' }
+  /** The manager opens the state, or waits to be let in. `reason` is the last refusal. */
+  | { readonly state: 'starting'; readonly reason?: string }
   /** There is no state, or nobody who may change it. */
   | { readonly state: 'waiting'; readonly reason: string };
 
@@ -31,6 +38,7 @@ export interface ManagerReport {
   readonly isLeader: boolean;
   /** As the leader sees it; unknown without one. */
   readonly reachability: 'reachable' | 'unreachable' | 'unknown';
+  readonly state: ManagerStatus;
 }
 
 /** @param running - Undefined while the manager has no state. */
@@ -50,11 +58,8 @@ export function storeReport(
       hostname: node.description.hostname,
       address: managerAddress(node),
       isLeader: node.id === leaderId,
-      reachability: leaderId === undefined ? 'unknown' : reachabilityOf(node),
+      reachability: reachabilityOf(managerStatusOf(node, leaderId)),
+      state: managerStatusOf(node, leaderId),
     })),
   };
-}
-
-function reachabilityOf({ state }: NodeRecord): 'reachable' | 'unreachable' {
-  return state === 'down' ? 'unreachable' : 'reachable';
 }

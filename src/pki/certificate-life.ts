@@ -9,8 +9,15 @@ export const CERTIFICATE_LIFE_MS: number = 90 * 24 * HOUR_MS;
 export const CERTIFICATE_LIFE_MIN_MS: number = HOUR_MS;
 /** A root that is given is good for so long yet (swarmkit `manager/controlapi/ca_rotation.go`). */
 export const ROOT_LIFE_MIN_MS: number = 365 * 24 * HOUR_MS;
-/** Certificates count from so long before they are issued, for nodes whose clocks are slow. */
-export const BACKDATE_MS: number = HOUR_MS;
+/** Maximum time by which a certificate is dated back, for hosts whose clocks are behind. */
+export const BACKDATE_MS: number = 48 * HOUR_MS;
+/** Minimum of that time (swarmkit `ca/certificates.go`). */
+const BACKDATE_MIN_MS = HOUR_MS;
+/**
+ * Ratio of a certificate's life to that time. A host whose clock is behind renews late, and accepts expired certificates
+ * for as long. With a tenth of the life, the renewal still comes before the end.
+ */
+const LIFE_PER_BACKDATE = 10;
 
 /** Renewal comes after this share of a certificate's life at the earliest, and after that at the latest. */
 const RENEWAL_FROM = 0.5;
@@ -41,13 +48,16 @@ export function certificateLifeMs(wishMs: number = CERTIFICATE_LIFE_MS): number 
  * @param lifeMs - How long it is good for from now on.
  */
 export function validityFrom(nowMs: number, lifeMs: number): Validity {
-  return { notBeforeMs: nowMs - BACKDATE_MS, notAfterMs: nowMs + lifeMs };
+  return {
+    notBeforeMs: nowMs - boundedBackdateMs(lifeMs / LIFE_PER_BACKDATE),
+    notAfterMs: nowMs + lifeMs,
+  };
 }
 
 /**
  * When a node asks for its next certificate: after 50 to 80 % of the life of the one that it has, at random, so
- * that nodes which joined together do not renew together. A life starts when the certificate was issued, an hour
- * after it begins to count: swarmkit starts from there instead, and renews one of an hour's life at once.
+ * that nodes which joined together do not renew together. A life starts when the certificate was issued, some
+ * time after it begins to count: swarmkit starts from there instead, and renews one of an hour's life at once.
  *
  * @param askedAtMs - When the node asked for the certificate that it has, if this process did: the next one is
  *   due 5 minutes later at the earliest.
@@ -75,7 +85,13 @@ export function renewalRetryMs(failures: number, validity: Validity, random: Ran
 
 /** When a certificate was issued; one that others have made with a shorter life was not dated back. */
 function issuedAtMs({ notBeforeMs, notAfterMs }: Validity): number {
-  return notAfterMs - notBeforeMs > BACKDATE_MS ? notBeforeMs + BACKDATE_MS : notBeforeMs;
+  const spanMs = notAfterMs - notBeforeMs;
+  if (spanMs <= BACKDATE_MIN_MS) return notBeforeMs;
+  return notBeforeMs + boundedBackdateMs(spanMs / (LIFE_PER_BACKDATE + 1));
+}
+
+function boundedBackdateMs(ms: number): number {
+  return Math.min(BACKDATE_MS, Math.max(BACKDATE_MIN_MS, Math.round(ms)));
 }
 
 function lifeMs(validity: Validity): number {

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import { test } from 'tap';
-import { shortDuration } from '../../src/cli/durations.ts';
+import { shortDuration } from '../../src/core/durations.ts';
 import { PcapngWriter } from '../../src/node/pcapng.ts';
 import { readPcapng } from '../support/pcapng-reader.ts';
 import {

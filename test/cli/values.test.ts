@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { humanDuration } from '../../src/cli/durations.ts';
 import { publishedPorts } from '../../src/cli/published-ports.ts';
 import { formatPairs, formatTable } from '../../src/cli/table.ts';
 import { parseHostAndPort } from '../../src/cli/values.ts';
 import { splitWords } from '../../src/cli/words.ts';
+import { humanDuration } from '../../src/core/durations.ts';
 import { parseDurationNs } from '../../src/core/units.ts';
 
 test('parseDurationNs() reads what Go reads, exactly', (t) => {

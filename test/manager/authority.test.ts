@@ -79,7 +79,7 @@ test('a certificate says who its node is, for as long as the cluster wishes', as
   t.match(own, {
     subject: `${clusterId}/worker/${nodeId}`,
     issuer: root.publicKey,
-    notBeforeMs: nowMs - HOUR_MS,
+    notBeforeMs: nowMs - 48 * HOUR_MS,
     notAfterMs: nowMs + 90 * 24 * HOUR_MS,
   });
   t.same(others, []);

@@ -30,6 +30,8 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
     managerApi: () => undefined,
     isInCluster: () => false,
     obstacle: () => undefined,
+    standing: () => undefined,
+    recovery: () => undefined,
     init: async (request: InitRequest) => {
       asked.push(clusterWishes(request));
       return 'node1';

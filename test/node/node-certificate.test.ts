@@ -6,7 +6,6 @@ import { certificateMaker } from '../../src/io/pki/certificate-maker.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../src/io/pki/tls-identity.ts';
 import type { CertificateAssignment } from '../../src/manager/session/session-protocol.ts';
 import { NodeCertificate } from '../../src/node/node-certificate.ts';
-import { BACKDATE_MS } from '../../src/pki/certificate-life.ts';
 import type { NodeIdentity } from '../../src/pki/node-identity.ts';
 import { FakeTime } from '../support/manager-lab.ts';
 import { TestAuthority } from '../support/tls-manager.ts';
@@ -42,7 +41,7 @@ class Lab {
   private constructor(path: string, identity: TlsIdentity) {
     this.path = path;
     const { notBeforeMs } = certificateMaker().read(identity.certificate);
-    this.time.setClock(notBeforeMs + BACKDATE_MS - this.time.epochMs());
+    this.time.setClock(notBeforeMs + HOUR_MS - this.time.epochMs());
     const tell = (_: object, message: string): void => this.told.add(message);
     const log: Log = { ...SILENT_LOG, info: tell, warn: tell, error: tell };
     this.certificate = new NodeCertificate(

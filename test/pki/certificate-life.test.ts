@@ -24,10 +24,28 @@ test('a life is 90 days, or what the cluster wishes from an hour on', (t) => {
   t.equal(certificateLifeMs(HOUR_MS - 1), 90 * DAY_MS);
   t.equal(certificateLifeMs(0), 90 * DAY_MS);
   t.equal(certificateLifeMs(1_000 * DAY_MS), 1_000 * DAY_MS);
-  t.same(validityFrom(NOW_MS, DAY_MS), {
-    notBeforeMs: NOW_MS - HOUR_MS,
-    notAfterMs: NOW_MS + DAY_MS,
-  });
+  t.end();
+});
+
+test('a certificate is dated back by a tenth of its life, from an hour to two days', (t) => {
+  for (const [lifeMs, backMs] of [
+    [HOUR_MS, HOUR_MS],
+    [10 * DAY_MS, DAY_MS],
+    [90 * DAY_MS, 2 * DAY_MS],
+  ] as const) {
+    t.same(validityFrom(NOW_MS, lifeMs), {
+      notBeforeMs: NOW_MS - backMs,
+      notAfterMs: NOW_MS + lifeMs,
+    });
+  }
+  for (const lifeMs of [10 * HOUR_MS, DAY_MS, 20 * DAY_MS, 90 * DAY_MS]) {
+    const validity = validityFrom(NOW_MS, lifeMs);
+    const behindMs = NOW_MS - validity.notBeforeMs;
+    t.ok(
+      renewalAtMs(validity, MOST) + behindMs < validity.notAfterMs,
+      'the slowest clock renews in time',
+    );
+  }
   t.end();
 });
 

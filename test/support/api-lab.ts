@@ -101,7 +101,7 @@ const STORE: StoreReport = {
   managers: [
     {
       ...{ id: 'node1', hostname: 'alpha', address: '192.0.2.1:2377' },
-      ...{ isLeader: false, reachability: 'unknown' },
+      ...{ isLeader: false, reachability: 'unknown', state: 'unknown' },
     },
   ],
 };
@@ -209,6 +209,8 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     hasStarted: async () => true,
     isInCluster: () => isInCluster,
     obstacle: () => undefined,
+    standing: () => undefined,
+    recovery: () => undefined,
     init: async ({ Spec = {} }) => {
       refuseInCluster();
       readClusterSpec(Spec);

@@ -147,7 +147,8 @@ export class ManagerLab {
       version: '0.1.0',
       host: LAB_HOST,
       nodeId: this.#options.localNodeId ?? (() => undefined),
-      leaderId: () => this.#options.localNodeId?.() ?? this.#firstManager,
+      // The lab's manager leads, also while its own host is no node.
+      leaderId: () => this.#options.localNodeId?.() ?? this.#firstManager ?? 'lab',
       isStateShared: () => this.#options.isStateShared ?? false,
     });
   }

@@ -42,6 +42,8 @@ export interface EtcdClientOptions {
   readonly endpoints: readonly string[];
   readonly tls?: EtcdTls;
   readonly credentials?: EtcdUser;
+  /** Sentence that errors end with while no member knows a leader. */
+  readonly quorumAdvice?: string | undefined;
   readonly log: Log;
   /** How long a call may take with all its attempts; 10 s. */
   readonly timeoutMs?: number;
@@ -270,7 +272,11 @@ export class EtcdClient {
       answering === undefined
         ? { members: [] }
         : await this.callAt(answering, 'Cluster/MemberList', {}).catch(() => ({ members: [] }));
-    const reason = describeOutage(states, members, failureReason(failure));
+    const outage = describeOutage(states, members, failureReason(failure));
+    const { quorumAdvice } = this.#options;
+    const isLeaderless = states.every(({ status }) => (status?.leader ?? '0') === '0');
+    const reason =
+      isLeaderless && quorumAdvice !== undefined ? `${outage}. ${quorumAdvice}` : outage;
     return new StoreError({ code: 'STORE_NO_QUORUM', reason }, { cause: failure });
   }
 

@@ -95,8 +95,19 @@ export class MemberRoster {
    * @returns who is still there and should not be: ask again in a second
    */
   async retain(names: ReadonlySet<string>): Promise<readonly string[]> {
+    return await this.#removeAll(planRemovals(await this.list(), names));
+  }
+
+  /** Removes the named members, with the same care and result as {@link MemberRoster.retain}. */
+  async remove(names: ReadonlySet<string>): Promise<readonly string[]> {
+    const members = await this.list();
+    const kept = members.map(({ name }) => name).filter((name) => !names.has(name));
+    return await this.#removeAll(planRemovals(members, new Set(kept)));
+  }
+
+  async #removeAll(members: readonly RosterMember[]): Promise<readonly string[]> {
     const left: string[] = [];
-    for (const { id, name } of planRemovals(await this.list(), names)) {
+    for (const { id, name } of members) {
       const reason = await this.#unlessPassing(async () => {
         await this.#client.call('Cluster/MemberRemove', { ID: id });
       });

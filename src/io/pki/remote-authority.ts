@@ -1,5 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import { connect, type TLSSocket } from 'node:tls';
+import { shortDuration } from '../../core/durations.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
@@ -7,6 +8,13 @@ import { sha256 } from '../system.ts';
 
 /** A manager that is silent for so long is not there. */
 const TIMEOUT_MS = 10_000;
+/** OpenSSL's codes for a certificate outside its validity. */
+const DATE_FAULTS = ['CERT_NOT_YET_VALID', 'CERT_HAS_EXPIRED'];
+
+interface ManagerAddress {
+  readonly host: string;
+  readonly port: number;
+}
 
 /**
  * Gets the root certificate of a cluster that this host is to join. A manager shows it in the TLS handshake, behind
@@ -18,31 +26,68 @@ const TIMEOUT_MS = 10_000;
  * @throws {HttpError} UNREACHABLE or TIMED_OUT if no manager answers, BAD_REPLY if it has another root
  */
 export async function remoteAuthority(
-  manager: { readonly host: string; readonly port: number },
+  manager: ManagerAddress,
   digest: Uint8Array,
   timeoutMs: number = TIMEOUT_MS,
 ): Promise<string> {
-  const name = `the manager at ${formatHostPort(manager.host, manager.port)}`;
+  const expected = Buffer.from(digest);
+  for (const certificate of await certificatesOf(manager, timeoutMs)) {
+    if (expected.equals(sha256(certificate.raw))) return certificate.toString();
+  }
+  // The first sentence in swarmkit's words, `ca/certificates.go`.
+  throw new HttpError(
+    { code: 'BAD_REPLY' },
+    `remote CA does not match fingerprint. Expected: ${expected.toString('hex')}. The join token is of another cluster than ${nameOf(manager)}`,
+  );
+}
+
+/**
+ * Explains a handshake that failed for the dates of a manager's certificates. The dates serve the message alone.
+ *
+ * @returns undefined if `error` has another cause, or the manager does not answer any more
+ */
+export async function explainDates(
+  error: HttpError,
+  manager: ManagerAddress,
+): Promise<string | undefined> {
+  if (error.detail.code !== 'UNREACHABLE') return undefined;
+  if (!DATE_FAULTS.includes(error.detail.systemCode)) return undefined;
+  const certificates = await certificatesOf(manager, TIMEOUT_MS).catch(() => []);
+  const now = new Date();
+  const start = `Cannot trust ${nameOf(manager)}: the clock of this host says ${now.toISOString()}`;
+  for (const { validFromDate, validToDate } of certificates) {
+    if (now < validFromDate) {
+      const behind = shortDuration(validFromDate.getTime() - now.getTime());
+      return `${start}, and the manager's certificate is valid from ${validFromDate.toISOString()}. This clock is more than ${behind} behind the manager's: set the clock`;
+    }
+    if (now > validToDate) {
+      return `${start}, and the manager's certificate has expired at ${validToDate.toISOString()}. If this clock is ahead, set the clock`;
+    }
+  }
+  return undefined;
+}
+
+/** Reads the certificates of a manager's handshake, without checking them. */
+async function certificatesOf(
+  manager: ManagerAddress,
+  timeoutMs: number,
+): Promise<readonly X509Certificate[]> {
   const socket = connect({
     ...manager,
     servername: ROLE_UNITS.manager,
     minVersion: 'TLSv1.2',
-    rejectUnauthorized: false, // the digest decides
+    rejectUnauthorized: false, // the caller decides
   });
   try {
-    await handshake(socket, name, timeoutMs);
-    const expected = Buffer.from(digest);
-    for (const certificate of shownBy(socket)) {
-      if (expected.equals(sha256(certificate.raw))) return certificate.toString();
-    }
-    // The first sentence in swarmkit's words, `ca/certificates.go`.
-    throw new HttpError(
-      { code: 'BAD_REPLY' },
-      `remote CA does not match fingerprint. Expected: ${expected.toString('hex')}. The join token is of another cluster than ${name}`,
-    );
+    await handshake(socket, nameOf(manager), timeoutMs);
+    return shownBy(socket);
   } finally {
     socket.destroy();
   }
+}
+
+function nameOf({ host, port }: ManagerAddress): string {
+  return `the manager at ${formatHostPort(host, port)}`;
 }
 
 function handshake(socket: TLSSocket, name: string, timeoutMs: number): Promise<void> {

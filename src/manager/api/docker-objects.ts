@@ -1,5 +1,5 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../../core/address.ts';
-import { managerAddress } from '../objects/managers.ts';
+import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import type { NodeDescription } from '../session/session-protocol.ts';
 import {
   ENCRYPTED_OPTION,
@@ -68,20 +68,23 @@ export function nodeObject(
       TLSInfo: tlsInfo(description),
     },
     Status: {
-      State: node.state,
+      // Only a leader hears heartbeats.
+      State: leaderId === undefined && node.state === 'ready' ? 'unknown' : node.state,
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
       ...(node.isAddressMissing === true ? { AddrMissing: true } : {}),
     },
-    ...(node.role === 'manager'
-      ? {
-          ManagerStatus: {
-            ...(node.id === leaderId ? { Leader: true } : {}),
-            Reachability: node.state === 'down' ? 'unreachable' : 'reachable',
-            Addr: managerAddress(node),
-          },
-        }
-      : {}),
+    ...(node.role === 'manager' && { ManagerStatus: managerStatusObject(node, leaderId) }),
+  };
+}
+
+function managerStatusObject(node: NodeRecord, leaderId: string | undefined): DockerObject {
+  const status = managerStatusOf(node, leaderId);
+  return {
+    ...(status === 'leading' && { Leader: true }),
+    Reachability: reachabilityOf(status),
+    ...((status === 'locked' || status === 'starting') && { State: status }),
+    Addr: managerAddress(node),
   };
 }
 

@@ -22,3 +22,30 @@ export function managerAddresses(view: StateView, leaderId: string | undefined):
     .toSorted((a, b) => rank(a) - rank(b))
     .map(managerAddress);
 }
+
+/** State of a manager as people see it. `unknown`: no manager leads, so the records may be out of date. */
+export type ManagerStatus =
+  | 'leading'
+  | 'reachable'
+  | 'locked'
+  | 'starting'
+  | 'unreachable'
+  | 'unknown';
+
+/** Derives the state of a manager from its node's last report. */
+export function managerStatusOf(
+  { id, state, managerState }: NodeRecord,
+  leaderId: string | undefined,
+): ManagerStatus {
+  if (leaderId === undefined) return 'unknown';
+  if (id === leaderId) return 'leading';
+  if (state === 'down') return 'unreachable';
+  if (state === 'unknown' || managerState === 'none') return 'starting';
+  return managerState ?? 'reachable';
+}
+
+/** Maps a state to Docker's `Reachability`. A locked or starting manager cannot take over, so it is unreachable. */
+export function reachabilityOf(status: ManagerStatus): 'reachable' | 'unreachable' | 'unknown' {
+  if (status === 'unknown') return status;
+  return status === 'leading' || status === 'reachable' ? 'reachable' : 'unreachable';
+}

@@ -1,3 +1,4 @@
+import { describeOffset } from '../../core/durations.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
@@ -9,7 +10,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
   return Array.from(view.all('nodes'))
     .filter(({ hasLeft }) => hasLeft !== true)
-    .flatMap((node) => [recovery && absenceWarning(node, recovery)])
+    .flatMap((node) => [recovery && absenceWarning(node, recovery), clockWarning(node)])
     .filter((warning) => warning !== undefined)
     .sort();
 }
@@ -31,4 +32,9 @@ function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefine
       ? ''
       : ` Its tasks are replaced after ${new Date(awaited.untilMs).toISOString()}.`;
   return `Node ${hostname} ${absence}.${deadline} Run the command of "weft join-token worker" on it. ${removal}`;
+}
+
+function clockWarning({ clockOffsetMs, state, description }: NodeRecord): string | undefined {
+  if (clockOffsetMs === undefined || state !== 'ready') return undefined;
+  return `The clock of ${description.hostname} is ${describeOffset(clockOffsetMs)} the leading manager's: synchronise the clocks, for example by NTP`;
 }

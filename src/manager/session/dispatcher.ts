@@ -111,7 +111,7 @@ export class Dispatcher {
   }
 
   /** Opens a node's session; one that is open already ends, and the node counts as ready. */
-  async openSession(nodeId: string): Promise<ReadableStream<Uint8Array>> {
+  async openSession(nodeId: string, request?: AbortSignal): Promise<ReadableStream<Uint8Array>> {
     const { state, writer, clock } = this.#deps;
     // A sign of life, though it may take time to note it: the node must not count as silent meanwhile.
     this.#liveness.heard(nodeId, clock.nowMs());
@@ -121,6 +121,10 @@ export class Dispatcher {
       setNodeState(draft, known, 'ready', '', clock.epochMs());
       return known;
     });
+    // A late request must not replace the session that the node has opened since.
+    if (this.#stopped || request?.aborted === true) {
+      throw new ManagerError({ code: 'UNAVAILABLE' }, 'the session has ended before its start');
+    }
     this.#sessions.get(nodeId)?.end('superseded');
     const session = new Session({
       node,
@@ -159,6 +163,7 @@ export class Dispatcher {
     const labelRefusals = this.#deps.state.find('labelled', node.id)?.refusals ?? [];
     return {
       heartbeatMs: this.#heartbeatMs - earlyMs,
+      nowMs: this.#deps.clock.epochMs(),
       ...(labelRefusals.length === 0 ? {} : { labelRefusals }),
     };
   }

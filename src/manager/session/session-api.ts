@@ -18,6 +18,7 @@ import { type NetworkRequests, networkRequestSchema } from './network-requests.t
 import {
   type CertificateRequest,
   type JoinRequest,
+  MANAGER_STATES,
   type StatusReport,
   TASK_STATES,
   type TaskState,
@@ -138,6 +139,8 @@ const labelledSchema = z.object({
 
 const reportSchema: z.ZodType<StatusReport> = z.object({
   tasks: z.array(taskStatusSchema).max(TASKS_MAX),
+  managerState: z.enum(MANAGER_STATES).exactOptional(),
+  clockOffsetMs: z.int().exactOptional(),
   description: descriptionSchema.exactOptional(),
   advertised: z
     .object({
@@ -235,7 +238,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
   app.get('/weft/v1/session', async (context) => {
     const node = nodeOf(context);
     const headers = { 'content-type': 'application/x-ndjson', 'cache-control': 'no-store' };
-    return new Response(await dispatcher.openSession(node.id), { headers });
+    return new Response(await dispatcher.openSession(node.id, context.req.raw.signal), { headers });
   });
   app.post('/weft/v1/status', async (context) => {
     const node = nodeOf(context);

@@ -490,6 +490,10 @@ export interface TaskStatusReport {
 
 /** What changed on a node; without news it is just a heartbeat. */
 export interface StatusReport {
+  /** Absent from older agents. */
+  readonly managerState?: ReportedManagerState;
+  /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
+  readonly clockOffsetMs?: number;
   /** Statuses that changed since the last report; all of them in the first one of a session. */
   readonly tasks: readonly TaskStatusReport[];
   /** Present when it changed, and in the first report of a session. */
@@ -619,8 +623,14 @@ export interface NetworkWish {
 
 /** The manager has stored the report. */
 export interface StatusResponse {
+  /** The leader's time, in milliseconds since the Unix epoch; absent from older managers. */
+  readonly nowMs?: number;
   /** When the next report is due at the latest, in milliseconds from now. */
   readonly heartbeatMs: number;
   /** What labels of this node's containers do not get, as of the last reconciliation; absent if that is nothing. */
   readonly labelRefusals?: readonly LabelRefusal[];
 }
+
+/** States of a node's own manager. `none`: the node runs no manager. `unreachable`: the manager has lost the store. */
+export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
+export type ReportedManagerState = (typeof MANAGER_STATES)[number];

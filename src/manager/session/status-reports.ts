@@ -32,15 +32,8 @@ export function applyReport(
   const node = draft.find('nodes', nodeId);
   // Removed, or gone by itself, while the report was on its way.
   if (node === undefined || node.hasLeft === true) return;
-  if (describesAnew(node, report)) {
-    const description = report.description ?? node.description;
-    const { portConflicts, gossipKeys } = report;
-    const { gossipKeys: _, awaited: __, isAddressMissing: ___, ...rest } = node;
-    const keys = gossipKeys === undefined ? {} : { gossipKeys };
-    const address = addressFields(node, report);
-    const told = { description, portConflicts, ...keys, ...address };
-    draft.save('nodes', { ...rest, ...told, updatedAtMs: nowMs });
-  }
+  if (describesAnew(node, report))
+    draft.save('nodes', { ...described(node, report), updatedAtMs: nowMs });
   const current = draft.find('nodes', nodeId);
   if (current !== undefined) setNodeState(draft, current, 'ready', '', nowMs);
   if (hasOtherContainers(draft, nodeId, report)) {
@@ -85,11 +78,41 @@ function addressFields(
   return { advertiseAddress: address, ...(isMissing ? { isAddressMissing: true } : {}) };
 }
 
+/** Replaces the fields of a node's record that a report sets. */
+function described(node: NodeRecord, report: StatusReport): NodeRecord {
+  const {
+    gossipKeys: _keys,
+    awaited: _awaited,
+    isAddressMissing: _missing,
+    managerState: _state,
+    clockOffsetMs: _offset,
+    ...rest
+  } = node;
+  const {
+    description = node.description,
+    portConflicts,
+    gossipKeys,
+    managerState,
+    clockOffsetMs,
+  } = report;
+  return {
+    ...rest,
+    description,
+    portConflicts,
+    ...addressFields(node, report),
+    ...(gossipKeys !== undefined && { gossipKeys }),
+    ...(managerState !== undefined && { managerState }),
+    ...(clockOffsetMs !== undefined && { clockOffsetMs }),
+  };
+}
+
 function describesAnew(node: NodeRecord, report: StatusReport): boolean {
   const { description = node.description, portConflicts, gossipKeys } = report;
   const { advertiseAddress, isAddressMissing } = addressFields(node, report);
   return (
     node.awaited !== undefined ||
+    report.managerState !== node.managerState ||
+    report.clockOffsetMs !== node.clockOffsetMs ||
     advertiseAddress !== node.advertiseAddress ||
     isAddressMissing !== node.isAddressMissing ||
     JSON.stringify(gossipKeys) !== JSON.stringify(node.gossipKeys) ||

@@ -10,6 +10,7 @@ import type {
   LabelRefusal,
   NodeDescription,
   PortAssignment,
+  ReportedManagerState,
   TaskState,
 } from '../session/session-protocol.ts';
 import type { ContentSpec } from '../spec/content-spec.ts';
@@ -105,6 +106,10 @@ export interface NodeRecord extends ObjectRecord {
   readonly portConflicts: readonly PortConflict[];
   /** The keys of gossip that it has confirmed; absent before, and if its agent knows none. */
   readonly gossipKeys?: GossipKeysReport;
+  /** State of the node's manager in its last report; absent if its agent reports none. */
+  readonly managerState?: ReportedManagerState;
+  /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
+  readonly clockOffsetMs?: number;
   /** Present from a recovery of the cluster until the node's first report. */
   readonly awaited?: AwaitedNode;
 }

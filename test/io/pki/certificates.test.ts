@@ -32,7 +32,7 @@ test('a root is an authority for 20 years, whenever it is made', async (t) => {
     'root.pem': root.certificate,
   });
   const late = await MAKER.newRoot(Date.UTC(2035, 0, 1));
-  t.match(textOf(late.certificate), 'Not Before: Dec 31 23:00:00 2034 GMT');
+  t.match(textOf(late.certificate), 'Not Before: Dec 30 00:00:00 2034 GMT');
   t.match(
     textOf(late.certificate),
     'Not After : Dec 27 00:00:00 2054 GMT',

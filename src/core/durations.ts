@@ -35,3 +35,8 @@ export function humanDuration(ms: number): string {
   if (days < 730) return `${Math.trunc(days / 30)} months`;
   return `${Math.trunc(days / 365)} years`;
 }
+
+/** Words the offset of a clock, for a sentence that goes on with the other clock: `1h05m behind`, `7s ahead of`. */
+export function describeOffset(offsetMs: number): string {
+  return `${shortDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'behind' : 'ahead of'}`;
+}
