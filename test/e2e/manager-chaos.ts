@@ -1,7 +1,7 @@
 // Managers and workers are killed, restarted, cut off, and run out of disk or jump in time at random, while a service
 // is updated and clients write. Now and then the cluster is forced to go on with one manager, or is restored from a
-// backup. At the end everything must be as it was acknowledged, but for what managers have listed as given up. Run by hand: `npm test` has it
-// only when it is named. CHAOS_SEED and CHAOS_SECONDS make another run of it, or a longer one:
+// backup. At the end everything must be as it was acknowledged, but for what managers have listed as given up.
+// `npm test` has this test only when it is named. CHAOS_SEED and CHAOS_SECONDS make another run of it, or a longer one:
 // `TAP_TIMEOUT=1500 CHAOS_SECONDS=600 npm test -- test/e2e/manager-chaos.ts`.
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
@@ -11,13 +11,14 @@ import { eventually, type LabAgent } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import {
   leaderOf,
+  logOnFailure,
   type ManagedCluster,
   startManagers,
   WriteLedger,
 } from '../support/manager-hosts.ts';
 import { seededRandom } from '../support/manager-lab.ts';
 import { MISHAPS, prepareForMishaps } from '../support/mishaps.ts';
-import { Recoveries } from '../support/recoveries.ts';
+import { Recoveries, watchLeaders } from '../support/recoveries.ts';
 import { statusOf } from '../support/services.ts';
 
 const SEED = Number(process.env.CHAOS_SEED ?? 1);
@@ -44,12 +45,7 @@ test('random mishaps cost neither writes nor tasks', {
   const size = { managers: 3, workers: 2 };
   const cluster = await startManagers(lab, size, undefined, prepareForMishaps);
   const { managers, agents } = cluster;
-  t.teardown(() => {
-    for (const { host, log } of t.passing() ? [] : agents) {
-      const lines = log.split('\n').filter((line) => /"level":[56]0/.test(line));
-      t.comment(`${host.name} says: ${lines.slice(-20).join('\n')}`);
-    }
-  });
+  logOnFailure(t, agents);
   const [first] = managers as [LabAgent];
   await first.weft('network', 'create', 'app');
   await first.weft(
@@ -61,6 +57,9 @@ test('random mishaps cost neither writes nor tasks', {
   t.teardown(() => addresses.end());
   const random = seededRandom(SEED);
   const recoveries = new Recoveries(lab, managers, random);
+  const over = new AbortController();
+  t.teardown(() => over.abort());
+  const rivals = watchLeaders(recoveries, over.signal);
   const done = await trouble(t, cluster, random, recoveries);
   await leaderOf(managers);
   await ledger.nextAcknowledged();
@@ -73,6 +72,11 @@ test('random mishaps cost neither writes nor tasks', {
   );
   t.comment(`${missing.length} writes were given up by recoveries, and listed`);
   await settled(t, agents);
+  over.abort();
+  t.same(await rivals, [], 'no earlier cluster leads again after it has met the recovered one');
+  t.comment(
+    `an earlier cluster stopped ${Math.round(recoveries.longestOverlapMs)} ms after the meeting at the latest`,
+  );
   t.same(await addresses.end(), [], 'no address was given twice at any time');
   await checkPorts(t, agents);
   const counts = Object.groupBy(ledger.writes, ({ outcome }) => outcome);
@@ -93,6 +97,7 @@ async function trouble(
   const done: Record<string, number> = {};
   const untilMs = performance.now() + SECONDS * 1_000;
   for (let turn = 1; performance.now() < untilMs; turn += 1) {
+    await recoveries.oneLeads();
     const leader = await leaderOf(managers);
     await leader
       .weft('service', 'update', '-d', '--env-add', `TURN=${turn}`, 'web')

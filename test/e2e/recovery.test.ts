@@ -1,10 +1,19 @@
 // Clusters that were forced or restored, and the managers of before that come back: one cluster is left.
-import { join } from 'node:path';
+
 import { test } from 'tap';
 import { AddressWatch } from '../support/address-watch.ts';
-import { allReady, eventually, LabAgent } from '../support/cluster.ts';
+import { allReady, eventually, LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
-import { leaderOf, type ManagedCluster, setRole, startManagers } from '../support/manager-hosts.ts';
+import {
+  isManager,
+  join,
+  leaderOf,
+  logOnFailure,
+  type ManagedCluster,
+  setRole,
+  startManagers,
+} from '../support/manager-hosts.ts';
+import { HTTP_PORT, SERVER_COMMAND, statusOf } from '../support/services.ts';
 
 const SLOW_MS = 120_000;
 
@@ -46,12 +55,7 @@ async function oneLeads(agents: readonly LabAgent[], winner: LabAgent): Promise<
     if (agent === winner) continue;
     await eventually(
       `${agent.host.name} is a worker`,
-      async () => {
-        const { Swarm } = (await agent.api.json('GET', '/info')) as {
-          readonly Swarm: { readonly ControlAvailable: boolean };
-        };
-        return Swarm.ControlAvailable ? undefined : true;
-      },
+      async () => ((await isManager(agent)) ? undefined : true),
       SLOW_MS,
     );
   }
@@ -66,9 +70,8 @@ test('a forced cluster takes the place of the one before', {
   const cluster: ManagedCluster = await startManagers(lab, { managers: 3, workers: 1 });
   const { managers, agents } = cluster;
   const [first, second, third] = managers as [LabAgent, LabAgent, LabAgent];
-  t.teardown(() => {
-    for (const { host, log } of t.passing() ? [] : agents) t.comment(host.name, log.slice(-6_000));
-  });
+  logOnFailure(t, agents);
+  await first.api.json('POST', '/secrets/create', { body: { Name: 'old', Data: 'eA==' } });
   await first.weft('network', 'create', 'app');
   await create(first, 'before', 2);
   await runs(first, 'before', 2);
@@ -78,8 +81,14 @@ test('a forced cluster takes the place of the one before', {
   await create(first, 'forced', 3);
   const majority = await leaderOf([second, third]);
   await create(majority, 'given-up', 6);
+  await majority.weft('secret', 'rm', 'old');
   await runs(majority, 'given-up', 6);
   await runs(first, 'forced', 3);
+
+  const warning = /Former manager host2 \(172\.30\.0\.2:2377\) has not returned.*weft node rm/;
+  t.match((await first.weft('node', 'ls')).stderr, warning);
+  t.match((await first.weft('status')).stdout, warning);
+  t.notMatch(first.log, /"level":50/, 'a force logs no error');
 
   const addresses = new AddressWatch(agents);
   t.teardown(() => addresses.end());
@@ -93,13 +102,21 @@ test('a forced cluster takes the place of the one before', {
     'the changes that are given up are listed',
     async () => {
       const logs = [second.log, third.log].join('\n');
-      return logs.includes('"lost":["services: given-up"]') ? logs : undefined;
+      return logs.includes('"lost":["services: given-up","removal of secrets: old"]')
+        ? logs
+        : undefined;
     },
     SLOW_MS,
   );
-  t.match(said, /this manager has stopped: the cluster was forced to go on on host1/);
+  t.match(said, /this manager has stopped: the cluster was forced on host1/);
   t.match(said, /"backup":"[^"]+-outdated-[^"]+"/, 'and kept in a backup');
   t.match(said, /tasks end that the cluster does not have/);
+  t.match(
+    await majority.shows(/Lost changes/, 'status'),
+    /Cluster: +forced on host1.*Lost changes: +services: given-up.*weft init --force-new-cluster --restore /s,
+  );
+  t.match(await majority.refused('node', 'ls'), /the cluster was forced on host1/);
+  t.equal((await first.weft('node', 'ls')).stderr, '', 'the warnings are gone');
 
   for (const agent of [second, third]) {
     await setRole(first, agent, 'manager');
@@ -113,10 +130,11 @@ test('a forced cluster takes the place of the one before', {
     );
   }
 
-  const backup = join(lab.folder, 'backup');
+  const backup = `${lab.folder}/backup`;
   await first.weft('store', 'backup', backup);
   await create(first, 'after-backup', 1);
   await runs(first, 'after-backup', 1);
+  await first.weft('gossip', 'key', 'rotate'); // the restored cluster cannot read this one's gossip
   const restored = new LabAgent(lab, lab.addHost('host9'));
   await restored.start();
   const refusal = await restored.refused('init', '--restore', backup);
@@ -127,4 +145,67 @@ test('a forced cluster takes the place of the one before', {
   await oneLeads([...agents, restored], restored);
   t.same(await serviceNames(restored), ['before', 'forced']);
   t.match(first.log, /the cluster was restored on host9/);
+});
+
+test('nodes return to a restored cluster with their tasks', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 600_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const { manager, agents } = await startCluster(lab, 2);
+  const [, worker] = agents as [LabAgent, LabAgent];
+  const late = new LabAgent(lab, lab.addHost('late'));
+  const restored = new LabAgent(lab, lab.addHost('restored'));
+  logOnFailure(t, [manager, worker, late, restored]);
+  t.notMatch(manager.log, /session ended/, 'the first manager listens before its own node asks');
+  await manager.weft(
+    ...['service', 'create', '--name', 'web', '--runtime', 'process', '-p', `8080:${HTTP_PORT}`],
+    ...['--constraint', 'node.hostname==host2', ...SERVER_COMMAND],
+  );
+  const backup = `${lab.folder}/backup`;
+  await manager.weft('store', 'backup', backup);
+  await Promise.all([late.start(), restored.start()]);
+  await join(manager, late, 'worker');
+  await manager.weft('gossip', 'key', 'rotate');
+  const pids = async () =>
+    (await statusOf(worker)).tasks?.map(({ id, pid, state }) => [id, pid, state]);
+  const before = await pids();
+  await Promise.all([manager.kill(), worker.kill()]);
+
+  await restored.weft('init', '--restore', backup);
+  const list = await restored.shows(/host1 +Down/, 'node', 'ls');
+  t.match(list, /host2 +Unknown.*Node host2 has not returned.*weft join-token worker/s);
+  await worker.start();
+  await join(restored, worker, 'worker');
+  await runs(restored, 'web', 1);
+
+  const token = (await restored.weft('join-token', '-q', 'worker')).stdout.trim();
+  const wrong = token.slice(0, -1) + (token.endsWith('a') ? 'b' : 'a');
+  t.match(await late.refused('join', '--token', wrong, restored.host.address), /token/);
+  t.match(
+    (await late.weft('status')).stdout,
+    /without this node.*weft join --token TOKEN 172\.30\.0\.4/,
+  );
+  await join(restored, late, 'worker');
+  await eventually(
+    'the node that joined after the backup serves the published port',
+    () =>
+      lab
+        .exec(restored.host, ['curl', '-sfm', '2', `http://${late.host.address}:8080/`])
+        .catch(() => undefined),
+    SLOW_MS,
+  );
+
+  await restored.weft('node', 'rm', 'host1');
+  await manager.start();
+  t.match(await manager.shows(/Cluster\n none/, 'status'), /weft init/, 'a removed manager leaves');
+  t.match(manager.log, /-outdated-/, 'and keeps its state in a backup');
+  const nodes = await restored.list('node', 'ls');
+  t.same(
+    nodes.map(({ Hostname }) => Hostname),
+    ['host2', 'late', 'restored'],
+    'no node is listed twice',
+  );
+  t.same(await pids(), before, 'the task has run on');
 });

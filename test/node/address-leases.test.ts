@@ -98,6 +98,7 @@ class World {
   readonly manager = new Manager();
   readonly file: string;
   networks: NetworkAssignment[] = [NET, DUAL, FOR_TASKS];
+  recoveryId: string | undefined;
   #seed: number;
 
   constructor(file: string, seed = 1) {
@@ -111,6 +112,7 @@ class World {
       log: SILENT_LOG,
       random: seededRandom(this.#seed),
       file: this.file,
+      recoveryId: () => this.recoveryId,
       request: (request) => this.manager.ask(request),
       network: (id) => this.networks.find((network) => network.id === id),
     });
@@ -395,4 +397,27 @@ test('whatever is lost, no address has two holders, and in the end all agree', a
   });
   await fc.assert(property, { numRuns: 60 });
   t.ok(runs > 0);
+});
+
+test('a recovered cluster learns the addresses of containers, and gives new spare ones', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const before = await withSpares(world);
+  const { address } = await before.take(NET, {}, { purpose: LABELLED, service: 'web' });
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, before));
+  await before.close();
+  manager.leases.clear();
+  world.recoveryId = 'restored';
+  const leases = await world.agent();
+  leases.use(new Set([NET.id]));
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
+  await leases.close();
+  t.match(
+    manager.held(false).map((id) => manager.leases.get(id)),
+    [{ address, claim: { service: 'web' } }],
+  );
+  t.same(
+    manager.held(true).filter((id) => before.ids.includes(id)),
+    [],
+  );
 });

@@ -129,6 +129,22 @@ export class LabAgent {
     throw new Error(`Expected "weft ${args.join(' ')}" to fail`);
   }
 
+  /** Repeats a `weft` command until its output or its error matches. @returns that text */
+  async shows(pattern: RegExp, ...args: readonly string[]): Promise<string> {
+    let text = '';
+    const look = async (): Promise<string | undefined> => {
+      const { stdout, stderr } = await this.weft(...args).catch((error: Output) => error);
+      text = `${stdout}${stderr}`;
+      return pattern.test(text) ? text : undefined;
+    };
+    return await eventually(String(pattern), look, 120_000).catch((cause: unknown) => {
+      throw new Error(
+        `Expected ${pattern} from "weft ${args.join(' ')}" on ${this.host.name}: ${text}`,
+        { cause },
+      );
+    });
+  }
+
   /** Objects that a list command prints with `--format json`. */
   async list(...args: readonly string[]): Promise<readonly Record<string, string>[]> {
     const { stdout } = await this.weft(...args, '--format', 'json');

@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto';
+import type { Test } from 'tap';
 import { formatHostPort } from '../../src/core/ip.ts';
 import { allReady, eventually, LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
@@ -76,6 +77,21 @@ export async function leaderOf(agents: readonly LabAgent[]): Promise<LabAgent> {
       if (found !== undefined) return found;
     }
     return undefined;
+  });
+}
+
+/** Says if an agent answers as a manager. */
+export async function isManager(agent: LabAgent): Promise<boolean> {
+  const { Swarm } = (await agent.api.json('GET', '/info')) as {
+    readonly Swarm: { readonly ControlAvailable: boolean };
+  };
+  return Swarm.ControlAvailable;
+}
+
+/** Prints the ends of the agents' logs if a test has failed. */
+export function logOnFailure(t: Test, agents: readonly LabAgent[]): void {
+  t.teardown(() => {
+    for (const { host, log } of t.passing() ? [] : agents) t.comment(host.name, log.slice(-8_000));
   });
 }
 

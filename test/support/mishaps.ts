@@ -1,5 +1,6 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { machine } from 'node:os';
 import { promisify } from 'node:util';
 import type { LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
@@ -7,7 +8,7 @@ import type { Lab } from './lab.ts';
 const run = promisify(execFile);
 
 /** Debian's `libfaketime`: it gives a process another wall clock. */
-const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
+const FAKETIME = `/usr/lib/${machine()}-linux-gnu/faketime/libfaketimeMT.so.1`;
 /** What a host has for its state, in MiB: etcd alone takes some 300. */
 const DISK_MIB = 700;
 /** How far clocks jump, forth and back. */
@@ -20,13 +21,17 @@ export interface Mishap {
   readonly begin: (lab: Lab, agent: LabAgent) => Promise<() => Promise<void>>;
 }
 
-/** Gives an agent that has not started a small disk, and a clock of its own if `libfaketime` is installed. */
+/** Gives an agent that has not started a small disk, and a clock of its own. */
 export function prepareForMishaps(agent: LabAgent): void {
   mkdirSync(agent.stateDirectory, { recursive: true });
   const options = ['-t', 'tmpfs', '-o', `size=${DISK_MIB}m,mode=700`];
   execFileSync('mount', [...options, 'weft-test', agent.stateDirectory]);
-  if (!existsSync(FAKETIME)) return;
-  setClock(agent, 0);
+  giveOwnClock(agent, 0);
+}
+
+/** Gives an agent that has not started a clock that is `seconds` ahead. */
+export function giveOwnClock(agent: LabAgent, seconds: number): void {
+  setClock(agent, seconds);
   agent.environment = {
     LD_PRELOAD: FAKETIME,
     FAKETIME_TIMESTAMP_FILE: clockFile(agent),
@@ -90,7 +95,8 @@ function jump(agent: LabAgent, seconds: number): () => Promise<void> {
   return async () => setClock(agent, 0);
 }
 
-function setClock(agent: LabAgent, seconds: number): void {
+/** Sets the clock of an agent that has its own. */
+export function setClock(agent: LabAgent, seconds: number): void {
   writeFileSync(clockFile(agent), `${seconds < 0 ? '' : '+'}${seconds}`);
 }
 
@@ -100,7 +106,7 @@ function clockFile({ stateDirectory }: LabAgent): string {
 }
 
 /** Kills the member of etcd, if the host has one. */
-function killMember({ stateDirectory }: LabAgent): void {
+export function killMember({ stateDirectory }: LabAgent): void {
   const path = `${stateDirectory}/manager/etcd/process`;
   if (!existsSync(path)) return;
   const { pid } = JSON.parse(readFileSync(path, 'utf8')) as { readonly pid: number };

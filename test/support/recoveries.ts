@@ -1,16 +1,21 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import type { AgentStatus } from '../../src/cli/api-types.ts';
 import type { Random } from '../../src/core/capabilities.ts';
 import { eventually, LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
-import { leaderOf, setRole } from './manager-hosts.ts';
+import { isManager, leaderOf, setRole } from './manager-hosts.ts';
 
 /** Timeout of steps that start agents and members of etcd on a busy machine. */
 const WAIT_MS = 180_000;
+/** Interval between two looks at the leaders. */
+const LOOK_MS = 500;
 /** Part of a log line that lists the changes which a recovered cluster does not have. */
 const LOST = /"lost":(\[[^\]]*\])/g;
 
 /** Forces and restores a cluster of several managers, and makes managers of the same hosts again. */
 export class Recoveries {
+  /** Longest time from a meeting of two clusters until the earlier one had no manager. */
+  longestOverlapMs = 0;
   /** Names of all objects that managers have listed as given up. */
   readonly #givenUp = new Set<string>();
   readonly #lab: Lab;
@@ -18,6 +23,7 @@ export class Recoveries {
   readonly #random: Random;
   readonly #spare: LabAgent;
   #backups = 0;
+  #isSplit = false;
 
   constructor(lab: Lab, managers: readonly LabAgent[], random: Random) {
     this.#lab = lab;
@@ -27,9 +33,28 @@ export class Recoveries {
     for (const agent of [...managers, this.#spare]) agent.onLog = (text) => this.#read(text);
   }
 
+  /** True from the start of a recovery until the managers of the earlier cluster have stopped. */
+  get isSplit(): boolean {
+    return this.#isSplit;
+  }
+
+  /** All agents that may manage. */
+  get agents(): readonly LabAgent[] {
+    return [...this.#managers, this.#spare];
+  }
+
   /** Says if a manager has listed an object as given up. */
   isGivenUp(name: string): boolean {
     return this.#givenUp.has(name);
+  }
+
+  /** Waits until exactly one manager leads. */
+  async oneLeads(): Promise<void> {
+    const isOne = async (): Promise<true | undefined> => {
+      const led = await Promise.all(this.agents.map(clusterLedBy));
+      return led.filter((cluster) => cluster !== undefined).length === 1 || undefined;
+    };
+    await eventually('exactly one manager leads', isOne, WAIT_MS);
   }
 
   /** Cuts one manager off, and lets it go on alone while the others go on, too. */
@@ -37,6 +62,7 @@ export class Recoveries {
     const alone = this.#pick();
     this.#lab.setLink(alone.host, false);
     await this.#pause();
+    this.#isSplit = true;
     await alone.weft('init', '--force-new-cluster');
     await this.#pause();
     this.#lab.setLink(alone.host, true);
@@ -52,6 +78,7 @@ export class Recoveries {
     await this.#pause();
     await Promise.all(this.#managers.map((agent) => agent.kill()));
     await this.#spare.start();
+    this.#isSplit = true;
     await this.#spare.weft('init', '--ha', '--restore', backup);
     await Promise.all(this.#managers.map((agent) => agent.start()));
     await this.#reunite(this.#spare);
@@ -76,10 +103,21 @@ export class Recoveries {
   /** Waits until one cluster is left, and promotes the managers of before. */
   async #reunite(winner: LabAgent): Promise<void> {
     const others = this.#managers.filter((agent) => agent !== winner);
+    const metAtMs = performance.now();
+    const latest = await eventually(
+      'the winner leads',
+      async () => await clusterLedBy(winner),
+      WAIT_MS,
+    );
     for (const agent of others) {
-      const isWorker = async () => ((await isManager(agent)) ? undefined : true);
-      await eventually(`${agent.host.name} stops managing`, isWorker, WAIT_MS);
+      const hasStopped = async (): Promise<true | undefined> => {
+        const { recovery } = (await agent.api.json('GET', '/weft/status')) as AgentStatus;
+        return (recovery?.description === latest && !(await isManager(agent))) || undefined;
+      };
+      await eventually(`${agent.host.name} stops managing`, hasStopped, WAIT_MS);
     }
+    this.#isSplit = false;
+    this.longestOverlapMs = Math.max(this.longestOverlapMs, performance.now() - metAtMs);
     for (const agent of others) {
       await eventually(
         `${agent.host.name} is a manager again`,
@@ -109,9 +147,30 @@ export class Recoveries {
   }
 }
 
-async function isManager(agent: LabAgent): Promise<boolean> {
-  const { Swarm } = (await agent.api.json('GET', '/info')) as {
-    readonly Swarm: { readonly ControlAvailable: boolean };
-  };
-  return Swarm.ControlAvailable;
+/** Names the cluster that an agent leads by its last recovery. @returns undefined if the agent does not lead */
+async function clusterLedBy({ api }: LabAgent): Promise<string | undefined> {
+  const { manager, recovery } = (await api
+    .json('GET', '/weft/status')
+    .catch(() => ({}))) as AgentStatus;
+  return manager?.state === 'leading' ? (recovery?.description ?? 'never recovered') : undefined;
+}
+
+/**
+ * Looks for leaders of two clusters until `signal` ends, except while a recovery splits the hosts on purpose.
+ *
+ * @returns a sentence for each pair
+ */
+export async function watchLeaders(
+  recoveries: Recoveries,
+  signal: AbortSignal,
+): Promise<readonly string[]> {
+  const found = new Set<string>();
+  while (!signal.aborted) {
+    const wasSplit = recoveries.isSplit;
+    const led = new Set(await Promise.all(recoveries.agents.map(clusterLedBy)));
+    led.delete(undefined);
+    if (led.size > 1 && !wasSplit && !recoveries.isSplit) found.add([...led].join(' beside '));
+    await delay(LOOK_MS);
+  }
+  return [...found];
 }
