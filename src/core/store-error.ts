@@ -104,8 +104,8 @@ function describe(detail: StoreErrorDetail): string {
       return `Cannot use ${detail.path} as the state key: ${detail.reason}`;
     case 'STORE_NOT_EMPTY':
       return (
-        `Cannot copy a cluster's state into this store: it has ${JSON.stringify(detail.key)}, ` +
-        'expected an empty one'
+        `Cannot put a cluster's state into this store: it has ${JSON.stringify(detail.key)} already, ` +
+        'expected an empty one; give another --etcd-prefix, or enter the cluster that is there with "weft join"'
       );
     case 'STORE_UNFINISHED':
       return (

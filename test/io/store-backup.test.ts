@@ -227,6 +227,16 @@ test('a restore that stops anywhere can be done again, and nobody takes the half
   }
 });
 
+test('a file that cannot be read is refused with the reason', async (t) => {
+  const directory = t.testdir();
+  const missing = join(directory, 'missing');
+  t.equal(
+    (await refusalOf(missing))?.message,
+    `Cannot restore ${missing}: there is no such file, expected a file of "weft store backup" on the agent's host`,
+  );
+  t.match((await refusalOf(directory))?.message, ': it is a directory, expected');
+});
+
 test('a store in use, or the state key of another cluster, is left as it is', async (t) => {
   const directory = t.testdir();
   const path = await smallBackup(t);

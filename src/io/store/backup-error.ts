@@ -2,6 +2,8 @@ import { newerFormat } from '../../core/migration.ts';
 
 /** Why a backup cannot be restored. */
 export type BackupErrorDetail =
+  /** The file is missing, or the system refuses to read the file. */
+  | { readonly code: 'BACKUP_UNREADABLE'; readonly path: string; readonly reason: string }
   /** The file is no backup, or its beginning is damaged. */
   | { readonly code: 'BACKUP_FOREIGN'; readonly path: string }
   /** A later weft wrote it. */
@@ -39,6 +41,8 @@ export class BackupError extends Error {
 
 function describe(detail: BackupErrorDetail): string {
   switch (detail.code) {
+    case 'BACKUP_UNREADABLE':
+      return `${detail.reason}, expected a file of "weft store backup" on the agent's host`;
     case 'BACKUP_FOREIGN':
       return 'it does not begin as a backup of weft, expected a file that weft wrote';
     case 'BACKUP_VERSION':

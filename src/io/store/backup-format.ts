@@ -153,7 +153,7 @@ export async function* readBackupLines(path: string): AsyncGenerator<BackupLine>
 async function* readLines(path: string): AsyncGenerator<Buffer> {
   let begun: Buffer[] = [];
   let begunBytes = 0;
-  for await (const chunk of createReadStream(path, { highWaterMark: READ_BYTES })) {
+  for await (const chunk of readChunks(path)) {
     let start = 0;
     for (let at = chunk.indexOf(NEWLINE); at !== -1; at = chunk.indexOf(NEWLINE, start)) {
       const end = chunk.subarray(start, at + 1);
@@ -168,6 +168,24 @@ async function* readLines(path: string): AsyncGenerator<Buffer> {
     if (begunBytes > LINE_BYTES_MAX) break;
   }
   if (begun.length > 0) yield Buffer.concat(begun);
+}
+
+/** Reasons for the usual errors of the system. */
+const READ_FAULTS: Readonly<Record<string, string>> = {
+  ENOENT: 'there is no such file',
+  EISDIR: 'it is a directory',
+  EACCES: 'the agent may not read it',
+};
+
+/** Reads a file in chunks. @throws {BackupError} BACKUP_UNREADABLE */
+async function* readChunks(path: string): AsyncGenerator<Buffer> {
+  try {
+    yield* createReadStream(path, { highWaterMark: READ_BYTES });
+  } catch (cause) {
+    const { code = '' } = cause as NodeJS.ErrnoException;
+    const reason = READ_FAULTS[code] ?? `it cannot be read (${code})`;
+    throw new BackupError({ code: 'BACKUP_UNREADABLE', path, reason }, { cause });
+  }
 }
 
 function toLine(value: unknown): string {

@@ -92,7 +92,6 @@ export interface Backup extends Omit<BackupHeader, 'stateKey'> {
  *
  * @param secret - As it was for {@link BackupSource}. Not looked at if the backup is not locked.
  * @throws {BackupError} with any code; the message says what to do
- * @throws {Error} of the system if the file cannot be read
  */
 export async function readBackup(path: string, secret?: string): Promise<Backup> {
   let header: BackupHeader | undefined;
