@@ -54,6 +54,13 @@ export class WeftCommand extends Command {
       .replace(/\. Allowed choices are (.*)\.$/, ': expected one of $1')
       .replace(/( is invalid(?: for argument '\S+')?)\. /, '$1: ')
       .replace(/\n\(Did you mean (.*)\?\)/s, ', did you mean $1?')
+      .replace(
+        /^(unknown option '(--[\w-]+)(?:=.*)?').*$/s,
+        (whole, start: string, flag: string) =>
+          this.options.some(({ long }) => long === `${flag}-add`)
+            ? `${start}, did you mean ${flag}-add?`
+            : whole,
+      )
       .replace(/^(unknown command '(\S+)').*$/s, (whole, start: string, name: string) =>
         this.parent === null && Object.hasOwn(KNOWN_ELSEWHERE, name)
           ? `${start}, did you mean ${KNOWN_ELSEWHERE[name]}?`
