@@ -30,6 +30,7 @@ import type {
 import { refused, usageError } from './errors.ts';
 import type { Filters } from './filters.ts';
 import { parseHostAndPort } from './values.ts';
+import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 
 /** Time that a command waits for an agent that starts. */
 const START_PATIENCE_MS = 60_000;
@@ -191,13 +192,8 @@ export class AgentClient {
 
   /** @param rotated - What is to be replaced by a new one. */
   async updateSwarm(swarm: Swarm, spec: SwarmSpec, rotated?: RotatedSecret): Promise<void> {
-    await this.#http.json('POST', '/swarm/update', {
-      query: {
-        version: swarm.Version?.Index,
-        ...(rotated === undefined ? {} : { [`rotate${rotated}`]: 1 }),
-      },
-      body: spec,
-    });
+    const query = rotated === undefined ? {} : { [`rotate${rotated}`]: 1 };
+    await this.#update('the cluster', '/swarm', swarm, { query, body: spec });
   }
 
   /** @returns nothing if managers are not locked */
@@ -243,10 +239,8 @@ export class AgentClient {
   }
 
   async updateNode(node: Node, spec: NodeSpec): Promise<void> {
-    await this.#http.json('POST', `${path('nodes', node.ID ?? '')}/update`, {
-      query: { version: node.Version?.Index },
-      body: spec,
-    });
+    const subject = `node ${node.Description?.Hostname}`;
+    await this.#update(subject, path('nodes', node.ID ?? ''), node, { body: spec });
   }
 
   async removeNode(reference: string, force: boolean): Promise<void> {
@@ -298,23 +292,18 @@ export class AgentClient {
     spec: ServiceSpec,
     registryAuth?: string,
   ): Promise<{ readonly Warnings?: readonly string[] | null }> {
-    const answer = await this.#http.json('POST', `${path('services', service.ID ?? '')}/update`, {
-      query: { version: service.Version?.Index },
-      body: spec,
-      ...authHeader(registryAuth),
-    });
-    return asObject(answer);
+    const url = path('services', service.ID ?? '');
+    const options = { body: spec, ...authHeader(registryAuth) };
+    return asObject(await this.#update(`service ${service.Spec?.Name}`, url, service, options));
   }
 
   /** Gives a service the spec back that it had before its last update. */
   async rollBackService(
     service: Service,
   ): Promise<{ readonly Warnings?: readonly string[] | null }> {
-    const answer = await this.#http.json('POST', `${path('services', service.ID ?? '')}/update`, {
-      query: { version: service.Version?.Index, rollback: 'previous' },
-      body: service.Spec ?? {},
-    });
-    return asObject(answer);
+    const url = path('services', service.ID ?? '');
+    const options = { query: { rollback: 'previous' }, body: service.Spec ?? {} };
+    return asObject(await this.#update(`service ${service.Spec?.Name}`, url, service, options));
   }
 
   async removeService(reference: string): Promise<void> {
@@ -336,10 +325,8 @@ export class AgentClient {
 
   /** Replaces the labels; the agent refuses other data. */
   async updateContent(kind: ContentKind, content: Content, spec: ContentSpec): Promise<void> {
-    await this.#http.json('POST', `${path(`${kind}s`, content.ID ?? '')}/update`, {
-      query: { version: content.Version?.Index },
-      body: spec,
-    });
+    const url = path(`${kind}s`, content.ID ?? '');
+    await this.#update(`${kind} ${content.Spec?.Name}`, url, content, { body: spec });
   }
 
   async removeContent(kind: ContentKind, reference: string): Promise<void> {
@@ -369,6 +356,23 @@ export class AgentClient {
         stdout: 1,
         stderr: 1,
         details: 1,
+      },
+    });
+  }
+
+  /** Updates the object at `url`. @throws {CliError} CONFLICT if the spec is not that of `seen` any more */
+  #update(
+    subject: string,
+    url: string,
+    seen: Updatable,
+    options: HttpRequestOptions,
+  ): Promise<unknown> {
+    return writeIfSameSpec(seen, {
+      subject,
+      read: () => this.#object<Updatable>(url),
+      write: ({ Version }) => {
+        const query = { version: Version?.Index, ...options.query };
+        return this.#http.json('POST', `${url}/update`, { ...options, query });
       },
     });
   }
@@ -432,6 +436,11 @@ export function isNotFound(error: unknown): boolean {
 /** Whether the agent answered that it is no manager. */
 export function isUnavailable(error: unknown): boolean {
   return hasStatus(error, 503);
+}
+
+/** Tells whether the agent answered that an object of that name exists. */
+export function isNameTaken(error: unknown): boolean {
+  return hasStatus(error, 409);
 }
 
 function hasStatus(error: unknown, status: number): boolean {

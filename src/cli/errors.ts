@@ -4,6 +4,8 @@ export type CliErrorDetail =
   | { readonly code: 'USAGE'; readonly command?: string }
   /** What was asked for is not there, or not in a state that allows it. */
   | { readonly code: 'REFUSED' }
+  /** Another writer has changed the object since the command read the object. */
+  | { readonly code: 'CONFLICT' }
   /** Several targets, some of which failed: the message has a line for each. */
   | { readonly code: 'TARGETS' };
 

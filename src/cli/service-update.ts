@@ -17,6 +17,7 @@ import { addChangeFlags, type ChangeFlags, changeServiceSpec } from './service-c
 import { withReplicas } from './service-mode.ts';
 import { waitForService } from './service-progress.ts';
 import { integer, nonEmpty } from './values.ts';
+import { changeSpec } from './version-conflicts.ts';
 
 /** The flags of `service update` that name other objects of the cluster, parsed. */
 interface ReferenceFlags {
@@ -130,12 +131,18 @@ async function changeService(
 ): Promise<string> {
   const client = cli.client();
   const service = await client.service(reference);
-  const spec = await change(service.Spec ?? {});
-  const image = spec.TaskTemplate?.ContainerSpec?.Image ?? '';
-  const auth = withRegistryAuth ? await readRegistryAuth(cli.terminal, image) : undefined;
-  const { Warnings: warnings } = await client.updateService(service, spec, auth);
+  const id = service.ID ?? reference;
+  const { Warnings: warnings } = await changeSpec(service, {
+    read: () => client.service(id),
+    apply: (current) => change(current.Spec ?? {}),
+    write: async (current, spec: ServiceSpec) => {
+      const image = spec.TaskTemplate?.ContainerSpec?.Image ?? '';
+      const auth = withRegistryAuth ? await readRegistryAuth(cli.terminal, image) : undefined;
+      return await client.updateService(current, spec, auth);
+    },
+  });
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
-  return service.ID ?? reference;
+  return id;
 }
 
 /** The spec with the networks, secrets and configs that the flags ask for. */

@@ -2,7 +2,7 @@ import { toBase64 } from '../core/base64.ts';
 import { bindReferences, type DataSpec, type ServiceSpec } from '../stack/api-objects.ts';
 import { IMAGE_LABEL } from '../stack/namespace.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
-import type { AgentClient, ContentKind } from './agent-client.ts';
+import { type AgentClient, type ContentKind, isNameTaken } from './agent-client.ts';
 import type { Content, ContentSpec, Network, Service } from './api-types.ts';
 import { isExpected, refused } from './errors.ts';
 import { isSameSpec } from './same-spec.ts';
@@ -52,6 +52,13 @@ export class StackDeployment {
     try {
       return await this.#make(found, pruned);
     } catch (error) {
+      // A concurrent deployment has made the object: that deployment's stack must stay.
+      if (isNameTaken(error) && error instanceof Error) {
+        throw refused(
+          `Cannot deploy stack ${this.#plan.name}: it was changed meanwhile (${error.message}), check it and run the command again`,
+          { cause: error },
+        );
+      }
       if (!hasStack(this.#plan.name, found)) await this.#removeAfter(error);
       throw error;
     }
@@ -123,7 +130,8 @@ export class StackDeployment {
 
   async #updateContent(kind: ContentKind, there: Content, request: ContentSpec): Promise<void> {
     const isKnownSame = there.Spec?.Data === request.Data;
-    if (isKnownSame && isSameSpec(there.Spec?.Labels, request.Labels)) return;
+    if (isKnownSame && isSameSpec({ Labels: there.Spec?.Labels }, { Labels: request.Labels }))
+      return;
     const isKnownOther = there.Spec?.Data !== undefined && !isKnownSame;
     try {
       if (isKnownOther) throw refused('only updates to Labels are allowed');

@@ -1,0 +1,107 @@
+import { isDeepStrictEqual } from 'node:util';
+import { HttpError } from '../io/http-client.ts';
+import { CliError } from './errors.ts';
+
+/** Maximum number of attempts of one update. Another writer has succeeded before each retry. */
+const ATTEMPTS_MAX = 20;
+
+/** Object of the API that has a version. */
+export interface Updatable {
+  readonly Version?: { readonly Index?: number };
+  readonly Spec?: unknown;
+  readonly PreviousSpec?: unknown;
+}
+
+/** Update of one object. */
+export interface Update<T extends Updatable, Result> {
+  /** Name in messages, such as `service web`. */
+  readonly subject: string;
+  /** Reads the object again, by ID: a name may belong to another object by then. */
+  readonly read: () => Promise<T>;
+  /** Sends the update with the version of `current`. */
+  readonly write: (current: T) => Promise<Result>;
+}
+
+/**
+ * Sends an update, and retries after a version conflict while the object's specs are unchanged.
+ * A change of the status alone also raises the version.
+ *
+ * @throws {CliError} CONFLICT if a spec has changed
+ */
+export async function writeIfSameSpec<T extends Updatable, Result>(
+  seen: T,
+  { subject, read, write }: Update<T, Result>,
+): Promise<Result> {
+  let current = seen;
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await write(current);
+    } catch (error) {
+      if (!isOutOfSequence(error)) throw error;
+      current = await read();
+      if (attempt < ATTEMPTS_MAX && hasSameSpecs(seen, current)) continue;
+      throw conflict(subject, error);
+    }
+  }
+}
+
+/** Change of some fields of an object's spec. */
+export interface Change<T extends Updatable, Spec, Result> {
+  /** Reads the object again, by ID. */
+  readonly read: () => Promise<T>;
+  /** Returns the spec of `current` with the change. */
+  readonly apply: (current: T) => Spec | Promise<Spec>;
+  /** Sends the spec by {@link writeIfSameSpec}. */
+  readonly write: (current: T, spec: Spec) => Promise<Result>;
+}
+
+/**
+ * Changes a spec, and applies the change again if another writer was faster.
+ *
+ * @throws {CliError} CONFLICT if the change would overwrite a value of the other writer
+ */
+export async function changeSpec<T extends Updatable, Spec, Result>(
+  seen: T,
+  { read, apply, write }: Change<T, Spec, Result>,
+): Promise<Result> {
+  let current = seen;
+  let spec = await apply(seen);
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await write(current, spec);
+    } catch (error) {
+      const isConflict = error instanceof CliError && error.detail.code === 'CONFLICT';
+      if (!isConflict || attempt === ATTEMPTS_MAX) throw error;
+      current = await read();
+      spec = await apply(current);
+      if (overwrites(seen.Spec, current.Spec, spec)) throw error;
+    }
+  }
+}
+
+function conflict(subject: string, cause: unknown): CliError {
+  const message = `Cannot update ${subject}: it was changed meanwhile, check it and run the command again`;
+  return new CliError({ code: 'CONFLICT' }, message, { cause });
+}
+
+/** Recognises a version conflict by swarmkit's words: the API has no code for the conflict. */
+function isOutOfSequence(error: unknown): boolean {
+  return error instanceof HttpError && error.message.endsWith('update out of sequence');
+}
+
+function hasSameSpecs(a: Updatable, b: Updatable): boolean {
+  return isDeepStrictEqual([a.Spec, a.PreviousSpec], [b.Spec, b.PreviousSpec]);
+}
+
+/** Tells whether `ours` lacks a value that `theirs` has added to `base`. */
+function overwrites(base: unknown, theirs: unknown, ours: unknown): boolean {
+  const known = new Set([...leavesOf(base, ''), ...leavesOf(ours, '')]);
+  return leavesOf(theirs, '').some((leaf) => !known.has(leaf));
+}
+
+/** Lists the values of a spec as `path=value`. All items of a list have the path of the list. */
+function leavesOf(value: unknown, path: string): string[] {
+  if (typeof value !== 'object' || value === null) return [`${path}=${JSON.stringify(value)}`];
+  if (Array.isArray(value)) return value.map((item) => JSON.stringify(leavesOf(item, path).sort()));
+  return Object.entries(value).flatMap(([key, item]) => leavesOf(item, `${path}/${key}`));
+}
