@@ -4,6 +4,7 @@ import type { Node, NodeSpec } from './api-types.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
 import { refused } from './errors.ts';
 import { filter, toFilters } from './filters.ts';
+import { changeNode, explainRemoval, findNodeForRole } from './node-changes.ts';
 import {
   addInspectOptions,
   addListOptions,
@@ -86,7 +87,10 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
     .action((references: string[], options: { readonly force?: boolean }) =>
       forEachTarget(references, async (reference) => {
         const client = cli.client();
-        await client.removeNode(await resolveSelf(client, reference), options.force === true);
+        const target = await resolveSelf(client, reference);
+        await client.removeNode(target, options.force === true).catch((error: unknown) => {
+          throw explainRemoval(error, reference);
+        });
         cli.terminal.write(`${reference}\n`);
       }),
     );
@@ -108,12 +112,12 @@ function addRoleCommand(
     .action((references: string[]) =>
       forEachTarget(references, async (reference) => {
         const client = cli.client();
-        const current = await client.node(await resolveSelf(client, reference));
+        const current = await findNodeForRole(client, await resolveSelf(client, reference), role);
         if (current.Spec?.Role === role) {
           cli.terminal.write(`Node ${reference} is already a ${role}.\n`);
           return;
         }
-        await client.updateNode(current, { ...current.Spec, Role: role });
+        await changeNode(client, current, (spec) => ({ ...spec, Role: role }));
         cli.terminal.write(
           role === 'manager'
             ? `Node ${reference} promoted to a manager in the cluster.\n`
@@ -140,7 +144,7 @@ function addUpdateCommand(node: Command, cli: Cli): void {
     .action(async (reference: string, options: UpdateOptions) => {
       const client = cli.client();
       const current = await client.node(await resolveSelf(client, reference));
-      await client.updateNode(current, updateNodeSpec(current.Spec ?? {}, options));
+      await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
       cli.terminal.write(`${reference}\n`);
     });
 }

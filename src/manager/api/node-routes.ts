@@ -5,7 +5,7 @@ import { labelsSchema } from '../spec/common-spec.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { malformed } from '../state/errors.ts';
 import { recordKey } from '../state/keys.ts';
-import { findNode } from '../state/lookup.ts';
+import { findDownNode, findNode } from '../state/lookup.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { nodeObject } from './docker-objects.ts';
@@ -49,7 +49,9 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
   app.delete('/nodes/:id', async (c) => {
     const force = isFlagSet(c.req.query('force'));
     await writer.write((draft) => {
-      const node = find(draft, c.req.param('id'));
+      const reference = c.req.param('id');
+      const down = reference === 'self' ? undefined : findDownNode(draft, reference);
+      const node = down ?? find(draft, reference);
       removeNode(draft, node, { force, localNodeId: local.nodeId(), nowMs: clock.epochMs() });
     });
     return c.body(null, 200);

@@ -11,6 +11,9 @@ import type {
   TaskRecord,
 } from './records.ts';
 
+/** Maximum number of IDs that the refusal of an ambiguous reference lists. */
+const LISTED_IDS_MAX = 10;
+
 /** The node with this id, hostname, or unique beginning of an id. */
 export function findNode(view: StateView, reference: string): NodeRecord {
   return resolve(view, {
@@ -18,7 +21,17 @@ export function findNode(view: StateView, reference: string): NodeRecord {
     kind: 'node',
     reference,
     nameOf: (n) => n.description.hostname,
+    describe: (n) => `${n.id} (${n.role}, ${n.state})`,
   });
+}
+
+/** Finds the only node with this hostname that is down. A replaced host is listed twice. */
+export function findDownNode(view: StateView, hostname: string): NodeRecord | undefined {
+  if (view.find('nodes', hostname) !== undefined) return undefined; // An ID comes before a name.
+  const down = [...view.all('nodes')].filter(
+    ({ description, state }) => description.hostname === hostname && state === 'down',
+  );
+  return down.length === 1 ? down[0] : undefined;
 }
 
 /** The network with this id, name, or unique beginning of an id; none that has been removed. */
@@ -67,6 +80,8 @@ interface Lookup<N extends TableName> {
   readonly kind: ObjectKind;
   readonly reference: string;
   readonly nameOf: (record: Tables[N]) => string;
+  /** Describes one of several matches. The default is the ID. */
+  readonly describe?: (record: Tables[N]) => string;
   /** Records that are not found. */
   readonly isHidden?: (record: Tables[N]) => boolean;
 }
@@ -89,9 +104,11 @@ function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Table
   const [match] = matches;
   if (match === undefined || reference === '') throw notFound(kind, reference);
   if (matches.length > 1) {
+    const ids = matches.map((record) => lookup.describe?.(record) ?? record.id).sort();
+    const listed = ids.length > LISTED_IDS_MAX ? [...ids.slice(0, LISTED_IDS_MAX), '…'] : ids;
     throw new ManagerError(
       { code: 'AMBIGUOUS', kind, matches: matches.length },
-      `${kind} ${reference} is ambiguous (${matches.length} matches found)`,
+      `${kind} ${reference} is ambiguous (${matches.length} matches found): use one of the IDs ${listed.join(', ')}`,
     );
   }
   return match;

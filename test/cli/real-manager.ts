@@ -1,0 +1,49 @@
+// Command lines against a real manager with simulated nodes.
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Test } from 'tap';
+import { serveHttp } from '../../src/io/http-server.ts';
+import { FakeAgent } from '../support/manager-agent.ts';
+import { ManagerLab } from '../support/manager-lab.ts';
+import { type WeftResult, weft } from './fake-agent.ts';
+
+/** Manager of the node `alpha`, on a unix socket. */
+export interface RealManager {
+  readonly lab: ManagerLab;
+  /** Runs a command line. `stack` is the content of `stack.yml`. */
+  readonly run: (line: string, stack?: string) => Promise<WeftResult>;
+  /** Runs a command line that must succeed. */
+  readonly must: (line: string, stack?: string) => Promise<void>;
+  /** Holds the next POST back until `action` has finished. */
+  readonly beforeNextWrite: (action: () => Promise<unknown>) => void;
+}
+
+/** Serves a manager until the test ends. */
+export async function startRealManager(t: Test): Promise<RealManager> {
+  const lab = await ManagerLab.start({ isStateShared: true });
+  await FakeAgent.join(lab, 'alpha', 'manager');
+  const directory = mkdtempSync(join(tmpdir(), 'weft-cli-'));
+  const path = join(directory, 'agent.sock');
+  const actions: (() => Promise<unknown>)[] = [];
+  const answer = async (request: Request): Promise<Response> => {
+    if (request.method === 'POST') await actions.shift()?.();
+    return await lab.manager.api.fetch(request);
+  };
+  const server = await serveHttp(answer, { kind: 'unix', path });
+  t.teardown(async () => {
+    await server.close();
+    lab.stop();
+    rmSync(directory, { recursive: true });
+  });
+  const run = (line: string, stack = ''): Promise<WeftResult> =>
+    weft(undefined, line.split(' '), {
+      env: { WEFT_HOST: `unix://${path}` },
+      files: { '/home/user/stack.yml': stack, '-': 'data' },
+    });
+  const must = async (line: string, stack?: string): Promise<void> => {
+    const { code, stderr } = await run(line, stack);
+    t.equal(code, 0, line, { stderr });
+  };
+  return { lab, run, must, beforeNextWrite: (action) => void actions.push(action) };
+}
