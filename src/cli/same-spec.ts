@@ -8,6 +8,9 @@ const MEANINGFUL_ZEROS: ReadonlySet<string> = new Set([
   'Parallelism',
 ]);
 
+/** Maps of names to texts. An entry with an empty text counts there. */
+const MAPS: ReadonlySet<string> = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls']);
+
 /**
  * Whether two specs ask for the same. Zeros, empty texts, lists and objects count as left out, as the
  * API has it (Go's `omitempty`).
@@ -23,7 +26,7 @@ function whatItSays(key: string, value: unknown): unknown {
   }
   if (typeof value === 'object' && value !== null) {
     const entries = Object.entries(value)
-      .map(([name, inner]) => [name, whatItSays(name, inner)] as const)
+      .map(([name, inner]) => [name, MAPS.has(key) ? inner : whatItSays(name, inner)] as const)
       .filter(([, inner]) => inner !== undefined);
     // A mode is named by an object that may be empty: {"Global": {}}.
     return entries.length === 0 && !key.startsWith('Global')

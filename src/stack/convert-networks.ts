@@ -1,3 +1,10 @@
+import {
+  ENCRYPTED_OPTION,
+  ENCRYPTED_VALUES,
+  HOST_REACH_OPTION,
+  HOST_REACH_VALUES,
+  NETWORK_OPTIONS,
+} from '../core/network-options.ts';
 import type { NetworkAttachment } from '../core/service-spec.ts';
 import type { NetworkRequest } from './api-objects.ts';
 import type { External } from './convert-data.ts';
@@ -9,6 +16,12 @@ import { map, type Place, textOf } from './tree.ts';
 
 /** The network of services that name none (compose specification, 06-networks). */
 export const DEFAULT_NETWORK = 'default';
+
+/** Values of the driver options that have a fixed set of values. */
+const OPTION_VALUES = new Map<string, readonly string[]>([
+  [ENCRYPTED_OPTION, ENCRYPTED_VALUES],
+  [HOST_REACH_OPTION, HOST_REACH_VALUES],
+]);
 
 /** The networks of a stack. */
 export interface Networks {
@@ -55,6 +68,7 @@ export function readNetworks(
     } else if (request === undefined) {
       external.push({ name, place: own, path: section.path });
     } else {
+      checkDriverOptions(section, request.Options);
       created.push(request);
     }
   }
@@ -88,6 +102,23 @@ function convertNetwork(section: Section, name: string, stack: string): NetworkR
     Options: section.pairs('driver_opts'),
     Labels: stackLabels(stack, section.pairs('labels')),
   };
+}
+
+/** Reports wrong driver options. No manager sees the options of a network that exists already. */
+function checkDriverOptions(network: Section, options: NetworkRequest['Options']): void {
+  for (const [given, value] of Object.entries(options)) {
+    const name = given.toLowerCase();
+    const values = OPTION_VALUES.get(name);
+    if (!NETWORK_OPTIONS.includes(name)) {
+      network.fail(
+        'driver_opts',
+        `${given} is not supported: expected one of ${NETWORK_OPTIONS.join(', ')}`,
+      );
+    } else if (values !== undefined && !values.includes(value)) {
+      const expected = values.map((each) => JSON.stringify(each)).join(' or ');
+      network.fail('driver_opts', `${given} is ${JSON.stringify(value)}: expected ${expected}`);
+    }
+  }
 }
 
 function skipIf(section: Section, key: string, text: string): void {

@@ -140,12 +140,12 @@ export class Section {
     this.#read.add(key);
   }
 
-  /** Paths that nobody asked for, in this section and those within; extensions (`x-`) are none. */
-  unread(): Problem[] {
+  /** Lists the keys that nobody asked for and that match `pattern`, in this section and those within. */
+  unread(pattern: RegExp): Problem[] {
     const own = [...this.node.entries]
-      .filter(([key]) => !this.#read.has(key) && !key.startsWith('x-'))
+      .filter(([key]) => !this.#read.has(key) && pattern.test(key))
       .map(([key, { place }]) => ({ place, path: [...this.path, key], message: '' }));
-    return [...own, ...this.#inner.flatMap((section) => section.unread())];
+    return [...own, ...this.#inner.flatMap((section) => section.unread(pattern))];
   }
 
   #take(key: string): TreeNode | undefined {

@@ -2,7 +2,7 @@ import type { DataSpec, NetworkRequest } from './api-objects.ts';
 import { type External, readDefinitions } from './convert-data.ts';
 import { readVolume } from './convert-mounts.ts';
 import { networksOf, readNetworks } from './convert-networks.ts';
-import { convertService, readRuntime, type ServicePlan } from './convert-service.ts';
+import { convertService, RUNTIME_KEY, readRuntime, type ServicePlan } from './convert-service.ts';
 import type { Project } from './project.ts';
 import { Section } from './section.ts';
 import { type Problem, StackError, sortProblems } from './stack-error.ts';
@@ -58,6 +58,7 @@ export async function planStack(stack: string, project: Project): Promise<StackP
   if (textOf(model.entries.get('name')) === stack) root.skip('name');
   if (sections.length === 0)
     report({ place: model.place, path: ['services'], message: 'is empty' });
+  errors.push(...unknownExtensions(root));
   if (errors.length > 0) throw new StackError(errors);
   const ofProcesses = services.flatMap((service, index) => {
     const section = sections[index]?.[1];
@@ -83,6 +84,12 @@ export async function planStack(stack: string, project: Project): Promise<StackP
       ...ofProcesses,
     ]),
   };
+}
+
+/** Finds the `x-weft-*` keys that are mistyped or misplaced. */
+function unknownExtensions(root: Section): Problem[] {
+  const message = `is not an extension of weft here: expected ${RUNTIME_KEY}, at the top level or in a service`;
+  return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({ place, path, message }));
 }
 
 /** A port leads to one service. */

@@ -67,6 +67,9 @@ const REASONS = new PathTable<string>([
   ['configs.*.template_driver', CONTENT],
 ]);
 
+/** Keys other than extensions. */
+const NO_EXTENSION = /^(?!x-)/;
+
 const REASON_DEFAULT = 'services of a cluster have no such thing';
 
 /** What of a service the process runtime has no use for, and what it would be of the container. */
@@ -109,7 +112,7 @@ const PROCESS_REASONS: readonly {
  * @param root - Of the file, after all was read that is.
  */
 export function unhonoured(root: Section): Problem[] {
-  return root.unread().map(({ place, path }) => ({
+  return root.unread(NO_EXTENSION).map(({ place, path }) => ({
     place,
     path,
     message: `is not honoured: ${REASONS.find(path) ?? REASON_DEFAULT}`,
