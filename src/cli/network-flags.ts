@@ -23,7 +23,11 @@ export function networkFlag(text: string): NetworkFlag {
     if (value !== '' && key === 'name') target = value;
     else if (value !== '' && key === 'alias') aliases.push(value);
     else if (value !== '' && key === 'driver-opt') driverOptions.push(pair(value));
-    else throw new InvalidArgumentError('expected a network, or name=network,alias=name');
+    else {
+      throw new InvalidArgumentError(
+        `${JSON.stringify(field)} is not a field of a network: expected a network, or name=network,alias=name`,
+      );
+    }
   }
   return { target: nonEmpty(target), aliases, driverOptions };
 }

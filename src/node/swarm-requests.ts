@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { GOSSIP_PROFILES, type GossipProfile } from '../manager/session/gossip-protocol.ts';
+import { closedObject } from '../manager/spec/closed-object.ts';
 import { type ClusterSpecRequest, clusterSpecSchema } from '../manager/spec/cluster-spec.ts';
 import { flagSchema } from '../manager/spec/common-spec.ts';
 
@@ -85,21 +86,19 @@ const availability = z
 const absolutePath = z.string().regex(/^\//, 'expected an absolute path');
 
 /** Reads an {@link InitState}. */
-export const stateSchema: z.ZodType<InitState> = z.strictObject({
+export const stateSchema: z.ZodType<InitState> = closedObject({
   HighlyAvailable: flagSchema.optional(),
-  Etcd: z
-    .strictObject({
-      Endpoints: z
-        .array(z.string().regex(/^https?:\/\/[^/]+$/, 'expected http(s)://HOST:PORT'))
-        .min(1, 'expected at least one endpoint'),
-      Prefix: text,
-      Ca: text,
-      Certificate: text,
-      Key: text,
-      User: text,
-      Password: text,
-    })
-    .optional(),
+  Etcd: closedObject({
+    Endpoints: z
+      .array(z.string().regex(/^https?:\/\/[^/]+$/, 'expected http(s)://HOST:PORT'))
+      .min(1, 'expected at least one endpoint'),
+    Prefix: text,
+    Ca: text,
+    Certificate: text,
+    Key: text,
+    User: text,
+    Password: text,
+  }).optional(),
 });
 
 /** Body of `POST /weft/store/backup`. */
@@ -111,10 +110,10 @@ export interface BackupRequest {
 }
 
 /** Reads a {@link BackupRequest}. */
-export const backupSchema: z.ZodType<BackupRequest> = z.strictObject(
-  { Path: absolutePath, Secret: text },
-  'expected a JSON object',
-);
+export const backupSchema: z.ZodType<BackupRequest> = closedObject({
+  Path: absolutePath,
+  Secret: text,
+});
 
 /** Reads the body of `POST /swarm/unlock`. */
 export const unlockSchema: z.ZodType<{ readonly UnlockKey: string }> = z.strictObject(
@@ -145,18 +144,16 @@ export const initSchema: z.ZodType<InitRequest> = z.strictObject(
     AutoLockManagers: flagSchema.optional(),
     Availability: availability,
     Spec: clusterSpecSchema.optional(),
-    Gossip: z
-      .strictObject({
-        Encryption: flagSchema.optional(),
-        Profile: z.enum(GOSSIP_PROFILES).optional(),
-        Compression: flagSchema.optional(),
-        Label: text,
-        Key: text,
-        KeyRotation: z.number().int().min(0).optional(),
-      })
-      .optional(),
+    Gossip: closedObject({
+      Encryption: flagSchema.optional(),
+      Profile: z.enum(GOSSIP_PROFILES).optional(),
+      Compression: flagSchema.optional(),
+      Label: text,
+      Key: text,
+      KeyRotation: z.number().int().min(0).optional(),
+    }).optional(),
     State: stateSchema.optional(),
-    Restore: z.strictObject({ Path: absolutePath, Secret: text }).optional(),
+    Restore: closedObject({ Path: absolutePath, Secret: text }).optional(),
   },
   'expected a JSON object',
 );

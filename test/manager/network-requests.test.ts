@@ -157,6 +157,15 @@ test('what cannot be joined or made is refused, and nothing is made', async (t) 
   t.equal(response.status, 401);
 });
 
+test('an unknown option without a value makes no network, and an existing one stays usable', async (t) => {
+  const agent = await FakeAgent.join(await startLab(t), 'alpha');
+  const mistyped = { options: { encryptd: '' } };
+  t.match(await ask(agent, 'app', mistyped), { status: 400, body: { message: /encryptd is not/ } });
+  await ask(agent, 'app', {});
+  t.equal((await ask(agent, 'app', mistyped)).status, 200);
+  t.equal((await ask(agent, 'app', ENCRYPTED)).status, 409);
+});
+
 test('nodes learn by which names a service is found on which network', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');

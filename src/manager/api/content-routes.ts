@@ -1,6 +1,7 @@
 import type { Hono } from 'hono';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
 import { CONTENT_TABLES, type ContentKind, contentRequestSchema } from '../spec/content-spec.ts';
+import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { recordKey } from '../state/keys.ts';
 import { findContent } from '../state/lookup.ts';
@@ -34,6 +35,7 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
 
   app.post(`/${table}/create`, async (c) => {
     const request = read(await c.req.text());
+    checkReservedLabels(kind, request.Labels);
     const content = await writer.write((draft) =>
       createContent(draft, kind, request, { random, nowMs: clock.epochMs() }),
     );
@@ -45,6 +47,7 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
     await writer.write((draft) => {
       const content = findContent(draft, kind, c.req.param('id'));
       checkVersion(c.req.query('version'), state.revisionOf(recordKey(table, content.id)));
+      checkReservedLabels(kind, request.Labels, content.spec.Labels);
       updateContent(draft, kind, content, { request, nowMs: clock.epochMs() });
     });
     return c.body(null, 200);

@@ -1,6 +1,7 @@
 import type { Hono } from 'hono';
 import { createNetwork, deleteNetwork, userOf, visibleNetworks } from '../objects/networks.ts';
 import { networkCreateSchema } from '../spec/network-spec.ts';
+import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { malformed, notFound } from '../state/errors.ts';
 import { findNetwork } from '../state/lookup.ts';
@@ -35,6 +36,7 @@ export function networkRoutes(app: Hono, context: ApiContext): void {
 
   app.post('/networks/create', async (c) => {
     const spec = parseBody(networkCreateSchema, await c.req.text());
+    checkReservedLabels('network', spec.Labels);
     const hostRoutes = (await context.hostRoutes?.()) ?? [];
     const network = await writer.write((draft) =>
       createNetwork(draft, spec, { random, nowMs: clock.epochMs(), hostRoutes }),

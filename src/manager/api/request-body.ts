@@ -1,4 +1,5 @@
 import type { z } from 'zod';
+import { isUnknownKey } from '../spec/closed-object.ts';
 import { engineRefusalOf } from '../spec/engine-words.ts';
 import { malformed, refusal } from '../state/errors.ts';
 import { withSchemaCase } from './field-case.ts';
@@ -17,6 +18,7 @@ type Show = (joint: string, value: unknown) => string;
  * Reads a request's JSON body against `schema`. Null fields count as absent, as in Go. A field that
  * the schema does not know is fine while it asks for nothing (the stock docker CLI sends many such),
  * and refused by its path when it does: better than a wish that is silently dropped.
+ * A `closedObject` refuses each unknown key.
  *
  * @param text - The body; empty counts as `{}`.
  * @param options - `isSecret`: messages must not repeat anything of the body.
@@ -72,6 +74,9 @@ function describeIssue(issue: z.core.$ZodIssue | undefined, value: unknown, show
   const path = deepest === issue ? issue.path : [...issue.path, ...deepest.path];
   const field = path.length === 0 ? 'the request body' : formatPath(path);
   const given = valueAt(value, path);
+  if (isUnknownKey(deepest)) {
+    return malformed(`${field} is not supported${show(': ', given)}, ${deepest.message}`, field);
+  }
   const shown = given === undefined ? '; nothing was given' : show('; ', given);
   const engine = engineRefusalOf(deepest);
   if (engine !== undefined) {

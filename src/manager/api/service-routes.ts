@@ -11,6 +11,7 @@ import {
 } from '../objects/services.ts';
 import { hasRuntime, runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
+import { newDriverOptions } from '../spec/unknown-names.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { invalid, malformed } from '../state/errors.ts';
 import { recordKey } from '../state/keys.ts';
@@ -117,6 +118,13 @@ function readRollback(text = ''): boolean {
 
 /** What the caller should know of a service that was taken. */
 function warningsOf(view: StateView, service: ServiceRecord): string[] {
+  const ignored = newDriverOptions(service.spec, service.previous?.spec).map(
+    (name) => `the driver option ${name} of a network attachment has no effect`,
+  );
+  return [...ignored, ...runtimeWarnings(view, service)];
+}
+
+function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
   const runtime = runtimeOf(service.spec.Labels);
   if ([...view.all('nodes')].some((node) => hasRuntime(node, runtime))) return [];
   const isOfStack = service.spec.Labels?.[STACK_LABEL] !== undefined;

@@ -1,8 +1,9 @@
 import type { Random } from '../../core/capabilities.ts';
+import { MTU_OPTION, VNI_OPTION } from '../../core/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/errors.ts';
 import { isFinished, isLive } from '../orchestration/task-states.ts';
-import { ipamConfigsOf, MTU_OPTION, type NetworkCreate, VNI_OPTION } from '../spec/network-spec.ts';
+import { ipamConfigsOf, type NetworkCreate } from '../spec/network-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../state/errors.ts';

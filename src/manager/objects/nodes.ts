@@ -5,6 +5,7 @@ import type { AddressPair } from '../../ipam/pool.ts';
 import { orphanTask } from '../orchestration/reaper.ts';
 import { takesRoom } from '../orchestration/task-states.ts';
 import type { JoinRequest } from '../session/session-protocol.ts';
+import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../state/errors.ts';
 import type {
   ClusterRecord,
@@ -205,6 +206,7 @@ export function updateNode(
   nowMs: number,
 ): void {
   const { availability, labels, role } = wish;
+  checkReservedLabels('node', labels, node.labels);
   if (role !== node.role) {
     if (role === 'manager') requireSharedState(wish.isShared);
     else if (managersOf(draft).every(({ id }) => id === node.id)) {

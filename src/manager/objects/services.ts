@@ -19,6 +19,7 @@ import {
   usesIngress,
 } from '../spec/service-rules.ts';
 import { storedSpec } from '../spec/stored-spec.ts';
+import { refuseUnknownNames } from '../spec/unknown-names.ts';
 import { invalid, ManagerError, preconditionFailed } from '../state/errors.ts';
 import { newId } from '../state/ids.ts';
 import { nameKey, recordKey } from '../state/keys.ts';
@@ -53,6 +54,7 @@ export function createService(
   asked: ServiceSpec,
   context: ServiceContext,
 ): ServiceRecord {
+  refuseUnknownNames(asked);
   checkServiceSpec(asked);
   return addService(draft, asked, context);
 }
@@ -116,6 +118,7 @@ export function updateService(
   asked: ServiceSpec,
   context: ServiceContext,
 ): ServiceRecord {
+  refuseUnknownNames(asked, service.spec);
   const isLabelled = staysLabelled(service, asked);
   if (!isLabelled) checkServiceSpec(asked);
   checkServiceUpdate(service, asked);

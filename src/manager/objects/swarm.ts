@@ -2,6 +2,7 @@ import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import { type DockerObject, timestamp } from '../api/docker-objects.ts';
 import { type ClusterSpec, clusterSpecObject } from '../spec/cluster-spec.ts';
+import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { preconditionFailed } from '../state/errors.ts';
@@ -36,6 +37,7 @@ export interface ClusterChange {
  */
 export function updateCluster(draft: Draft, change: ClusterChange): void {
   const cluster = clusterOf(draft);
+  checkReservedLabels('cluster', change.spec.labels, cluster.labels);
   const fresh = newTokenSecrets(change.random);
   const tokenSecrets = { ...cluster.tokenSecrets };
   for (const role of change.rotatedTokens) tokenSecrets[role] = fresh[role];

@@ -1,10 +1,11 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
+import { NETWORK_OPTIONS } from '../../core/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { parseValue } from '../api/request-body.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';
-import { CLUSTER_KEY } from '../state/keys.ts';
+import { CLUSTER_KEY, nameKey } from '../state/keys.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 import { networkAssignment } from './assignments.ts';
 import type { NetworkAssignment, NetworkRequest } from './session-protocol.ts';
@@ -64,13 +65,28 @@ export class NetworkRequests {
    */
   async answer(request: NetworkRequest): Promise<NetworkAssignment> {
     const { writer, clock, random } = this.#deps;
-    const wish = wishOf(request);
-    const hostRoutes = wish === undefined ? [] : ((await this.#deps.hostRoutes?.()) ?? []);
+    const hostRoutes =
+      request.create === undefined ? [] : ((await this.#deps.hostRoutes?.()) ?? []);
     const context = { random, nowMs: clock.epochMs(), hostRoutes };
-    return await writer.write((draft) =>
-      networkAssignment(joinNetwork(draft, request.name, wish, context), draft.get(CLUSTER_KEY)),
-    );
+    return await writer.write((draft) => {
+      const exists = draft.get(nameKey('networks', request.name)) !== undefined;
+      const wish = wishOf(exists ? withoutEmptyUnknownOptions(request) : request);
+      const network = joinNetwork(draft, request.name, wish, context);
+      return networkAssignment(network, draft.get(CLUSTER_KEY));
+    });
   }
+}
+
+/**
+ * Drops unknown options that have no value. A node repeats the stored options of an engine's network,
+ * and the containers of that network must still start.
+ */
+function withoutEmptyUnknownOptions({ name, create }: NetworkRequest): NetworkRequest {
+  if (create === undefined) return { name };
+  const kept = Object.entries(create.options).filter(
+    ([option, value]) => value !== '' || NETWORK_OPTIONS.includes(option.toLowerCase()),
+  );
+  return { name, create: { ...create, options: Object.fromEntries(kept) } };
 }
 
 /** A request as people would make it. @throws {ManagerError} MALFORMED naming the field */

@@ -1,18 +1,16 @@
 import { z } from 'zod';
+import {
+  ENCRYPTED_OPTION,
+  ENCRYPTED_VALUES,
+  HOST_REACH_OPTION,
+  HOST_REACH_VALUES,
+  MTU_OPTION,
+  NETWORK_OPTIONS,
+  VNI_OPTION,
+} from '../../core/network-options.ts';
+import { closedObject } from './closed-object.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-spec.ts';
 import { refusedAs } from './engine-words.ts';
-
-/** Docker's option for the VNIs of an overlay; one here, since a network has one subnet. */
-export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
-
-/** Docker's option for an encrypted overlay: that it is there is what counts, and its value is empty. */
-export const ENCRYPTED_OPTION = 'encrypted';
-
-/** Docker's option for the MTU of a network. */
-export const MTU_OPTION = 'com.docker.network.driver.mtu';
-
-/** weft's option that says whether hosts reach what is on the network: `true` or `false`, else as the cluster does. */
-export const HOST_REACH_OPTION = 'weft.host-reach';
 
 /** The body of `POST /networks/create` (Docker `NetworkCreateRequest`), as far as it is honoured. */
 export interface NetworkCreate {
@@ -126,19 +124,20 @@ export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
           .exactOptional(),
       })
       .exactOptional(),
-    Options: z
-      .strictObject({
+    Options: closedObject(
+      {
         [VNI_OPTION]: z
           .string('expected a VXLAN network identifier as a string')
           .regex(/^\d{1,8}$/, 'expected one VXLAN network identifier, such as "4100"')
           .exactOptional(),
-        [ENCRYPTED_OPTION]: z.enum(['', 'true'], 'expected "" or "true"').exactOptional(),
+        [ENCRYPTED_OPTION]: z.enum(ENCRYPTED_VALUES, 'expected "" or "true"').exactOptional(),
         [MTU_OPTION]: z.string('expected a string').exactOptional(),
         [HOST_REACH_OPTION]: z
-          .enum(['true', 'false'], 'expected "true" or "false"')
+          .enum(HOST_REACH_VALUES, 'expected "true" or "false"')
           .exactOptional(),
-      })
-      .exactOptional(),
+      },
+      NETWORK_OPTIONS,
+    ).exactOptional(),
     Labels: labelsSchema.exactOptional(),
   },
   'expected a JSON object',

@@ -26,6 +26,7 @@ import {
   type ClusterSpecRequest,
   readClusterSpec,
 } from '../spec/cluster-spec.ts';
+import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { ClusterState } from './cluster-state.ts';
 import { invalid, malformed, preconditionFailed } from './errors.ts';
 import { newId } from './ids.ts';
@@ -87,6 +88,7 @@ export async function initCluster(
   const { certificates, random } = options;
   const spec = readClusterSpec(options.spec ?? {});
   try {
+    checkReservedLabels('cluster', spec.labels);
     const root = signerOf(await certificates.newRoot(options.clock.epochMs()), certificates);
     return await new StateWriter(store, state).write((draft) => {
       if (draft.get(CLUSTER_KEY) !== undefined) {

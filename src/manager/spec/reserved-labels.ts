@@ -1,0 +1,51 @@
+import { HOST_REACH_OPTION } from '../../core/network-options.ts';
+import { invalid } from '../state/errors.ts';
+import { HOST_REACH_LABEL } from './cluster-spec.ts';
+import { LABELLED_LABEL } from './labelled-rules.ts';
+import { RUNTIME_LABEL } from './runtimes.ts';
+
+type Labels = Readonly<Record<string, string>>;
+
+/** Kind of an object that has labels. */
+type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';
+
+/** Namespace of weft's own labels. */
+const RESERVED = /^weft\./i;
+
+/** Labels of the namespace that have a meaning. */
+const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
+  cluster: [HOST_REACH_LABEL],
+  container: ['weft.service', 'weft.network', 'weft.port', 'weft.weight'],
+  service: [RUNTIME_LABEL, LABELLED_LABEL],
+};
+
+/**
+ * Refuses a new label of weft's namespace that has no meaning for the object.
+ *
+ * @param stored - Labels that the object has already. These stay valid.
+ * @throws {ManagerError} INVALID naming the label
+ */
+export function checkReservedLabels(kind: Kind, asked: Labels = {}, stored: Labels = {}): void {
+  const unknown = Object.keys(asked).find(
+    (name) =>
+      RESERVED.test(name) && !KNOWN_LABELS[kind]?.includes(name) && !Object.hasOwn(stored, name),
+  );
+  if (unknown === undefined) return;
+  const field = kind === 'container' ? 'TaskTemplate.ContainerSpec.Labels' : 'Labels';
+  throw invalid(
+    `Invalid ${field}[${JSON.stringify(unknown)}]: weft has no such label for a ${kind}, expected ${expectedFor(kind, unknown)}`,
+    field,
+  );
+}
+
+function expectedFor(kind: Kind, name: string): string {
+  if (kind === 'network' && name === HOST_REACH_OPTION) {
+    return 'a driver option of that name (--opt, or driver_opts)';
+  }
+  if (kind === 'container' && name === RUNTIME_LABEL) {
+    return 'a service label of that name (--label, or deploy.labels)';
+  }
+  const other = 'a name that does not begin with "weft."';
+  const known = KNOWN_LABELS[kind];
+  return known === undefined ? other : `${known.join(', ')} or ${other}`;
+}

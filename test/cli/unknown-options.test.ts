@@ -1,0 +1,113 @@
+import { test } from 'tap';
+import { parseValue } from '../../src/manager/api/request-body.ts';
+import { backupSchema, initSchema } from '../../src/node/swarm-requests.ts';
+import { startRealManager } from './real-manager.ts';
+
+const CREATE = 'service create -d --name new';
+const DEPLOY = 'stack deploy -d -c stack.yml st';
+const WEB = 'services: {web: {image: a}}';
+
+const network = (fields: string): string => `${WEB}\nnetworks: {default: {${fields}}}`;
+const service = (fields: string): string => `services: {web: {image: a, ${fields}}}`;
+
+const REFUSED: readonly (readonly [line: string, message: string, stack?: string])[] = [
+  [
+    'network create --opt encryptd n',
+    'Options.encryptd is not supported: "" was given, expected one of encrypted, ',
+  ],
+  ['network create --opt encrypted --opt weft.hostreach= n', 'Options.weft.hostreach is not'],
+  ['network create --opt encrypted=ture n', 'Options.encrypted: expected "" or "true"; "ture"'],
+  ['network create --opt weft.host-reach n', 'weft.host-reach: expected "true" or "false"'],
+  ['network create --label weft.host-reach=false n', 'a driver option of that name (--opt'],
+  ['network create --label Weft.encrypted n', 'Labels["Weft.encrypted"]'],
+  ['node update --label-add weft.role=x alpha', 'Labels["weft.role"]'],
+  ['secret create --label weft.sealed s -', 'Labels["weft.sealed"]'],
+  ['config create --label weft.sealed c -', 'Labels["weft.sealed"]'],
+  [`${CREATE} --label weft.runtme=process a`, 'Labels["weft.runtme"]'],
+  [`${CREATE} --label weft.runtime=proces a`, 'proces'],
+  [`${CREATE} --container-label weft.runtime=process a`, 'a service label of that name'],
+  [`${CREATE} --cap-drop NET_RAWW a`, '"CAP_NET_RAWW" was given'],
+  [`${CREATE} --network name=st_default,driver-opt=encrypted=true a`, 'DriverOpts["encrypted"]'],
+  [`${CREATE} --network name=st_default,encrypted a`, '"encrypted" is not a field'],
+  [`${CREATE} --mount target=/a,readonyl a`, '"readonyl" is not a field'],
+  [`${CREATE} --mount target=/a,readonly=ture a`, '"ture" was given'],
+  [`${CREATE} --secret source=s,mod=0400 a`, '"mod=0400" is no part'],
+  [`${CREATE} --publish target=80,mod=host a`, '"mod=host" is not a field'],
+  [`${CREATE} --read-only=ture a`, '--read-only=ture'],
+  ['service update -d --label-add weft.x st_web', 'Labels["weft.x"]'],
+  ['update --autolock=ture', 'ture'],
+  [
+    DEPLOY,
+    'stack.yml:2: networks.default.driver_opts: encryptd is not',
+    network('driver_opts: {encryptd: ""}'),
+  ],
+  [DEPLOY, 'encrypted is "ture": expected "" or "true"', network('driver_opts: {encrypted: ture}')],
+  [DEPLOY, 'networks.default.x-weft-encrypted is not an', network('x-weft-encrypted: true')],
+  [DEPLOY, 'stack.yml:1: x-weft-runtme is not an', `x-weft-runtme: process\n${WEB}`],
+  [DEPLOY, 'web.deploy.x-weft-runtime is not an', service('deploy: {x-weft-runtime: docker}')],
+  [DEPLOY, 'Labels["weft.runtme"]', service('deploy: {labels: {weft.runtme: docker}}')],
+  [
+    DEPLOY,
+    'DriverOpts["encrypted"]',
+    service('networks: {default: {driver_opts: {encrypted: ""}}}'),
+  ],
+  [DEPLOY, 'Labels["weft.x"]', service('deploy: {labels: [weft.x]}')],
+];
+
+test('an unknown option, label, field or value is refused by name, and changes nothing', async (t) => {
+  const { lab, run, must } = await startRealManager(t);
+  await must(DEPLOY, `x-other: 1\n${WEB}`);
+  await lab.time.advance(1_000);
+  const { revision } = await lab.store.list('');
+  for (const [line, message, stack] of REFUSED) {
+    const { code, stderr } = await run(line, stack);
+    t.not(code, 0, stack ?? line);
+    t.match(stderr, message);
+  }
+  const { Version, Spec } = (await lab.get('/swarm')).body;
+  const spec = { ...Spec, Labels: { 'weft.hostreach': 'off' } };
+  const { body } = await lab.post(`/swarm/update?version=${Version.Index}`, spec);
+  t.match(body.message, 'no such label for a cluster, expected weft.host-reach');
+  t.equal((await lab.store.list('')).revision, revision);
+});
+
+test("empty unknown fields pass in Docker's structs, and not in weft's own", async (t) => {
+  const { lab, run } = await startRealManager(t);
+  const request = { Name: 'n', Later: false, IPAM: { Options: {} }, Options: { encrypted: '' } };
+  t.equal((await lab.post('/networks/create', request)).status, 201);
+  const option = 'com.docker.network.endpoint.ifname';
+  t.match(await run(`${CREATE} --network name=n,driver-opt=${option}=e a`), {
+    code: 0,
+    stderr: `${option} of a network attachment has no effect`,
+  });
+  t.same(parseValue(initSchema, { Later: '' }), {});
+  t.throws(() => parseValue(initSchema, { Gossip: { Rotation: 0 } }), /Gossip.Rotation is not/);
+  t.throws(() => parseValue(backupSchema, { Path: '/b', Plain: false }), /Plain is not/);
+});
+
+test('stored objects with unknown names open, and can be updated', async (t) => {
+  const { lab, run, must } = await startRealManager(t);
+  const option = 'com.docker.network.endpoint.ifname';
+  await must('network create --label own.x n');
+  await must('node update --label-add own.x alpha');
+  await must(
+    `${CREATE} -l own.x --container-label own.x --cap-drop KILL --network name=n,driver-opt=${option}=e a`,
+  );
+  lab.stop();
+  const puts = (await lab.store.list('')).entries.map(({ key, value }) => {
+    const text = JSON.stringify(value)
+      .replaceAll('own.x', 'weft.x')
+      .replaceAll('CAP_KILL', 'CAP_KIL')
+      .replaceAll(option, 'odd');
+    return { kind: 'put', key, value: JSON.parse(text) } as const;
+  });
+  await lab.store.transact([], puts);
+  await lab.restartManager();
+  await must('node update --availability pause alpha');
+  await must('service scale -d new=2');
+  await must('service update -d --label-rm weft.x new');
+  await must('service rollback -d new');
+  for (const line of ['network inspect n', 'node inspect alpha', 'service inspect new']) {
+    t.match((await run(line)).stdout, '"weft.x"');
+  }
+});
