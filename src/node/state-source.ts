@@ -6,7 +6,7 @@ import { StoreError } from '../core/store-error.ts';
 import type { MemberStart } from '../io/etcd/member-flags.ts';
 import type { ManagerTrust } from '../io/manager-client.ts';
 import { type Backup, type BackupSource, restoreBackup, writeBackup } from '../io/store/backup.ts';
-import { checkFinished, copyStore } from '../io/store/copy.ts';
+import { checkEmpty, checkFinished, copyStore } from '../io/store/copy.ts';
 import { RotatingBackups } from '../io/store/rotating-backups.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import type { NodeRecord } from '../manager/state/records.ts';
@@ -91,7 +91,14 @@ export class StateSource {
   async create(settings: StateSettings, baseRevision = 0): Promise<ManagerState> {
     this.#stateKey ??= await this.#home.stateKey.create();
     await this.#home.setSettings(settings);
-    return await this.#reach(settings, { kind: 'new' }, baseRevision);
+    const state = await this.#reach(settings, { kind: 'new' }, baseRevision);
+    try {
+      await checkEmpty(state.sealed);
+      return state;
+    } catch (error) {
+      await state.close();
+      throw error;
+    }
   }
 
   /**

@@ -34,6 +34,7 @@ test('clusters share an etcd that is there', {
 
   await t.test('several managers use it, and each takes over from another', async (t) => {
     await first.weft('init', ...flags('weft'));
+    t.match(await second.refused('init', ...flags('weft')), /another --etcd-prefix, .*"weft join"/);
     for (const agent of [second, third]) await join(first, agent, 'manager');
     t.match(await second.list('node', 'ls'), [{}, {}, {}]);
     const ledger = new WriteLedger(agents);

@@ -61,6 +61,17 @@ export async function checkFinished(store: Store): Promise<void> {
   if (entries.some(isMark)) throw new StoreError({ code: 'STORE_UNFINISHED' });
 }
 
+/**
+ * Checks that a new cluster can have the store.
+ *
+ * @throws {StoreError} STORE_NOT_EMPTY, or STORE_UNFINISHED
+ */
+export async function checkEmpty(store: Store): Promise<void> {
+  await checkFinished(store);
+  const [first] = (await store.list('')).entries;
+  if (first !== undefined) throw new StoreError({ code: 'STORE_NOT_EMPTY', key: first.key });
+}
+
 /** Empties a store that was left unfinished. @returns the condition that nobody else fills it */
 async function markUnfinished(store: Store): Promise<StoreCondition> {
   const { entries } = await store.list('');
