@@ -34,6 +34,8 @@ import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 
 /** Time that a command waits for an agent that starts. */
 const START_PATIENCE_MS = 60_000;
+/** Timeout of `init` and `join`. The agent's own timeouts end earlier, so that its reason arrives. */
+const ENTRY_TIMEOUT_MS = 240_000;
 
 /** The families of what tasks find in files. */
 export type ContentKind = 'secret' | 'config';
@@ -187,7 +189,9 @@ export class AgentClient {
 
   /** @returns the id of this node */
   async initSwarm(request: SwarmInitRequest): Promise<string> {
-    return String(await this.#http.json('POST', '/swarm/init', { body: request }));
+    return String(
+      await this.#http.json('POST', '/swarm/init', { body: request, timeoutMs: ENTRY_TIMEOUT_MS }),
+    );
   }
 
   /** @param rotated - What is to be replaced by a new one. */
@@ -223,7 +227,7 @@ export class AgentClient {
   }
 
   async joinSwarm(request: SwarmJoinRequest): Promise<void> {
-    await this.#http.json('POST', '/swarm/join', { body: request });
+    await this.#http.json('POST', '/swarm/join', { body: request, timeoutMs: ENTRY_TIMEOUT_MS });
   }
 
   async leaveSwarm(force: boolean): Promise<void> {
