@@ -20,10 +20,10 @@ test('a host with a wrong clock', {
     /the clock of this host says .* is valid from .* behind the manager's: set the clock/;
   giveOwnClock(slow, -100 * HOUR_S);
   await slow.start();
-  await t.rejects(join(manager, slow, 'worker'), { stderr: behind });
+  await t.rejects(join(manager, slow, 'worker'), { message: behind });
   setClock(slow, 100 * 24 * HOUR_S);
   await t.rejects(join(manager, slow, 'worker'), {
-    stderr: /has expired at .* If this clock is ahead/,
+    message: /has expired at .* If this clock is ahead/,
   });
 
   setClock(slow, -24.5 * HOUR_S);

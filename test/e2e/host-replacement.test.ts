@@ -78,7 +78,7 @@ test('hosts of managers are replaced', {
       t.match(await third.refused('init', '--force-new-cluster'), /weft unlock/);
 
       const obstacle = /manager host3 is locked: run "weft unlock" on it/;
-      await t.rejects(join(first, fourth, 'manager'), { stderr: obstacle });
+      await t.rejects(join(first, fourth, 'manager'), { message: obstacle });
       t.match((await fourth.weft('status')).stdout, obstacle);
       await first.shows(/host4 +Ready +Active +Starting/, 'node', 'ls');
       await fourth.kill(); // the next agent goes on with the promotion
