@@ -4,13 +4,19 @@ import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { describeRecovery, type Recovery } from '../state/recovery.ts';
 import { managerAddress } from './managers.ts';
+import { possibleRivals } from './recover-cluster.ts';
 
 /** Lists the nodes that need an administrator, each with the command that helps. */
 export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
+  // A host whose address another node has taken cannot return.
+  const absent = new Set(possibleRivals(view));
   return Array.from(view.all('nodes'))
     .filter(({ hasLeft }) => hasLeft !== true)
-    .flatMap((node) => [recovery && absenceWarning(node, recovery), clockWarning(node)])
+    .flatMap((node) => [
+      recovery && absent.has(managerAddress(node)) ? absenceWarning(node, recovery) : undefined,
+      clockWarning(node),
+    ])
     .filter((warning) => warning !== undefined)
     .sort();
 }
