@@ -23,8 +23,10 @@ const CONFIRM_INTERVAL_MS = 7_500;
 const SILENT_INTERVAL_MS = 10_000;
 /** Intervals vary by this share, so that a thousand peers are not probed in step. */
 const JITTER = 1 / 3;
-/** Pulses whose answers, even late ones, tell a round-trip time. */
-const PULSES_KEPT = 4;
+/** Maximum number of pulses whose late answers count: those of a minute of silence. */
+const PULSES_KEPT = 12;
+/** Maximum number of first pulses that a new peer may ignore without any loss: those of some 20 s. */
+const GRACE_PULSES = 4;
 
 /**
  * What a path's prober does:
@@ -57,6 +59,8 @@ interface Sent {
   readonly nonce: bigint;
   readonly sizeBytes: number;
   isAnswered: boolean;
+  /** Number under which {@link PathQuality} has recorded the fate of a pulse. */
+  fate?: number;
 }
 
 /**
@@ -190,6 +194,7 @@ export class PathMtu {
   #pulseAnswered(pulse: Sent, rttUs: number, nowMs: number): void {
     pulse.isAnswered = true;
     this.quality.measured(rttUs);
+    if (pulse.fate !== undefined) this.quality.arrivedLate(pulse.fate);
     const attempt = this.#attempt;
     if (attempt?.pulse === pulse) {
       // The target left before the pulse: its answer has no reason to take much longer.
@@ -206,7 +211,8 @@ export class PathMtu {
     if (attempt === undefined) return;
     this.#attempt = undefined;
     const { pulse, target } = attempt;
-    this.quality.decided(!pulse.isAnswered);
+    const isNewPeer = this.quality.roundTrips === undefined && this.#silences < GRACE_PULSES;
+    if (!isNewPeer) pulse.fate = this.quality.decided(!pulse.isAnswered);
     if (target?.isAnswered) this.#passed(nowMs, attempt.startedMs);
     else if (!pulse.isAnswered) this.#unheard(nowMs, attempt.startedMs);
     else if (target === undefined) this.#confirm(nowMs);

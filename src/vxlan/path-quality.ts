@@ -27,6 +27,8 @@ export class PathQuality {
   /** One bit per probe whose fate is known, the latest lowest; 1 is lost. */
   #fates = 0;
   #decided = 0;
+  /** Number of the latest fate. */
+  #serial = 0;
 
   /** Undefined until a probe was answered. */
   get roundTrips(): RoundTrips | undefined {
@@ -49,9 +51,14 @@ export class PathQuality {
     return Math.min(TIMEOUT_MAX_MS, Math.max(TIMEOUT_MIN_MS, timeoutMs));
   }
 
-  /** A probe was answered, in time or not, after `rttUs` microseconds. */
+  /**
+   * Records an answer after `rttUs` microseconds, in time or not.
+   * The first answer clears the loss: a peer ignores probes until the peer knows this node.
+   */
   measured(rttUs: number): void {
     if (this.#minUs === Number.POSITIVE_INFINITY) {
+      this.#fates = 0;
+      this.#decided = 0;
       this.#smoothedUs = rttUs;
       this.#variationUs = rttUs / 2;
     } else {
@@ -63,9 +70,21 @@ export class PathQuality {
     this.#lastUs = rttUs;
   }
 
-  /** The fate of one probe: an answer that comes after its timeout is a loss. */
-  decided(isLost: boolean): void {
+  /**
+   * Records the fate of one probe.
+   *
+   * @returns the number of the fate, for {@link PathQuality.arrivedLate}
+   */
+  decided(isLost: boolean): number {
     this.#fates = (this.#fates << 1) | (isLost ? 1 : 0);
     this.#decided = Math.min(LOSS_WINDOW_PROBES, this.#decided + 1);
+    this.#serial += 1;
+    return this.#serial;
+  }
+
+  /** Takes back the loss of a probe whose answer came after the timeout. */
+  arrivedLate(fate: number): void {
+    const age = this.#serial - fate;
+    if (age < LOSS_WINDOW_PROBES) this.#fates &= ~(1 << age);
   }
 }

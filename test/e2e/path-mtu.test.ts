@@ -174,7 +174,7 @@ for (const [name, isSilent, isEncrypted] of [
       (path?.rttMs ?? 0) > 0 && (path?.rttMs ?? 1e9) < 1_000,
       `a round trip of ${path?.rttMs} ms`,
     );
-    // Each of the few probes until now counts much, and one that a busy machine answers late counts as lost.
+    // Each of the few probes until now counts much.
     const isNoLoss = async (): Promise<true | undefined> => {
       const [now] = (await statusOf(agents[0] as (typeof agents)[number])).paths ?? [];
       return (now?.lossRatio ?? 1) < 0.5 || undefined;

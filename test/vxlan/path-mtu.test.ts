@@ -360,3 +360,33 @@ test('what is found is right on lossy paths of any size', (t) => {
   );
   t.end();
 });
+
+test('probes that a new peer ignores are no loss', (t) => {
+  for (const ignoredMs of [500, 5_000, 120_000]) {
+    const simulation = new Simulation({ answers: false }).run(ignoredMs);
+    const { quality } = simulation.prober;
+    t.equal(quality.lossRatio, ignoredMs > 60_000 ? 1 : undefined, 'a long silence shows');
+    simulation.path.answers = true;
+    simulation.until(() => simulation.state === 'complete');
+    t.equal(quality.lossRatio, 0, `after ${ignoredMs} ms`);
+  }
+  t.end();
+});
+
+test('late answers are no loss, and missing answers are', (t) => {
+  for (const rttMs of [400, 5_000, 30_000]) {
+    const simulation = new Simulation().run(20_000);
+    const { path, prober } = simulation;
+    path.rttMs = rttMs;
+    simulation.run(15_000);
+    path.rttMs = 1;
+    simulation.run(60_000);
+    t.equal(prober.quality.lossRatio, 0, `answers after ${rttMs} ms`);
+    path.answers = false;
+    simulation.until(() => simulation.state === 'unanswered');
+    path.answers = true;
+    simulation.run(30_000);
+    t.ok((prober.quality.lossRatio ?? 0) >= 3 / 32, 'three lost probes stay lost');
+  }
+  t.end();
+});

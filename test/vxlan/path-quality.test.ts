@@ -50,3 +50,14 @@ test('PathQuality tells the loss from the last 32 probes', (t) => {
   t.equal(quality.lossRatio, 0);
   t.end();
 });
+
+test('a late answer takes back the loss of its own probe only', (t) => {
+  const quality = new PathQuality();
+  const fates = Array.from({ length: LOSS_WINDOW_PROBES + 1 }, () => quality.decided(true));
+  const ratios = fates.slice(0, 3).map((fate) => {
+    quality.arrivedLate(fate);
+    return quality.lossRatio;
+  });
+  t.same(ratios, [1, 31 / 32, 30 / 32], 'the first probe has left the window');
+  t.end();
+});
