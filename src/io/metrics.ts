@@ -1,5 +1,6 @@
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { HistogramCounts } from '../core/histogram.ts';
+import { EventLoopLag, type LagSummary } from './event-loop-lag.ts';
 
 /** One metric's current samples; read when somebody scrapes. */
 export interface MetricSource {
@@ -34,13 +35,23 @@ const MISNAMED_DEFAULTS = [
   'nodejs_active_resources_total',
 ];
 
+/** Interval of prom-client's event loop monitor, which has no switch: 24 days. {@link EventLoopLag} replaces the monitor. */
+const UNUSED_MONITOR_INTERVAL_MS = 0x7fff_ffff;
+
 /** The agent's metrics in Prometheus' text format; nothing is computed until somebody asks. */
 export class Metrics {
   readonly #registry = new Registry();
   readonly #histograms: HistogramSource[] = [];
+  readonly #lag = new EventLoopLag();
+  #lagSummary: LagSummary = this.#lag.take();
 
   constructor() {
-    collectDefaultMetrics({ register: this.#registry });
+    collectDefaultMetrics({
+      register: this.#registry,
+      eventLoopMonitoringPrecision: UNUSED_MONITOR_INTERVAL_MS,
+    });
+    this.#replaceLagGauges();
+    this.#lag.start();
     for (const name of MISNAMED_DEFAULTS) this.#registry.removeSingleMetric(name);
   }
 
@@ -83,7 +94,22 @@ export class Metrics {
 
   /** All metrics as text. */
   async text(): Promise<string> {
+    this.#lagSummary = this.#lag.take();
     return [await this.#registry.metrics(), ...this.#histograms.map(histogramText)].join('\n');
+  }
+
+  #replaceLagGauges(): void {
+    for (const statistic of Object.keys(this.#lagSummary) as (keyof LagSummary)[]) {
+      const name = `nodejs_eventloop_lag_${statistic}_seconds`;
+      this.#registry.removeSingleMetric(name);
+      this.add({
+        name,
+        kind: 'gauge',
+        help: `Delay of the event loop since the last scrape: ${statistic} of the samples.`,
+        labels: [],
+        read: () => [{ labels: {}, value: this.#lagSummary[statistic] }],
+      });
+    }
   }
 }
 

@@ -1,6 +1,9 @@
+import { collectDefaultMetrics, Registry } from 'prom-client';
 import { test } from 'tap';
 import { Histogram } from '../../src/core/histogram.ts';
+import { EventLoopLag } from '../../src/io/event-loop-lag.ts';
 import { Metrics } from '../../src/io/metrics.ts';
+import { eventually } from '../support/cluster.ts';
 
 /** The lines of one metric. */
 async function linesOf(metrics: Metrics, name: string): Promise<string[]> {
@@ -41,4 +44,31 @@ test('what has no value at the moment is left out, and is not 0', async (t) => {
     const lines = line === undefined ? head : [...head, `weft_test_seconds ${line}`];
     t.same(await linesOf(metrics, 'weft_test'), lines);
   }
+});
+
+test("each of prom-client's event loop metrics has a value, and samples arrive", async (t) => {
+  const register = new Registry();
+  collectDefaultMetrics({ register });
+  const names = register.getMetricsAsArray().map(({ name }) => name);
+  const metrics = new Metrics();
+  const text = await metrics.text();
+  for (const name of names.filter((one) => one.startsWith('nodejs_eventloop'))) {
+    t.match(text, new RegExp(`^${name} \\d`, 'm'));
+  }
+  await eventually('a sample is taken', async () => {
+    const lines = await linesOf(metrics, 'nodejs_eventloop_lag_max_seconds');
+    return Number(lines.at(-1)?.split(' ')[1]) > 0 || undefined;
+  });
+});
+
+test('the lag of the event loop covers the samples since the last scrape', (t) => {
+  const lag = new EventLoopLag();
+  for (const delayMs of [-0.5, 0.1, 0.1, 2_000]) lag.record(delayMs);
+  const summary = lag.take();
+  t.match(summary, { min: 0.000_001, p50: 0.000_1 });
+  t.same([summary.max.toFixed(1), summary.mean.toFixed(1)], ['2.0', '0.5']);
+  t.same(lag.take(), summary, 'without a new sample');
+  lag.record(0.2);
+  t.equal(lag.take().max, 0.000_2);
+  t.end();
 });
