@@ -11,6 +11,7 @@ import { type DnsCounter, DnsCounters } from './dns-counters.ts';
 import type { EngineResolver } from './engine-resolvers.ts';
 import { RESOLV_CONF_PATHS, type ResolvConfPaths } from './host-resolvers.ts';
 import { type DnsListen, type DnsListenState, ListenSet } from './listen-set.ts';
+import { WaitingSockets } from './waiting-sockets.ts';
 
 /** A thread that has died starts again after so long. */
 const RESTART_MS = 1_000;
@@ -27,7 +28,7 @@ export interface DnsServerOptions {
 /**
  * The DNS server of a node: it answers for what has a name on weft's networks, and asks others for the rest.
  * It runs on a thread of its own, so that neither the control thread nor the packet threads wait for it, nor
- * it for them. The thread starts with the first address to listen on, and ends with the last.
+ * it for them. The thread starts at the first query or at {@link DnsServer.prepare}, and ends with the last address.
  *
  * What it is told it keeps, and answers from that for as long as it is told nothing else.
  */
@@ -37,6 +38,7 @@ export class DnsServer {
   readonly #counters = new DnsCounters();
   readonly #differ = new ZoneDiffer();
   readonly #listens: ListenSet;
+  readonly #waiting = new WaitingSockets(() => this.prepare());
   /** By the text of the address. BOUNDED by the askers that are told. */
   readonly #askers = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
   /** Resolvers, keyed by the text of the container's address. BOUNDED by the containers of this host. */
@@ -116,10 +118,14 @@ export class DnsServer {
    * @returns how it stands with each, in their order; later see {@link DnsServer.listening}
    */
   listen(wanted: readonly DnsListen[]): readonly DnsListenState[] {
-    if (wanted.length > 0 && this.#worker === undefined) this.#startWorker();
     this.#listens.set(wanted);
     if (wanted.length === 0) void this.#endWorker();
     return this.#listens.states();
+  }
+
+  /** Starts the thread, so that the first query need not wait for the start. Does nothing without an address. */
+  prepare(): void {
+    if (this.#worker === undefined && !this.#listens.isEmpty) this.#startWorker();
   }
 
   /** How it stands with each address that was last given to {@link DnsServer.listen}. */
@@ -161,6 +167,7 @@ export class DnsServer {
     for (const [client, resolver] of this.#engineResolvers) {
       this.#tell({ kind: 'engine', client, resolver });
     }
+    for (const command of this.#waiting.handOver()) this.#tell(command);
   }
 
   /** A thread that died by itself has closed its sockets: a new one gets new ones. */
@@ -182,7 +189,10 @@ export class DnsServer {
   }
 
   #tell(command: DnsCommand): void {
-    if (this.#worker === undefined) return;
+    if (this.#worker === undefined) {
+      this.#waiting.apply(command);
+      return;
+    }
     if (this.#commands.length === 0) queueMicrotask(() => this.#flush());
     this.#commands.push(command);
   }

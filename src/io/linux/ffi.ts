@@ -343,3 +343,23 @@ export function check(result: number, syscall: string, detail: string): number {
   if (result < 0) throw new SyscallError(syscall, detail, errno());
   return result;
 }
+
+/**
+ * Calls `onReadable` once, when a socket has data, a connection or an error. Reads nothing, and keeps no process alive.
+ *
+ * @returns a function that cancels the watch. Keep the function: the garbage collector ends a watch without a reference.
+ *   Call the function before the socket is closed.
+ */
+export function onceReadable(fd: number, onReadable: () => void): () => void {
+  let pending: NodeJS.Immediate | undefined;
+  const handle = koffi.node.poll(fd, { readable: true }, () => {
+    handle.close();
+    // Node runs no microtasks after a callback of koffi.
+    pending = setImmediate(onReadable);
+  });
+  handle.unref();
+  return () => {
+    clearImmediate(pending);
+    handle.close();
+  };
+}

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { renameSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { parseIpv4 } from '../../../src/core/address.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -10,6 +11,7 @@ import { parseIp } from '../../../src/core/ip.ts';
 import { StreamFrames, streamFrame } from '../../../src/dns/stream-frames.ts';
 import { DnsServer, type DnsServerOptions } from '../../../src/io/dns/dns-server.ts';
 import { HostResolvers } from '../../../src/io/dns/host-resolvers.ts';
+import { collectGarbage } from '../../../src/io/resting-heap.ts';
 import { makeRandom } from '../../dataplane/frames.ts';
 import { endpoint, network, query, said, service, sound } from '../../dns/queries.ts';
 import { eventually } from '../../support/cluster.ts';
@@ -376,5 +378,27 @@ test(`${CAMPAIGN} mutated queries over UDP and TCP`, async (t) => {
   t.ok(server.counters().queries_tcp >= half, `${server.counters().queries_tcp} came over TCP`);
   for (const transport of ['+notcp', '+tcp']) {
     t.same(await digShort(port, transport, 'web'), ['10.0.1.2'], 'and it still answers');
+  }
+});
+
+test('the thread starts with the first query, and answers that query', async (t) => {
+  let threads = 0;
+  const count = (): number => ++threads;
+  process.on('worker', count);
+  t.teardown(() => void process.off('worker', count));
+  for (const transport of ['+notcp', '+tcp']) {
+    threads = 0;
+    const { server, port } = await start(t);
+    const listen = { address: LOOPBACK, port, scope: scopeOf(BACKEND.id) };
+    server.listen([]);
+    t.equal(server.listen([listen])[0]?.failure, undefined, 'the port was freed');
+    server.listen([{ ...listen, scope: scopeOf(FRONT.id) }]);
+    collectGarbage();
+    await setImmediate();
+    t.equal(threads, 0);
+    t.same(await digShort(port, transport, '+tries=1', '+time=60', 'web'), ['10.0.2.2']);
+    server.prepare();
+    await setImmediate();
+    t.equal(threads, 1);
   }
 });
