@@ -3,7 +3,7 @@ import type { Underlay } from '../io/host-facts.ts';
 import { AddressEvents } from '../io/linux/address-events.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 
-/** Interval between two looks at the kernel's messages about addresses. */
+/** Interval from a message of the kernel to the look at the addresses. One look covers a burst of changes. */
 const LOOK_INTERVAL_MS = 500;
 /** Interval between two searches for an address while the advertised one is missing. */
 const SEARCH_INTERVAL_MS = 1_000;
@@ -29,32 +29,39 @@ export class AddressWatch {
   #missingSinceMs: number | undefined;
   /** Undefined before the first search. */
   #searchAtMs: number | undefined;
-  #isSearching = false;
   #isClosed = false;
 
   constructor(deps: AddressWatchDeps) {
     this.#deps = deps;
     this.#events = openEvents(deps.log);
     if (deps.underlay.isMissing === true) this.#missingSinceMs = SYSTEM_CLOCK.nowMs();
-    this.#timer = setInterval(() => void this.#look(), LOOK_INTERVAL_MS).unref();
+    this.#timer = setTimeout(
+      () => void this.#look().then(() => this.#plan()),
+      LOOK_INTERVAL_MS,
+    ).unref();
   }
 
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    clearInterval(this.#timer);
+    clearTimeout(this.#timer);
     this.#events?.close();
+  }
+
+  /** Plans the next look. While the host has the address, only a message of the kernel causes a look. */
+  #plan(): void {
+    if (this.#isClosed) return;
+    if (this.#events === undefined || this.#missingSinceMs !== undefined) this.#timer.refresh();
+    else this.#events.wait(() => this.#timer.refresh());
   }
 
   /** Never rejects. */
   async #look(): Promise<void> {
-    if (this.#isSearching) return;
     const nowMs = SYSTEM_CLOCK.nowMs();
     const hasChanged = this.#events?.take() === true;
     const needsSearch = this.#missingSinceMs !== undefined || this.#events === undefined;
     const isDue = needsSearch && nowMs >= (this.#searchAtMs ?? 0);
     if (!hasChanged && !isDue && this.#searchAtMs !== undefined) return;
-    this.#isSearching = true;
     this.#searchAtMs = nowMs + SEARCH_INTERVAL_MS;
     try {
       const missingMs = this.#missingSinceMs === undefined ? 0 : nowMs - this.#missingSinceMs;
@@ -62,8 +69,6 @@ export class AddressWatch {
       if (!this.#isClosed) this.#judge(found);
     } catch (error) {
       this.#deps.log.warn({ error: String(error) }, 'cannot read the addresses of this host');
-    } finally {
-      this.#isSearching = false;
     }
   }
 

@@ -1,5 +1,5 @@
 import { readSync } from 'node:fs';
-import { bind, check, close, socket } from './ffi.ts';
+import { bind, check, close, onceReadable, socket } from './ffi.ts';
 
 // linux/netlink.h, linux/rtnetlink.h and sys/socket.h
 const AF_NETLINK = 16;
@@ -15,12 +15,13 @@ const RT_SCOPE_LINK = 253;
 const BUFFER_BYTES = 32 * 1024;
 
 /**
- * Notices changes of the addresses of this network namespace, by rtnetlink(7). The caller asks from time to time: the
- * kernel keeps the messages until then, and no thread waits for them.
+ * Notices changes of the addresses of this network namespace, by rtnetlink(7). The kernel keeps the messages
+ * until the caller takes them.
  */
 export class AddressEvents {
   readonly #buffer = new Uint8Array(BUFFER_BYTES);
   #fd: number;
+  #cancelWait: (() => void) | undefined;
 
   private constructor(fd: number) {
     this.#fd = fd;
@@ -64,7 +65,14 @@ export class AddressEvents {
     return hasChanged;
   }
 
+  /** Calls `onMessage` once, when a message waits for {@link AddressEvents.take}. Replaces an earlier wait. */
+  wait(onMessage: () => void): void {
+    this.#cancelWait?.();
+    this.#cancelWait = onceReadable(this.#fd, onMessage);
+  }
+
   close(): void {
+    this.#cancelWait?.();
     if (this.#fd >= 0) close(this.#fd);
     this.#fd = -1;
   }
