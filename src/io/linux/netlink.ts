@@ -1,4 +1,4 @@
-import { read as readCallback } from 'node:fs';
+import { read as readCallback, readSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { type Ip, ipFromWords } from '../../core/ip.ts';
 import { bind, check, close, SyscallError, setsockopt, socket, writeBuffer } from './ffi.ts';
@@ -32,6 +32,8 @@ const BUFFER_BYTES = 64 * 1024;
 const READ_TIMEOUT_S = 5;
 /** Maximum number of attempts at a dump that changes of the table interrupt. */
 const DUMP_ATTEMPTS_MAX = 5;
+/** Maximum number of reads of one answer on the calling thread: a short answer and its end. The thread pool reads the rest. */
+const DIRECT_READS_MAX = 2;
 
 const read = promisify(readCallback);
 
@@ -116,8 +118,11 @@ export class NetlinkSocket {
     const bytes = message(type, flags, this.#sequence, body);
     check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
     const answer: NetlinkMessage[] = [];
-    for (;;) {
-      const { bytesRead } = await read(this.#fd, this.#buffer, 0, BUFFER_BYTES, null);
+    for (let reads = 0; ; reads += 1) {
+      const bytesRead =
+        reads < DIRECT_READS_MAX
+          ? readSync(this.#fd, this.#buffer)
+          : (await read(this.#fd, this.#buffer, 0, BUFFER_BYTES, null)).bytesRead;
       for (const one of parseMessages(this.#buffer.slice(0, bytesRead), this.#sequence)) {
         if (one.type === NLMSG_DONE || one.type === NLMSG_ERROR) {
           const error = errorOf(one.body);
