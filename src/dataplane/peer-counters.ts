@@ -67,6 +67,14 @@ export class PeerCounters {
     return sums as Record<PeerCounter, number>;
   }
 
+  /** Returns one counter of the peer in `slot`, of all threads together. */
+  total(slot: number, counter: PeerCounter): number {
+    const first = slot * PEER_COUNTERS.length + peerCounterIndex(counter);
+    let sum = 0;
+    for (let at = first; at < this.#all.length; at += STRIDE) sum += this.#all[at] ?? 0;
+    return sum;
+  }
+
   /** Makes the counters of `slot` zero. For the control thread, while no peer has the slot. */
   clear(slot: number): void {
     for (const at of this.#places(slot)) this.#all.fill(0, at, at + PEER_COUNTERS.length);

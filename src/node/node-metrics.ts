@@ -271,13 +271,11 @@ function addPathMetrics(metrics: Metrics, node: () => Node | undefined): void {
   const samples = (read: (report: PathReport) => number | undefined) => (): Sample[] => {
     const current = node();
     if (current === undefined) return [];
-    const members = current.peers.members();
-    const names = new Map(members.map(({ name, address }) => [address, name]));
     return current.paths.reports().flatMap((report) => {
       const value = read(report);
       if (value === undefined) return [];
       const vtep = formatIp(report.address);
-      return [{ labels: { node: names.get(vtep) ?? '', vtep }, value }];
+      return [{ labels: { node: report.node, vtep }, value }];
     });
   };
   const labels = ['node', 'vtep'];

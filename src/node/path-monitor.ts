@@ -7,6 +7,8 @@ import type { RoundTrips } from '../vxlan/path-quality.ts';
 /** Peers are probed in turns: so many at once at most, and turns are so far apart at least. */
 const PEERS_PER_TURN = 4;
 const TURN_MS = 10;
+/** Interval between confirmations of idle paths, all of them together. An idle path is settled and carries nothing. */
+const IDLE_INTERVAL_MS = 3_750;
 
 /** What {@link PathMonitor} works with. */
 export interface PathMonitorDeps {
@@ -16,10 +18,14 @@ export interface PathMonitorDeps {
   readonly schedule: (atMs: number, task: () => void) => () => void;
   /** Hands commands to the packet thread. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => void;
+  /** Returns the number of datagrams that were sent to a VTEP, without probes. */
+  readonly sentDatagrams: (address: Ip) => number;
 }
 
 /** Where another node takes VXLAN. */
 export interface Vtep {
+  /** Id of the node. */
+  readonly node: string;
   readonly address: Ip;
   readonly port: number;
 }
@@ -40,9 +46,14 @@ interface Path {
   readonly prober: PathMtu;
   /** What the packet thread was told. */
   toldMtuBytes: number;
+  /** Number of datagrams sent before the last probe. */
+  sentDatagrams: number;
 }
 
-/** Probes the paths to all other nodes, and tells the packet thread how large a packet each carries. */
+/**
+ * Probes the paths to all other nodes, and tells the packet thread how large a packet each carries.
+ * Idle paths take turns, so their cost does not grow with their number.
+ */
 export class PathMonitor {
   readonly #deps: PathMonitorDeps;
   readonly #options: PathMtuOptions;
@@ -52,6 +63,7 @@ export class PathMonitor {
   #nextTurnMs = Number.POSITIVE_INFINITY;
   #cancel: (() => void) | undefined;
   #lastTurnMs = Number.NEGATIVE_INFINITY;
+  #nextIdleMs = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
   constructor(deps: PathMonitorDeps, options: PathMtuOptions) {
@@ -65,7 +77,8 @@ export class PathMonitor {
     const paths = vteps.map((vtep): [string, Path] => {
       const key = formatIp(vtep.address);
       const known = this.#paths.get(key);
-      return [key, known?.vtep.port === vtep.port ? known : this.#newPath(vtep)];
+      const isSame = known?.vtep.port === vtep.port && known.vtep.node === vtep.node;
+      return [key, isSame ? known : this.#newPath(vtep)];
     });
     this.#paths = new Map(paths);
     const added = [...this.#paths.values()];
@@ -84,7 +97,9 @@ export class PathMonitor {
     else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
     const commands = this.#changedMtu(path);
     if (commands.length > 0) this.#deps.apply(commands);
-    this.#wakeBy(path.prober.dueMs);
+    // The timer for the timeout of an answered attempt would wake the thread for nothing.
+    if (this.#isIdle(path)) this.#plan();
+    else this.#wakeBy(path.prober.dueMs);
   }
 
   /** All paths, in the order of {@link PathMonitor.follow}. */
@@ -105,7 +120,18 @@ export class PathMonitor {
 
   #newPath(vtep: Vtep): Path {
     const { clock, random } = this.#deps;
-    return { vtep, prober: new PathMtu(random, this.#options, clock.nowMs()), toldMtuBytes: 0 };
+    const prober = new PathMtu(random, this.#options, clock.nowMs());
+    return { vtep, prober, toldMtuBytes: 0, sentDatagrams: 0 };
+  }
+
+  #isIdle({ vtep, prober, sentDatagrams }: Path): boolean {
+    return prober.isSettled && this.#deps.sentDatagrams(vtep.address) === sentDatagrams;
+  }
+
+  /** Returns the time of a path's next step. An idle path also waits for the shared interval. */
+  #dueMs(path: Path): number {
+    const { dueMs } = path.prober;
+    return dueMs < this.#nextIdleMs && this.#isIdle(path) ? this.#nextIdleMs : dueMs;
   }
 
   /** Does what is due, for those first that wait the longest. */
@@ -114,11 +140,16 @@ export class PathMonitor {
     this.#lastTurnMs = nowMs;
     this.#nextTurnMs = Number.POSITIVE_INFINITY;
     const due = [...this.#paths.values()]
-      .filter(({ prober }) => prober.dueMs <= nowMs)
+      .filter((path) => this.#dueMs(path) <= nowMs)
       .sort((a, b) => a.prober.dueMs - b.prober.dueMs)
       .slice(0, PEERS_PER_TURN);
     const commands = due.flatMap((path): DataPlaneCommand[] => {
+      if (this.#isIdle(path)) {
+        if (nowMs < this.#nextIdleMs) return [];
+        this.#nextIdleMs = nowMs + IDLE_INTERVAL_MS;
+      }
       const to = path.vtep.address;
+      path.sentDatagrams = this.#deps.sentDatagrams(to);
       const probes = path.prober
         .tick(nowMs)
         .map((probe) => ({ kind: 'probe', to, ...probe }) as const);
@@ -144,7 +175,7 @@ export class PathMonitor {
     this.#cancel?.();
     this.#nextTurnMs = Number.POSITIVE_INFINITY;
     let firstMs = Number.POSITIVE_INFINITY;
-    for (const { prober } of this.#paths.values()) firstMs = Math.min(firstMs, prober.dueMs);
+    for (const path of this.#paths.values()) firstMs = Math.min(firstMs, this.#dueMs(path));
     this.#wakeBy(firstMs);
   }
 

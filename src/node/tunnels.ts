@@ -11,6 +11,7 @@ import { innerMtuBytes } from '../vxlan/overhead.ts';
 import { Encryption } from './encryption.ts';
 import type { NodeOptions, StepFailed } from './node-options.ts';
 import { PathMonitor } from './path-monitor.ts';
+import { PeerSlots } from './peer-slots.ts';
 
 /** What {@link Tunnels} work with. */
 export interface TunnelsDeps {
@@ -43,6 +44,8 @@ export type TunnelsOptions = Pick<
 /** A node's packets and their ways to other nodes: its data plane, the paths, and what is sealed on them. */
 export class Tunnels {
   readonly dataPlane: DataPlane;
+  /** Slots in which the data plane counts the other nodes. */
+  readonly slots: PeerSlots;
   /** Paths to the other nodes' VTEPs. */
   readonly paths: PathMonitor;
   /** Encrypted channels to the other nodes. */
@@ -61,8 +64,11 @@ export class Tunnels {
     const applyPaths = (commands: readonly DataPlaneCommand[]): void => {
       apply(commands).catch((error: unknown) => failed(error, 'paths'));
     };
+    this.slots = new PeerSlots(dataPlane.peerCounters);
+    const sentDatagrams = (address: Ip): number =>
+      dataPlane.peerCounters.total(this.slots.slotOf(address), 'datagrams-out');
     this.paths = new PathMonitor(
-      { clock, random, schedule: systemSchedule, apply: applyPaths },
+      { clock, random, schedule: systemSchedule, apply: applyPaths, sentDatagrams },
       { linkMtuBytes: underlayMtuBytes, ipv6: this.#ipv6 },
     );
     this.encryption = new Encryption(

@@ -131,6 +131,11 @@ export class PathMtu {
     return this.#attempt?.deadlineMs ?? this.#nextMs;
   }
 
+  /** Tells whether the next attempt only confirms a path that gave no reason for doubt. */
+  get isSettled(): boolean {
+    return this.#state === 'complete' && this.#attempt === undefined && this.#silences === 0;
+  }
+
   /** Lets time pass: judges an attempt that is over, and starts the next one when it is due. */
   tick(nowMs: number): ProbeOrder[] {
     if (this.#attempt !== undefined && nowMs >= this.#attempt.deadlineMs) this.#judge(nowMs);

@@ -22,6 +22,10 @@ class World {
   /** What the packet thread was told, last. */
   readonly mtus = new Map<string, number>();
   readonly probes: { readonly atMs: number; readonly to: string; readonly bytes: number }[] = [];
+  /** VTEPs to which datagrams are sent all the time. */
+  readonly busy = new Set<Ip>();
+  /** Number of timers and answers that have woken the monitor. */
+  wakeUps = 0;
   #tasks: Task[] = [];
 
   constructor() {
@@ -37,6 +41,7 @@ class World {
           },
         },
         schedule: (atMs, run) => this.#schedule(atMs, run),
+        sentDatagrams: (address) => (this.busy.has(address) ? this.nowMs : 0),
         apply: (commands) => {
           for (const command of commands) this.#apply(command);
         },
@@ -57,6 +62,7 @@ class World {
       if (next === undefined || next.atMs > endMs) break;
       this.#tasks = this.#tasks.filter((task) => task !== next);
       this.nowMs = Math.max(this.nowMs, next.atMs);
+      this.wakeUps += 1;
       next.run();
     }
     this.nowMs = endMs;
@@ -89,7 +95,7 @@ class World {
 }
 
 function vtep(last: number): Vtep {
-  return { address: parseIpv4(`192.0.2.${last}`), port: 4789 };
+  return { node: `node${last}`, address: parseIpv4(`192.0.2.${last}`), port: 4789 };
 }
 
 test('PathMonitor tells the packet thread what each path carries', (t) => {
@@ -151,6 +157,7 @@ test('PathMonitor shrinks a path at once when the kernel says how far', (t) => {
 test('a thousand peers are probed in turns', (t) => {
   const world = new World();
   const vteps = Array.from({ length: 1000 }, (_, index) => ({
+    node: `node${index}`,
     address: parseIpv4('192.0.2.0') + index,
     port: 4789,
   }));
@@ -162,6 +169,7 @@ test('a thousand peers are probed in turns', (t) => {
   const busiest = Math.max(...[...perSecond.values()].map((probes) => probes.length));
   t.ok(busiest <= 1600, `${busiest} probes in the busiest second`);
   world.probes.length = 0;
+  for (const { address } of vteps) world.busy.add(address);
   world.run(60_000);
   t.ok(world.probes.length / 60 < 300, `${world.probes.length / 60} probes a second from then on`);
   t.end();
@@ -176,5 +184,70 @@ test('a closed PathMonitor is silent', (t) => {
   world.monitor.follow([vtep(2)]);
   t.equal(world.probes.length, 0);
   t.equal(world.timers, 0);
+  t.end();
+});
+
+/** Makes a world in which the paths to `count` peers are confirmed. */
+function settledWorld(count: number): World {
+  const world = new World();
+  const vteps = Array.from({ length: count }, (_, index) => vtep(index + 1));
+  for (const { address } of vteps) world.carries.set(address, 1500);
+  world.monitor.follow(vteps);
+  world.run(30_000);
+  world.probes.length = 0;
+  world.wakeUps = 0;
+  return world;
+}
+
+test('idle paths cost the same whatever their number, and each has its turn', (t) => {
+  for (const count of [2, 59, 200]) {
+    const world = settledWorld(count);
+    world.run(900_000);
+    t.same([world.probes.length, world.wakeUps], [480, 720], `${count} peers`);
+    t.equal(new Set(world.probes.map(({ to }) => to)).size, count);
+  }
+  t.end();
+});
+
+test('a path that carries traffic does not wait for the idle ones', (t) => {
+  const world = settledWorld(200);
+  const { address } = vtep(150);
+  world.carries.set(address, 1400);
+  world.busy.add(address);
+  world.run(5_000);
+  t.ok((world.mtus.get('192.0.2.150') ?? 1500) <= 1400, 'an earlier black hole is found');
+  world.run(60_000);
+  world.carries.set(address, 1300);
+  world.run(10_000);
+  t.ok((world.mtus.get('192.0.2.150') ?? 1500) <= 1300, 'a later black hole is found');
+  t.end();
+});
+
+test('an idle path that breaks shows its loss', (t) => {
+  const world = settledWorld(59);
+  world.carries.delete(vtep(1).address);
+  world.run(240_000);
+  const lossy = world.monitor.reports().filter(({ lossRatio }) => lossRatio !== 0);
+  t.same(
+    lossy.map(({ node, state }) => [node, state]),
+    [['node1', 'unanswered']],
+  );
+  t.end();
+});
+
+test('a host that replaces another at the same address gets a path of its own', (t) => {
+  const world = settledWorld(1);
+  world.carries.clear();
+  world.run(30_000);
+  world.carries.set(vtep(1).address, 1500);
+  const successor = { ...vtep(1), node: 'successor' };
+  for (const vteps of [[vtep(1), successor], [successor]]) {
+    world.monitor.follow(vteps);
+    world.run(1_000);
+    t.same(
+      world.monitor.reports().map(({ node, lossRatio }) => [node, lossRatio]),
+      [['successor', 0]],
+    );
+  }
   t.end();
 });

@@ -5,6 +5,7 @@ import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/addres
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import type { DataPlaneCommand } from '../../src/dataplane/commands.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
+import { SLOT_OF_OTHERS } from '../../src/dataplane/peer-counters.ts';
 import { configureInterface } from '../../src/io/linux/netns.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
 import { TapOpener } from '../../src/io/linux/tap-opener.ts';
@@ -58,6 +59,7 @@ const paths = new PathMonitor(
     random: SYSTEM_RANDOM,
     schedule: systemSchedule,
     apply: (commands) => void dataPlane.apply(commands),
+    sentDatagrams: () => dataPlane.peerCounters.total(SLOT_OF_OTHERS, 'datagrams-out'),
   },
   { linkMtuBytes, ipv6: false },
 );
@@ -81,7 +83,9 @@ await dataPlane.apply([
     };
   }),
 ]);
-paths.follow(tables.peers.map((peer) => ({ address: parseIpv4(peer), port: VXLAN_PORT })));
+paths.follow(
+  tables.peers.map((peer) => ({ node: peer, address: parseIpv4(peer), port: VXLAN_PORT })),
+);
 const opener = new TapOpener();
 for (const [index, port] of tables.ports.entries()) {
   const { fds } = await opener.open(`/run/netns/${port.netns}`, 'eth0', threads);
