@@ -2,7 +2,7 @@ import type { AgentOptions } from './agent-options.ts';
 import { PacketThread } from './dataplane/packet-thread.ts';
 import { packetThreadsFor } from './dataplane/packet-thread-count.ts';
 import { usableCores } from './io/host-facts.ts';
-import { collectAtRest } from './io/resting-heap.ts';
+import { collectAtRest, limitFreeMemory } from './io/resting-heap.ts';
 import { systemLog } from './io/system.ts';
 
 /**
@@ -11,6 +11,7 @@ import { systemLog } from './io/system.ts';
  * @throws {Error} if it cannot start, or if a part without which it is of no use has died
  */
 export async function runAgent(options: AgentOptions): Promise<void> {
+  limitFreeMemory();
   // They load their code while this thread loads the rest: what the last agent left is waiting.
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const threads = Array.from({ length: packetThreads }, () => new PacketThread());

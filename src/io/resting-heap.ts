@@ -2,7 +2,7 @@ import { flushCompileCache } from 'node:module';
 import type { EventLoopUtilization } from 'node:perf_hooks';
 import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { mallocTrim } from './linux/ffi.ts';
+import { mallocTrim, mallopt } from './linux/ffi.ts';
 import { releaseProgramPages } from './linux/program-pages.ts';
 
 /** How often the control thread is looked at. */
@@ -15,6 +15,10 @@ const GROWTH_BYTES_MIN = 3_000_000;
 const GROWTH_SHARE_MIN = 0.1;
 /** Looks at rest after a collection, until the next one. */
 const LOOKS_BETWEEN = 3;
+/** Parameter of mallopt(3). */
+const M_TRIM_THRESHOLD = -1;
+/** Maximum free memory at the end of an arena: the initial value of glibc. */
+const TRIM_THRESHOLD_BYTES = 128 * 1024;
 
 /**
  * When to collect a heap's garbage. V8 collects when a heap wants to grow, so the garbage of a start, or
@@ -49,6 +53,14 @@ export class RestingHeap {
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
   }
+}
+
+/**
+ * Limits the free memory that glibc keeps for each thread. Without this call, glibc raises the limit with each
+ * large block, and `malloc_trim` shortens only the arena of the main thread.
+ */
+export function limitFreeMemory(): void {
+  mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
 }
 
 /**

@@ -158,6 +158,10 @@ export const recvmsg: Syscall<[fd: number, message: number, flags: number]> = de
 );
 /** malloc_trim(3): gives free memory of all arenas back to the system. */
 export const mallocTrim: Syscall<[keepBytes: number]> = declare('int malloc_trim(size_t pad)');
+/** mallopt(3). */
+export const mallopt: Syscall<[parameter: number, value: number]> = declare(
+  'int mallopt(int param, int value)',
+);
 
 // The same on all architectures (asm-generic/unistd.h); libc has no functions for them before 2.36.
 const SYS_PIDFD_OPEN = 434;
