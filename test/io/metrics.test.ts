@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { collectDefaultMetrics, Registry } from 'prom-client';
 import { test } from 'tap';
 import { Histogram } from '../../src/core/histogram.ts';
@@ -70,5 +71,21 @@ test('the lag of the event loop covers the samples since the last scrape', (t) =
   t.same(lag.take(), summary, 'without a new sample');
   lag.record(0.2);
   t.equal(lag.take().max, 0.000_2);
+  t.end();
+});
+
+test('metrics that nobody reads hardly wake the event loop', (t) => {
+  const script = `
+    const { Metrics } = await import('${new URL('../../src/io/metrics.ts', import.meta.url)}');
+    new Metrics();
+    const turns = () => performance.nodeTiming.uvMetricsInfo.loopCount;
+    const before = turns();
+    setTimeout(() => console.log(turns() - before), 500);`;
+  const flags = ['--input-type=module', '-e', script];
+  const turns = Number.parseInt(
+    execFileSync(process.execPath, flags, { env: {}, encoding: 'utf8' }),
+    10,
+  );
+  t.ok(turns < 20, `${turns} turns; a timer of 10 ms makes 50`);
   t.end();
 });
