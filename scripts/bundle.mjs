@@ -1,5 +1,5 @@
 // Puts the sources of src/ into few files, and all they import: an agent starts in two thirds of the time that it needs
-// with some 1,500 modules. System tests start hundreds of them.
+// with some 1,500 modules. The agent also takes less memory. The npm package and the system tests use this bundle.
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -10,9 +10,17 @@ const EXTERNAL = ['koffi', 'dockerode', '@grpc/grpc-js', '@grpc/proto-loader'];
 /** What packages in the old module format expect to be there. */
 const BANNER =
   "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);";
+/** Maximum length of a line, roughly. Node prints the whole line of an uncaught error. */
+const LINE_LENGTH = 200;
+/** Plugin that omits zod's list of some 60 languages. zod imports its English messages directly. */
+const WITHOUT_ZOD_LOCALES = {
+  name: 'without-zod-locales',
+  setup: (build) =>
+    build.onLoad({ filter: /\/zod\/v4\/locales\/index\.js$/ }, () => ({ contents: 'export {};' })),
+};
 
 /**
- * Makes a package for tests. Unlike the one that npm installs (`bench/package.ts`) it has few files, and packages in them.
+ * Makes a package for tests, with the same program as the package that npm installs.
  *
  * @returns the path of its `weft.mjs`
  */
@@ -29,21 +37,44 @@ export async function bundleWeft() {
  * @returns the path of its `weft.mjs`
  */
 export async function bundleSources(source, folder, minify = false) {
-  const { build } = await import('esbuild');
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   for (const part of ['api', 'bin', 'package.json']) {
     cpSync(join(source, part), join(folder, part), { recursive: true });
   }
-  await build({
-    ...{ bundle: true, splitting: true, format: 'esm', platform: 'node', target: 'node24' },
-    ...{ external: EXTERNAL, banner: { js: BANNER }, logLevel: 'warning', minify },
-    absWorkingDir: source,
-    entryPoints: ['src/cli/main.ts', ...threads(source)],
-    // All side by side: a thread's file is found beside the one that starts it.
-    ...{ outdir: join(folder, 'dist/src/cli'), entryNames: '[name]' },
-  });
+  await bundleProgram(source, join(folder, 'dist'), { minify });
   return join(folder, 'bin/weft.mjs');
+}
+
+/**
+ * Writes the program of the checkout `source` below `dist`.
+ *
+ * @param options - `minify` also shortens names, and omits source maps. `modules` lists further entry points.
+ * @returns the paths of all files that the program is made of, relative to `source`
+ */
+export async function bundleProgram(source, dist, { minify = false, modules = [] }) {
+  const { build } = await import('esbuild');
+  const { metafile } = await build({
+    absWorkingDir: source,
+    entryPoints: ['src/cli/main.ts', ...threads(source), ...modules],
+    // All side by side: a thread's file is found beside the one that starts it.
+    outdir: join(dist, 'src/cli'),
+    entryNames: '[name]',
+    bundle: true,
+    splitting: true,
+    format: 'esm',
+    platform: 'node',
+    target: 'node24',
+    external: EXTERNAL,
+    banner: { js: BANNER },
+    plugins: [WITHOUT_ZOD_LOCALES],
+    // V8 keeps the source text in memory. Names stay for stack traces.
+    ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH, sourcemap: true }),
+    sourcesContent: false,
+    metafile: true,
+    logLevel: 'warning',
+  });
+  return Object.keys(metafile.inputs);
 }
 
 /** Modules that are started as threads. */

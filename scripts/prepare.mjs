@@ -8,8 +8,7 @@ const isClone = process.env._PACOTE_NO_PREPARE_ !== undefined;
 const isPacked = ['pack', 'publish'].includes(process.env.npm_command);
 
 if ((isClone || isPacked) && !existsSync('dist/src/cli/main.js')) {
-  const tsc = 'node_modules/typescript/bin/tsc';
-  if (isClone && !existsSync(tsc)) {
+  if (isClone && !existsSync('node_modules/esbuild')) {
     // With --global npm installs no packages in the clone.
     process.stderr.write(
       'weft: Cannot build from git with "npm install --global": npm has not installed the compiler. ' +
@@ -17,7 +16,7 @@ if ((isClone || isPacked) && !existsSync('dist/src/cli/main.js')) {
     );
     process.exit(1);
   }
-  const build = isClone ? [tsc, '-p', 'tsconfig.build.json'] : ['scripts/run.mjs', 'build'];
+  const build = isClone ? ['scripts/build.mjs'] : ['scripts/run.mjs', 'build'];
   // Standard output is for the name of the package that `npm pack` prints.
   const { status, error } = spawnSync(process.execPath, build, { stdio: ['ignore', 2, 2] });
   if (error !== undefined) throw error;

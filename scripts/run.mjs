@@ -128,7 +128,7 @@ const TASKS = {
   },
   check: () => check(),
   ok: async () => (await check()) || (await tests(testFiles().filter(isQuick))),
-  build: () => node(`${BIN}/tsc`, '-p', 'tsconfig.build.json'),
+  build: () => node('scripts/build.mjs'),
 };
 
 /** Builds the current engine if it is missing; says why if that fails. */

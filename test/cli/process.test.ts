@@ -6,6 +6,7 @@ import {
   existsSync,
   mkdirSync,
   mkdtempSync,
+  readFileSync,
   rmSync,
   symlinkSync,
   writeFileSync,
@@ -143,4 +144,18 @@ test('a key that is typed does not appear', {
   piped.stdin?.end('SWMKEY-1-piped\nmore\n');
   t.same(await once(piped, 'close'), [0, null]);
   t.same(agent.requests.at(-1)?.body, { UnlockKey: 'SWMKEY-1-piped' });
+});
+
+test('the built program runs, and has the licenses of the packages in it', async (t) => {
+  const checkout = fileURLToPath(new URL('../..', import.meta.url));
+  const root = mkdtempSync(join(tmpdir(), 'weft-build-'));
+  t.teardown(() => rmSync(root, { recursive: true }));
+  mkdirSync(join(root, 'bin'));
+  copyFileSync(BIN, join(root, 'bin/weft.mjs'));
+  copyFileSync(join(checkout, 'package.json'), join(root, 'package.json'));
+  const build = join(checkout, 'scripts/build.mjs');
+  t.match(await run(build, [root]), { code: 1, stderr: /expected a folder for output/ });
+  t.equal((await run(build, [join(root, 'dist')])).code, 0);
+  t.match((await run(join(root, 'bin/weft.mjs'), ['--help'])).stdout, /Usage: +weft/);
+  t.match(readFileSync(join(root, 'dist/src/LICENSES.txt'), 'utf8'), /== zod .*\n\nMIT License/);
 });
