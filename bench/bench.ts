@@ -1,6 +1,7 @@
 // `npm run bench -- AREA [FLAG…]`: measures one area beside its peers. Rows go to standard output, all
 // else to standard error; the exit code is 1 if something could not be measured.
 import { parseArgs } from 'node:util';
+import { benchCluster, clusterPeers, clusterRows } from './cluster.ts';
 import { benchControl, controlPeers, controlRows } from './control.ts';
 import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane.ts';
 import { benchDns, dnsPeers, dnsRows } from './dns.ts';
@@ -11,14 +12,17 @@ import type { BenchOptions, Row } from './rows.ts';
 import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|docker|dns [FLAG…]
+const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement, of which rows hold the median (5)
   --only ROW,…        these rows only
   --peers PEER,…      beside these peers only
   --packet-threads N  of each agent (as many as an agent chooses itself)
-  --long SECONDS      load between the two looks at the agents' memory, or loss on a link (60)
+  --long SECONDS      load between the two looks at the agents' memory, loss on a link, or idle period (60)
+  --nodes N           cluster: number of agents (60)
+  --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
+  --checkout DIR      cluster: measures the program of another checkout
   --json              a line of JSON per row, as soon as it is there
   --markdown          a table for a document, with the command and the machine
 `;
@@ -28,6 +32,7 @@ const AREAS = {
   gossip: { bench: benchGossip, rows: gossipRows, peers: gossipPeers },
   tables: { bench: benchTables, rows: tableRows, peers: tablePeers },
   control: { bench: benchControl, rows: controlRows, peers: controlPeers },
+  cluster: { bench: benchCluster, rows: clusterRows, peers: clusterPeers },
   docker: { bench: benchDocker, rows: dockerRows, peers: dockerPeers },
   dns: { bench: benchDns, rows: dnsRows, peers: dnsPeers },
 };
@@ -51,6 +56,9 @@ const options: BenchOptions = {
   seconds: positive('--seconds', values.seconds),
   runs: positive('--runs', values.runs),
   longSeconds,
+  nodes: positive('--nodes', values.nodes),
+  durationSeconds: positive('--duration', values.duration),
+  checkout: values.checkout,
   ...(threads && { packetThreads: positive('--packet-threads', threads) }),
   only: list('--only', values.only, area.rows({ longSeconds })),
   peers: list('--peers', values.peers, area.peers()),
@@ -79,6 +87,9 @@ function parse() {
         peers: { type: 'string' },
         'packet-threads': { type: 'string' },
         long: { type: 'string', default: '60' },
+        nodes: { type: 'string', default: '60' },
+        duration: { type: 'string', default: '600' },
+        checkout: { type: 'string' },
         json: { type: 'boolean', default: false },
         markdown: { type: 'boolean', default: false },
         help: { type: 'boolean', default: false },

@@ -1,29 +1,35 @@
 import { execFile } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, symlinkSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 
 const ROOT = new URL('..', import.meta.url).pathname;
-/** Always the same folder: the compile cache goes by paths, and is not to grow with every run. */
-const FOLDER = `${ROOT}dist/package`;
 
 /**
  * Builds weft as npm installs it. A checkout's agent has the compiler that strips types in the memory of
  * each of its threads, until the compile cache has all its modules: nobody who installs weft has that.
  *
+ * @param checkout - Root of a checkout with its packages installed.
  * @returns the path of its `weft.mjs`
  * @throws {Error} if it does not compile, with what the compiler says
  */
-export async function buildPackage(): Promise<string> {
-  mkdirSync(FOLDER, { recursive: true });
-  cpSync(`${ROOT}bin`, `${FOLDER}/bin`, { recursive: true });
-  cpSync(`${ROOT}package.json`, `${FOLDER}/package.json`);
-  const modules = `${FOLDER}/node_modules`;
-  if (!existsSync(modules)) symlinkSync(`${ROOT}node_modules`, modules);
-  const flags = ['-p', `${ROOT}tsconfig.build.json`, '--outDir', `${FOLDER}/dist`];
-  await promisify(execFile)(process.execPath, [`${ROOT}node_modules/.bin/tsc`, ...flags]).catch(
+export async function buildPackage(checkout: string = ROOT): Promise<string> {
+  const root = resolve(checkout);
+  if (!existsSync(`${root}/node_modules/.bin/tsc`)) {
+    throw new Error(`Cannot build weft in ${root}: expected a checkout after "npm ci"`);
+  }
+  // Always the same folder: the compile cache goes by paths, and is not to grow with every run.
+  const folder = `${root}/dist/package`;
+  mkdirSync(folder, { recursive: true });
+  cpSync(`${root}/bin`, `${folder}/bin`, { recursive: true });
+  cpSync(`${root}/package.json`, `${folder}/package.json`);
+  const modules = `${folder}/node_modules`;
+  if (!existsSync(modules)) symlinkSync(`${root}/node_modules`, modules);
+  const flags = ['-p', `${root}/tsconfig.build.json`, '--outDir', `${folder}/dist`, '--noCheck'];
+  await promisify(execFile)(process.execPath, [`${root}/node_modules/.bin/tsc`, ...flags]).catch(
     (error: Error & { readonly stdout?: string }) => {
       throw new Error(`Cannot build weft: ${error.stdout ?? error.message}`, { cause: error });
     },
   );
-  return `${FOLDER}/bin/weft.mjs`;
+  return `${folder}/bin/weft.mjs`;
 }

@@ -9,6 +9,12 @@ export interface BenchOptions {
   readonly runs: number;
   /** Length of the load between the two looks at the memory of the agents, and of a loss on a link. */
   readonly longSeconds: number;
+  /** Number of agents in the cluster bench. */
+  readonly nodes: number;
+  /** Period of service changes in the cluster bench. */
+  readonly durationSeconds: number;
+  /** Root of the checkout that the cluster bench measures; undefined for this checkout. */
+  readonly checkout: string | undefined;
   /** Packet threads of each agent; absent: as many as an agent chooses itself. */
   readonly packetThreads?: number;
   /** Names of the rows that are wanted; all if undefined. */

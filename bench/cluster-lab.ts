@@ -1,0 +1,63 @@
+import { allReady, type Cluster, LabAgent } from '../test/support/cluster.ts';
+import type { Lab } from '../test/support/lab.ts';
+import { NETWORK } from './cluster-changes.ts';
+
+/** Maximum number of agents that start at a time. */
+const STARTS_MAX = 4;
+
+/** A node as the manager lists it. */
+interface ListedNode {
+  readonly ID: string;
+  readonly Status: { readonly State: string };
+}
+
+/** Starts `count` agents, and makes the first one a manager. The others have not joined yet. */
+export async function startAgents(lab: Lab, count: number, program: string): Promise<Cluster> {
+  const hosts = Array.from({ length: count }, (_, index) => lab.addHost(`host${index + 1}`));
+  fixNeighbours(lab);
+  const agents = hosts.map((host) => new LabAgent(lab, host, program));
+  const [manager, ...workers] = agents;
+  if (manager === undefined) throw new RangeError('Cannot start a cluster of no hosts');
+  await manager.start();
+  await manager.weft('init');
+  await manager.weft('network', 'create', NETWORK);
+  for (let first = 0; first < workers.length; first += STARTS_MAX) {
+    await Promise.all(workers.slice(first, first + STARTS_MAX).map((agent) => agent.start()));
+  }
+  return { lab, agents, manager };
+}
+
+/** Runs `weft join` on all workers at once. @returns the seconds until all nodes are ready */
+export async function joinAll({ agents, manager }: Cluster): Promise<number> {
+  const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
+  const command = ['join', '--token', token, manager.host.address];
+  const startMs = performance.now();
+  await Promise.all(agents.slice(1).map((worker) => worker.weft(...command)));
+  await allReady(manager, agents.length);
+  return (performance.now() - startMs) / 1_000;
+}
+
+/** Lists the nodes that are not ready now, or that the manager has logged as down. */
+export async function nodesNotReady({ api, log }: LabAgent): Promise<readonly string[]> {
+  const nodes = (await api.json('GET', '/nodes')) as readonly ListedNode[];
+  const lines = log.split('\n').filter((line) => line.includes('node is down'));
+  return nodes
+    .filter(({ ID, Status }) => Status.State !== 'ready' || lines.some((line) => line.includes(ID)))
+    .map(({ ID }) => ID);
+}
+
+/**
+ * Gives each host permanent ARP entries. All namespaces share the kernel's limit of 1,024 dynamic entries
+ * (`gc_thresh3`), which 33 hosts exceed.
+ */
+function fixNeighbours(lab: Lab): void {
+  const mac = (index: number): string => `02:00:00:00:00:${index.toString(16).padStart(2, '0')}`;
+  for (const host of lab.hosts) {
+    const entries = lab.hosts.flatMap((other, index) =>
+      other === host
+        ? []
+        : `neigh add ${other.address} lladdr ${mac(index)} dev eth0 nud permanent`,
+    );
+    lab.ip([`link set eth0 address ${mac(lab.hosts.indexOf(host))}`, ...entries], host);
+  }
+}
