@@ -2,6 +2,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { Readable } from 'node:stream';
 import type { ConnectionOptions } from 'node:tls';
+import { type ConnectionPool, isStaleConnection } from './connection-pool.ts';
 import { limitConnect } from './http-client.ts';
 
 /** Headers that are of one connection and not of the request (RFC 9110 7.6.1), and those that are made anew. */
@@ -34,6 +35,8 @@ export interface ForwardTarget {
    * does not begin soon after. A server that was cut off says nothing, and breaks nothing off either.
    */
   readonly futile: Promise<void>;
+  /** Persistent connections, for an idempotent request. A request with a streamed body does not use them. */
+  readonly pool?: ConnectionPool | undefined;
 }
 
 /** There was no connection, or not to whom it was to be: the request can be sent again, to anybody. */
@@ -55,29 +58,66 @@ export function forward(
   target: ForwardTarget,
   body: Uint8Array | ReadableStream<Uint8Array> | null = request.body,
 ): Promise<Response> {
-  const { host, port, options, path, connectTimeoutMs, futile } = target;
+  const { host, port, options, path, connectTimeoutMs } = target;
+  const pool = body instanceof ReadableStream ? undefined : target.pool;
   const headers = { ...passedOn(request.headers.entries()), ...target.headers };
   return new Promise((resolve, reject) => {
     const outgoing = httpsRequest({
       ...options,
-      ...{ host, port, path, method: request.method, headers, agent: false },
+      host,
+      port,
+      path,
+      method: request.method,
+      headers,
+      agent: pool?.agentFor(options) ?? false,
     });
+    const futile = whileOpen(outgoing, target.futile);
     limitConnect(outgoing, connectTimeoutMs, futile);
     limitAnswer(outgoing, futile);
     let isSent = false;
+    let isAnswered = false;
     outgoing.once('socket', (socket) => {
+      isSent = outgoing.reusedSocket;
+      if (isSent) return;
       socket.once('secureConnect', () => {
         isSent = true;
       });
     });
     outgoing.once('error', (error) => {
-      reject(isSent ? error : new NotSentError(error.message, { cause: error }));
+      if (!isAnswered && !request.signal.aborted && isStaleConnection(outgoing, error)) {
+        resolve(forward(request, { ...target, pool: undefined }, body));
+      } else reject(isSent ? error : new NotSentError(error.message, { cause: error }));
     });
-    outgoing.once('response', (answer) => resolve(responseOf(answer)));
+    outgoing.once('response', (answer) => {
+      isAnswered = true;
+      resolve(responseOf(answer));
+    });
     request.signal.addEventListener('abort', () => outgoing.destroy(), { once: true });
     if (body instanceof Uint8Array || body === null) outgoing.end(body ?? undefined);
     else Readable.from(body).pipe(outgoing);
   });
+}
+
+/** Open requests that wait for each promise. BOUNDED by the open requests. */
+const WAITING = new WeakMap<Promise<void>, Set<() => void>>();
+
+/** Follows `event` until the request closes. A promise that stays pending would otherwise retain every request. */
+function whileOpen(outgoing: ClientRequest, event: Promise<void>): Promise<void> {
+  const waiting = WAITING.get(event) ?? watch(event);
+  const { promise, resolve } = Promise.withResolvers<void>();
+  waiting.add(resolve);
+  outgoing.once('close', () => waiting.delete(resolve));
+  return promise;
+}
+
+function watch(event: Promise<void>): Set<() => void> {
+  const waiting = new Set<() => void>();
+  WAITING.set(event, waiting);
+  void event.then(() => {
+    WAITING.delete(event);
+    for (const resolve of waiting) resolve();
+  });
+  return waiting;
 }
 
 /** Gives an answer up that has not begun {@link LAST_ANSWER_MS} after `futile`. */

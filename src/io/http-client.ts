@@ -2,6 +2,7 @@ import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import { pipeline } from 'node:stream/promises';
 import type { ConnectionOptions } from 'node:tls';
 import { formatHostPort } from '../core/ip.ts';
+import { type ConnectionPool, isStaleConnection } from './connection-pool.ts';
 
 /** Where an HTTP server listens. */
 export type HttpAddress =
@@ -72,6 +73,8 @@ export interface HttpRequestOptions {
   readonly timeoutMs?: number;
   /** Aborting rejects the call (or ends the stream) with the signal's reason. */
   readonly signal?: AbortSignal;
+  /** Persistent connections to a TLS server, for an idempotent request without `bodyStream`. */
+  readonly pool?: ConnectionPool | undefined;
 }
 
 /** Long enough for a join that waits for a manager, short enough to notice one that hangs. */
@@ -99,7 +102,7 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * JSON over HTTP/1.1 to one server, on a unix socket or on TCP. Every request has its own
+ * JSON over HTTP/1.1 to one server, on a unix socket or on TCP. Every request without a pool has its own
  * connection: a server that restarts between two requests is never met on a dead one.
  */
 export class HttpClient {
@@ -185,11 +188,12 @@ export class HttpClient {
   ): Promise<IncomingMessage> {
     const body = options.body === undefined ? undefined : JSON.stringify(options.body);
     const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
+    const tls = this.#address.kind === 'tls' ? this.#address.options() : undefined;
     const requestOptions: RequestOptions = {
       ...(this.#address.kind === 'unix'
         ? { socketPath: this.#address.path, host: 'localhost' }
         : { host: this.#address.host, port: this.#address.port }),
-      ...(this.#address.kind === 'tls' ? this.#address.options() : {}),
+      ...tls,
       method,
       path: path + formatQuery(options.query ?? {}),
       headers: {
@@ -199,7 +203,7 @@ export class HttpClient {
           ? {}
           : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(body) }),
       },
-      agent: false,
+      agent: (tls && options.pool?.agentFor(tls)) ?? false,
       timeout: timeoutMs,
       ...(options.signal === undefined ? {} : { signal: options.signal }),
     };
@@ -210,12 +214,14 @@ export class HttpClient {
         this.#address.kind === 'tls'
           ? process.getBuiltinModule('node:https').request(requestOptions)
           : process.getBuiltinModule('node:http').request(requestOptions);
+      let response: IncomingMessage | undefined;
       request.once('error', (error) => {
         if (options.signal?.aborted === true) reject(options.signal.reason);
-        else reject(this.#unreachable(error));
+        else if (response === undefined && isStaleConnection(request, error)) {
+          fulfil(this.#send(method, path, { ...options, pool: undefined }, streaming));
+        } else reject(this.#unreachable(error));
       });
       if (this.#address.kind === 'tls') limitConnect(request, CONNECT_TIMEOUT_MS);
-      let response: IncomingMessage | undefined;
       request.once('timeout', () => {
         // Whoever waits is told why: for the headers by the request, for the body by the response.
         response?.destroy(this.#timedOut(timeoutMs));
@@ -336,6 +342,7 @@ export function limitConnect(
   timeoutMs: number,
   futile?: Promise<void>,
 ): void {
+  if (request.reusedSocket) return;
   let isWaiting = true;
   const giveUp = (): void => {
     if (!isWaiting) return;

@@ -12,10 +12,11 @@ import type { TLSSocket } from 'node:tls';
 import { getRequestListener, type HttpBindings } from '@hono/node-server';
 import { formatHostPort } from '../core/ip.ts';
 import type { Peer } from '../pki/peer.ts';
+import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
 import { type PassThrough, passThrough } from './pass-through.ts';
+import { ConnectionPeers } from './pki/connection-peers.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsServerOptions } from './pki/tls-options.ts';
-import { peerOf } from './pki/tls-peer.ts';
 import { HANDSHAKE_TIMEOUT_MS, UnauthenticatedClients } from './unauthenticated-clients.ts';
 
 /** Timeout of the headers of a request, and interval between two looks for such requests. */
@@ -102,7 +103,7 @@ export async function serveHttp(
 
 /** A server that speaks TLS, with a certificate that can be replaced. */
 export interface TlsServer extends Pick<HttpServer, 'port' | 'close'> {
-  /** Takes effect for new connections. */
+  /** Takes effect for new connections. With other roots, a persistent connection ends at its next request. */
   setIdentity(identity: TlsIdentity): void;
 }
 
@@ -119,8 +120,8 @@ export async function serveTls(
   identity: TlsIdentity,
   onUpgrade: (request: IncomingMessage, socket: TLSSocket, peer: Peer) => void,
 ): Promise<TlsServer> {
-  let { trust } = identity;
-  const peerBehind = (socket: Socket): Peer => peerOf(socket as TLSSocket, trust);
+  const peers = new ConnectionPeers(identity.trust);
+  const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
   const answer = getRequestListener((request, bindings) => {
     const { incoming } = bindings as HttpBindings; // this server speaks no HTTP/2
     return handler(request, { peer: peerBehind(incoming.socket) });
@@ -131,13 +132,15 @@ export async function serveTls(
     connectionsCheckingInterval: HEADERS_CHECK_MS,
   };
   const server = createTlsServer(options, (request, response) => {
-    void clients.admit(request, response, () => void answer(request, response));
+    if (!peers.admit(request.socket as TLSSocket)) request.socket.destroy();
+    else void clients.admit(request, response, () => void answer(request, response));
   });
   const clients = new UnauthenticatedClients(
     server,
     (socket) => peerBehind(socket).kind === 'node',
   );
   server.requestTimeout = 0; // sessions and followed logs last as long as they like
+  server.keepAliveTimeout = IDLE_TIMEOUT_MS;
   server.headersTimeout = HEADERS_TIMEOUT_MS;
   server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
     socket.on('error', () => {}); // it closes then, which is what its owner heeds
@@ -151,7 +154,7 @@ export async function serveTls(
     port: portOf(server),
     close: () => closeServer(server, connections),
     setIdentity: (next) => {
-      trust = next.trust;
+      peers.trust = next.trust;
       server.setSecureContext(tlsServerOptions(next));
     },
   };

@@ -13,6 +13,7 @@ import type {
   StatusReport,
   StatusResponse,
 } from '../manager/session/session-protocol.ts';
+import { ConnectionPool } from './connection-pool.ts';
 import { HttpClient } from './http-client.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsClientOptions } from './pki/tls-options.ts';
@@ -36,6 +37,8 @@ export type ManagerTrust = TlsIdentity | Pick<TlsIdentity, 'trust'>;
 export class ManagerClient {
   readonly manager: string;
   readonly #http: HttpClient;
+  /** Connections for reports, which last as long as the session. */
+  #pool: ConnectionPool | undefined;
 
   /**
    * @param manager - `HOST[:PORT]`; 2377 by default.
@@ -76,6 +79,7 @@ export class ManagerClient {
   async report(report: StatusReport): Promise<StatusResponse> {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
+      pool: this.#pool,
     })) as StatusResponse;
   }
 
@@ -140,7 +144,7 @@ export class ManagerClient {
   }
 
   /**
-   * Opens the session and yields its messages until it ends.
+   * Opens the session and yields its messages until it ends. Meanwhile reports share a persistent connection.
    *
    * @param signal - Ends it, with its reason as the error.
    */
@@ -148,15 +152,25 @@ export class ManagerClient {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
     });
-    const decoder = new TextDecoder();
-    let pending = '';
-    for await (const chunk of chunks) {
-      pending += decoder.decode(chunk, { stream: true });
-      if (pending.length > LINE_CHARS_MAX) throw new Error('The manager sent a line without end');
-      const lines = pending.split('\n');
-      pending = lines.pop() ?? '';
-      for (const line of lines) if (line !== '') yield JSON.parse(line) as SessionMessage;
+    const pool = new ConnectionPool();
+    this.#pool = pool;
+    try {
+      yield* decodeLines(chunks);
+    } finally {
+      pool.close();
     }
+  }
+}
+
+async function* decodeLines(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<SessionMessage> {
+  const decoder = new TextDecoder();
+  let pending = '';
+  for await (const chunk of chunks) {
+    pending += decoder.decode(chunk, { stream: true });
+    if (pending.length > LINE_CHARS_MAX) throw new Error('The manager sent a line without end');
+    const lines = pending.split('\n');
+    pending = lines.pop() ?? '';
+    for (const line of lines) if (line !== '') yield JSON.parse(line) as SessionMessage;
   }
 }
 

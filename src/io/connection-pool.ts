@@ -1,0 +1,60 @@
+import type { ClientRequest } from 'node:http';
+import type { Agent } from 'node:https';
+import type { ConnectionOptions } from 'node:tls';
+
+/** Timeout of an idle connection. A shorter timeout in a server's `Keep-Alive` header takes precedence. */
+export const IDLE_TIMEOUT_MS = 70_000;
+/** Maximum number of idle connections to one server. */
+const IDLE_CONNECTIONS_MAX = 4;
+
+/**
+ * Persistent TLS connections for idempotent requests. A server can close a connection while a request is under way,
+ * so callers repeat a request after {@link isStaleConnection}. Idle connections do not keep the process alive.
+ */
+export class ConnectionPool {
+  #current: { readonly agent: Agent; readonly options: ConnectionOptions } | undefined;
+  #isClosed = false;
+
+  /** Returns the `agent` option of a request. Another certificate or root closes the present connections. */
+  agentFor(options: ConnectionOptions): Agent | false {
+    if (this.#isClosed) return false;
+    const { cert, ca } = this.#current?.options ?? {};
+    if (cert !== options.cert || ca !== options.ca) this.#retire();
+    this.#current ??= { agent: newAgent(), options };
+    return this.#current.agent;
+  }
+
+  /** Closes idle connections now, and the others after their answers. Later requests keep no connection. */
+  close(): void {
+    this.#isClosed = true;
+    this.#retire();
+  }
+
+  #retire(): void {
+    if (this.#current === undefined) return;
+    const { agent } = this.#current;
+    this.#current = undefined;
+    agent.maxFreeSockets = 0;
+    for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+  }
+}
+
+/** Tells whether a request has failed because the server had closed its persistent connection (RFC 9112 9.3.1). */
+export function isStaleConnection(
+  request: ClientRequest,
+  { code }: NodeJS.ErrnoException,
+): boolean {
+  return request.reusedSocket && (code === 'ECONNRESET' || code === 'EPIPE');
+}
+
+function newAgent(): Agent {
+  // An import would load TLS for every command.
+  const https = process.getBuiltinModule('node:https');
+  return new https.Agent({
+    keepAlive: true,
+    keepAliveMsecs: IDLE_TIMEOUT_MS, // no TCP probes between requests
+    timeout: IDLE_TIMEOUT_MS,
+    maxFreeSockets: IDLE_CONNECTIONS_MAX,
+    maxCachedSessions: 0, // a resumed session skips the check of certificates
+  });
+}
