@@ -236,12 +236,21 @@ export class Gossip {
     );
   }
 
-  /** Joins by any of `seeds`; they are tried again while no other member is known. */
+  /** Joins by the new ones of `seeds`. All seeds are tried again while no other member is known. */
   join(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
+    return this.#contact('join', seeds, nowMs);
+  }
+
+  /** Joins by `seeds` at once, also by those that did not answer before. */
+  seek(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
+    return this.#contact('seek', seeds, nowMs);
+  }
+
+  #contact(way: 'join' | 'seek', seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     const now = this.#time.advance(nowMs);
     for (const seed of seeds) checkAddress(seed);
     this.#joining = true;
-    this.#swim.join(seeds);
+    this.#swim[way](seeds);
     return this.#finish(now);
   }
 

@@ -6,7 +6,7 @@ import type { MemberTable } from './member-table.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 import { Periodic } from './periodic.ts';
 
-/** Addresses to join by that are remembered; later ones are dropped. */
+/** Maximum number of remembered seeds. A further seed replaces the least recently listed one. */
 export const SEEDS_MAX = 64;
 
 /** What a {@link Reconnector} works on. */
@@ -24,6 +24,8 @@ export class Reconnector {
   readonly #parts: ReconnectorParts;
   /** BOUNDED by {@link SEEDS_MAX}. */
   readonly #seeds = new Map<string, PeerAddress>();
+  /** Seeds of the last list. BOUNDED by {@link SEEDS_MAX}. */
+  #listed: ReadonlySet<string> = new Set();
   readonly #joinTurn: Periodic;
   readonly #reconnectTurn: Periodic;
 
@@ -39,15 +41,31 @@ export class Reconnector {
     return Math.min(this.#joinTurn.nextMs, this.#reconnectTurn.nextMs);
   }
 
-  /** Remembers an address to join by. @returns false if there is no room; that is counted */
-  addSeed(seed: PeerAddress): boolean {
-    const isKnown = this.#seeds.has(formatPeer(seed));
-    if (!isKnown && this.#seeds.size >= SEEDS_MAX) {
-      this.#parts.outbox.count('seeds_full');
-      return false;
+  /**
+   * Takes the current list of seeds. All members get the same list, so only a few of them contact a new seed.
+   *
+   * @returns the new seeds to start a push/pull with now
+   */
+  list(seeds: readonly PeerAddress[]): PeerAddress[] {
+    const { tuning, table, random } = this.#parts;
+    const before = this.#listed;
+    this.#listed = new Set(seeds.slice(0, SEEDS_MAX).map(formatPeer));
+    const added = this.add(seeds).filter((seed) => !before.has(formatPeer(seed)));
+    const share = tuning.gossipNodes / table.liveCount;
+    return before.size === 0 ? added : added.filter(() => random.next() < share);
+  }
+
+  /** Remembers seeds. @returns the seeds that no live member has the address of */
+  add(seeds: readonly PeerAddress[]): PeerAddress[] {
+    if (seeds.length > SEEDS_MAX) this.#parts.outbox.count('seeds_full');
+    for (const seed of seeds.slice(0, SEEDS_MAX)) {
+      this.#seeds.delete(formatPeer(seed));
+      this.#seeds.set(formatPeer(seed), seed);
     }
-    this.#seeds.set(formatPeer(seed), seed);
-    return true;
+    for (const oldest of this.#seeds.keys()) {
+      if (this.#seeds.size > SEEDS_MAX) this.#seeds.delete(oldest);
+    }
+    return this.#lostSeeds().filter((seed) => seeds.includes(seed));
   }
 
   /** @returns whom to start a push/pull with now */

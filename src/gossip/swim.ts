@@ -132,12 +132,16 @@ export class Swim {
     return this.#table.values();
   }
 
-  /** Remembers `seeds` and asks each for its state. */
+  /** Takes the current list of seeds, and exchanges state with new seeds that are not live members. */
   join(seeds: readonly PeerAddress[]): void {
-    for (const seed of seeds) {
-      const isOther = !samePeer(seed, this.#self);
-      if (isOther && this.#reconnector.addSeed(seed)) this.exchange(seed, 'join');
-    }
+    const others = seeds.filter((seed) => !samePeer(seed, this.#self));
+    for (const seed of this.#reconnector.list(others)) this.exchange(seed, 'join');
+  }
+
+  /** Remembers further seeds, and exchanges state with each one that is not a live member. */
+  seek(seeds: readonly PeerAddress[]): void {
+    const others = seeds.filter((seed) => !samePeer(seed, this.#self));
+    for (const seed of this.#reconnector.add(others)) this.exchange(seed, 'join');
   }
 
   /** Says goodbye; 'leaveFinished' follows when it has been sent often enough. */

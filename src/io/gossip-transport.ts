@@ -102,6 +102,11 @@ export class GossipTransport {
     this.#perform(this.#gossip.join(seeds, this.#clock.nowMs()));
   }
 
+  /** Joins by `seeds` at once, also by those that did not answer before. */
+  seek(seeds: readonly PeerAddress[]): void {
+    this.#perform(this.#gossip.seek(seeds, this.#clock.nowMs()));
+  }
+
   /** Tells the others of changes of this node's own record, a little later at the latest. */
   announce(): void {
     this.#perform(this.#gossip.announce(this.#clock.nowMs()));

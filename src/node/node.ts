@@ -224,7 +224,7 @@ export class Node {
   seek(managers: readonly string[]): void {
     const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
     const { gossipPort } = this.#options.identity;
-    this.peers.join(hosts.filter(isIpAddress).map((host) => formatHostPort(host, gossipPort)));
+    this.peers.seek(hosts.filter(isIpAddress).map((host) => formatHostPort(host, gossipPort)));
     this.#session.seek(managers);
   }
 

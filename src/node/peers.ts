@@ -74,6 +74,8 @@ export class Peers {
   readonly #remembered: RememberedEndpoints;
   /** Seeds to join by once it starts; undefined from then on. */
   #early: string[] | undefined = [];
+  /** The last list of seeds that gossip got. */
+  #seeds = '';
   /** Whether what was announced goes out at the end of this turn of the event loop. */
   #isTelling = false;
   #closed = false;
@@ -161,12 +163,22 @@ export class Peers {
       this.#early = [...seeds]; // the newest are the ones to try
       return;
     }
-    const { advertiseAddress, gossipPort } = this.#identity;
-    const addresses = seeds.map((seed) => splitHostPort(seed, gossipPort));
-    const others = addresses.filter(
-      ({ host, port }) => host !== advertiseAddress || port !== gossipPort,
-    );
-    this.#transport.join(others.map(({ host, port }) => ({ address: host, port })));
+    if (seeds.join() === this.#seeds) return;
+    this.#seeds = seeds.join();
+    this.#transport.join(this.#addressesOf(seeds));
+  }
+
+  /** Looks for the other nodes at further addresses, also at those that did not answer before. */
+  seek(seeds: readonly string[]): void {
+    if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
+    else this.join(seeds);
+  }
+
+  #addressesOf(seeds: readonly string[]): readonly PeerAddress[] {
+    return seeds.map((seed) => {
+      const { host, port } = splitHostPort(seed, this.#identity.gossipPort);
+      return { address: host, port };
+    });
   }
 
   /** Puts an entry into this node's own record, or takes it out (`undefined`). */

@@ -70,6 +70,8 @@ export class AssignmentBuilder {
   readonly #nodes = new WeakMap<NodeRecord, NodeAssignment>();
   readonly #contents = new WeakMap<ContentRecord, ContentAssignment>();
   readonly #auths = new WeakMap<RegistryAuth, ContentAssignment>();
+  /** Seeds for all nodes, as of a change of the table of nodes. */
+  #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
 
   /** @param managers - Says `host:port` of every manager. */
   constructor(view: ClusterState, managers: () => readonly string[]) {
@@ -108,11 +110,21 @@ export class AssignmentBuilder {
       ),
       managers: this.#managers(),
       certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
-      gossipSeeds: gossipSeedsFor(this.#view, node),
+      gossipSeeds: this.#seedsFor(node),
       gossip: cluster && gossipSettingsOf(this.#view, cluster),
       gossipKeys: gossipKeysOf(this.#view),
       recovery: cluster?.recovery,
     };
+  }
+
+  #seedsFor({ id }: NodeRecord): string[] {
+    const changedAt = this.#view.changedAt('nodes');
+    if (this.#seeds?.changedAt !== changedAt)
+      this.#seeds = { changedAt, nodes: gossipSeeds(this.#view) };
+    return this.#seeds.nodes
+      .filter((other) => other.id !== id)
+      .slice(0, GOSSIP_SEEDS_MAX)
+      .map((other) => formatHostPort(other.advertiseAddress, other.gossipPort));
   }
 
   /** Networks that leave it to the cluster whether hosts reach them change with it. */
@@ -256,15 +268,17 @@ function currentRole(view: StateView, node: NodeRecord): NodeRole {
   return view.find('nodes', node.id)?.role ?? node.role;
 }
 
-/** Other members that may be alive: managers first, then those known to be ready. */
-function gossipSeedsFor(view: StateView, node: NodeRecord): string[] {
-  const rank = (other: NodeRecord): number =>
-    Number(other.role !== 'manager') + 2 * Number(other.state !== 'ready');
+/**
+ * Lists members that may be alive: managers first, then ready nodes. Older nodes come first, so that a join leaves
+ * a full list as it is. The list has one spare entry, because no node is its own seed.
+ */
+function gossipSeeds(view: StateView): readonly NodeRecord[] {
+  const rank = (node: NodeRecord): number =>
+    Number(node.role !== 'manager') + 2 * Number(node.state !== 'ready');
   return [...view.all('nodes')]
-    .filter((other) => other.id !== node.id && other.state !== 'down')
-    .sort((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1))
-    .slice(0, GOSSIP_SEEDS_MAX)
-    .map((other) => formatHostPort(other.advertiseAddress, other.gossipPort));
+    .filter((node) => node.state !== 'down')
+    .sort((a, b) => rank(a) - rank(b) || a.createdAtMs - b.createdAtMs || (a.id < b.id ? -1 : 1))
+    .slice(0, GOSSIP_SEEDS_MAX + 1);
 }
 
 /** The message form of `assignments`. */
