@@ -3,7 +3,7 @@ import type { Cluster } from '../test/support/cluster.ts';
 import { Lab } from '../test/support/lab.ts';
 import { runningTasks, SERVICE_CHANGES, TASK_HOST } from './cluster-changes.ts';
 import { joinAll, nodesNotReady, startAgents } from './cluster-lab.ts';
-import { buildPackage } from './package.ts';
+import { buildCheckout } from './package.ts';
 import { cpuMs, megabytes, wakeUps, wakeUpsSince } from './process-usage.ts';
 import { type BenchOptions, median, type Row, row } from './rows.ts';
 
@@ -18,7 +18,7 @@ const NODES_MAX = 250;
 const GOAL = 'goal';
 
 /** Unit and upper limit of each row. */
-const GOALS: ReadonlyMap<string, readonly [unit: string, limit: number]> = new Map([
+const GOALS = new Map<string, readonly [unit: string, limit: number]>([
   ['join', ['s', 60]],
   ['not-ready', ['nodes', 0]],
   ['change', ['ms', 5]],
@@ -64,7 +64,7 @@ export async function* benchCluster(
   }
   const lab = new Lab();
   try {
-    const cluster = await startAgents(lab, nodes, await buildPackage(checkout));
+    const cluster = await startAgents(lab, nodes, await buildCheckout(checkout));
     for await (const [name, value] of figures(cluster, options, complain)) {
       const [unit = '', limit = 0] = GOALS.get(name) ?? [];
       if (only?.includes(name) ?? true) yield row(name, unit, [value], GOAL, [limit]);

@@ -5,6 +5,11 @@ import { promisify } from 'node:util';
 
 const ROOT = new URL('..', import.meta.url).pathname;
 
+/** Builds this checkout: see {@link buildCheckout}. */
+export async function buildPackage(): Promise<string> {
+  return await buildCheckout();
+}
+
 /**
  * Builds weft as npm installs it. A checkout's agent has the compiler that strips types in the memory of
  * each of its threads, until the compile cache has all its modules: nobody who installs weft has that.
@@ -13,7 +18,7 @@ const ROOT = new URL('..', import.meta.url).pathname;
  * @returns the path of its `weft.mjs`
  * @throws {Error} if it does not compile, with what the compiler says
  */
-export async function buildPackage(checkout: string = ROOT): Promise<string> {
+export async function buildCheckout(checkout: string = ROOT): Promise<string> {
   const root = resolve(checkout);
   if (!existsSync(`${root}/node_modules/.bin/tsc`)) {
     throw new Error(`Cannot build weft in ${root}: expected a checkout after "npm ci"`);

@@ -68,7 +68,7 @@ test('a report is sent once more if the server closes the persistent connection'
   t.same(await client.report(REPORT), {});
   await client.report(REPORT);
   server.drops = 2;
-  await t.rejects(client.report(REPORT), { detail: { systemCode: 'ECONNRESET' } });
+  await t.rejects(client.report(REPORT), { message: /the connection was closed/ });
   await session.return(undefined);
 });
 
