@@ -47,6 +47,9 @@ export interface ComparisonParts {
   readonly pull: (from: PeerAddress, range: LeafRange, nowMs: number) => void;
 }
 
+/** Minimum number of summary intervals without a difference after which tables count as equal. */
+const EQUAL_ROUNDS_MIN = 5;
+
 /** What two nodes say to find in what their tables differ. */
 export type ComparisonMessage = Extract<
   EndpointMessage,
@@ -68,6 +71,8 @@ export class EndpointComparison {
   #told = 0;
   #answersLeft = ANSWERS_MAX;
   #mismatches = 0;
+  /** Summary intervals since the last difference. */
+  #equalRounds = 0;
 
   constructor(parts: ComparisonParts) {
     this.#parts = parts;
@@ -78,9 +83,15 @@ export class EndpointComparison {
     return this.#mismatches;
   }
 
+  /** True if the recent comparisons have found no difference. */
+  get isInSync(): boolean {
+    return this.#equalRounds >= EQUAL_ROUNDS_MIN;
+  }
+
   /** Sends the summary of all records to `peers`; others may be answered anew from now on. */
   start(peers: readonly PeerAddress[]): void {
     this.#told = 0;
+    this.#equalRounds++;
     const summary = this.#parts.table.summary();
     for (const peer of peers) this.#send(peer, { kind: 'summary', summary });
     this.#answersLeft = ANSWERS_MAX;
@@ -89,6 +100,7 @@ export class EndpointComparison {
   /** Answers what another node says of its table, if it differs. */
   receive(message: ComparisonMessage, from: PeerAddress, nowMs: number): void {
     if (message.kind === 'summary' && message.summary === this.#parts.table.summary()) return;
+    this.#equalRounds = 0;
     if (!this.#mayAnswer()) return;
     switch (message.kind) {
       case 'summary':

@@ -83,7 +83,7 @@ const READERS: ReadonlyMap<number, Reader> = new Map<number, Reader>([
 
 function withDelta(kind: 'delta' | 'repair', fields: FieldReader): EndpointMessage | undefined {
   const delta = readDeltaFields(fields);
-  return delta && { kind, delta };
+  return delta && { kind, delta, ...(fields.flag('Direct') && { isDirect: true }) };
 }
 
 function readDigest(fields: FieldReader): EndpointMessage | undefined {

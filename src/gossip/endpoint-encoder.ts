@@ -33,7 +33,7 @@ function messageFields(message: EndpointMessage): MsgpackInput {
   switch (message.kind) {
     case 'delta':
     case 'repair':
-      return deltaFields(message.delta);
+      return { ...deltaFields(message.delta), ...(message.isDirect && { Direct: true }) };
     case 'summary':
       return { Summary: message.summary };
     case 'digest':
@@ -63,7 +63,7 @@ function recordFields({ node, generation, version }: RecordVersion): MsgpackInpu
   return [node, generation, version];
 }
 
-function deltaFields(delta: Delta): MsgpackInput {
+function deltaFields(delta: Delta): Readonly<Record<string, MsgpackInput>> {
   const { node, generation, since, version, atMs, full, entries } = delta;
   return {
     At: atMs,

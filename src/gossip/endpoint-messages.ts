@@ -67,7 +67,8 @@ export interface PullAnswer {
  * record-confirmation.ts for their use.
  */
 export type EndpointMessage =
-  | { readonly kind: 'delta' | 'repair'; readonly delta: Delta }
+  /** `isDirect`: the owner sends the delta to all members, so nobody needs to pass the delta on. */
+  | { readonly kind: 'delta' | 'repair'; readonly delta: Delta; readonly isDirect?: true }
   | { readonly kind: 'summary'; readonly summary: string }
   /** `answer`: it answers a digest, and is not answered by one. */
   | { readonly kind: 'digest'; readonly windows: readonly DigestWindow[]; readonly answer: boolean }

@@ -1,6 +1,7 @@
 import type { Random } from '../core/capabilities.ts';
 import type { BroadcastQueue } from './broadcast-queue.ts';
 import type { GossipTuning } from './config.ts';
+import { DirectBroadcast } from './direct-broadcast.ts';
 import type { Outbox } from './effects.ts';
 import { EndpointComparison } from './endpoint-comparison.ts';
 import { decodeEndpointMessage } from './endpoint-decoder.ts';
@@ -67,6 +68,7 @@ export class EndpointSync {
   /** Who acts by what this node has announced. */
   readonly confirmation: RecordConfirmation;
   readonly #parts: EndpointSyncParts;
+  readonly #direct: DirectBroadcast;
   readonly #pull: EndpointPull;
   readonly #comparison: EndpointComparison;
   readonly #messageBytesMax: number;
@@ -82,6 +84,7 @@ export class EndpointSync {
     this.#parts = parts;
     this.#messageBytesMax = parts.tuning.packetBytesMax - PACKET_OVERHEAD_BYTES;
     this.#flushed = { generation: parts.table.ownVersion.generation, version: 0 };
+    this.#direct = new DirectBroadcast({ ...parts, messageBytesMax: this.#messageBytesMax });
     this.#pull = new EndpointPull({
       table: parts.table,
       timeoutMs: parts.tuning.streamTimeoutMs,
@@ -104,13 +107,31 @@ export class EndpointSync {
     return { mismatches, repairs: this.#repairs, lagMs: this.#lagMs };
   }
 
+  /** Time at which {@link tick} is due. */
+  get nextMs(): number {
+    return Math.min(this.confirmation.nextMs, this.#direct.nextMs);
+  }
+
+  /** True if the recent comparisons have found no difference. */
+  get isInSync(): boolean {
+    return this.#comparison.isInSync;
+  }
+
+  /** Repeats the changes and questions that are due. */
+  tick(nowMs: number): void {
+    this.#direct.tick(nowMs);
+    this.confirmation.tick(nowMs);
+  }
+
   /** Broadcasts what this node changed since the last call. */
   flush(nowMs: number): void {
     const { table } = this.#parts;
     const own = table.ownVersion;
     if (!isNewer(own, this.#flushed)) return;
-    const delta = table.deltaFor(own.node, { node: own.node, ...this.#flushed });
+    const since = { node: own.node, ...this.#flushed };
     this.#flushed = own;
+    if (this.#direct.offer(since, nowMs)) return;
+    const delta = table.deltaFor(own.node, since);
     if (delta === undefined) return;
     const limit = BROADCAST_PACKETS_MAX;
     const { messages } = encodeDeltas(delta, 'delta', this.#messageBytesMax, limit);
@@ -128,6 +149,7 @@ export class EndpointSync {
   /** Sends the summary of all records to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#asked.clear();
+    this.#direct.renew();
     this.#comparison.start(peers);
   }
 
@@ -182,7 +204,7 @@ export class EndpointSync {
   #handle(message: EndpointMessage, payload: Uint8Array, from: PeerAddress, nowMs: number): void {
     switch (message.kind) {
       case 'delta':
-        this.#hear(message.delta, payload, from, nowMs);
+        this.#hear(message.delta, message.isDirect ? undefined : payload, from, nowMs);
         return;
       case 'repair':
         if (this.#repair(message.delta, nowMs).result === 'gap')
@@ -209,10 +231,10 @@ export class EndpointSync {
     }
   }
 
-  /** A broadcast. */
-  #hear(delta: Delta, payload: Uint8Array, from: PeerAddress, nowMs: number): void {
+  /** Applies a broadcast. @param payload - Passed on if the delta is news. */
+  #hear(delta: Delta, payload: Uint8Array | undefined, from: PeerAddress, nowMs: number): void {
     const { result, news } = this.#apply(delta, nowMs);
-    if (news) this.#passOn(delta, payload, nowMs);
+    if (news && payload !== undefined) this.#passOn(delta, payload, nowMs);
     if (result === 'gap') this.#ask(delta.node, from, nowMs);
   }
 

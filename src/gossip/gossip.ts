@@ -107,7 +107,8 @@ export class Gossip {
       peers: () => this.#peersWithTables(),
       ask: (to, payload) => outbox.push({ kind: 'ask', to, bytes: encodeUserStream(payload) }),
     });
-    this.#summaryTurn = new Periodic(nowMs + deps.random.next() * tuning.summaryIntervalMs);
+    // Summaries and probes share a wake-up.
+    this.#summaryTurn = new Periodic(this.#swim.nextProbeMs);
   }
 
   /** 0 if this node keeps up with the protocol, else up to `awarenessMaxMultiplier` - 1. */
@@ -143,7 +144,7 @@ export class Gossip {
 
   /** Starts with what others knew: members that live, and their records. Nothing is reported. */
   restore({ members, records }: GossipSnapshot, nowMs: number): void {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     this.#swim.restore(members, now);
     this.table.restore(records, now);
     this.#sync.restored();
@@ -151,14 +152,14 @@ export class Gossip {
 
   /** The same with all that `other` knows, this node included: for thousands of nodes alike. */
   restoreLike(other: Gossip, nowMs: number): void {
-    this.#swim.adopt(other.#swim, this.#time.advance(nowMs));
+    this.#swim.adopt(other.#swim, this.#advance(nowMs));
     this.table.adopt(other.table);
     this.#sync.restored();
   }
 
   /** Begins to tell of changes of the own record at once: otherwise the next tick does. */
   announce(nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     this.#sync.flush(now);
     return this.#finish(now);
   }
@@ -173,7 +174,7 @@ export class Gossip {
     nodes: readonly string[],
     nowMs: number,
   ): { readonly effects: Effect[]; readonly id: number } {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     this.#sync.flush(now);
     const id = this.#sync.confirmation.start(nodes, now);
     return { effects: this.#finish(now), id };
@@ -198,7 +199,7 @@ export class Gossip {
 
   /** Takes one UDP payload. Anything malformed in it is counted and not answered. */
   packet(bytes: Uint8Array, from: PeerAddress, nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     if (from.port === 0) {
       // UDP has it for "no answer" (RFC 768), and a socket throws when told to send there.
       this.#outbox.count('packet_from_port_0');
@@ -215,11 +216,11 @@ export class Gossip {
 
   /** Does what is due. To be called at {@link nextDeadlineMs}; earlier and later do no harm. */
   tick(nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     this.#sync.flush(now);
     this.#swim.tick(now);
     this.#leaveWhenTold(now);
-    this.#sync.confirmation.tick(now);
+    this.#sync.tick(now);
     if (this.#summaryTurn.take(now, this.tuning.summaryIntervalMs)) {
       this.table.collect(now);
       this.#serf.collect(now);
@@ -230,10 +231,15 @@ export class Gossip {
 
   /** When {@link tick} is due, on the clock of the inputs. */
   nextDeadlineMs(): number {
-    const { nextMs } = this.#sync.confirmation;
-    return this.#time.toClockMs(
-      Math.min(this.#swim.nextDeadlineMs(), this.#summaryTurn.nextMs, nextMs),
-    );
+    return this.#time.toClockMs(this.#dueMs());
+  }
+
+  #dueMs(): number {
+    return Math.min(this.#swim.nextDeadlineMs(), this.#summaryTurn.nextMs, this.#sync.nextMs);
+  }
+
+  #advance(nowMs: number): number {
+    return this.#time.advance(nowMs, this.#swim.isAtRest ? this.#dueMs() : 0);
   }
 
   /** Joins by the new ones of `seeds`. All seeds are tried again while no other member is known. */
@@ -247,7 +253,7 @@ export class Gossip {
   }
 
   #contact(way: 'join' | 'seek', seeds: readonly PeerAddress[], nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     for (const seed of seeds) checkAddress(seed);
     this.#joining = true;
     this.#swim[way](seeds);
@@ -256,7 +262,7 @@ export class Gossip {
 
   /** Tells the others that this node leaves; a 'leaveFinished' event says that it may stop. */
   leave(nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     if (this.#swim.leaving || this.#leaveDeadlineMs !== undefined) return this.#finish(now);
     this.#serf.announceLeave();
     this.#leaveDeadlineMs = now + this.tuning.leaveTimeoutMs / 2;
@@ -273,7 +279,7 @@ export class Gossip {
     request: PushPull,
     nowMs: number,
   ): { readonly effects: Effect[]; readonly reply: Uint8Array } {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     // memberlist answers before it merges; this way the answer has what the merge found out.
     this.#merge(request, now);
     const effects = this.#finish(now);
@@ -282,7 +288,7 @@ export class Gossip {
 
   /** Takes the answer to a push/pull that this node started. */
   pushPullReply(started: PushPullEffect, reply: PushPull, nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     const differs = this.#merge(reply, now);
     if (started.purpose === 'join' && this.#joining) {
       this.#joining = false;
@@ -303,7 +309,7 @@ export class Gossip {
     from: PeerAddress,
     nowMs: number,
   ): { readonly effects: Effect[]; readonly reply?: Uint8Array } {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     const answer = this.#sync.serve(payload);
     if (answer === undefined && payload.length > 0) this.#receiveUser(payload, from, now);
     const effects = this.#finish(now);
@@ -312,7 +318,7 @@ export class Gossip {
 
   /** Takes the payload of the answer to what this node asked. */
   answered(asked: AskEffect, payload: Uint8Array, nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     this.#sync.answered(asked.to, payload, now);
     return this.#finish(now);
   }
@@ -324,7 +330,7 @@ export class Gossip {
 
   /** Takes the ack to a ping that was sent over TCP. */
   streamAck(sequence: number, nowMs: number): Effect[] {
-    const now = this.#time.advance(nowMs);
+    const now = this.#advance(nowMs);
     this.#swim.receive({ kind: 'ack', sequence }, this.config, now);
     return this.#finish(now);
   }
@@ -366,9 +372,9 @@ export class Gossip {
     this.#swim.leave(now);
   }
 
-  /** Random members that have tables to compare. */
+  /** Picks random members that have tables: one member while tables are equal, more after a difference. */
   #peersToCompare(): PeerAddress[] {
-    return this.#swim.pick(this.tuning.gossipNodes, hasTables);
+    return this.#swim.pick(this.#sync.isInSync ? 1 : this.tuning.gossipNodes, hasTables);
   }
 
   *#peersWithTables(): Generator<Member> {

@@ -20,9 +20,15 @@ export class MachineTime {
     return this.#innerMs;
   }
 
-  /** @returns the machine's time at the clock's `nowMs` */
-  advance(nowMs: number): number {
-    const stepMs = Math.min(Math.max(0, nowMs - this.#outerMs), this.#stepMsMax);
+  /**
+   * Moves on to the clock's `nowMs`.
+   *
+   * @param restUntilMs - End of a planned rest, in the machine's time. A rest is no stall.
+   * @returns the machine's time
+   */
+  advance(nowMs: number, restUntilMs = 0): number {
+    const restMs = Math.max(0, restUntilMs - this.#innerMs);
+    const stepMs = Math.min(Math.max(0, nowMs - this.#outerMs), restMs + this.#stepMsMax);
     this.#outerMs = nowMs;
     this.#innerMs += stepMs;
     return this.#innerMs;

@@ -36,9 +36,9 @@ export class Reconnector {
     this.#reconnectTurn = new Periodic(nowMs + random.next() * tuning.reconnectIntervalMs);
   }
 
-  /** When {@link tick} is due next. */
+  /** Time at which {@link tick} is due. A node with peers reconnects at the ticks of its probes. */
   get nextMs(): number {
-    return Math.min(this.#joinTurn.nextMs, this.#reconnectTurn.nextMs);
+    return this.#parts.table.liveCount <= 1 ? this.#joinTurn.nextMs : Number.POSITIVE_INFINITY;
   }
 
   /**

@@ -99,6 +99,18 @@ export class Swim {
     return this.#membership.leaving;
   }
 
+  /** Time of the next probe. */
+  get nextProbeMs(): number {
+    return this.#probeTurn.nextMs;
+  }
+
+  /** True while no timeout runs and nothing waits for a round of gossip. Rounds need no timer then. */
+  get isAtRest(): boolean {
+    const timeoutMs = Math.min(this.#prober.nextDeadlineMs(), this.#membership.nextDeadlineMs());
+    if (Number.isFinite(timeoutMs) || this.#leaveDeadlineMs !== undefined) return false;
+    return this.#table.size <= 1 || !this.#hasBroadcasts();
+  }
+
   /** This node first, then all others, reaped failed ones included. */
   members(): MemberView[] {
     const { self } = this.#membership;
@@ -263,7 +275,7 @@ export class Swim {
       this.#prober.busy ? Number.POSITIVE_INFINITY : this.#probeTurn.nextMs,
       this.#prober.nextDeadlineMs(),
       this.#membership.nextDeadlineMs(),
-      this.#gossipTurn.nextMs,
+      this.isAtRest ? Number.POSITIVE_INFINITY : this.#gossipTurn.nextMs,
       this.#pushPullTurn.nextMs,
       this.#reconnector.nextMs,
     );
@@ -308,11 +320,16 @@ export class Swim {
   /** Sends queued rumours to random members, the recently dead included. */
   #gossip(nowMs: number): void {
     const { tuning } = this.#parts;
+    if (!this.#hasBroadcasts()) return;
     const peers = this.pick(tuning.gossipNodes, (member) => {
       const recentlyDead = nowMs - member.stateChangedMs <= tuning.gossipToTheDeadMs;
       return isLive(member) || (member.state === 'dead' && recentlyDead);
     });
     for (const peer of peers) this.sender.sendBroadcasts(peer, peer.name);
+  }
+
+  #hasBroadcasts(): boolean {
+    return this.#queue.size > 0 || this.#parts.queues.some(({ queue }) => queue.size > 0);
   }
 
   #finishLeave(nowMs: number): void {

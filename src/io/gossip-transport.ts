@@ -19,6 +19,8 @@ import { readStream, StreamBudget, type StreamFault } from './gossip-stream.ts';
 const STREAMS_IN_MAX = 128;
 /** Streams that this node has open to others. Our own bound. */
 const STREAMS_OUT_MAX = 64;
+/** Maximum time by which Node fires a timer early. An early tick has no work, and costs a second wake-up. */
+const TIMER_SLACK_MS = 1;
 
 /** What {@link GossipTransport} needs. */
 export interface GossipTransportDeps {
@@ -199,11 +201,13 @@ export class GossipTransport {
   #arm(): void {
     if (this.#udp === undefined) return;
     const atMs = this.#gossip.nextDeadlineMs();
-    if (atMs >= this.#timerAtMs) return; // an early tick does no harm
+    if (Math.abs(atMs - this.#timerAtMs) < TIMER_SLACK_MS) return;
+    // A steady stream of packets must not put off a tick that is due.
+    if (this.#timerAtMs <= this.#clock.nowMs()) return;
     clearTimeout(this.#timer);
     this.#timerAtMs = atMs;
     const delayMs = Math.ceil(Math.max(0, atMs - this.#clock.nowMs()));
-    this.#timer = setTimeout(() => this.#tick(), delayMs);
+    this.#timer = setTimeout(() => this.#tick(), delayMs + TIMER_SLACK_MS);
   }
 
   #tick(): void {

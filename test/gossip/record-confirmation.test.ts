@@ -57,7 +57,8 @@ test('when all have confirmed, all have it: whatever is lost', (t) => {
 });
 
 test('a hundred nodes confirm in a fraction of the time that gossip takes to reach them', (t) => {
-  const sim = cluster(100, { seed: 7 });
+  const sim = new GossipSim({ compression: false, seed: 7 });
+  sim.addKnown(100, 0);
   sim.get('n3').gossip.table.setLocal('task', 'draining');
   const id = sim.askConfirmation('n3');
   const tookMs = sim.runUntil(() => outcome(sim, 'n3', id) !== undefined, LIMIT_MS);

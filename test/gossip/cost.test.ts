@@ -1,0 +1,99 @@
+// The work that seeds, changes and idling cause, counted in exchanges, packets and ticks.
+import { test } from 'tap';
+import type { Effect } from '../../src/gossip/effects.ts';
+import { MachineTime } from '../../src/gossip/machine-time.ts';
+import { SEEDS_MAX } from '../../src/gossip/reconnector.ts';
+import { GossipSim } from '../support/gossip-sim.ts';
+
+/** Makes an idle cluster without periodic push/pulls. */
+function idleCluster(count: number): GossipSim {
+  const sim = new GossipSim({ seed: 1, compression: false, tuning: { pushPullIntervalMs: 1e9 } });
+  sim.addKnown(count, 1);
+  sim.run(10_000);
+  return sim;
+}
+
+function exchanges(effects: readonly Effect[]): readonly string[] {
+  return effects.flatMap((effect) => (effect.kind === 'pushPull' ? effect.to.address : []));
+}
+
+function change(sim: GossipSim, value: number): void {
+  sim.get('n0').gossip.table.setLocal('task', value);
+  sim.announce('n0');
+}
+
+test('a node exchanges state with new seeds that are not alive, and with those it seeks', async (t) => {
+  const sim = idleCluster(3);
+  const ask = (way: 'join' | 'seek', ...names: string[]): readonly string[] =>
+    exchanges(
+      sim.get('n0').gossip[way](
+        names.map((name) => sim.peer(name)),
+        sim.nowMs,
+      ),
+    );
+  t.same(ask('join', 'n0', 'n1', 'n8'), ['10.0.0.8']);
+  t.same(ask('join', 'n1', 'n2', 'n8'), []);
+  t.same(ask('seek', 'n1', 'n8'), ['10.0.0.8']);
+  t.same(ask('join', 'n1'), []);
+  t.same(ask('join', 'n1', 'n8'), ['10.0.0.8'], 'a seed that returns');
+  for (let index = 0; index < SEEDS_MAX; index++) ask('join', `n${100 + index}`);
+  t.same(ask('seek', 'n9'), ['10.0.0.9'], 'old seeds make room');
+});
+
+test('few members of a large cluster contact a new seed', async (t) => {
+  const sim = idleCluster(60);
+  const tellAll = (...names: string[]): number => {
+    const seeds = names.map((name) => sim.peer(name));
+    return sim.running().flatMap(({ gossip }) => exchanges(gossip.join(seeds, sim.nowMs))).length;
+  };
+  t.equal(tellAll('n0', 'n1'), 0);
+  const count = tellAll('n0', 'n1', 'n99');
+  t.ok(count >= 1 && count <= 8, `${count} exchanges`);
+});
+
+test('an idle node sends a ping, an ack and a summary each second, and sleeps between', async (t) => {
+  const sim = idleCluster(20);
+  const before = sim.packets;
+  sim.run(10_000);
+  t.equal(sim.packets - before, 20 * 3 * 10);
+  const sleepsMs = sim.running().map(({ gossip }) => gossip.nextDeadlineMs() - sim.nowMs);
+  t.ok(Math.max(...sleepsMs) > 800);
+});
+
+test('a planned rest counts in full, and a stall does not', async (t) => {
+  const time = new MachineTime(0, 250);
+  t.equal(time.advance(1_000, 1_000), 1_000);
+  t.equal(time.advance(60_000, 2_000), 2_250);
+  t.equal(time.advance(120_000), 2_500);
+});
+
+for (const count of [20, 60]) {
+  test(`a change costs each of ${count} members two packets`, async (t) => {
+    const sim = idleCluster(count);
+    const before = sim.packets;
+    change(sim, 1);
+    sim.run(1_000);
+    t.ok(sim.converged());
+    t.equal(Math.round((sim.packets - before) / count), 3 + 2);
+  });
+}
+
+test('a change reaches a member that its owner cannot reach', async (t) => {
+  const sim = idleCluster(20);
+  sim.partition((from, to) => from === 'n0' && to === 'n5');
+  change(sim, 1);
+  sim.run(2_000);
+  t.equal(sim.visible('n5'), sim.visible('n0'));
+});
+
+test('the repeat and the next change each make up for a lost packet', async (t) => {
+  const sim = idleCluster(20);
+  for (const [index, makeUp] of [() => sim.run(200), () => change(sim, 9)].entries()) {
+    sim.loss = 1;
+    change(sim, index);
+    sim.loss = 0;
+    makeUp();
+    sim.run(6);
+    t.ok(sim.converged());
+  }
+});
