@@ -11,6 +11,7 @@ import {
   parseConnections,
   parseListeners,
   portHolders,
+  possiblyHeld,
 } from '../../src/io/linux/listeners.ts';
 import {
   type HostProbes,
@@ -98,6 +99,16 @@ test('portHolders() names the processes', async (t) => {
   t.equal(await portHolder('tcp', socket.address().port), undefined);
   socket.close();
   await once(socket, 'close');
+});
+
+test('possiblyHeld() leaves out TCP ports without a listener', async (t) => {
+  for (const host of ['127.0.0.1', '::1']) {
+    const server = createServer().listen(0, host);
+    await once(server, 'listening');
+    const held: PortName = `tcp/${(server.address() as AddressInfo).port}`;
+    t.same(await possiblyHeld([held, 'tcp/1', 'udp/1']), [held, 'udp/1']);
+    server.close();
+  }
 });
 
 test('portHolders() reads each socket table once for any number of ports', async (t) => {

@@ -284,14 +284,16 @@ test('PublishedPortTable sends only differences to the kernel', async (t) => {
   t.match(await change(many.toReversed()), { runs: 0 });
   const [first, ...others] = many;
   const moved = { ...port(10_000), vip: '10.255.0.6' };
-  t.match(await change([moved, port(80), ...others], ['10.0.1.1']), {
+  const half = many.slice(0, 400);
+  t.match(await change(half), {
     runs: 1,
-    text: `delete element inet weft tcp-ports { 10000 : 10.255.0.5 . 80 }
-add element inet weft tcp-ports { 80 : 10.255.0.5 . 80,
-      10000 : 10.255.0.6 . 80 }
-add element inet weft gateways { 10.0.1.1 }
-`,
+    text: /^delete element inet weft tcp-ports \{ 10400 : [^}]*\}\n$/,
   });
+  t.match(await change(many), {
+    runs: 1,
+    text: /^add element inet weft tcp-ports \{ 10400 : [^}]*\}\n$/,
+  });
+  t.match(await change([moved, port(80), ...others], ['10.0.1.1']), { runs: 0 }, 'by netlink');
   const changed = await nft('list', 'table', 'inet', 'weft');
   const other = new PublishedPortTable(
     { log: SILENT_LOG, run },
@@ -305,6 +307,24 @@ add element inet weft gateways { 10.0.1.1 }
   t.match(await change([first ?? WEB]), { runs: 2 }, 'the whole table, where a difference fails');
   t.equal(warnings.length, 1);
   t.match(await nft('list', 'map', 'inet', 'weft', 'tcp-ports'), '10000 : 10.255.0.5 . 80 }');
+  await nft('flush', 'ruleset');
+  t.match(await change([WEB]), { runs: 1 }, 'also where netlink refuses the difference');
+  t.match(warnings[1], { error: /ENOENT/ });
+});
+
+test('PublishedPortTable changes IPv6 elements as nft does', async (t) => {
+  const { file, run } = await newTable(t);
+  const uplink = { ...UPLINK, address6: parseIpv6('fd00::2') };
+  const make = () =>
+    new PublishedPortTable({ log: SILENT_LOG, run }, { uplink, targets: TARGETS, file });
+  const list = () => run(['nft', 'list', 'table', 'inet', 'weft']);
+  const table = make();
+  await table.replace([{ ...WEB, vip6: 'fd00::5' }], ['fd01::1']);
+  await table.replace([{ ...WEB, vip6: 'fd00::6' }], ['fd02::1']);
+  t.equal(run.count, 1);
+  const changed = await list();
+  await make().replace([{ ...WEB, vip6: 'fd00::6' }], ['fd02::1']);
+  t.equal(changed, await list());
 });
 
 test('PublishedPortTable sees and repairs what others do to its tables', async (t) => {

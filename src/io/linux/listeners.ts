@@ -1,5 +1,6 @@
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import type { PortName } from '../../core/service-spec.ts';
+import { tcpListeningPorts } from './tcp-listening-ports.ts';
 
 /** A socket that holds a port on this host. */
 export interface Listener {
@@ -101,6 +102,15 @@ export async function portHolders(
       return [name, process ?? 'the kernel or a hidden process'];
     }),
   );
+}
+
+/** Leaves out the TCP ports that nothing listens on, at a fraction of the cost of {@link portHolders}. */
+export async function possiblyHeld(ports: readonly PortName[]): Promise<readonly PortName[]> {
+  if (!ports.some((name) => name.startsWith('tcp'))) return ports;
+  const listening = await tcpListeningPorts().catch(() => undefined);
+  if (listening === undefined) return ports;
+  const held = new Set(listening.map((port) => `tcp/${port}`));
+  return ports.filter((name) => held.has(name) || !name.startsWith('tcp'));
 }
 
 /** Ports of this host that something listens on. */

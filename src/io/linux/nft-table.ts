@@ -1,8 +1,9 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { type RunCommand, runCommand } from '../process.ts';
+import { changeNftElements, ELEMENTS_MAX } from './nft-elements.ts';
 import { readNftGeneration, readNftTable } from './nft-reader.ts';
-import type { ElementSet } from './published-port-elements.ts';
+import { type ElementChange, type ElementSet, renderChanges } from './published-port-elements.ts';
 
 /** A difference between a table of the kernel and the table as it was loaded. */
 export type TableDifference = 'missing' | 'changed';
@@ -43,14 +44,16 @@ export class NftTable {
   }
 
   /**
-   * Changes elements of the table.
+   * Changes elements of the table. A small change starts no process.
    *
-   * @throws {CommandError} if `nft` refuses; nothing changes then
+   * @throws {Error} if the kernel refuses; nothing changes then
    */
-  async change(commands: string): Promise<void> {
+  async change(changes: readonly ElementChange[]): Promise<void> {
     const before = this.#generation;
     this.#generation = undefined;
-    await this.#runFile(commands);
+    const count = changes.reduce((sum, { elements }) => sum + elements.length, 0);
+    if (count <= ELEMENTS_MAX) await changeNftElements(this.name, changes);
+    else await this.#runFile(renderChanges(this.name, changes));
     const now = await readNftGeneration();
     if (before !== undefined && now === before + 1) this.#generation = now;
   }

@@ -70,26 +70,40 @@ export function renderElementSet({ kind, name, type, elements }: ElementSet): st
   return `  ${kind} ${name} {\n    type ${type}${given}\n  }`;
 }
 
+/** Elements to add to one map or set, or to delete from one. */
+export interface ElementChange {
+  readonly verb: 'add' | 'delete';
+  readonly set: string;
+  /** In nft's syntax. */
+  readonly elements: readonly string[];
+}
+
 /**
- * Renders the commands that turn the elements of `before` into those of `after`.
+ * Lists the changes that turn the elements of `before` into those of `after`.
  *
  * @param before - The same maps and sets, in the same order.
- * @returns nothing if there is no difference
  */
-export function renderDifference(
+export function elementChanges(
   before: readonly ElementSet[],
   after: readonly ElementSet[],
-): string {
+): readonly ElementChange[] {
   return after
-    .flatMap(({ name, elements }, index) => {
+    .flatMap(({ name, elements }, index): ElementChange[] => {
       const old = new Set(before[index]?.elements);
       const added = elements.filter((element) => !old.delete(element));
       // Deletions come first: a key can have another value afterwards.
       return [
-        ...(old.size === 0 ? [] : [`delete element inet weft ${name} ${listOf([...old])}\n`]),
-        ...(added.length === 0 ? [] : [`add element inet weft ${name} ${listOf(added)}\n`]),
+        { verb: 'delete', set: name, elements: [...old] },
+        { verb: 'add', set: name, elements: added },
       ];
     })
+    .filter(({ elements }) => elements.length > 0);
+}
+
+/** Renders changes of a table of family `inet` as commands for `nft`. */
+export function renderChanges(table: string, changes: readonly ElementChange[]): string {
+  return changes
+    .map(({ verb, set, elements }) => `${verb} element inet ${table} ${set} ${listOf(elements)}\n`)
     .join('');
 }
 

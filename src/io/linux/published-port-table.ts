@@ -10,9 +10,9 @@ import { NftTable } from './nft-table.ts';
 import { forwardDropChains, renderPublishedPorts, type Uplink } from './nftables.ts';
 import {
   type ElementSet,
+  elementChanges,
   elementSets,
   type PublishedPort,
-  renderDifference,
 } from './published-port-elements.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
 
@@ -21,7 +21,7 @@ export interface PublishedPortTableOptions {
   readonly uplink: Uplink;
   /** Networks that published ports lead to, and in which no program of the host has an address. */
   readonly targets: readonly IpCidr[];
-  /** Path of the file that `nft` reads: the last change, or the whole ruleset. */
+  /** Path of the file that `nft` reads: the last large change, or the whole ruleset. */
   readonly file: string;
 }
 
@@ -144,7 +144,7 @@ export class PublishedPortTable {
 
   /**
    * Makes `ports` the published ports, all at once: no packet ever meets half a table. Only elements that
-   * differ from the last change are sent to the kernel; without a difference `nft` does not run.
+   * differ from the last change are sent to the kernel; `nft` runs for large differences alone.
    *
    * @param ports - All of them; the ones that are missing are no longer published.
    * @param gateways - See {@link renderPublishedPorts}.
@@ -187,9 +187,9 @@ export class PublishedPortTable {
   /** Changes elements of the table that is there. @returns whether that was possible */
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
-    const difference = renderDifference(this.#published.elements, wanted.elements);
+    const changes = elementChanges(this.#published.elements, wanted.elements);
     try {
-      if (difference !== '') await this.#rules.change(difference);
+      if (changes.length > 0) await this.#rules.change(changes);
       this.#published = wanted;
       return true;
     } catch (error) {

@@ -1,0 +1,115 @@
+import { close, write } from 'node:fs';
+import { promisify } from 'node:util';
+import { isIpv6, parseIp, writeIp16 } from '../../core/ip.ts';
+import { addressOf, check, EAGAIN, errno, readAt, SyscallError, socket } from './ffi.ts';
+import { attribute, attributeText, NETLINK_NETFILTER, nested } from './netlink.ts';
+import type { ElementChange } from './published-port-elements.ts';
+
+// linux/netlink.h, netfilter/nfnetlink.h, netfilter/nf_tables.h and sys/socket.h
+const AF_NETLINK = 16;
+const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
+const NLM_F_REQUEST = 1;
+const NLMSG_HEADER_BYTES = 16;
+const NFGENMSG_BYTES = 4;
+const NFPROTO_INET = 1;
+const NFNL_SUBSYS_NFTABLES = 10;
+const NFNL_MSG_BATCH_BEGIN = 16;
+const NFNL_MSG_BATCH_END = 17;
+/** Types of NFT_MSG_NEWSETELEM and NFT_MSG_DELSETELEM. */
+const MESSAGE_TYPES = { add: 12, delete: 14 } as const;
+const NFTA_SET_ELEM_LIST_TABLE = 1;
+const NFTA_SET_ELEM_LIST_SET = 2;
+const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
+const NFTA_LIST_ELEM = 1;
+const NFTA_SET_ELEM_KEY = 1;
+const NFTA_SET_ELEM_DATA = 2;
+const NFTA_DATA_VALUE = 1;
+/** Alignment of the parts of a concatenation. */
+const REGISTER_BYTES = 4;
+const WHAT = 'change elements of nftables';
+
+/** Maximum number of elements in one transaction: they must fit an attribute of 64 KiB. */
+export const ELEMENTS_MAX = 512;
+
+/**
+ * Changes elements of a table of family `inet` in one transaction, without starting a process.
+ *
+ * @param changes - At most {@link ELEMENTS_MAX} elements, made of ports and addresses.
+ * @throws {Error} if the kernel refuses; nothing changes then
+ */
+export async function changeNftElements(
+  table: string,
+  changes: readonly ElementChange[],
+): Promise<void> {
+  const batch = Buffer.concat([
+    message(NFNL_MSG_BATCH_BEGIN, []),
+    ...changes.map((change) => changeMessage(table, change)),
+    message(NFNL_MSG_BATCH_END, []),
+  ]);
+  const fd = check(
+    socket(AF_NETLINK, SOCK_RAW_CLOEXEC_NONBLOCK, NETLINK_NETFILTER),
+    'socket',
+    WHAT,
+  );
+  // Writing and closing can wait for a transaction of another program, so both run in the thread pool.
+  try {
+    await promisify(write)(fd, batch);
+    requireNoRefusal(fd);
+  } finally {
+    await promisify(close)(fd);
+  }
+}
+
+/** Throws the first refusal. The kernel handles a batch within the write, and answers errors alone. */
+function requireNoRefusal(fd: number): void {
+  const answer = Buffer.alloc(NLMSG_HEADER_BYTES + 4);
+  const bytes = readAt(fd, addressOf(answer), answer.length);
+  if (bytes < 0 && errno() === EAGAIN) return;
+  check(bytes, 'read', WHAT);
+  throw new SyscallError('netlink', WHAT, -answer.readInt32LE(NLMSG_HEADER_BYTES));
+}
+
+function changeMessage(table: string, { verb, set, elements }: ElementChange): Uint8Array {
+  const list = elements.map((element) => {
+    const [key = '', data] = element.split(' : ');
+    const hasData = verb === 'add' && data !== undefined;
+    return nested(NFTA_LIST_ELEM, [
+      value(NFTA_SET_ELEM_KEY, key),
+      ...(hasData ? [value(NFTA_SET_ELEM_DATA, data)] : []),
+    ]);
+  });
+  return message((NFNL_SUBSYS_NFTABLES << 8) | MESSAGE_TYPES[verb], [
+    attributeText(NFTA_SET_ELEM_LIST_TABLE, table),
+    attributeText(NFTA_SET_ELEM_LIST_SET, set),
+    nested(NFTA_SET_ELEM_LIST_ELEMENTS, list),
+  ]);
+}
+
+/** Encodes a key or its data. @param text - In nft's syntax, such as `10.0.0.2 . 80`. */
+function value(type: number, text: string): Uint8Array {
+  const parts = text.split(' . ').map(portOrAddress);
+  const aligned =
+    parts.length === 1
+      ? parts
+      : parts.map((part) => Buffer.concat([part], Math.max(part.length, REGISTER_BYTES)));
+  return nested(type, [attribute(NFTA_DATA_VALUE, Buffer.concat(aligned))]);
+}
+
+function portOrAddress(text: string): Uint8Array {
+  if (/^\d+$/.test(text)) return Uint8Array.of(Number(text) >> 8, Number(text) & 0xff);
+  const ip = parseIp(text);
+  const view = new DataView(new ArrayBuffer(isIpv6(ip) ? 16 : 4));
+  if (isIpv6(ip)) writeIp16(view, 0, ip);
+  else view.setUint32(0, ip);
+  return new Uint8Array(view.buffer);
+}
+
+function message(type: number, attributes: readonly Uint8Array[]): Uint8Array {
+  const bytes = Buffer.concat([new Uint8Array(NLMSG_HEADER_BYTES + NFGENMSG_BYTES), ...attributes]);
+  bytes.writeUInt32LE(bytes.length, 0);
+  bytes.writeUInt16LE(type, 4);
+  bytes.writeUInt16LE(NLM_F_REQUEST, 6);
+  bytes.writeUInt8(NFPROTO_INET, NLMSG_HEADER_BYTES);
+  bytes.writeUInt16BE(NFNL_SUBSYS_NFTABLES, NLMSG_HEADER_BYTES + 2);
+  return bytes;
+}
