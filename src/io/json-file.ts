@@ -33,8 +33,10 @@ export async function readJsonFile(path: string, advice?: string): Promise<unkno
 export async function writeJsonFile(path: string, value: unknown): Promise<void> {
   const temporary = unfinishedPath(path);
   try {
-    await makeDirectory(dirname(path));
-    const file = await open(temporary, 'w', 0o600);
+    const file = await open(temporary, 'w', 0o600).catch(async () => {
+      await makeDirectory(dirname(path));
+      return await open(temporary, 'w', 0o600);
+    });
     try {
       await file.writeFile(`${JSON.stringify(value, null, 2)}\n`);
       await file.sync();

@@ -1,4 +1,4 @@
-import { constants } from 'node:fs';
+import { closeSync, constants, openSync, writeFileSync } from 'node:fs';
 import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
@@ -17,16 +17,17 @@ export async function readLines(path: string): Promise<string[]> {
 
 /**
  * Adds lines to a file, which must be there. Whoever is interrupted leaves some of them, the last one cut.
+ * The file belongs on a tmpfs, where a write costs less than a turn of the thread pool.
  *
  * @returns how many characters were added
  */
-export async function appendLines(path: string, lines: readonly string[]): Promise<number> {
+export function appendLines(path: string, lines: readonly string[]): number {
   const text = lines.map((line) => `${line}\n`).join('');
-  const file = await open(path, constants.O_WRONLY | constants.O_APPEND);
+  const file = openSync(path, constants.O_WRONLY | constants.O_APPEND);
   try {
-    await file.writeFile(text);
+    writeFileSync(file, text);
   } finally {
-    await file.close();
+    closeSync(file);
   }
   return text.length;
 }

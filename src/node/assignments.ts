@@ -7,7 +7,7 @@ import type {
 /**
  * Applies a change to what is assigned.
  *
- * @returns a new set; `known` stays as it is
+ * @returns a new set; `known` stays as it is. A list without changes keeps its identity
  */
 export function applyChange(known: AssignmentSet, change: AssignmentChange): AssignmentSet {
   const tasks = merge(known.tasks, change.tasks, change.removedTasks);
@@ -49,6 +49,7 @@ function merge<Item extends { readonly id: string }>(
   changed: readonly Item[],
   removed: readonly string[],
 ): readonly Item[] {
+  if (changed.length === 0 && removed.length === 0) return known;
   const items = new Map(known.map((item) => [item.id, item]));
   for (const id of removed) items.delete(id);
   for (const item of changed) items.set(item.id, item);

@@ -107,7 +107,7 @@ export class EndpointLog {
         this.#changesChars = 0;
       } else {
         const texts = lines.map((line) => JSON.stringify(line));
-        this.#changesChars += await appendLines(this.#path, texts);
+        this.#changesChars += appendLines(this.#path, texts);
         this.#snapshotChars = snapshotChars;
       }
     } catch {

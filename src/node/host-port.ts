@@ -9,7 +9,7 @@ import { canHaveIpv6, configureInterface } from '../io/linux/netns.ts';
 import type { PublishedPort } from '../io/linux/published-port-elements.ts';
 import { PublishedPortTable } from '../io/linux/published-port-table.ts';
 import { closeTap, releaseTap } from '../io/linux/tap.ts';
-import type { TapOpener } from '../io/linux/tap-opener.ts';
+import { OWN_NETNS, type TapOpener } from '../io/linux/tap-opener.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../manager/session/session-protocol.ts';
 import { GSO_BYTES_MAX } from './attachments.ts';
 import { HOST_PORT_SUBNET, hostPortAddress, hostPortAddress6 } from './host-port-address.ts';
@@ -262,7 +262,7 @@ function ingressPorts({ ingressVip, ingressVip6, ports }: ServiceAssignment): Pu
 async function attach(deps: HostPortDeps, options: HostPortOptions): Promise<Attachment> {
   const address = parseIpv4(options.address);
   const own6 = options.ipv6 && { address6: parseIpv6(options.ipv6.address) };
-  const { fds, offloads } = await openPortTap(deps, '/proc/self/ns/net', HOST_DEVICE);
+  const { fds, offloads } = await openPortTap(deps, OWN_NETNS, HOST_DEVICE);
   const id = deps.nextPortId();
   try {
     const port = { id, fds, offloads, address, ...own6, mac: macOfIpv4(address) };

@@ -34,6 +34,8 @@ export class NodeCertificate {
   #identity: TlsIdentity;
   /** What a manager has said last. */
   #wish: CertificateAssignment | undefined;
+  /** The identity that was last found to match the wish. Parsing certificates takes milliseconds. */
+  #fit: TlsIdentity | undefined;
   #cancel = (): void => {};
   #askedAtMs = -Infinity;
   #failures = 0;
@@ -85,7 +87,9 @@ export class NodeCertificate {
       const isNews = role !== this.#wish?.role || issuerPublicKey !== this.#wish.issuerPublicKey;
       this.#wish = wish;
       const isFit =
-        this.owner.role === role && issuerOf(this.#identity).publicKey === issuerPublicKey;
+        (!isNews && this.#fit === this.#identity) ||
+        (this.owner.role === role && issuerOf(this.#identity).publicKey === issuerPublicKey);
+      this.#fit = isFit ? this.#identity : undefined;
       if (trust !== this.#identity.trust) await this.#keep({ ...this.#identity, trust });
       if (!isFit && (isNews || this.#failures === 0)) await this.#renew();
     });

@@ -4,7 +4,7 @@ import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { removeFile } from '../io/json-file.ts';
 import { FdKeeper } from '../io/linux/fd-keeper.ts';
-import { portHolders } from '../io/linux/listeners.ts';
+import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
@@ -202,7 +202,10 @@ export class Node {
 
   /** Names what listens on ports of this host, except the sockets of weft's own name servers. */
   async portHolders(ports: readonly PortName[]): Promise<ReadonlyMap<PortName, string>> {
-    return await portHolders(ports, (listener) => this.names?.isOwn(listener) === true);
+    return await portHolders(
+      await possiblyHeld(ports),
+      (listener) => this.names?.isOwn(listener) === true,
+    );
   }
 
   /** True if no interface of this host has the advertised address. */
@@ -516,8 +519,9 @@ export class Node {
   }
 
   async #know(assignments: AssignmentSet): Promise<void> {
+    const hasOtherNodes = assignments.nodes !== this.#known.current?.nodes;
     this.#known.current = assignments;
-    this.encryption.setPeers(encryptedPeers(assignments));
+    if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();
     this.engineSide?.assignmentsChanged();
   }

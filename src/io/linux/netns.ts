@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { mkdir, readdir, stat } from 'node:fs/promises';
 import { formatIpv4, formatMac, type Ipv4, type Mac } from '../../core/address.ts';
 import { invariant } from '../../core/invariant.ts';
@@ -53,10 +53,7 @@ const IPV6_MTU_MIN_BYTES = 1_280;
  */
 export async function canHaveIpv6(mtuBytes: number): Promise<boolean> {
   if (mtuBytes < IPV6_MTU_MIN_BYTES) return false;
-  return await stat('/proc/sys/net/ipv6').then(
-    () => true,
-    () => false,
-  );
+  return existsSync('/proc/sys/net/ipv6');
 }
 
 /**

@@ -5,6 +5,7 @@ import { mallocTrim } from './ffi.ts';
 import {
   adoptTap,
   closeTap,
+  openTap,
   releaseTap,
   type TapOffloads,
   type TapQueues,
@@ -19,6 +20,9 @@ interface Waiting {
 
 /** A thread that has had nothing to do for so long ends. Tasks often start a few at a time. */
 const IDLE_MS = 3_000;
+
+/** Path of the agent's own network namespace. A TAP there needs no thread. */
+export const OWN_NETNS = '/proc/self/ns/net';
 
 /** An open TAP. */
 export interface OpenedTap {
@@ -136,10 +140,11 @@ export class TapOpener {
     return undefined;
   }
 
-  #open(netnsPath: string, device: string, queues: number): Promise<TapQueues> {
+  async #open(netnsPath: string, device: string, queues: number): Promise<TapQueues> {
+    if (netnsPath === OWN_NETNS) return openTap(device, queues);
     const worker = this.#start();
     const id = this.#nextId++;
-    return new Promise((resolve, reject) => {
+    return await new Promise((resolve, reject) => {
       this.#waiting.set(id, { resolve, reject });
       worker.postMessage({ id, netnsPath, device, queues } satisfies TapRequest);
     });
