@@ -15,6 +15,8 @@ import type { Wire } from './wire.ts';
 
 /** First protocol version whose receivers check a CRC (memberlist net.go `rawSendMsgPacket`). */
 const CRC_VERSION = 5;
+/** Minimum size of a packet that is compressed. LZW saves few bytes of a smaller one, and costs both sides CPU time. */
+const COMPRESS_BYTES_MIN = 768;
 
 /** Broadcasts, and who gets them. */
 export interface BroadcastSource {
@@ -87,7 +89,7 @@ export class PacketSender {
   }
 
   #push({ address, port }: PeerAddress, messages: readonly Uint8Array[], checksum: boolean): void {
-    const bytes = this.#parts.wire.sealPacket(messages, checksum);
+    const bytes = this.#parts.wire.sealPacket(messages, checksum, COMPRESS_BYTES_MIN);
     this.#parts.outbox.push({ kind: 'send', to: { address, port }, bytes });
   }
 }

@@ -123,10 +123,12 @@ export class Wire {
    *
    * @param messages - 1 to 255.
    * @param checksum - Whether the receiver checks a CRC: protocol 5 and later.
+   * @param compressBytesMin - Smaller packets are not compressed.
    */
-  sealPacket(messages: readonly Uint8Array[], checksum: boolean): Uint8Array {
+  sealPacket(messages: readonly Uint8Array[], checksum: boolean, compressBytesMin = 0): Uint8Array {
     let bytes = encodeCompound(messages);
-    if (this.#compression) bytes = compress(bytes, true) ?? bytes;
+    if (this.#compression && bytes.length >= compressBytesMin)
+      bytes = compress(bytes, true) ?? bytes;
     if (checksum) bytes = withChecksum(bytes);
     const key = this.#sealingKey();
     if (key !== undefined) bytes = this.#seal(bytes, key, this.#label);
