@@ -71,6 +71,8 @@ export interface HttpRequestOptions {
   readonly headers?: Readonly<Record<string, string>>;
   /** Longest silence of this request's connection, instead of {@link HttpClientOptions.timeoutMs}. */
   readonly timeoutMs?: number;
+  /** Timeout of connecting by TLS, handshake included. The default suits a caller with other servers to ask. */
+  readonly connectTimeoutMs?: number;
   /** Aborting rejects the call (or ends the stream) with the signal's reason. */
   readonly signal?: AbortSignal;
   /** Persistent connections to a TLS server, for an idempotent request without `bodyStream`. */
@@ -221,7 +223,7 @@ export class HttpClient {
           fulfil(this.#send(method, path, { ...options, pool: undefined }, streaming));
         } else reject(this.#unreachable(error));
       });
-      if (this.#address.kind === 'tls') limitConnect(request, CONNECT_TIMEOUT_MS);
+      if (tls !== undefined) limitConnect(request, options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS);
       request.once('timeout', () => {
         // Whoever waits is told why: for the headers by the request, for the body by the response.
         response?.destroy(this.#timedOut(timeoutMs));

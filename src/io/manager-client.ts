@@ -59,7 +59,12 @@ export class ManagerClient {
 
   /** Makes this machine a node of the manager's cluster. */
   async join(request: JoinRequest): Promise<JoinResponse> {
-    const options = { body: request, timeoutMs: JOIN_TIMEOUT_MS };
+    // The manager has just shown its root certificate, so a slow handshake means a busy manager.
+    const options = {
+      body: request,
+      timeoutMs: JOIN_TIMEOUT_MS,
+      connectTimeoutMs: JOIN_TIMEOUT_MS,
+    };
     return (await this.#http.json('POST', '/weft/v1/join', options)) as JoinResponse;
   }
 
@@ -80,6 +85,7 @@ export class ManagerClient {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
       pool: this.#pool,
+      connectTimeoutMs: ANSWER_TIMEOUT_MS, // no other manager takes this session's reports
     })) as StatusResponse;
   }
 
