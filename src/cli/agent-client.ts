@@ -89,9 +89,14 @@ export interface EndpointsQuery {
 export class AgentClient {
   readonly #http: HttpClient;
 
-  constructor(address: HttpAddress) {
-    const peerName = 'the weft agent';
-    this.#http = new HttpClient(address, { peerName, patienceMs: START_PATIENCE_MS });
+  /** @param onWait - Called while a request waits for an agent that is starting. */
+  constructor(address: HttpAddress, onWait: () => void) {
+    this.#http = new HttpClient(address, {
+      peerName: 'the weft agent',
+      patienceMs: START_PATIENCE_MS,
+      isStarting: () => isStarting(address),
+      onWait,
+    });
   }
 
   status(): Promise<AgentStatus> {
@@ -414,15 +419,22 @@ const HOST_DEFAULT = 'unix:///run/weft/weft.sock';
 export function connect(
   host: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
+  onWait: () => void,
 ): AgentClient {
   const [origin, text] =
     host === undefined ? ['WEFT_HOST', env.WEFT_HOST || HOST_DEFAULT] : ['--host', host];
   const address = parseAgentHost(text);
-  if (address !== undefined) return new AgentClient(address);
+  if (address !== undefined) return new AgentClient(address, onWait);
   throw usageError(
     `Cannot use ${origin} ${JSON.stringify(text)}: ` +
       'expected unix:///path/to/socket or tcp://host:port',
   );
+}
+
+async function isStarting(address: HttpAddress): Promise<boolean> {
+  if (address.kind !== 'unix') return false;
+  const { isAgentStarting } = await import('../io/starting-agent.ts');
+  return await isAgentStarting(address.path, `unix://${address.path}` === HOST_DEFAULT);
 }
 
 function parseAgentHost(text: string): HttpAddress | undefined {

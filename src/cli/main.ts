@@ -101,7 +101,12 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
     if (family === undefined) return;
     const [fill, { connect }] = await Promise.all([family.load(), import('./agent-client.ts')]);
     const { host } = program.opts<{ readonly host?: string }>();
-    fill(command as WeftCommand, { terminal, client: () => connect(host, terminal.env) });
+    let isWaiting = false;
+    const onWait = (): void => {
+      if (!isWaiting) terminal.writeError('weft: the agent is starting, waiting for it\n');
+      isWaiting = true;
+    };
+    fill(command as WeftCommand, { terminal, client: () => connect(host, terminal.env, onWait) });
   });
   return program;
 }

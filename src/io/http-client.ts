@@ -53,6 +53,10 @@ export interface HttpClientOptions {
   readonly headers?: Readonly<Record<string, string>>;
   /** Time to go on sending a request that the server wants to have again later; 0 by default. */
   readonly patienceMs?: number;
+  /** Says if a server that does not listen yet is starting. Requests wait for such a server, too. */
+  readonly isStarting?: () => Promise<boolean>;
+  /** Called before each pause of a request that waits. */
+  readonly onWait?: () => void;
   /** Longest silence of a connection, in milliseconds. Streams have no limit. */
   readonly timeoutMs?: number;
 }
@@ -83,6 +87,8 @@ export interface HttpRequestOptions {
 const TIMEOUT_MS_DEFAULT = 60_000;
 /** A host that has lost its power answers nothing: whoever has others to ask goes on to them. */
 const CONNECT_TIMEOUT_MS = 3_000;
+/** Interval between two attempts to reach a server that is starting. */
+const START_RETRY_MS = 250;
 /** A list of 10 000 tasks is about 20 MB; more than this is not an answer to our questions. */
 const REPLY_BYTES_MAX = 256 * 1024 * 1024;
 /** A refusal is a sentence: what comes after this is not read. */
@@ -173,13 +179,21 @@ export class HttpClient {
       try {
         return await this.#send(method, path, options, streaming);
       } catch (error) {
-        const detail = error instanceof HttpError ? error.detail : undefined;
-        const retryAfterMs = detail?.code === 'STATUS' ? detail.retryAfterMs : undefined;
+        const retryAfterMs = await this.#retryAfterMs(error);
         if (retryAfterMs === undefined || performance.now() + retryAfterMs > deadlineMs)
           throw error;
+        this.#options.onWait?.();
         await new Promise((resolve) => setTimeout(resolve, retryAfterMs));
       }
     }
+  }
+
+  async #retryAfterMs(error: unknown): Promise<number | undefined> {
+    const detail = error instanceof HttpError ? error.detail : undefined;
+    if (detail?.code === 'STATUS') return detail.retryAfterMs;
+    const isAbsent =
+      detail?.code === 'UNREACHABLE' && ['ENOENT', 'ECONNREFUSED'].includes(detail.systemCode);
+    return isAbsent && (await this.#options.isStarting?.()) === true ? START_RETRY_MS : undefined;
   }
 
   #send(

@@ -72,7 +72,8 @@ test('hosts of managers are replaced', {
         async () => (await new StateKeyFile(keyFile).read())?.kind === 'locked' || undefined,
       );
       await losePower(third);
-      await third.start();
+      const [, { stdout }] = await Promise.all([third.start(), third.weft('status')]);
+      t.match(stdout, /This manager: +locked/, 'a command waits for the agent that is starting');
       await first.shows(/host3 +Ready +Active +Locked/, 'node', 'ls');
       t.match(await third.refused('store', 'backup', `${lab.folder}/backup`), /weft unlock/);
       t.match(await third.refused('init', '--force-new-cluster'), /weft unlock/);
