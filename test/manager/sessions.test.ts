@@ -77,6 +77,23 @@ test('a node with an address of the other family is refused, naming both', async
   t.same(agent.assignments?.gossipSeeds.toSorted(), ['[fd00::1]:7946', '[fd00::2]:7946']);
 });
 
+test('a node that joins leaves a full list of gossip seeds as it is', async (t) => {
+  const lab = await startLab(t);
+  const join = async (index: number): Promise<FakeAgent> => {
+    const agent = await FakeAgent.join(lab, `n${index}`, 'worker', {
+      advertiseAddress: `192.0.2.${index}`,
+    });
+    await lab.time.advance(100);
+    return agent;
+  };
+  const first = await join(1);
+  for (let index = 2; index <= 16; index++) await join(index);
+  t.same(
+    first.assignments?.gossipSeeds,
+    [2, 3, 4, 5, 6, 7, 8, 9].map((index) => `192.0.2.${index}:7946`),
+  );
+});
+
 test('a node may move to another address of its family, and gets no new tasks while it has none', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'worker', { advertiseAddress: '192.0.2.1' });
