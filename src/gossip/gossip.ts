@@ -374,7 +374,9 @@ export class Gossip {
 
   /** Picks random members that have tables: one member while tables are equal, more after a difference. */
   #peersToCompare(): PeerAddress[] {
-    return this.#swim.pick(this.#sync.isInSync ? 1 : this.tuning.gossipNodes, hasTables);
+    // Tables differ anyway while news of members spreads.
+    const isOneEnough = this.#sync.isInSync || this.#swim.hasRumours;
+    return this.#swim.pick(isOneEnough ? 1 : this.tuning.gossipNodes, hasTables);
   }
 
   *#peersWithTables(): Generator<Member> {

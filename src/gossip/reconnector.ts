@@ -52,7 +52,9 @@ export class Reconnector {
     this.#listed = new Set(seeds.slice(0, SEEDS_MAX).map(formatPeer));
     const added = this.add(seeds).filter((seed) => !before.has(formatPeer(seed)));
     const share = tuning.gossipNodes / table.liveCount;
-    return before.size === 0 ? added : added.filter(() => random.next() < share);
+    const chosen = before.size === 0 ? added : added.filter(() => random.next() < share);
+    // One answer is enough. A node that stays alone tries all seeds.
+    return chosen.slice(0, tuning.gossipNodes);
   }
 
   /** Remembers seeds. @returns the seeds that no live member has the address of */

@@ -104,6 +104,11 @@ export class Swim {
     return this.#probeTurn.nextMs;
   }
 
+  /** True while news of members waits for transmission. */
+  get hasRumours(): boolean {
+    return this.#queue.size > 0;
+  }
+
   /** True while no timeout runs and nothing waits for a round of gossip. Rounds need no timer then. */
   get isAtRest(): boolean {
     const timeoutMs = Math.min(this.#prober.nextDeadlineMs(), this.#membership.nextDeadlineMs());

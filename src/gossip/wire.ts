@@ -59,6 +59,9 @@ export interface KeyUse {
  */
 export type StreamSide = 'request' | 'reply';
 
+/** Maximum number of nonces drawn at a time. A call for random bytes costs as much as sealing a packet. */
+const NONCES_MAX = 64;
+
 /**
  * The outer layers of packets and streams, as memberlist puts them on (net.go `rawSendMsgPacket`,
  * `rawSendMsgStream`) and takes them off (`ingestPacket`, `readStream`): compression, checksum,
@@ -71,6 +74,8 @@ export class Wire {
   readonly #labelHeader: Uint8Array;
   readonly #label: Uint8Array;
   readonly #defaultPort: number;
+  /** Random bytes for the next nonces. */
+  #nonces: Uint8Array = new Uint8Array();
   #keyring = new Keyring();
   #use: KeyUse = { seal: true, strict: true };
 
@@ -186,6 +191,14 @@ export class Wire {
     return this.sealStream(writer.finish(), 'reply');
   }
 
+  #nextNonce(): Uint8Array {
+    if (this.#nonces.length < NONCE_BYTES)
+      this.#nonces = this.#random.bytes(NONCES_MAX * NONCE_BYTES);
+    const nonce = this.#nonces.subarray(0, NONCE_BYTES);
+    this.#nonces = this.#nonces.subarray(NONCE_BYTES);
+    return nonce;
+  }
+
   #sealingKey(): Uint8Array | undefined {
     return this.#use.seal ? this.#keyring.primary : undefined;
   }
@@ -193,7 +206,7 @@ export class Wire {
   #seal(bytes: Uint8Array, key: Uint8Array, data: Uint8Array): Uint8Array {
     const cipher = this.#cipher;
     invariant(cipher !== undefined, 'keys are refused without a cipher');
-    return seal(bytes, data, { cipher, key, nonce: this.#random.bytes(NONCE_BYTES) });
+    return seal(bytes, data, { cipher, key, nonce: this.#nextNonce() });
   }
 
   #open(sealed: Uint8Array, data: Uint8Array): Uint8Array | SealDrop {

@@ -3,7 +3,9 @@ import { test } from 'tap';
 import type { Effect } from '../../src/gossip/effects.ts';
 import { MachineTime } from '../../src/gossip/machine-time.ts';
 import { SEEDS_MAX } from '../../src/gossip/reconnector.ts';
-import { GossipSim } from '../support/gossip-sim.ts';
+import { Wire } from '../../src/gossip/wire.ts';
+import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
+import { GossipSim, seededRandom } from '../support/gossip-sim.ts';
 
 /** Makes an idle cluster without periodic push/pulls. */
 function idleCluster(count: number): GossipSim {
@@ -37,6 +39,7 @@ test('a node exchanges state with new seeds that are not alive, and with those i
   t.same(ask('join', 'n1'), []);
   t.same(ask('join', 'n1', 'n8'), ['10.0.0.8'], 'a seed that returns');
   for (let index = 0; index < SEEDS_MAX; index++) ask('join', `n${100 + index}`);
+  t.equal(ask('join', 'n20', 'n21', 'n22', 'n23').length, 3, 'three at a time');
   t.same(ask('seek', 'n9'), ['10.0.0.9'], 'old seeds make room');
 });
 
@@ -58,6 +61,13 @@ test('an idle node sends a ping, an ack and a summary each second, and sleeps be
   t.equal(sim.packets - before, 20 * 3 * 10);
   const sleepsMs = sim.running().map(({ gossip }) => gossip.nextDeadlineMs() - sim.nowMs);
   t.ok(Math.max(...sleepsMs) > 800);
+});
+
+test('nonces that are drawn together are used once each', async (t) => {
+  const wire = new Wire({ random: seededRandom(1), cipher: new NodeGossipCipher() });
+  wire.setKeys([new Uint8Array(32)], { seal: true, strict: true });
+  const packets = Array.from({ length: 200 }, () => wire.sealPacket([Uint8Array.of(8, 1)], false));
+  t.equal(new Set(packets.map(String)).size, 200);
 });
 
 test('a planned rest counts in full, and a stall does not', async (t) => {
