@@ -72,7 +72,7 @@ export function forward(
       agent: pool?.agentFor(options) ?? false,
     });
     const futile = whileOpen(outgoing, target.futile);
-    limitConnect(outgoing, connectTimeoutMs, futile);
+    limitConnect(outgoing, connectTimeoutMs, { futile });
     limitAnswer(outgoing, futile);
     let isSent = false;
     let isAnswered = false;

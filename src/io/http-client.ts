@@ -75,8 +75,8 @@ export interface HttpRequestOptions {
   readonly headers?: Readonly<Record<string, string>>;
   /** Longest silence of this request's connection, instead of {@link HttpClientOptions.timeoutMs}. */
   readonly timeoutMs?: number;
-  /** Timeout of connecting by TLS, handshake included. The default suits a caller with other servers to ask. */
-  readonly connectTimeoutMs?: number;
+  /** Timeout of the TLS handshake, for a server that may be busy. By default the timeout of connecting includes the handshake. */
+  readonly handshakeTimeoutMs?: number;
   /** Aborting rejects the call (or ends the stream) with the signal's reason. */
   readonly signal?: AbortSignal;
   /** Persistent connections to a TLS server, for an idempotent request without `bodyStream`. */
@@ -237,7 +237,7 @@ export class HttpClient {
           fulfil(this.#send(method, path, { ...options, pool: undefined }, streaming));
         } else reject(this.#unreachable(error));
       });
-      if (tls !== undefined) limitConnect(request, options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS);
+      if (tls !== undefined) limitConnect(request, CONNECT_TIMEOUT_MS, options);
       request.once('timeout', () => {
         // Whoever waits is told why: for the headers by the request, for the body by the response.
         response?.destroy(this.#timedOut(timeoutMs));
@@ -351,12 +351,15 @@ async function sendStream(
 /**
  * Gives a request up whose connection is not there in time.
  *
- * @param futile - Resolves when there is no use any more in waiting for one.
+ * @param options - `futile` resolves when there is no use any more in waiting for one.
  */
 export function limitConnect(
   request: ClientRequest,
   timeoutMs: number,
-  futile?: Promise<void>,
+  {
+    futile,
+    handshakeTimeoutMs,
+  }: { readonly futile?: Promise<void>; readonly handshakeTimeoutMs?: number },
 ): void {
   if (request.reusedSocket) return;
   let isWaiting = true;
@@ -364,13 +367,18 @@ export function limitConnect(
     if (!isWaiting) return;
     request.destroy(Object.assign(new Error('connect ETIMEDOUT'), { code: 'ETIMEDOUT' }));
   };
-  const timer = setTimeout(giveUp, timeoutMs);
+  let timer = setTimeout(giveUp, timeoutMs);
   void futile?.then(giveUp);
   const done = (): void => {
     isWaiting = false;
     clearTimeout(timer);
   };
-  request.once('socket', (socket) => socket.once('secureConnect', done));
+  const connected = (): void => {
+    if (handshakeTimeoutMs === undefined) return;
+    clearTimeout(timer);
+    timer = setTimeout(giveUp, handshakeTimeoutMs);
+  };
+  request.once('socket', (socket) => socket.once('connect', connected).once('secureConnect', done));
   request.once('close', done);
 }
 

@@ -63,7 +63,7 @@ export class ManagerClient {
     const options = {
       body: request,
       timeoutMs: JOIN_TIMEOUT_MS,
-      connectTimeoutMs: JOIN_TIMEOUT_MS,
+      handshakeTimeoutMs: JOIN_TIMEOUT_MS,
     };
     return (await this.#http.json('POST', '/weft/v1/join', options)) as JoinResponse;
   }
@@ -85,7 +85,7 @@ export class ManagerClient {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
       pool: this.#pool,
-      connectTimeoutMs: ANSWER_TIMEOUT_MS, // no other manager takes this session's reports
+      handshakeTimeoutMs: ANSWER_TIMEOUT_MS, // no other manager takes this session's reports
     })) as StatusResponse;
   }
 
@@ -157,6 +157,7 @@ export class ManagerClient {
   async *session(signal: AbortSignal): AsyncGenerator<SessionMessage> {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
+      handshakeTimeoutMs: ANSWER_TIMEOUT_MS, // abandoned handshakes make a busy manager busier
     });
     const pool = new ConnectionPool();
     this.#pool = pool;

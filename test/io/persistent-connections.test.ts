@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { createServer } from 'node:https';
-import type { AddressInfo, Socket } from 'node:net';
+import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import { type Test, test } from 'tap';
 import { ConnectionPool } from '../../src/io/connection-pool.ts';
 import { forward, NotSentError } from '../../src/io/forward.ts';
@@ -94,6 +94,23 @@ test('relayed reports share a connection, and survive its end', async (t) => {
   await relay();
   server.stop();
   await t.rejects(relay(), NotSentError, 'the next leader can get the report');
+});
+
+test('a session waits for a slow handshake that other requests give up', async (t) => {
+  const server = createServer(tlsServerOptions(manager), (_, response) => response.end('{}\n'));
+  const busy = createTcpServer({ pauseOnConnect: true }, (socket) =>
+    t.teardown(() => socket.destroy()),
+  );
+  await once(busy.listen(0, HOST), 'listening');
+  t.teardown(() => busy.close());
+  const client = new ManagerClient(`${HOST}:${(busy.address() as AddressInfo).port}`, () => worker);
+  const session = client.session(new AbortController().signal);
+  const first = session.next();
+  const [socket] = await once(busy, 'connection');
+  await t.rejects(client.leave(), { message: /the connection timed out/ });
+  server.emit('connection', socket);
+  t.same((await first).value, {});
+  await session.return(undefined);
 });
 
 /** Makes a function that sends a worker's request over persistent connections. */
