@@ -3,8 +3,8 @@ import { allReady, type Cluster, LabAgent } from '../test/support/cluster.ts';
 import type { Lab } from '../test/support/lab.ts';
 import { NETWORK } from './cluster-changes.ts';
 
-/** Maximum number of hosts that start or join at a time: the default of Ansible's `forks`. */
-const PARALLEL_MAX = 5;
+/** Maximum number of agents that start at a time. */
+const STARTS_MAX = 5;
 /** Pause after the last start, in which agents collect the garbage of starting. */
 const REST_MS = 10_000;
 
@@ -24,17 +24,17 @@ export async function startAgents(lab: Lab, count: number, program: string): Pro
   await manager.start();
   await manager.weft('init');
   await manager.weft('network', 'create', NETWORK);
-  await onEach(workers, (worker) => worker.start());
+  await onEach(workers, STARTS_MAX, (worker) => worker.start());
   await delay(REST_MS);
   return { lab, agents, manager };
 }
 
 /** Runs `weft join` on all workers. @returns the seconds until all nodes are ready */
-export async function joinAll({ agents, manager }: Cluster): Promise<number> {
+export async function joinAll({ agents, manager }: Cluster, parallel: number): Promise<number> {
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
   const command = ['join', '--token', token, manager.host.address];
   const startMs = performance.now();
-  await onEach(agents.slice(1), (worker) => worker.weft(...command));
+  await onEach(agents.slice(1), parallel, (worker) => worker.weft(...command));
   await allReady(manager, agents.length);
   return (performance.now() - startMs) / 1_000;
 }
@@ -50,13 +50,14 @@ export async function nodesNotReady({ api, log }: LabAgent): Promise<readonly st
 
 async function onEach(
   agents: readonly LabAgent[],
+  parallel: number,
   step: (agent: LabAgent) => Promise<unknown>,
 ): Promise<void> {
   const waiting = agents.values();
   const work = async (): Promise<void> => {
     for (const agent of waiting) await step(agent);
   };
-  await Promise.all(Array.from({ length: PARALLEL_MAX }, work));
+  await Promise.all(Array.from({ length: parallel }, work));
 }
 
 /**

@@ -78,11 +78,11 @@ export async function* benchCluster(
 
 async function* figures(
   cluster: Cluster,
-  { durationSeconds, longSeconds, only }: BenchOptions,
+  { joins, durationSeconds, longSeconds, only }: BenchOptions,
   complain: Complain,
 ): AsyncGenerator<readonly [name: string, value: number]> {
   const { manager } = cluster;
-  yield ['join', await joinAll(cluster)];
+  yield ['join', await joinAll(cluster, joins)];
   if (only?.every((name) => name === 'join')) return;
   await delay(SETTLE_MS);
   const before = await usageDuring(cluster, () => delay(longSeconds * 1_000));

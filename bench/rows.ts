@@ -11,6 +11,8 @@ export interface BenchOptions {
   readonly longSeconds: number;
   /** Number of agents in the cluster bench. */
   readonly nodes: number;
+  /** Number of hosts that join at a time in the cluster bench. */
+  readonly joins: number;
   /** Period of service changes in the cluster bench. */
   readonly durationSeconds: number;
   /** Root of the checkout that the cluster bench measures; undefined for this checkout. */
