@@ -1,7 +1,7 @@
 import type { Log } from '../core/capabilities.ts';
 import { DesiredTables } from './desired-tables.ts';
 import type { KnownAssignments } from './known-assignments.ts';
-import { PeerSlots } from './peer-slots.ts';
+import type { PeerSlots } from './peer-slots.ts';
 import type { Peers } from './peers.ts';
 import { TableSync } from './table-sync.ts';
 import type { TaskPort } from './task-ports.ts';
@@ -10,7 +10,7 @@ import type { Tunnels } from './tunnels.ts';
 /** What {@link NodeTables} work with. */
 export interface NodeTablesDeps {
   readonly log: Log;
-  readonly tunnels: Pick<Tunnels, 'dataPlane' | 'paths'>;
+  readonly tunnels: Pick<Tunnels, 'dataPlane' | 'paths' | 'slots'>;
   readonly peers: Pick<Peers, 'view' | 'applyTimes'>;
   readonly known: Pick<KnownAssignments, 'networks' | 'services'>;
   /** Ports of this host that lead to one of its tasks. */
@@ -38,7 +38,7 @@ export class NodeTables {
     const { log, tunnels, peers } = deps;
     this.#deps = deps;
     const { dataPlane } = tunnels;
-    this.slots = new PeerSlots(dataPlane.peerCounters);
+    this.slots = tunnels.slots;
     this.#desired = new DesiredTables(peers.view, (vteps) => this.slots.place(vteps));
     this.#sync = new TableSync(dataPlane, log, () => this.#desired.changes());
   }
