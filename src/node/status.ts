@@ -1,4 +1,4 @@
-import { formatIp, formatIpPort } from '../core/ip.ts';
+import { formatIpPort } from '../core/ip.ts';
 import { formatPortRange } from '../core/port-ranges.ts';
 import { machineFacts, systemFacts } from '../io/host-facts.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
@@ -115,10 +115,9 @@ function certificateStatus({
 }
 
 /** What is known of the paths to the other nodes' VTEPs; times in milliseconds. */
-function pathStatus(node: Node): readonly Readonly<Record<string, unknown>>[] {
-  const names = new Map(node.peers.members().map(({ name, address }) => [address, name]));
-  return node.paths.reports().map(({ address, port, state, mtuBytes, roundTrips, lossRatio }) => ({
-    node: names.get(formatIp(address)),
+function pathStatus({ paths }: Node): readonly Readonly<Record<string, unknown>>[] {
+  return paths.reports().map(({ node, address, port, state, mtuBytes, roundTrips, lossRatio }) => ({
+    node,
     address: formatIpPort(address, port),
     state,
     mtuBytes,
