@@ -82,6 +82,7 @@ export class Names {
     this.#networks = new Map(sources.networks.map((network) => [network.id, network]));
     this.#tell();
     this.#listen(hasIpv6);
+    this.#prepareForTasks();
   }
 
   /** What the nodes announce has changed: it is told soon. */
@@ -131,6 +132,13 @@ export class Names {
     for (const id of removed) this.#server.removeNetwork(id);
     if (nodes !== undefined) this.#server.setNodes(nodes);
     this.#tellAskers();
+    this.#prepareForTasks();
+  }
+
+  /** Starts the server's thread once this node has an endpoint, which may send queries. */
+  #prepareForTasks(): void {
+    const [first] = this.#deps.view.own();
+    if (first !== undefined) this.#server.prepare();
   }
 
   /** Whoever is on several networks may ask on one for the names of all. */
