@@ -10,7 +10,7 @@ import { benchNetwork } from './dns-names.ts';
 const SETTLE_MS = 5_000;
 
 const [program = '', port] = process.argv.slice(2);
-const module = new URL('../dist/src/io/dns/dns-server.js', `file://${program}`).href;
+const module = new URL('../dist/src/cli/dns-server.js', `file://${program}`).href;
 const { DnsServer } = (await import(module)) as typeof import('../src/io/dns/dns-server.ts');
 const server = DnsServer.start({ log: systemLog('warn'), forward: { upstreams: [] } });
 const network = benchNetwork();
@@ -20,6 +20,7 @@ const megabytesBefore = process.memoryUsage().rss / 1e6;
 const scope = { kind: 'network', networkId: network.id } as const;
 const [state] = server.listen([{ address: parseIpv4('127.0.0.1'), port: Number(port), scope }]);
 if (state?.failure !== undefined) throw new Error(state.failure);
+server.prepare();
 await delay(SETTLE_MS);
 collectGarbage();
 console.log(JSON.stringify({ megabytesBefore }));

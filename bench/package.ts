@@ -30,11 +30,18 @@ export async function buildCheckout(checkout: string = ROOT): Promise<string> {
   cpSync(`${root}/package.json`, `${folder}/package.json`);
   const modules = `${folder}/node_modules`;
   if (!existsSync(modules)) symlinkSync(`${root}/node_modules`, modules);
-  const flags = ['-p', `${root}/tsconfig.build.json`, '--outDir', `${folder}/dist`, '--noCheck'];
-  await promisify(execFile)(process.execPath, [`${root}/node_modules/.bin/tsc`, ...flags]).catch(
+  await promisify(execFile)(process.execPath, buildCommand(root, `${folder}/dist`)).catch(
     (error: Error & { readonly stdout?: string }) => {
-      throw new Error(`Cannot build weft: ${error.stdout ?? error.message}`, { cause: error });
+      throw new Error(`Cannot build weft: ${error.stdout || error.message}`, { cause: error });
     },
   );
   return `${folder}/bin/weft.mjs`;
+}
+
+/** Returns Node's arguments for the build. A checkout without a build script ships the compiler's modules. */
+function buildCommand(root: string, dist: string): string[] {
+  const script = `${root}/scripts/build.mjs`;
+  if (existsSync(script)) return [script, dist, 'src/io/dns/dns-server.ts'];
+  const flags = ['-p', `${root}/tsconfig.build.json`, '--outDir', dist, '--noCheck'];
+  return [`${root}/node_modules/.bin/tsc`, ...flags];
 }
