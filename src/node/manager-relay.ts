@@ -1,5 +1,6 @@
 import type { Log } from '../core/capabilities.ts';
 import { StoreError } from '../core/store-error.ts';
+import { ConnectionPool } from '../io/connection-pool.ts';
 import { forward, NotSentError } from '../io/forward.ts';
 import { UNAUTHORIZED } from '../io/http-client.ts';
 import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../io/manager-client.ts';
@@ -26,6 +27,8 @@ const NOT_LEADING_HEADER = 'weft-not-leading';
 const FOR_LEADER = /^\/(services|tasks)\/[^/]+\/logs$/;
 /** A node's answer about a log has any length. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
+/** Path of status reports, which are frequent and idempotent. */
+const STATUS_PATH = '/weft/v1/status';
 const BODY_BYTES_MAX = 8 * 1024 * 1024;
 
 /** What {@link ManagerRelay} works with. */
@@ -40,9 +43,15 @@ export interface ManagerRelayDeps {
 /** Answers what any manager can, and hands the rest on to the one that leads. */
 export class ManagerRelay {
   readonly #deps: ManagerRelayDeps;
+  readonly #pool = new ConnectionPool();
 
   constructor(deps: ManagerRelayDeps) {
     this.#deps = deps;
+  }
+
+  /** Closes the persistent connections to the leader. */
+  close(): void {
+    this.#pool.close();
   }
 
   /** The Docker Engine API, for people on this host. */
@@ -115,6 +124,7 @@ export class ManagerRelay {
           ...splitHostPort(address, MANAGER_PORT),
           ...{ path, headers, options: tlsClientOptions(trust()) },
           ...{ connectTimeoutMs: CONNECT_TIMEOUT_MS, futile: terms.change },
+          pool: path === STATUS_PATH ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
         if (!answer.headers.has(NOT_LEADING_HEADER)) return answer;

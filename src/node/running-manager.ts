@@ -167,6 +167,7 @@ export class RunningManager {
   /** Lets go of the state; another manager leads at once if there is one. */
   async close(): Promise<void> {
     this.manager.stop();
+    this.#relay?.close();
     await this.#terms?.close();
     await this.state.close();
   }
