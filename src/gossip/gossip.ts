@@ -256,7 +256,8 @@ export class Gossip {
     const now = this.#advance(nowMs);
     for (const seed of seeds) checkAddress(seed);
     this.#joining = true;
-    this.#swim[way](seeds);
+    if (way === 'join') this.#swim.join(seeds, now);
+    else this.#swim.seek(seeds);
     return this.#finish(now);
   }
 

@@ -26,7 +26,7 @@ export class Reconnector {
   readonly #seeds = new Map<string, PeerAddress>();
   /** Seeds of the last list. BOUNDED by {@link SEEDS_MAX}. */
   #listed: ReadonlySet<string> = new Set();
-  readonly #joinTurn: Periodic;
+  #joinTurn: Periodic;
   readonly #reconnectTurn: Periodic;
 
   constructor(parts: ReconnectorParts, nowMs: number) {
@@ -46,13 +46,14 @@ export class Reconnector {
    *
    * @returns the new seeds to start a push/pull with now
    */
-  list(seeds: readonly PeerAddress[]): PeerAddress[] {
+  list(seeds: readonly PeerAddress[], nowMs: number): PeerAddress[] {
     const { tuning, table, random } = this.#parts;
     const before = this.#listed;
     this.#listed = new Set(seeds.slice(0, SEEDS_MAX).map(formatPeer));
     const added = this.add(seeds).filter((seed) => !before.has(formatPeer(seed)));
     const share = tuning.gossipNodes / table.liveCount;
     const chosen = before.size === 0 ? added : added.filter(() => random.next() < share);
+    if (chosen.length > 0) this.#joinTurn = new Periodic(nowMs + tuning.joinRetryMs);
     // One answer is enough. A node that stays alone tries all seeds.
     return chosen.slice(0, tuning.gossipNodes);
   }

@@ -150,9 +150,9 @@ export class Swim {
   }
 
   /** Takes the current list of seeds, and exchanges state with new seeds that are not live members. */
-  join(seeds: readonly PeerAddress[]): void {
+  join(seeds: readonly PeerAddress[], nowMs: number): void {
     const others = seeds.filter((seed) => !samePeer(seed, this.#self));
-    for (const seed of this.#reconnector.list(others)) this.exchange(seed, 'join');
+    for (const seed of this.#reconnector.list(others, nowMs)) this.exchange(seed, 'join');
   }
 
   /** Remembers further seeds, and exchanges state with each one that is not a live member. */

@@ -43,6 +43,17 @@ test('a node exchanges state with new seeds that are not alive, and with those i
   t.same(ask('seek', 'n9'), ['10.0.0.9'], 'old seeds make room');
 });
 
+test('a node that stays alone retries its seeds a whole interval after the join', async (t) => {
+  const sim = new GossipSim({ seed: 1 });
+  const node = sim.add('n0', []);
+  sim.run(1_900);
+  node.gossip.join([sim.peer('n1')], sim.nowMs);
+  sim.run(1_900);
+  t.equal(node.packets, 0);
+  sim.run(200);
+  t.equal(node.packets, 1);
+});
+
 test('few members of a large cluster contact a new seed', async (t) => {
   const sim = idleCluster(60);
   const tellAll = (...names: string[]): number => {
