@@ -36,6 +36,8 @@ export type Storm = { readonly seed: number; readonly count: number } & (
 
 /** Datagrams between two pauses: a receiver that is busy must have room for them. */
 const BATCH = 64;
+/** Maximum number of attempts for each raw frame, on average. */
+const TRIES_PER_FRAME_MAX = 20;
 /** Largest payload of a UDP datagram. */
 const DATAGRAM_BYTES_MAX = 65_507;
 // linux/if_packet.h, linux/if_ether.h
@@ -182,7 +184,8 @@ function frames(device: string, count: number, next: () => Uint8Array, random: R
   const plain = openPacketSocket(device, false);
   const offloaded = openPacketSocket(device, true);
   let sent = 0;
-  for (let index = 0; index < count; index += 1) {
+  // The kernel refuses some headers, and all frames while the agent's queue is full.
+  for (let tries = 0; sent < count && tries < count * TRIES_PER_FRAME_MAX; tries += 1) {
     const frame = next();
     if (random.next() < 0.5) {
       if (writeBuffer(plain, frame, frame.length) >= 0) sent += 1;
