@@ -503,3 +503,20 @@ test('a report of many words is cut and not refused: its node would look dead', 
   t.equal(Status.Message, 'm'.repeat(4_096));
   t.equal(Status.Err, 'x'.repeat(16_384));
 });
+
+test('an overloaded manager waits longer for the nodes that gossip has not lost', async (t) => {
+  let lateMs = 0;
+  const lab = await ManagerLab.start();
+  t.teardown(() => lab.stop());
+  const nodes = [await FakeAgent.join(lab, 'alpha'), await FakeAgent.join(lab, 'beta')];
+  const nowMs = lab.time.nowMs.bind(lab.time);
+  lab.time.nowMs = () => nowMs() + lateMs;
+  const states = () => nodes.map(({ id }) => lab.manager.state.find('nodes', id)?.state);
+  for (const node of nodes) node.freeze();
+  lab.manager.nodeSuspected(nodes[1]!.id);
+  lateMs = 1_000;
+  await lab.time.advance(40_000);
+  t.same(states(), ['ready', 'down']);
+  await lab.time.advance(30_000);
+  t.same(states(), ['down', 'down']);
+});

@@ -27,6 +27,8 @@ const ASSIGNMENT_BATCH_MS = 50;
 const HEARTBEAT_EPSILON_MS = 500;
 /** After a failure of the store. */
 const RETRY_MS = 1_000;
+/** Maximum delay of a timer on a manager that keeps up with its work. */
+const TIMER_DELAY_MS_MAX = 250;
 
 /** What a {@link Dispatcher} needs. */
 export interface DispatcherDeps extends AdmissionDeps {
@@ -273,8 +275,13 @@ export class Dispatcher {
 
   #plan(name: 'update' | 'ping' | 'liveness', atMs: number, task: () => void): void {
     if (this.#stopped) return;
+    const dueMs = Math.max(atMs, this.#deps.clock.nowMs());
     const cancel = this.#deps.schedule(atMs, () => {
       this.#cancels.delete(name);
+      if (this.#deps.clock.nowMs() - dueMs > TIMER_DELAY_MS_MAX) {
+        // Reports may be waiting in this manager's own queues (compare Lifeguard's local health).
+        for (const nodeId of this.#sessions.keys()) this.#liveness.excuse(nodeId);
+      }
       task();
     });
     this.#cancels.set(name, cancel);

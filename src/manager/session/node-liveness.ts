@@ -6,6 +6,8 @@ const HEARTBEATS_MISSED_MAX = 3;
 const SUSPECT_EPSILON_MS = 500;
 /** For nodes that have not been heard of since they joined, or since this manager started. */
 const UNKNOWN_FACTOR = 2;
+/** Maximum factor of the timeout while the manager itself is overloaded. */
+const OVERLOAD_FACTOR = 4;
 
 interface Watched {
   heardAtMs: number;
@@ -41,6 +43,13 @@ export class NodeLiveness {
     const watched = this.#nodes.get(nodeId);
     if (watched === undefined) return;
     watched.graceMs = Math.min(watched.graceMs, this.#heartbeatMs() + SUSPECT_EPSILON_MS);
+  }
+
+  /** Waits longer for a node's next report, unless gossip has lost the node. */
+  excuse(nodeId: string): void {
+    const watched = this.#nodes.get(nodeId);
+    if (watched === undefined || watched.graceMs < this.downAfterMs) return;
+    watched.graceMs = this.downAfterMs * OVERLOAD_FACTOR;
   }
 
   /** Stops watching a node. */
