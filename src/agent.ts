@@ -29,14 +29,10 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     await agent.start(threads).catch((error: unknown) => {
       throw toStartError(error);
     });
+    collectAtRest();
+    await stopped.promise.finally(() => agent.stop());
   } finally {
     await Promise.all(threads.map((thread) => thread.close())); // if this host is in no cluster
-  }
-  collectAtRest();
-  try {
-    await stopped.promise;
-  } finally {
-    await agent.stop();
   }
 }
 

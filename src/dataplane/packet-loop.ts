@@ -106,7 +106,7 @@ export class PacketLoop {
   #underlayBurst = 1;
   #nextSweepMs = 0;
   #nextSegmentRetryMs = 0;
-  readonly #heap = new RestingHeap();
+  readonly #heap = new RestingHeap(true);
   /** Since the last sweep. */
   #events = 0;
   #running = true;

@@ -15,6 +15,8 @@ const GROWTH_BYTES_MIN = 3_000_000;
 const GROWTH_SHARE_MIN = 0.1;
 /** Looks at rest after a collection, until the next one. */
 const LOOKS_BETWEEN = 3;
+/** Minimum number of looks at rest in a row before a grown heap is collected again: work comes in bursts. */
+const REST_LOOKS_MIN = 10;
 /** Parameter of mallopt(3). */
 const M_TRIM_THRESHOLD = -1;
 /** Maximum free memory at the end of an arena: the initial value of glibc. */
@@ -24,12 +26,21 @@ const TRIM_THRESHOLD_BYTES = 128 * 1024;
  * When to collect a heap's garbage. V8 collects when a heap wants to grow, so the garbage of a start, or
  * of a burst of work, stays resident for as long as the thread has nothing more to do. A second
  * collection follows the first one: threads that have ended by then leave memory that V8 keeps for others.
+ * Later collections wait for a longer rest, because each one costs as much CPU time as many idle seconds.
  */
 export class RestingHeap {
   /** What the last collection left, in bytes. */
   #leftBytes = 0;
   /** Looks until the second collection; 0 if none is due. */
   #looksLeft = 0;
+  /** Looks in a row at which the thread was at rest and the heap had grown. */
+  #restLooks = 0;
+  #wasCollected: boolean;
+
+  /** @param wasCollected - The thread has collected the garbage of its start by itself. */
+  constructor(wasCollected = false) {
+    this.#wasCollected = wasCollected;
+  }
 
   /**
    * Whether to collect now.
@@ -38,12 +49,16 @@ export class RestingHeap {
    * @param heapBytes - What the heap takes of memory, garbage and unused pages included.
    */
   look(busyShare: number, heapBytes: number): boolean {
-    if (busyShare >= BUSY_SHARE_MAX) return false;
+    const isAtRest = busyShare < BUSY_SHARE_MAX;
     const growth = heapBytes - this.#leftBytes;
-    if (growth >= Math.max(GROWTH_BYTES_MIN, this.#leftBytes * GROWTH_SHARE_MIN)) {
+    const hasGrown = growth >= Math.max(GROWTH_BYTES_MIN, this.#leftBytes * GROWTH_SHARE_MIN);
+    this.#restLooks = isAtRest && hasGrown ? this.#restLooks + 1 : 0;
+    if (!isAtRest) return false;
+    if (hasGrown && !this.#wasCollected) {
       this.#looksLeft = LOOKS_BETWEEN;
       return true;
     }
+    if (hasGrown) return this.#restLooks >= REST_LOOKS_MIN;
     if (this.#looksLeft === 0) return false;
     this.#looksLeft -= 1;
     return this.#looksLeft === 0;
@@ -52,6 +67,8 @@ export class RestingHeap {
   /** @param heapBytes - What the heap takes of memory after a collection. */
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
+    this.#wasCollected = true;
+    this.#restLooks = 0;
   }
 }
 

@@ -79,6 +79,8 @@ export class Membership {
   #starting: Identity | undefined;
   readonly #gate = new StartGate();
   #addressWatch: AddressWatch | undefined;
+  /** Packet threads that have loaded their code, until the first node of this agent takes them. */
+  #threads: readonly PacketThread[] | undefined;
 
   constructor(deps: MembershipDeps, options: HostOptions) {
     this.#deps = deps;
@@ -156,12 +158,13 @@ export class Membership {
   /**
    * Takes up what {@link recall} has found: first the packets of an earlier agent's tasks, then the rest.
    *
-   * @param threads - For the data plane; taken if this host is in a cluster.
+   * @param threads - For the data plane; taken once this host is in a cluster.
    * If the files of the node are missing or damaged, this host is in no cluster, and {@link problems} says why.
    *
    * @throws {Error} if another file is damaged, or a port is taken
    */
   async resume(threads: readonly PacketThread[]): Promise<void> {
+    this.#threads = threads;
     // Who asks for a new cluster meanwhile must not get it in place of this one.
     await this.#exclusively(async () => {
       const recalled = await this.#recalled.catch((error: unknown) => {
@@ -170,14 +173,11 @@ export class Membership {
       if (recalled === undefined) {
         this.#obstacle = await (await this.#orphan()).report();
         await this.#gate.open();
-      } else await this.#resume(recalled, threads);
+      } else await this.#resume(recalled);
     });
   }
 
-  async #resume(
-    { identity: known, tls, ...chosen }: RecalledMember,
-    threads?: readonly PacketThread[],
-  ): Promise<void> {
+  async #resume({ identity: known, tls, ...chosen }: RecalledMember): Promise<void> {
     const { runDirectory } = this.#options;
     const generation = await nextGeneration(runDirectory, known.generation, SYSTEM_CLOCK.epochMs());
     const identity = identityAt(known, chosen, generation);
@@ -190,7 +190,7 @@ export class Membership {
         'no interface has the address of this node: nodes cannot reach it',
       );
     }
-    const member = await this.#enter({ identity, tls, underlay }, threads);
+    const member = await this.#enter({ identity, tls, underlay });
     await member.resumeManager();
     member.connect();
     this.#starting = undefined;
@@ -466,7 +466,9 @@ export class Membership {
     };
   }
 
-  async #enter(facts: MemberFacts, threads?: readonly PacketThread[]): Promise<ClusterMember> {
+  async #enter(facts: MemberFacts): Promise<ClusterMember> {
+    const threads = this.#threads;
+    this.#threads = undefined;
     const member = await ClusterMember.start(
       {
         ...{ ...this.#deps, home: this.#home },

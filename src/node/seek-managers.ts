@@ -8,7 +8,7 @@ const TIMEOUT_MS = 50_000;
 /** Timeout for the first report of a node that has joined. */
 const READY_TIMEOUT_MS = 10_000;
 /** Interval between two looks at the session. */
-const LOOK_MS = 25;
+const LOOK_MS = 100;
 
 /**
  * Finds the managers of a node's cluster after their addresses have changed.

@@ -17,7 +17,8 @@ test('a heap is collected when its thread rests and the heap has grown enough', 
   ]) {
     const watched = new RestingHeap();
     watched.collected(left);
-    t.equal(watched.look(busyShare, heap), expected, why);
+    const looks = Array.from({ length: 10 }, () => watched.look(busyShare, heap));
+    t.equal(looks.includes(true), expected, why);
   }
   t.end();
 });
@@ -30,7 +31,12 @@ test('a second collection follows at rest, and no third one', (t) => {
     return isDue;
   });
   t.same(looks, [true, false, false, false, true, false, false], 'a look at work does not count');
-  t.equal(heap.look(0, 25 * MB), true, 'until the heap grows again');
+  const later = Array.from({ length: 20 }, (_, at) => heap.look(at === 4 ? 0.5 : 0, 25 * MB));
+  t.equal(
+    later.indexOf(true),
+    14,
+    'a heap that grows again is collected after ten looks at rest in a row',
+  );
   t.end();
 });
 

@@ -6,8 +6,10 @@ import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
 import { sha256 } from '../system.ts';
 
-/** A manager that is silent for so long is not there. */
-const TIMEOUT_MS = 10_000;
+/** Timeout of connecting by TCP. */
+const CONNECT_TIMEOUT_MS = 10_000;
+/** Timeout of the handshake. The manager is there, but many hosts may be joining. */
+const TIMEOUT_MS = 60_000;
 /** OpenSSL's codes for a certificate outside its validity. */
 const DATE_FAULTS = ['CERT_NOT_YET_VALID', 'CERT_HAS_EXPIRED'];
 
@@ -52,7 +54,7 @@ export async function explainDates(
 ): Promise<string | undefined> {
   if (error.detail.code !== 'UNREACHABLE') return undefined;
   if (!DATE_FAULTS.includes(error.detail.systemCode)) return undefined;
-  const certificates = await certificatesOf(manager, TIMEOUT_MS).catch(() => []);
+  const certificates = await certificatesOf(manager, CONNECT_TIMEOUT_MS).catch(() => []);
   const now = new Date();
   const start = `Cannot trust ${nameOf(manager)}: the clock of this host says ${now.toISOString()}`;
   for (const { validFromDate, validToDate } of certificates) {
@@ -104,9 +106,11 @@ function handshake(socket: TLSSocket, name: string, timeoutMs: number): Promise<
         }),
       );
     });
-    socket.setTimeout(timeoutMs, () => {
-      const text = `Cannot get an answer from ${name}: it was silent for ${timeoutMs / 1_000} s`;
-      reject(new HttpError({ code: 'TIMED_OUT', timeoutMs }, text));
+    socket.once('connect', () => socket.setTimeout(timeoutMs));
+    socket.setTimeout(Math.min(timeoutMs, CONNECT_TIMEOUT_MS), () => {
+      const silentMs = socket.timeout ?? timeoutMs;
+      const text = `Cannot get an answer from ${name}: it was silent for ${silentMs / 1_000} s`;
+      reject(new HttpError({ code: 'TIMED_OUT', timeoutMs: silentMs }, text));
     });
   });
 }
