@@ -21,7 +21,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
   --packet-threads N  of each agent (as many as an agent chooses itself)
   --long SECONDS      load between the two looks at the agents' memory, loss on a link, or idle period (60)
   --nodes N           cluster: number of agents (60)
-  --joins N           cluster: number of hosts that join at a time (5)
+  --joins N           cluster: number of hosts that join at a time (all)
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --checkout DIR      cluster: measures the program of another checkout
   --json              a line of JSON per row, as soon as it is there
@@ -58,7 +58,7 @@ const options: BenchOptions = {
   runs: positive('--runs', values.runs),
   longSeconds,
   nodes: positive('--nodes', values.nodes),
-  joins: positive('--joins', values.joins),
+  joins: positive('--joins', values.joins ?? values.nodes),
   durationSeconds: positive('--duration', values.duration),
   checkout: values.checkout,
   ...(threads && { packetThreads: positive('--packet-threads', threads) }),
@@ -90,7 +90,7 @@ function parse() {
         'packet-threads': { type: 'string' },
         long: { type: 'string', default: '60' },
         nodes: { type: 'string', default: '60' },
-        joins: { type: 'string', default: '5' },
+        joins: { type: 'string' },
         duration: { type: 'string', default: '600' },
         checkout: { type: 'string' },
         json: { type: 'boolean', default: false },

@@ -6,7 +6,9 @@ import { NETWORK } from './cluster-changes.ts';
 /** Maximum number of agents that start at a time. */
 const STARTS_MAX = 5;
 /** Pause after the last start, in which agents collect the garbage of starting. */
-const REST_MS = 10_000;
+const REST_MS = 15_000;
+/** Timeout of one join. */
+const JOIN_TIMEOUT_MS = 240_000;
 
 /** A node as the manager lists it. */
 interface ListedNode {
@@ -29,12 +31,14 @@ export async function startAgents(lab: Lab, count: number, program: string): Pro
   return { lab, agents, manager };
 }
 
-/** Runs `weft join` on all workers. @returns the seconds until all nodes are ready */
+/** Sends the request of `weft join` to all workers. @returns the seconds until all nodes are ready */
 export async function joinAll({ agents, manager }: Cluster, parallel: number): Promise<number> {
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
-  const command = ['join', '--token', token, manager.host.address];
+  const body = { JoinToken: token, RemoteAddrs: [manager.host.address] };
   const startMs = performance.now();
-  await onEach(agents.slice(1), parallel, (worker) => worker.weft(...command));
+  await onEach(agents.slice(1), parallel, (worker) =>
+    worker.api.json('POST', '/swarm/join', { body, timeoutMs: JOIN_TIMEOUT_MS }),
+  );
   await allReady(manager, agents.length);
   return (performance.now() - startMs) / 1_000;
 }

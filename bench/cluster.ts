@@ -84,6 +84,7 @@ async function* figures(
   const { manager } = cluster;
   yield ['join', await joinAll(cluster, joins)];
   if (only?.every((name) => name === 'join')) return;
+  manager.log = ''; // nodes count as not ready from here on
   await delay(SETTLE_MS);
   const before = await usageDuring(cluster, () => delay(longSeconds * 1_000));
   const notReady = new Set<string>();
