@@ -23,6 +23,7 @@ const GOALS = new Map<string, readonly [unit: string, limit: number]>([
   ['not-ready', ['nodes', 0]],
   ['change', ['ms', 5]],
   ...SERVICE_CHANGES.map(({ name }) => [`change-${name}`, ['ms', 5]] as const),
+  ['changing-cpu', ['s/min', 0.53]],
   ['idle-wake-ups', ['/s', 30]],
   ['idle-cpu-before', ['s/min', 0.5]],
   ['idle-cpu', ['s/min', 0.5]],
@@ -88,12 +89,13 @@ async function* figures(
   await delay(SETTLE_MS);
   const before = await usageDuring(cluster, () => delay(longSeconds * 1_000));
   const notReady = new Set<string>();
-  const changes: (Usage & { readonly name: string })[] = [];
+  const changes: { readonly name: string; readonly busy: Usage; readonly rest: Usage }[] = [];
   while (changes.length * CHANGE_INTERVAL_MS < durationSeconds * 1_000) {
     for (const { name, tasks, make } of SERVICE_CHANGES) {
-      const change = (): Promise<unknown> =>
-        Promise.all([make(manager.api), delay(CHANGE_INTERVAL_MS)]);
-      changes.push({ name, ...(await usageDuring(cluster, change)) });
+      // The idle load falls for minutes while V8 optimises, so each change has its own baseline.
+      const half = (): Promise<void> => delay(CHANGE_INTERVAL_MS / 2);
+      const busy = await usageDuring(cluster, () => Promise.all([make(manager.api), half()]));
+      changes.push({ name, busy, rest: await usageDuring(cluster, half) });
       const running = await runningTasks(manager.api);
       if (running !== tasks)
         complain(`${running} tasks run after ${name}: expected ${tasks}`, true);
@@ -101,13 +103,17 @@ async function* figures(
     }
   }
   const after = await usageDuring(cluster, () => delay(longSeconds * 1_000));
-  const idleLoad = mean([before.workerLoad, after.workerLoad]);
-  const costMs = ({ workerLoad, elapsedMs }: Usage): number => (workerLoad - idleLoad) * elapsedMs;
+  const costMs = ({ busy, rest }: (typeof changes)[number]): number =>
+    (busy.workerLoad - rest.workerLoad) * busy.elapsedMs;
   yield ['not-ready', notReady.size];
   yield ['change', mean(changes.map(costMs))];
   for (const [name, ofKind] of Map.groupBy(changes, (change) => change.name)) {
     yield [`change-${name}`, mean(ofKind.map(costMs))];
   }
+  yield [
+    'changing-cpu',
+    60 * mean(changes.flatMap(({ busy, rest }) => [busy.workerLoad, rest.workerLoad])),
+  ];
   yield ['idle-wake-ups', after.wakeUpsPerSecond];
   yield ['idle-cpu-before', before.workerLoad * 60];
   yield ['idle-cpu', after.workerLoad * 60];
