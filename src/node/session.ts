@@ -98,8 +98,6 @@ export class Session {
   #reportedTo: ManagerClient | undefined;
   /** The manager that is asked now, and what ends its session. */
   #asked: { readonly manager: string; readonly end: AbortController } | undefined;
-  /** Counts the managers that were asked, to ask each in its turn. */
-  #turn = 0;
   #current: AssignmentSet | undefined;
   #heartbeatMs = HEARTBEAT_MS_DEFAULT;
   #timer: NodeJS.Timeout | undefined;
@@ -221,9 +219,9 @@ export class Session {
   async #run(): Promise<void> {
     let backoffMs = BACKOFF_MS_MIN;
     let failures = 0;
-    for (; !this.#stop.signal.aborted; this.#turn += 1) {
+    for (let turn = 0; !this.#stop.signal.aborted; turn += 1) {
       const managers = this.#candidates(failures);
-      const manager = this.#sought.shift() ?? managers[this.#turn % managers.length] ?? '';
+      const manager = this.#sought.shift() ?? managers[turn % managers.length] ?? '';
       const startedAt = performance.now();
       try {
         await this.#serve(manager);
