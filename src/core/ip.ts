@@ -25,12 +25,14 @@ export function isIpv6(ip: Ip): ip is Ipv6 {
  * @throws {RangeError} if `text` is not an IPv6 address
  */
 export function parseIpv6(text: string): Ipv6 {
-  if (/[%/]/.test(text) || !Address6.isValid(text)) {
-    throw new RangeError(
-      `Cannot read ${JSON.stringify(text)} as an IPv6 address: expected eight groups of hex digits, as in fd00::1`,
-    );
+  try {
+    if (!/[%/]/.test(text)) return new Address6(text).correctForm() as Ipv6;
+  } catch {
+    // The error below names the expected form.
   }
-  return new Address6(text).correctForm() as Ipv6;
+  throw new RangeError(
+    `Cannot read ${JSON.stringify(text)} as an IPv6 address: expected eight groups of hex digits, as in fd00::1`,
+  );
 }
 
 /**
