@@ -21,7 +21,8 @@ export class ContentStore {
   readonly #directory: string;
   /** By id. BOUNDED by what the tasks of this node use. */
   readonly #contents = new Map<string, Uint8Array>();
-  #isReady = false;
+  /** State of the directory. An earlier agent or a failed step leaves it unknown. */
+  #state: 'unknown' | 'ready' | 'removed' = 'unknown';
 
   /** @param directory - Below the run directory; the store's own. */
   constructor(deps: ContentStoreDeps, directory: string) {
@@ -64,7 +65,7 @@ export class ContentStore {
       const write = () => this.#write(id, bytes);
       await this.#attempt('a secret or config is kept in memory alone', write, id);
     }
-    if (this.#contents.size > 0) return;
+    if (this.#contents.size > 0 || this.#state === 'removed') return;
     await this.#attempt('the directory of contents stays', () => this.#removeDirectory());
   }
 
@@ -78,14 +79,15 @@ export class ContentStore {
   }
 
   async #write(id: string, bytes: Uint8Array): Promise<void> {
-    if (!this.#isReady) await this.#makeDirectory();
-    this.#isReady = true;
+    if (this.#state !== 'ready') await this.#makeDirectory();
+    this.#state = 'ready';
     const path = join(this.#directory, id);
     await writeFile(`${path}.new`, bytes, { mode: 0o600 });
     await rename(`${path}.new`, path);
   }
 
   async #makeDirectory(): Promise<void> {
+    this.#state = 'unknown';
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });
     if (await isInMemory(this.#directory)) return;
     await this.#deps.run([
@@ -100,11 +102,13 @@ export class ContentStore {
   }
 
   async #removeDirectory(): Promise<void> {
-    this.#isReady = false;
-    if (!(await isInMemory(this.#directory))) return; // nothing was ever written
-    // On a run directory that is in memory itself there is nothing to unmount.
-    await this.#deps.run(['umount', '--lazy', this.#directory]).catch(() => {});
-    await rm(this.#directory, { recursive: true, force: true });
+    this.#state = 'unknown';
+    if (await isInMemory(this.#directory)) {
+      // On a run directory that is in memory itself there is nothing to unmount.
+      await this.#deps.run(['umount', '--lazy', this.#directory]).catch(() => {});
+      await rm(this.#directory, { recursive: true, force: true });
+    }
+    this.#state = 'removed';
   }
 }
 

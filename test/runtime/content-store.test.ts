@@ -52,6 +52,7 @@ test('contents are there for the next agent, and gone when no task uses them', a
   t.equal(await readFile(join(directory, 'a'), 'utf8'), 'again');
   await next.take([content('../x', 'out')], new Set(['../x']));
   t.notOk(await exists(join(directory, '..', 'x')), 'an id is a word');
+  t.notOk(await exists(directory), 'the directory is removed a second time');
 });
 
 async function exists(path: string): Promise<boolean> {
