@@ -157,6 +157,11 @@ export class FlowTable {
     return this.#counts[protocol] ?? 0;
   }
 
+  /** True if no thread has a flow. */
+  get isEmpty(): boolean {
+    return this.#counts.every((count) => count === 0);
+  }
+
   /** Waits until no other thread changes the table. What follows until {@link FlowTable.unlock} is one change. */
   lock(): void {
     this.#lock.acquire();

@@ -227,6 +227,7 @@ export class Mesh {
     if (changed.size === 0) return;
     this.#unmarked = new Map();
     const flows = this.#flows;
+    if (flows.isEmpty) return;
     const key = new FlowKey();
     const flow = new Flow();
     for (let slot = flows.nextUsed(0); slot < flows.capacity; slot = flows.nextUsed(slot + 1)) {
