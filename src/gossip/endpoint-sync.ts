@@ -1,5 +1,6 @@
 import type { Random } from '../core/capabilities.ts';
 import type { BroadcastQueue } from './broadcast-queue.ts';
+import { bytesEqual } from './bytes.ts';
 import type { GossipTuning } from './config.ts';
 import { DirectBroadcast } from './direct-broadcast.ts';
 import type { Outbox } from './effects.ts';
@@ -76,6 +77,8 @@ export class EndpointSync {
   #flushed: Omit<RecordVersion, 'node'>;
   /** Nodes whose gaps were asked about since the last summary. BOUNDED by {@link ASKED_MAX}. */
   readonly #asked = new Set<string>();
+  /** Payload of the last broadcast that was applied whole. Its copies need no decoding. */
+  #lastApplied: Uint8Array | undefined;
   #repairs = 0;
   /** BOUNDED by `membersMax`. */
   readonly #lagMs = new Map<string, number>();
@@ -149,12 +152,14 @@ export class EndpointSync {
   /** Sends the summary of all records to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#asked.clear();
+    this.#lastApplied = undefined;
     this.#direct.renew();
     this.#comparison.start(peers);
   }
 
   /** Handles the payload of a user message. */
   receive(payload: Uint8Array, from: PeerAddress, nowMs: number): void {
+    if (this.#lastApplied !== undefined && bytesEqual(payload, this.#lastApplied)) return;
     const message = decodeEndpointMessage(payload);
     if (typeof message === 'string') this.#parts.outbox.count(`user_message_${message}`);
     else this.#handle(message, payload, from, nowMs);
@@ -204,7 +209,7 @@ export class EndpointSync {
   #handle(message: EndpointMessage, payload: Uint8Array, from: PeerAddress, nowMs: number): void {
     switch (message.kind) {
       case 'delta':
-        this.#hear(message.delta, message.isDirect ? undefined : payload, from, nowMs);
+        this.#hear(message, payload, from, nowMs);
         return;
       case 'repair':
         if (this.#repair(message.delta, nowMs).result === 'gap')
@@ -231,10 +236,16 @@ export class EndpointSync {
     }
   }
 
-  /** Applies a broadcast. @param payload - Passed on if the delta is news. */
-  #hear(delta: Delta, payload: Uint8Array | undefined, from: PeerAddress, nowMs: number): void {
+  /** Applies a broadcast. Passes the payload on if the delta is news of an epidemic. */
+  #hear(
+    { delta, isDirect }: { readonly delta: Delta; readonly isDirect?: boolean },
+    payload: Uint8Array,
+    from: PeerAddress,
+    nowMs: number,
+  ): void {
     const { result, news } = this.#apply(delta, nowMs);
-    if (news && payload !== undefined) this.#passOn(delta, payload, nowMs);
+    if (result === 'applied') this.#lastApplied = new Uint8Array(payload);
+    if (news && isDirect !== true) this.#passOn(delta, payload, nowMs);
     if (result === 'gap') this.#ask(delta.node, from, nowMs);
   }
 
