@@ -50,8 +50,8 @@ export class HostAgent {
     this.#watcher = new EngineWatcher({ client, clock: SYSTEM_CLOCK, log });
     const engine =
       options.engineSocketPath === undefined ? undefined : { client, watcher: this.#watcher };
-    const hasChanged = () => this.#changes?.hasChanged() ?? false;
-    const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, hasChanged });
+    const takeChanges = () => this.#changes?.take() ?? [];
+    const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
     this.#reconciler = reconciler;
     this.#membership = new Membership({ log, engine, reconciler, onFailure }, options);
   }

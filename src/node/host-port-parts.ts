@@ -39,6 +39,7 @@ export function hostPortParts(state: HostPortState): readonly HostPart[] {
     // First: the kernel refuses the IPv6 addresses of an interface whose IPv6 is off.
     {
       name: 'forwarding',
+      subsystem: 'route',
       intervalMs: SETTINGS_INTERVAL_MS,
       differences: async () =>
         table.settingDifferences().map(({ setting, value }) => ({
@@ -51,6 +52,7 @@ export function hostPortParts(state: HostPortState): readonly HostPart[] {
     nextHopsPart(state),
     {
       name: 'nftables',
+      subsystem: 'nftables',
       intervalMs: INTERVAL_MS,
       differences: async () =>
         (await table.tableDifferences()).map((detail) => ({ what: 'nftables', detail })),
@@ -58,6 +60,7 @@ export function hostPortParts(state: HostPortState): readonly HostPart[] {
     },
     {
       name: 'DOCKER-USER',
+      subsystem: 'nftables',
       intervalMs: INTERVAL_MS,
       differences: async () =>
         (await dockerUser.missing()).map((detail) => ({ what: 'docker-user', detail })),
@@ -69,6 +72,7 @@ export function hostPortParts(state: HostPortState): readonly HostPart[] {
 function interfacePart({ device, routes, renew, exclusively }: HostPortState): HostPart {
   return {
     name: device,
+    subsystem: 'route',
     intervalMs: ROUTES_INTERVAL_MS,
     differences: () =>
       exclusively(async (): Promise<readonly HostDifference[]> => {

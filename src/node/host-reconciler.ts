@@ -1,4 +1,5 @@
 import type { Clock, Log } from '../core/capabilities.ts';
+import type { KernelSubsystem } from '../io/linux/kernel-changes.ts';
 
 /** Kinds of differences, as the metric `weft_host_repairs_total` names them. */
 export type HostDifferenceKind =
@@ -24,6 +25,8 @@ export interface HostPart {
   readonly name: string;
   /** Interval between comparisons without an event, in milliseconds. */
   readonly intervalMs: number;
+  /** Source of the events that start a comparison at once. */
+  readonly subsystem?: KernelSubsystem;
   /** Starts no process. */
   readonly differences: () => Promise<readonly HostDifference[]>;
   /** @throws {Error} if something is refused */
@@ -41,8 +44,8 @@ export interface FailedRepair {
 export interface HostReconcilerDeps {
   readonly clock: Clock;
   readonly log: Log;
-  /** Tells whether the kernel has reported a change since the last call. */
-  readonly hasChanged: () => boolean;
+  /** Returns the subsystems that have changed since the last call. */
+  readonly takeChanges: () => Iterable<KernelSubsystem>;
 }
 
 /** Interval between looks at the kernel's events. */
@@ -121,7 +124,7 @@ export class HostReconciler {
     await this.#checking;
   }
 
-  /** Compares the parts that are due, or all if the kernel has reported a change. */
+  /** Compares the parts that are due, and those whose subsystem has changed. */
   async check(): Promise<void> {
     if (this.#checking !== undefined) return await this.#checking;
     this.#checking = this.#checkAll().finally(() => {
@@ -131,9 +134,11 @@ export class HostReconciler {
   }
 
   async #checkAll(): Promise<void> {
-    const { clock, hasChanged } = this.#deps;
-    if (hasChanged()) for (const watched of this.#watched.values()) watched.dueMs = 0;
+    const { clock, takeChanges } = this.#deps;
+    const changed = new Set(takeChanges());
     for (const watched of [...this.#watched.values()]) {
+      const { subsystem } = watched.part;
+      if (subsystem !== undefined && changed.has(subsystem)) watched.dueMs = 0;
       const nowMs = clock.nowMs();
       if (nowMs < watched.dueMs || nowMs < watched.pausedUntilMs) continue;
       await this.#compare(watched);

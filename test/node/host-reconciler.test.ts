@@ -1,5 +1,6 @@
 import { test } from 'tap';
 import { type LogFields, SILENT_LOG } from '../../src/core/capabilities.ts';
+import type { KernelSubsystem } from '../../src/io/linux/kernel-changes.ts';
 import { type HostDifference, HostReconciler } from '../../src/node/host-reconciler.ts';
 
 const ROUTE: HostDifference = { what: 'route', detail: 'ip route replace 10.0.0.0/24 dev weft0' };
@@ -9,6 +10,7 @@ function world() {
   const host = {
     nowMs: 0,
     isChanged: false,
+    subsystem: 'route' as KernelSubsystem,
     differences: [] as HostDifference[],
     error: undefined as Error | undefined,
     /** Differences that a repair leaves. */
@@ -25,10 +27,12 @@ function world() {
       warn: (fields) => void host.warnings.push(fields),
       error: (fields) => void host.errors.push(fields),
     },
-    hasChanged: () => host.isChanged,
+    takeChanges: () => (host.isChanged ? [host.subsystem] : []),
   });
   const end = reconciler.add({
-    ...{ name: 'weft0', intervalMs: 4_000 },
+    name: 'weft0',
+    subsystem: 'route',
+    intervalMs: 4_000,
     differences: async () => {
       host.comparisons += 1;
       return host.differences;
@@ -59,6 +63,14 @@ test('a part is compared when it is due, and at once when the kernel reports a c
   await end();
   await after(9_000);
   t.equal(host.comparisons, 2);
+});
+
+test('an event of nftables starts no comparison of routes', async (t) => {
+  const { host, after } = world();
+  host.isChanged = true;
+  host.subsystem = 'nftables';
+  await after(1_000);
+  t.equal(host.comparisons, 0);
 });
 
 test('a difference is logged, repaired and counted', async (t) => {

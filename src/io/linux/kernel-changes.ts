@@ -15,28 +15,37 @@ const RECEIVE_BYTES = 4_096;
 /** Maximum number of reads from a socket at a time. */
 const READS_MAX = 256;
 
+/** A source of the kernel's events. `route` covers interfaces, addresses, routes and rules. */
+export type KernelSubsystem = 'route' | 'nftables';
+
+/** A netlink socket that receives the events of one subsystem. */
+interface EventSocket {
+  readonly subsystem: KernelSubsystem;
+  readonly fd: number;
+}
+
 /**
  * Notices changes of interfaces, addresses, routes and nftables in the network namespace of the calling thread.
  * Needs no thread and no process: it looks at sockets that the kernel writes to.
  */
 export class KernelChanges {
-  readonly #sockets: readonly number[];
+  readonly #sockets: readonly EventSocket[];
   readonly #scratch = new Uint8Array(1);
 
-  private constructor(sockets: readonly number[]) {
+  private constructor(sockets: readonly EventSocket[]) {
     this.#sockets = sockets;
   }
 
   /** Opens the sockets. Where the kernel refuses one, its changes are not noticed here. */
   static open(log: Log): KernelChanges {
     const groups = [
-      [NETLINK_ROUTE, ROUTE_GROUPS],
-      [NETLINK_NETFILTER, 1 << (NFNLGRP_NFTABLES - 1)],
+      ['route', NETLINK_ROUTE, ROUTE_GROUPS],
+      ['nftables', NETLINK_NETFILTER, 1 << (NFNLGRP_NFTABLES - 1)],
     ] as const;
     return new KernelChanges(
-      groups.flatMap(([family, group]) => {
+      groups.flatMap(([subsystem, family, group]) => {
         try {
-          return [listenTo(family, group)];
+          return [{ subsystem, fd: listenTo(family, group) }];
         } catch (error) {
           log.warn({ error: String(error) }, 'the kernel does not report changes of the network');
           return [];
@@ -45,22 +54,22 @@ export class KernelChanges {
     );
   }
 
-  /** Tells whether something has changed since the last call. */
-  readonly hasChanged = (): boolean => {
-    let isChanged = false;
-    for (const fd of this.#sockets) {
+  /** Returns the subsystems that have changed since the last call. */
+  take(): ReadonlySet<KernelSubsystem> {
+    const changed = new Set<KernelSubsystem>();
+    for (const { subsystem, fd } of this.#sockets) {
       for (let reads = 0; reads < READS_MAX; reads++) {
         // A message that does not fit is cut. ENOBUFS says that there were more than the kernel could keep.
         if (readAt(fd, addressOf(this.#scratch), 1) < 0 && errno() === EAGAIN) break;
-        isChanged = true;
+        changed.add(subsystem);
       }
     }
-    return isChanged;
-  };
+    return changed;
+  }
 
   /** Closes the sockets. */
   close(): void {
-    for (const fd of this.#sockets) close(fd);
+    for (const { fd } of this.#sockets) close(fd);
   }
 }
 
