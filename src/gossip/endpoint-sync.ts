@@ -152,7 +152,7 @@ export class EndpointSync {
   /** Sends the summary of all records to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#asked.clear();
-    this.#lastApplied = undefined;
+    this.#lastApplied = undefined; // the table may drop the record, and then needs the delta again
     this.#direct.renew();
     this.#comparison.start(peers);
   }
@@ -236,9 +236,9 @@ export class EndpointSync {
     }
   }
 
-  /** Applies a broadcast. Passes the payload on if the delta is news of an epidemic. */
+  /** Applies a broadcast. Forwards a new delta, unless its owner sent the delta to all members. */
   #hear(
-    { delta, isDirect }: { readonly delta: Delta; readonly isDirect?: boolean },
+    { delta, isDirect }: Extract<EndpointMessage, { delta: Delta }>,
     payload: Uint8Array,
     from: PeerAddress,
     nowMs: number,
