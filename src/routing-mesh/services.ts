@@ -2,7 +2,7 @@ import { AddressMap } from '../core/address-map.ts';
 import { AddressWords } from '../core/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/ip.ts';
 import { isInRanges, type PortRange } from '../core/port-ranges.ts';
-import { buildMaglevTable, MAGLEV_NONE, MAGLEV_SLOTS } from './maglev.ts';
+import { buildMaglevTable, MAGLEV_NONE, MAGLEV_SLOTS, type MaglevBackend } from './maglev.ts';
 
 /** One endpoint behind a VIP. */
 export interface MeshBackend {
@@ -54,10 +54,10 @@ export class Service {
   readonly gatewayWords: AddressWords;
   /** Sorted by ID. */
   readonly backends: readonly MeshBackend[];
-  readonly #table: Uint16Array;
-  /** Indexes of the backends that take new flows, and the place of each backend in it. */
+  /** Indexes of the backends that take new flows. */
   readonly #eligible: Uint16Array;
-  readonly #places: Uint16Array;
+  /** Maglev table of positions in `#eligible`. Other backends come and go without changing the table. */
+  readonly #table: Uint16Array;
   readonly #newFlows: Float64Array;
   /** Closed ports of each backend; empty if no backend has any. */
   readonly #closedPorts: readonly (readonly PortRange[])[];
@@ -66,25 +66,27 @@ export class Service {
 
   /**
    * @param previous - The service that this one replaces, and whose table it takes: its counters go on.
+   * @param sibling - A service that has not been replaced. Its table is copied if the same backends take new flows.
    * @throws {RangeError} naming the backend or gateway that is wrong
    */
-  constructor(spec: MeshService, previous: Service | undefined) {
+  constructor(spec: MeshService, previous: Service | undefined, sibling?: Service) {
     this.scope = spec.scope;
     this.vip = spec.vip;
     this.gateway = spec.gateway;
     checkFamilies(spec);
     this.gatewayWords = AddressWords.of(spec.gateway);
     this.backends = sortedById(spec);
-    const weights = this.backends.map(({ id, weight, state }) => ({
-      id,
-      weight: state === 'active' ? weight : 0,
-    }));
+    this.#eligible = Uint16Array.from(
+      this.backends.flatMap((backend, index) => (isEligible(backend) ? index : [])),
+    );
     this.#table = previous === undefined ? new Uint16Array(MAGLEV_SLOTS) : previous.#table;
-    buildMaglevTable(weights, this.#table);
-    const eligible = [...weights.keys()].filter((index) => weights[index]?.weight !== 0);
-    this.#eligible = Uint16Array.from(eligible);
-    this.#places = new Uint16Array(this.backends.length);
-    for (const [place, index] of eligible.entries()) this.#places[index] = place;
+    const eligible = this.backends.filter(isEligible);
+    const source = [previous, sibling].find(
+      (other) =>
+        other !== undefined && haveSameWeights(eligible, other.backends.filter(isEligible)),
+    );
+    if (source === undefined) buildMaglevTable(eligible, this.#table);
+    else this.#table.set(source.#table);
     const counts = new Map(previous?.status().map(({ id, newFlows }) => [id, newFlows]));
     this.#newFlows = Float64Array.from(this.backends, ({ id }) => counts.get(id) ?? 0);
     const closed = this.backends.map(({ closedPorts = [] }) => closedPorts);
@@ -118,11 +120,11 @@ export class Service {
   /** The index of the backend for an attempt: as many attempts as there are backends meet each one once. */
   #candidate(hash: number, attempt: number): number {
     const count = this.#eligible.length;
-    const index = this.#table[(hash >>> 0) % MAGLEV_SLOTS] ?? 0;
+    const position = this.#table[(hash >>> 0) % MAGLEV_SLOTS] ?? 0;
     const round = attempt % count;
-    if (round === 0) return index;
+    if (round === 0) return this.#eligible[position] ?? 0;
     const step = 1 + (((hash >>> 16) + round - 1) % (count - 1));
-    return this.#eligible[((this.#places[index] ?? 0) + step) % count] ?? 0;
+    return this.#eligible[(position + step) % count] ?? 0;
   }
 
   /** The same among the backends that listen on a port; among all if none does. */
@@ -175,6 +177,8 @@ export class Service {
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
   #size = 0;
+  /** The service that was set last. The VIPs of a service change together, and mostly need equal tables. */
+  #latest: Service | undefined;
 
   /** How many there are. */
   get size(): number {
@@ -198,7 +202,8 @@ export class ServiceTable {
    */
   set(spec: MeshService): Service {
     const previous = this.get(spec.scope, spec.vip);
-    const service = new Service(spec, previous);
+    const service = new Service(spec, previous, this.#latest);
+    this.#latest = service;
     if (previous === undefined) this.#size += 1;
     const services = this.#byScope.get(spec.scope) ?? new AddressMap<Service>();
     services.set(spec.vip, service);
@@ -219,6 +224,17 @@ export class ServiceTable {
   *values(): Generator<Service> {
     for (const services of this.#byScope.values()) yield* services.values();
   }
+}
+
+function isEligible({ state, weight }: MeshBackend): boolean {
+  return state === 'active' && weight > 0;
+}
+
+function haveSameWeights(a: readonly MaglevBackend[], b: readonly MaglevBackend[]): boolean {
+  return (
+    a.length === b.length &&
+    a.every(({ id, weight }, index) => id === b[index]?.id && weight === b[index].weight)
+  );
 }
 
 function nameOf(spec: MeshService): string {

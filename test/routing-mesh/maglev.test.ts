@@ -14,7 +14,7 @@ import {
   MAGLEV_SLOTS,
   type MaglevBackend,
 } from '../../src/routing-mesh/maglev.ts';
-import { Service } from '../../src/routing-mesh/services.ts';
+import { Service, ServiceTable } from '../../src/routing-mesh/services.ts';
 
 function build(backends: readonly MaglevBackend[]): Uint16Array {
   const table = new Uint16Array(MAGLEV_SLOTS);
@@ -238,5 +238,35 @@ test('a service refuses a gateway of another family', (t) => {
   const message =
     /the gateway of service fd00::fe .* address 10\.0\.0\.1: expected an IPv6 address/;
   t.throws(() => new Service(spec, undefined), { message });
+  t.end();
+});
+
+test('a reused table picks the backends that a new table picks', (t) => {
+  const backend = fc.record({
+    id: fc.constantFrom('a', 'b', 'c'),
+    weight: fc.constantFrom(0, 1, 1, 1, 2),
+    state: fc.constantFrom('active', 'active', 'draining'),
+  });
+  const step = fc.record({
+    vips: fc.subarray([1, 2, 3]),
+    backends: fc.uniqueArray(backend, { selector: ({ id }) => id }),
+  });
+  const slots = Array.from({ length: 100 }, (_, index) => index * 163);
+  const picksAsNew = (service: Service): boolean => {
+    const { backends } = service;
+    const table = build(
+      backends.map((one) => (one.state === 'active' ? one : { ...one, weight: 0 })),
+    );
+    return slots.every((slot) => service.pick(slot, 0)?.id === backends[table[slot]!]?.id);
+  };
+  const property = fc.property(fc.array(step), (steps) => {
+    const services = new ServiceTable();
+    return steps.every(({ vips, backends }) => {
+      const placed = backends.map((one) => ({ ...one, scope: 1, address: 9 }));
+      for (const vip of vips) services.set({ scope: 1, vip, gateway: 8, backends: placed });
+      return [...services.values()].every(picksAsNew);
+    });
+  });
+  t.doesNotThrow(() => fc.assert(property, { numRuns: 200 }));
   t.end();
 });
