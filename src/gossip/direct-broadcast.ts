@@ -2,7 +2,7 @@ import type { GossipTuning } from './config.ts';
 import { encodeEndpointMessage } from './endpoint-encoder.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import type { PeerAddress } from './peer-address.ts';
-import type { RecordVersion } from './record-version.ts';
+import { isNewer, type RecordVersion } from './record-version.ts';
 
 /** Maximum number of members that get a change directly from its owner. */
 const PEERS_MAX = 128;
@@ -22,6 +22,7 @@ export interface DirectBroadcastParts {
 /** A change that has been sent once. */
 interface Repeat {
   readonly since: RecordVersion;
+  readonly until: RecordVersion;
   readonly message: Uint8Array;
   readonly atMs: number;
 }
@@ -58,7 +59,7 @@ export class DirectBroadcast {
     if (message.length > messageBytesMax) return false;
     for (const member of members) send(member, [message]);
     this.#left--;
-    this.#repeat = { since, message, atMs: nowMs + tuning.gossipIntervalMs };
+    this.#repeat = { since, until: delta, message, atMs: nowMs + tuning.gossipIntervalMs };
     return true;
   }
 
@@ -68,6 +69,12 @@ export class DirectBroadcast {
     if (repeat === undefined || nowMs < repeat.atMs) return;
     this.#repeat = undefined;
     for (const member of this.#parts.peers()) this.#parts.send(member, [repeat.message]);
+  }
+
+  /** Cancels the repeat of the changes up to `version`, which all members have confirmed. */
+  confirmed(version: RecordVersion): void {
+    if (this.#repeat !== undefined && !isNewer(this.#repeat.until, version))
+      this.#repeat = undefined;
   }
 
   /** Starts a summary interval. */

@@ -96,8 +96,9 @@ export class EndpointSync {
     });
     const fetch = (node: string, from: PeerAddress, nowMs: number): void =>
       this.#ask(node, from, nowMs);
+    const onConfirmed = (version: RecordVersion): void => this.#direct.confirmed(version);
     const firstId = Math.floor(parts.random.next() * 2 ** 32);
-    this.confirmation = new RecordConfirmation({ ...parts, fetch }, firstId);
+    this.confirmation = new RecordConfirmation({ ...parts, fetch, onConfirmed }, firstId);
     this.#comparison = new EndpointComparison({
       ...parts,
       messageBytesMax: this.#messageBytesMax,

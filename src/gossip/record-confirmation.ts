@@ -32,9 +32,12 @@ export interface RecordConfirmationParts {
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
   /** Fetches what is missing here of `node`'s record from `from`. */
   readonly fetch: (node: string, from: PeerAddress, nowMs: number) => void;
+  /** Reports a version of this node's record that all members have confirmed. */
+  readonly onConfirmed: (version: RecordVersion) => void;
 }
 
 interface Wait extends ConfirmQuestion {
+  readonly ownVersion: RecordVersion;
   /** Names of the members that have not confirmed. */
   readonly missing: Set<string>;
   readonly untilMs: number;
@@ -82,9 +85,10 @@ export class RecordConfirmation {
     const { table, peers } = this.#parts;
     const id = this.#nextId++;
     const others = nodes.flatMap((node) => table.versionOf(node) ?? []);
-    const versions = [table.ownVersion, ...others].slice(0, CONFIRM_RECORDS_MAX);
+    const { ownVersion } = table;
+    const versions = [ownVersion, ...others].slice(0, CONFIRM_RECORDS_MAX);
     const missing = new Set(Array.from(peers(), ({ name }) => name));
-    const wait = { id, versions, missing, untilMs: nowMs + CONFIRM_MS_MAX };
+    const wait = { id, versions, ownVersion, missing, untilMs: nowMs + CONFIRM_MS_MAX };
     for (const oldest of this.#waits.values()) {
       if (this.#waits.size >= WAITS_MAX) this.#finish(oldest);
     }
@@ -153,8 +157,9 @@ export class RecordConfirmation {
     this.#parts.outbox.event({ kind: 'confirm', to, id });
   }
 
-  #finish({ id, missing }: Wait): void {
+  #finish({ id, ownVersion, missing }: Wait): void {
     this.#waits.delete(id);
+    if (missing.size === 0) this.#parts.onConfirmed(ownVersion);
     this.#parts.outbox.event({ kind: 'settled', id, missing: [...missing] });
   }
 

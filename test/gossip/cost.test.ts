@@ -118,3 +118,25 @@ test('the repeat and the next change each make up for a lost packet', async (t) 
     t.ok(sim.converged());
   }
 });
+
+test('a change that all members have confirmed is not repeated', async (t) => {
+  const sim = idleCluster(20);
+  const before = sim.packets;
+  change(sim, 1);
+  sim.run(6); // a question that overtakes the change causes a fetch
+  sim.askConfirmation('n0');
+  sim.run(994);
+  t.ok(sim.converged());
+  t.equal(Math.round((sim.packets - before) / 20), 3 + 3, 'change, question and answer');
+});
+
+test('the confirmation of an earlier change cancels no repeat', async (t) => {
+  const sim = idleCluster(20);
+  change(sim, 1);
+  sim.askConfirmation('n0');
+  sim.loss = 1;
+  change(sim, 2);
+  sim.loss = 0;
+  sim.run(206);
+  t.ok(sim.converged());
+});
