@@ -1,3 +1,4 @@
+import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { Clock, Log, Random } from '../core/capabilities.ts';
 import { parseIp } from '../core/ip.ts';
 import type { Json } from '../core/store.ts';
@@ -78,6 +79,8 @@ export class Peers {
   #seeds = '';
   /** Whether what was announced goes out at the end of this turn of the event loop. */
   #isTelling = false;
+  /** Confirmations that start at the end of this turn of the event loop, keyed by the nodes in question. */
+  readonly #confirmations = new Map<string, Promise<readonly string[]>>();
   #closed = false;
 
   constructor(deps: PeersDeps, options: PeersOptions) {
@@ -191,11 +194,20 @@ export class Peers {
 
   /**
    * Resolves when all other live nodes balance by what this node and `nodes` announce, or have had a few
-   * seconds for it.
+   * seconds for it. Calls in one turn of the event loop share a question, as tasks often stop together.
    *
    * @returns names of those that have not said so
    */
   async settled(nodes: readonly string[]): Promise<readonly string[]> {
+    const key = nodes.join();
+    const confirmation = this.#confirmations.get(key) ?? this.#askSoon(key, nodes);
+    this.#confirmations.set(key, confirmation);
+    return await confirmation;
+  }
+
+  async #askSoon(key: string, nodes: readonly string[]): Promise<readonly string[]> {
+    await endOfTurn();
+    this.#confirmations.delete(key);
     if (!this.isStarted || this.#closed) return [];
     return await this.#transport.askConfirmation(nodes);
   }

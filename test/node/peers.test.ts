@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { parseIpv4 } from '../../src/core/address.ts';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { GossipTransport } from '../../src/io/gossip-transport.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../../src/io/system.ts';
 import type { Identity } from '../../src/node/identity.ts';
 import { Peers } from '../../src/node/peers.ts';
@@ -97,4 +98,26 @@ test('what a node announces is shown on another one, alike, and counted when it 
   a.peers.announce('endpoint/blue/10.0.1.6', undefined);
   await a.peers.applyTimes.during(async () => {});
   t.equal(a.peers.applyTimes.seconds.count, count, 'and those of this one are not');
+});
+
+test('tasks that stop together share a question, which covers all their changes', async (t) => {
+  const directory = t.testdir();
+  const a = makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2');
+  const b = makePeers(join(directory, 'b.jsonl'), 'b', '127.0.0.3');
+  t.teardown(() => Promise.all([a.peers.close(), b.peers.close()]));
+  await Promise.all([a.peers.start(), b.peers.start()]);
+  a.peers.join(['127.0.0.3:47946']);
+  await a.until(() => a.peers.addressOf('b') !== undefined);
+  const { prototype } = GossipTransport;
+  const questions = t.capture(prototype, 'askConfirmation', prototype.askConfirmation);
+  const stop = async (host: number, nodes: readonly string[] = []): Promise<number> => {
+    const address = `10.0.1.${host}`;
+    a.peers.announce(`endpoint/blue/${address}`, { ...TASK, address, state: 'draining' });
+    t.same(await a.peers.settled(nodes), []);
+    return entriesOf(b.peers).length;
+  };
+  t.same(await Promise.all([stop(5), stop(6), stop(7)]), [3, 3, 3]);
+  t.same(questions.args(), [[[]]]);
+  t.same(await Promise.all([stop(8), stop(9, ['b'])]), [5, 5]);
+  t.same(questions.args(), [[[]], [['b']]], 'later stops and other nodes get their own questions');
 });
