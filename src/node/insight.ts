@@ -141,7 +141,7 @@ export class Insight {
    */
   async lookUp(request: LookupRequest): Promise<readonly LookupReport[]> {
     const names = requireNames(this.#deps.names);
-    const { zones } = names;
+    const zones = names.zones();
     return await lookUp(request, {
       listening: names.listening(),
       networks: zones.networks(),

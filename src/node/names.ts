@@ -45,13 +45,15 @@ export interface NamesSources {
 
 /**
  * The names of a node: keeps its DNS server by what the manager says and the nodes announce, and listens at
- * the gateways of all networks, and where the host's own programs ask.
+ * the gateways of all networks, and where the host's own programs ask. Zones are computed from the node's first
+ * endpoint or query on.
  */
 export class Names {
   readonly #deps: NamesDeps;
   readonly #options: NamesOptions;
   readonly #server: DnsServer;
-  readonly zones: Zones;
+  #sources: NamesSources = { networks: [], services: [] };
+  #zones: Zones | undefined;
   /** By id. */
   #networks: ReadonlyMap<string, NetworkAssignment> = new Map();
   /** What the server was told of who is on several networks, by the text of the address. */
@@ -66,21 +68,29 @@ export class Names {
     this.#options = options;
     const upstreams = options.upstreams.map(({ host: address, port }) => ({ address, port }));
     const forward = upstreams.length === 0 ? {} : { upstreams };
-    this.#server = DnsServer.start({ log: deps.log, forward });
-    this.zones = new Zones(deps.view);
+    this.#server = DnsServer.start({ log: deps.log, forward, beforeStart: () => this.zones() });
+  }
+
+  /** Returns the zones. The first call computes them, and passes them to the server. */
+  zones(): Zones {
+    if (this.#zones === undefined) {
+      this.#zones = new Zones(this.#deps.view);
+      this.#defineZones(this.#zones);
+    }
+    return this.#zones;
   }
 
   /**
    * Takes what the manager says now. Where a server of the host has an address already, the others are served.
    *
    * @param hasIpv6 - Whether interfaces into the networks can have IPv6.
-   * @throws {RangeError} if an address or a subnet is none; all is as it was then
+   * @throws {RangeError} if a gateway is no address
    */
   define(sources: NamesSources, hasIpv6: boolean): void {
     if (this.#isClosed) return;
-    this.zones.define(sources);
+    this.#sources = sources;
     this.#networks = new Map(sources.networks.map((network) => [network.id, network]));
-    this.#tell();
+    if (this.#zones !== undefined) this.#defineZones(this.#zones);
     this.#listen(hasIpv6);
     this.#prepareForTasks();
   }
@@ -88,7 +98,11 @@ export class Names {
   /** What the nodes announce has changed: it is told soon. */
   viewChanged(): void {
     if (this.#isClosed || this.#takeBack !== undefined) return;
-    this.#takeBack = this.#deps.schedule(this.#toldMs + TELL_EVERY_MS, () => this.#tell());
+    if (this.#zones === undefined && !this.#hasEndpoint()) return;
+    this.#takeBack = this.#deps.schedule(this.#toldMs + TELL_EVERY_MS, () => {
+      this.#tell(this.zones());
+      this.#prepareForTasks();
+    });
   }
 
   /** Whether a socket of this host is one where names are asked for: who asks there is not out for a published port. */
@@ -123,22 +137,34 @@ export class Names {
     await this.#server.close();
   }
 
-  #tell(): void {
+  #defineZones(zones: Zones): void {
+    try {
+      zones.define(this.#sources);
+    } catch (error) {
+      this.#deps.log.error({ error: String(error) }, 'cannot update the DNS zones');
+    }
+    this.#tell(zones);
+  }
+
+  #tell(zones: Zones): void {
     this.#takeBack?.();
     this.#takeBack = undefined;
     this.#toldMs = this.#deps.clock.nowMs();
-    const { networks, removed, nodes } = this.zones.changes();
+    const { networks, removed, nodes } = zones.changes();
     for (const network of networks) this.#server.setNetwork(network);
     for (const id of removed) this.#server.removeNetwork(id);
     if (nodes !== undefined) this.#server.setNodes(nodes);
     this.#tellAskers();
-    this.#prepareForTasks();
   }
 
   /** Starts the server's thread once this node has an endpoint, which may send queries. */
   #prepareForTasks(): void {
+    if (this.#hasEndpoint()) this.#server.prepare();
+  }
+
+  #hasEndpoint(): boolean {
     const [first] = this.#deps.view.own();
-    if (first !== undefined) this.#server.prepare();
+    return first !== undefined;
   }
 
   /** Whoever is on several networks may ask on one for the names of all. */

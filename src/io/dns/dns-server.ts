@@ -23,6 +23,8 @@ export interface DnsServerOptions {
   readonly forward?: Partial<ForwardOptions>;
   /** Where the host's resolvers are found. */
   readonly resolvConfPaths?: ResolvConfPaths;
+  /** Runs before the thread starts. Names that are set during the call are in place for the first query. */
+  readonly beforeStart?: () => void;
 }
 
 /**
@@ -35,6 +37,7 @@ export interface DnsServerOptions {
 export class DnsServer {
   readonly #log: Log;
   readonly #resolvConfPaths: ResolvConfPaths;
+  readonly #beforeStart: (() => void) | undefined;
   readonly #counters = new DnsCounters();
   readonly #differ = new ZoneDiffer();
   readonly #listens: ListenSet;
@@ -50,8 +53,10 @@ export class DnsServer {
   #commands: DnsCommand[] = [];
   #isClosed = false;
 
-  private constructor({ log, forward, resolvConfPaths = RESOLV_CONF_PATHS }: DnsServerOptions) {
+  private constructor(options: DnsServerOptions) {
+    const { log, forward, resolvConfPaths = RESOLV_CONF_PATHS, beforeStart } = options;
     this.#log = log;
+    this.#beforeStart = beforeStart;
     this.#resolvConfPaths = resolvConfPaths;
     this.#forward = { forwardsSingleLabels: true, ...forward };
     this.#listens = new ListenSet(log, (command) => this.#tell(command));
@@ -146,6 +151,7 @@ export class DnsServer {
   }
 
   #startWorker(): void {
+    this.#beforeStart?.();
     const data: DnsWorkerData = {
       counters: this.#counters.memory,
       resolvConfPaths: this.#resolvConfPaths,
