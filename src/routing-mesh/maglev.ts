@@ -56,11 +56,6 @@ export function buildMaglevTable(backends: readonly MaglevBackend[], table: Uint
       credit: 0,
     });
   }
-  const [first] = walks;
-  if (first !== undefined && walks.length === 1) {
-    table.fill(first.index);
-    return;
-  }
   let free = MAGLEV_SLOTS;
   while (free > 0) {
     for (const walk of walks) {

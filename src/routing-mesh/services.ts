@@ -44,6 +44,8 @@ export interface BackendStatus extends MeshBackend {
 
 /** Indexes of backends are 16 bits wide, and one value means "none". */
 const BACKENDS_MAX = MAGLEV_NONE;
+/** Table of the services that have no choice: one backend at most takes new flows. */
+const NO_TABLE = new Uint16Array(0);
 
 /** One service with its lookup table. */
 export class Service {
@@ -79,14 +81,7 @@ export class Service {
     this.#eligible = Uint16Array.from(
       this.backends.flatMap((backend, index) => (isEligible(backend) ? index : [])),
     );
-    this.#table = previous === undefined ? new Uint16Array(MAGLEV_SLOTS) : previous.#table;
-    const eligible = this.backends.filter(isEligible);
-    const source = [previous, sibling].find(
-      (other) =>
-        other !== undefined && haveSameWeights(eligible, other.backends.filter(isEligible)),
-    );
-    if (source === undefined) buildMaglevTable(eligible, this.#table);
-    else this.#table.set(source.#table);
+    this.#table = this.#eligible.length > 1 ? this.#makeTable(previous, sibling) : NO_TABLE;
     const counts = new Map(previous?.status().map(({ id, newFlows }) => [id, newFlows]));
     this.#newFlows = Float64Array.from(this.backends, ({ id }) => counts.get(id) ?? 0);
     const closed = this.backends.map(({ closedPorts = [] }) => closedPorts);
@@ -96,6 +91,19 @@ export class Service {
       scope,
       address: AddressWords.of(address),
     }));
+  }
+
+  #makeTable(previous: Service | undefined, sibling: Service | undefined): Uint16Array {
+    const reusable = previous === undefined ? NO_TABLE : previous.#table;
+    const table = reusable === NO_TABLE ? new Uint16Array(MAGLEV_SLOTS) : reusable;
+    const eligible = this.backends.filter(isEligible);
+    const source = [previous, sibling].find(
+      (other) =>
+        other !== undefined && haveSameWeights(eligible, other.backends.filter(isEligible)),
+    );
+    if (source === undefined) buildMaglevTable(eligible, table);
+    else table.set(source.#table);
+    return table;
   }
 
   /**
@@ -120,6 +128,7 @@ export class Service {
   /** The index of the backend for an attempt: as many attempts as there are backends meet each one once. */
   #candidate(hash: number, attempt: number): number {
     const count = this.#eligible.length;
+    if (count === 1) return this.#eligible[0] ?? 0;
     const position = this.#table[(hash >>> 0) % MAGLEV_SLOTS] ?? 0;
     const round = attempt % count;
     if (round === 0) return this.#eligible[position] ?? 0;
@@ -172,7 +181,7 @@ export class Service {
 
 /**
  * Services by scope and VIP. BOUNDED by what the managers assign: one service per VIP, each with a table
- * of 32 KiB.
+ * of 32 KiB at most.
  */
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
