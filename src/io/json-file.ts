@@ -1,7 +1,15 @@
-import { open, readFile, rename, rm } from 'node:fs/promises';
+import { closeSync, constants, open as openCallback, writeFile } from 'node:fs';
+import { readFile, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { promisify } from 'node:util';
 import { FileError, toFileError } from './file-error.ts';
 import { makeDirectory, unfinishedPath } from './replace-file.ts';
+
+/** Flags of a new file whose writes return once the data is on the disk (open(2)). */
+const DURABLE = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_SYNC;
+
+const open = promisify(openCallback);
+const write = promisify(writeFile);
 
 /**
  * Reads a JSON file.
@@ -33,15 +41,14 @@ export async function readJsonFile(path: string, advice?: string): Promise<unkno
 export async function writeJsonFile(path: string, value: unknown): Promise<void> {
   const temporary = unfinishedPath(path);
   try {
-    const file = await open(temporary, 'w', 0o600).catch(async () => {
+    const fd = await open(temporary, DURABLE, 0o600).catch(async () => {
       await makeDirectory(dirname(path));
-      return await open(temporary, 'w', 0o600);
+      return await open(temporary, DURABLE, 0o600);
     });
     try {
-      await file.writeFile(`${JSON.stringify(value, null, 2)}\n`);
-      await file.sync();
+      await write(fd, `${JSON.stringify(value, null, 2)}\n`);
     } finally {
-      await file.close();
+      closeSync(fd); // no data is left to write, so the call needs no turn of the thread pool
     }
     await rename(temporary, path);
   } catch (error) {
