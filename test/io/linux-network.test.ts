@@ -8,6 +8,7 @@ import { type LogFields, SILENT_LOG } from '../../src/core/capabilities.ts';
 import { parseIpv6 } from '../../src/core/ip.ts';
 import { DockerUserChain } from '../../src/io/linux/docker-user-chain.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
+import { KernelChanges } from '../../src/io/linux/kernel-changes.ts';
 import {
   canHaveIpv6,
   configureInterface,
@@ -310,6 +311,24 @@ test('PublishedPortTable sends only differences to the kernel', async (t) => {
   await nft('flush', 'ruleset');
   t.match(await change([WEB]), { runs: 1 }, 'also where netlink refuses the difference');
   t.match(warnings[1], { error: /ENOENT/ });
+});
+
+test('changes of nftables by other programs are events, and own changes of ports are none', async (t) => {
+  const { table, run } = await newTable(t);
+  await table.extendTimeouts();
+  await table.replace([WEB]);
+  const changes = KernelChanges.open(SILENT_LOG);
+  t.teardown(() => changes.close());
+  const isChanged = (): boolean => changes.take().has('nftables');
+  await table.replace([{ ...WEB, publishedPort: 81 }]);
+  t.notOk(isChanged());
+  t.same(await table.tableDifferences(), []);
+  await run(['nft', 'delete', 'table', 'inet', 'weft-timeouts']);
+  await table.replace([WEB]);
+  t.ok(isChanged(), 'an own change hides no event');
+  t.same(await table.tableDifferences(), ['table inet weft-timeouts is missing']);
+  await table.replace([{ ...WEB, publishedPort: 82 }]);
+  t.same(await table.tableDifferences(), ['table inet weft-timeouts is missing'], 'nor a fault');
 });
 
 test('PublishedPortTable changes IPv6 elements as nft does', async (t) => {

@@ -1,10 +1,10 @@
 import { readSync } from 'node:fs';
 import { bind, check, close, onceReadable, socket } from './ffi.ts';
+import { NETLINK_ROUTE, netlinkAddress } from './netlink.ts';
 
 // linux/netlink.h, linux/rtnetlink.h and sys/socket.h
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
-const NETLINK_ROUTE = 0;
 const RTMGRP_IPV4_IFADDR = 0x10;
 const RTMGRP_IPV6_IFADDR = 0x100;
 const MESSAGE_HEADER_BYTES = 16;
@@ -35,10 +35,7 @@ export class AddressEvents {
       'socket',
       'open netlink',
     );
-    const address = new Uint8Array(12);
-    const view = new DataView(address.buffer);
-    view.setUint16(0, AF_NETLINK, true);
-    view.setUint32(8, RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR, true);
+    const address = netlinkAddress(0, RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR);
     try {
       check(bind(fd, address, address.length), 'bind', 'hear of addresses');
     } catch (error) {

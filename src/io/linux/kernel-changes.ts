@@ -1,6 +1,11 @@
 import type { Log } from '../../core/capabilities.ts';
 import { addressOf, bind, check, close, EAGAIN, errno, readAt, setsockopt, socket } from './ffi.ts';
-import { NETLINK_NETFILTER, NETLINK_ROUTE } from './netlink.ts';
+import {
+  NETLINK_NETFILTER,
+  NETLINK_ROUTE,
+  netlinkAddress,
+  OWN_CHANGES_PORT_ID,
+} from './netlink.ts';
 
 // linux/netlink.h, rtnetlink.h, netfilter/nfnetlink.h and sys/socket.h
 const AF_NETLINK = 16;
@@ -10,7 +15,10 @@ const SO_RCVBUF = 8;
 /** Links, addresses, routes and rules of both families: RTMGRP_* values, and groups 8 and 19 as bits. */
 const ROUTE_GROUPS = 0x1 | 0x10 | 0x40 | 0x80 | 0x100 | 0x400 | 0x4_0000;
 const NFNLGRP_NFTABLES = 7;
-/** Size of the receive buffer. Only the fact that something has changed is read from it. */
+/** Size of `nlmsghdr`, and offset of its port id. */
+const HEADER_BYTES = 16;
+const PORT_ID_OFFSET = 12;
+/** Size of the receive buffer. Only the headers of events are read. */
 const RECEIVE_BYTES = 4_096;
 /** Maximum number of reads from a socket at a time. */
 const READS_MAX = 256;
@@ -30,7 +38,7 @@ interface EventSocket {
  */
 export class KernelChanges {
   readonly #sockets: readonly EventSocket[];
-  readonly #scratch = new Uint8Array(1);
+  readonly #header = Buffer.alloc(HEADER_BYTES);
 
   private constructor(sockets: readonly EventSocket[]) {
     this.#sockets = sockets;
@@ -54,14 +62,17 @@ export class KernelChanges {
     );
   }
 
-  /** Returns the subsystems that have changed since the last call. */
+  /** Returns the subsystems that have changed since the last call. This process's changes of elements do not count. */
   take(): ReadonlySet<KernelSubsystem> {
     const changed = new Set<KernelSubsystem>();
     for (const { subsystem, fd } of this.#sockets) {
       for (let reads = 0; reads < READS_MAX; reads++) {
         // A message that does not fit is cut. ENOBUFS says that there were more than the kernel could keep.
-        if (readAt(fd, addressOf(this.#scratch), 1) < 0 && errno() === EAGAIN) break;
-        changed.add(subsystem);
+        const bytes = readAt(fd, addressOf(this.#header), HEADER_BYTES);
+        if (bytes < 0 && errno() === EAGAIN) break;
+        const isOwn =
+          bytes > 0 && this.#header.readUInt32LE(PORT_ID_OFFSET) === OWN_CHANGES_PORT_ID;
+        if (!isOwn) changed.add(subsystem);
       }
     }
     return changed;
@@ -79,10 +90,7 @@ function listenTo(family: number, groups: number): number {
     const size = new Uint8Array(4);
     new DataView(size.buffer).setInt32(0, RECEIVE_BYTES, true);
     check(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, size, 4), 'setsockopt', 'limit a buffer');
-    const address = new Uint8Array(12);
-    const view = new DataView(address.buffer);
-    view.setUint16(0, AF_NETLINK, true);
-    view.setUint32(8, groups, true);
+    const address = netlinkAddress(0, groups);
     check(bind(fd, address, address.length), 'bind', 'hear of changes');
     return fd;
   } catch (error) {

@@ -2,7 +2,14 @@ import { read as readCallback } from 'node:fs';
 import { promisify } from 'node:util';
 import type { Log } from '../../core/capabilities.ts';
 import { bind, check, close, setsockopt, socket } from './ffi.ts';
-import { attributesOf, macIn, NETLINK_ROUTE, parseMessages, textOf } from './netlink.ts';
+import {
+  attributesOf,
+  macIn,
+  NETLINK_ROUTE,
+  netlinkAddress,
+  parseMessages,
+  textOf,
+} from './netlink.ts';
 
 // linux/netlink.h, linux/rtnetlink.h, linux/if_link.h, linux/if.h and sys/socket.h
 const AF_NETLINK = 16;
@@ -121,10 +128,7 @@ function openLinkSocket(): number {
       'setsockopt',
       'bound reads',
     );
-    const address = new Uint8Array(12);
-    const view = new DataView(address.buffer);
-    view.setUint16(0, AF_NETLINK, true);
-    view.setUint32(8, RTMGRP_LINK, true);
+    const address = netlinkAddress(0, RTMGRP_LINK);
     check(bind(fd, address, address.length), 'bind', 'hear of interfaces');
     return fd;
   } catch (error) {

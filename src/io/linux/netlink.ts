@@ -26,6 +26,12 @@ const NLA_F_NESTED = 0x8000;
 export const NETLINK_ROUTE = 0;
 export const NETLINK_NETFILTER = 12;
 
+/**
+ * Port id of the socket by which this process changes nftables. Events name the port id of their cause.
+ * The kernel chooses process ids, which are below 2^22, and ids from 2^31 on.
+ */
+export const OWN_CHANGES_PORT_ID: number = 2 ** 30 + process.pid;
+
 /** Size of a read buffer. The kernel fills at most 32 KiB per read of a dump. */
 const BUFFER_BYTES = 64 * 1024;
 /** Timeout of a read. The kernel answers within the system call that sends a request. */
@@ -36,6 +42,8 @@ const DUMP_ATTEMPTS_MAX = 5;
 const DIRECT_READS_MAX = 2;
 
 const read = promisify(readCallback);
+/** Buffer of the reads on the calling thread. Each answer is copied out at once. */
+const directBuffer = new Uint8Array(BUFFER_BYTES);
 
 /** One message without its netlink header. */
 export interface NetlinkMessage {
@@ -58,7 +66,8 @@ export interface NetlinkRequest {
 /** A netlink(7) socket in the network namespace of the calling thread. One request at a time. */
 export class NetlinkSocket {
   readonly #fd: number;
-  readonly #buffer = new Uint8Array(BUFFER_BYTES);
+  /** Buffer of the reads in the thread pool, which few answers need. */
+  #poolBuffer: Uint8Array | undefined;
   #sequence = 1;
 
   private constructor(fd: number) {
@@ -83,8 +92,7 @@ export class NetlinkSocket {
       );
       // Linux 4.20 and later filter dumps in the kernel. Older kernels send all entries.
       setsockopt(fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, new Uint8Array([1, 0, 0, 0]), 4);
-      const address = new Uint8Array(12);
-      new DataView(address.buffer).setUint16(0, AF_NETLINK, true);
+      const address = netlinkAddress();
       check(bind(fd, address, address.length), 'bind', 'open netlink');
       return new NetlinkSocket(fd);
     } catch (error) {
@@ -119,11 +127,11 @@ export class NetlinkSocket {
     check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
     const answer: NetlinkMessage[] = [];
     for (let reads = 0; ; reads += 1) {
-      const bytesRead =
+      const part =
         reads < DIRECT_READS_MAX
-          ? readSync(this.#fd, this.#buffer)
-          : (await read(this.#fd, this.#buffer, 0, BUFFER_BYTES, null)).bytesRead;
-      for (const one of parseMessages(this.#buffer.slice(0, bytesRead), this.#sequence)) {
+          ? directBuffer.slice(0, readSync(this.#fd, directBuffer))
+          : await this.#readInPool();
+      for (const one of parseMessages(part, this.#sequence)) {
         if (one.type === NLMSG_DONE || one.type === NLMSG_ERROR) {
           const error = errorOf(one.body);
           if (error !== 0) throw new SyscallError('netlink', what, error);
@@ -132,6 +140,12 @@ export class NetlinkSocket {
         answer.push(one);
       }
     }
+  }
+
+  async #readInPool(): Promise<Uint8Array> {
+    this.#poolBuffer ??= new Uint8Array(BUFFER_BYTES);
+    const { buffer, bytesRead } = await read(this.#fd, this.#poolBuffer, 0, BUFFER_BYTES, null);
+    return buffer.slice(0, bytesRead);
   }
 }
 
@@ -150,6 +164,15 @@ export async function withNetlink<Result>(
   } finally {
     socket.close();
   }
+}
+
+/** Makes a `sockaddr_nl`. With port id 0 the kernel chooses one. */
+export function netlinkAddress(portId = 0, groups = 0): Uint8Array {
+  const view = new DataView(new ArrayBuffer(12));
+  view.setUint16(0, AF_NETLINK, true);
+  view.setUint32(4, portId, true);
+  view.setUint32(8, groups, true);
+  return new Uint8Array(view.buffer);
 }
 
 /** Makes an attribute with its padding. */

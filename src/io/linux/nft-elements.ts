@@ -1,8 +1,15 @@
 import { close, write } from 'node:fs';
 import { promisify } from 'node:util';
 import { isIpv6, parseIp, writeIp16 } from '../../core/ip.ts';
-import { addressOf, check, EAGAIN, errno, readAt, SyscallError, socket } from './ffi.ts';
-import { attribute, attributeText, NETLINK_NETFILTER, nested } from './netlink.ts';
+import { addressOf, bind, check, EAGAIN, errno, readAt, SyscallError, socket } from './ffi.ts';
+import {
+  attribute,
+  attributeText,
+  NETLINK_NETFILTER,
+  nested,
+  netlinkAddress,
+  OWN_CHANGES_PORT_ID,
+} from './netlink.ts';
 import type { ElementChange } from './published-port-elements.ts';
 
 // linux/netlink.h, netfilter/nfnetlink.h, netfilter/nf_tables.h and sys/socket.h
@@ -51,6 +58,8 @@ export async function changeNftElements(
     'socket',
     WHAT,
   );
+  const address = netlinkAddress(OWN_CHANGES_PORT_ID);
+  bind(fd, address, address.length); // after a refusal the change's events count as another program's
   // Writing and closing can wait for a transaction of another program, so both run in the thread pool.
   try {
     await promisify(write)(fd, batch);

@@ -46,16 +46,19 @@ export class NftTable {
   /**
    * Changes elements of the table. A small change starts no process.
    *
+   * @param untouched - Other tables. The change gives no reason to compare those tables with the kernel again.
    * @throws {Error} if the kernel refuses; nothing changes then
    */
-  async change(changes: readonly ElementChange[]): Promise<void> {
+  async change(changes: readonly ElementChange[], untouched: readonly NftTable[]): Promise<void> {
     const before = this.#generation;
     this.#generation = undefined;
     const count = changes.reduce((sum, { elements }) => sum + elements.length, 0);
     if (count <= ELEMENTS_MAX) await changeNftElements(this.name, changes);
     else await this.#runFile(renderChanges(this.name, changes));
     const now = await readNftGeneration();
-    if (before !== undefined && now === before + 1) this.#generation = now;
+    if (before === undefined || now !== before + 1) return;
+    this.#generation = now;
+    for (const table of untouched) if (table.#generation === before) table.#generation = now;
   }
 
   /**

@@ -189,7 +189,7 @@ export class PublishedPortTable {
     if (this.#published === undefined) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
     try {
-      if (changes.length > 0) await this.#rules.change(changes);
+      if (changes.length > 0) await this.#rules.change(changes, [this.#timeouts]);
       this.#published = wanted;
       return true;
     } catch (error) {
