@@ -5,8 +5,8 @@ import type { MeshService } from '../routing-mesh/services.ts';
 import type { EndpointView, PlacedVtep, Touched } from './endpoint-view.ts';
 import { isSameService, meshService } from './mesh-services.ts';
 import {
+  DefinitionReader,
   NO_DEFINITIONS,
-  readDefinitions,
   type SetNetwork,
   type TableDefinitions,
   type TableSources,
@@ -30,6 +30,7 @@ export type PlaceVteps = (
 export class DesiredTables {
   readonly #view: EndpointView;
   readonly #place: PlaceVteps;
+  readonly #reader = new DefinitionReader();
   #definitions: TableDefinitions = NO_DEFINITIONS;
   /** Keys of each service's VIPs. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
@@ -57,18 +58,13 @@ export class DesiredTables {
    */
   define(sources: TableSources): void {
     const before = this.#definitions;
-    const after = readDefinitions(sources);
+    const after = this.#reader.read(sources);
     this.#definitions = after;
     this.#vipsOf = keysByService(after.vips.values());
-    this.#networksChanged = true;
-    for (const id of new Set([...before.networks.keys(), ...after.networks.keys()])) {
-      const [was, is] = [before.networks.get(id)?.vni, after.networks.get(id)?.vni];
-      if (was === is) continue;
-      for (const vni of [was, is]) if (vni !== undefined) this.#changedVnis.add(vni);
-      for (const service of this.#view.servicesOn(id)) this.#addVipsOf(service);
-    }
-    for (const key of new Set([...before.vips.keys(), ...after.vips.keys()])) {
-      if (!isSameVip(before.vips.get(key), after.vips.get(key))) this.#changedVips.add(key);
+    if (after.networks !== before.networks) this.#compareNetworks(before.networks, after.networks);
+    for (const key of before.vips.keys()) if (!after.vips.has(key)) this.#changedVips.add(key);
+    for (const vip of after.vips.values()) {
+      if (!isSameVip(before.vips.get(vip.key), vip)) this.#changedVips.add(vip.key);
     }
   }
 
@@ -86,6 +82,19 @@ export class DesiredTables {
     for (const key of this.#changedVips) this.#changeService(key, changes);
     this.#changedVips.clear();
     return changes.commands();
+  }
+
+  #compareNetworks(
+    before: TableDefinitions['networks'],
+    after: TableDefinitions['networks'],
+  ): void {
+    this.#networksChanged = true;
+    for (const id of new Set([...before.keys(), ...after.keys()])) {
+      const [was, is] = [before.get(id)?.vni, after.get(id)?.vni];
+      if (was === is) continue;
+      for (const vni of [was, is]) if (vni !== undefined) this.#changedVnis.add(vni);
+      for (const service of this.#view.servicesOn(id)) this.#addVipsOf(service);
+    }
   }
 
   #addVipsOf(serviceId: string): void {
@@ -217,12 +226,12 @@ function keysByService(vips: Iterable<VipDefinition>): Map<string, readonly stri
   return new Map([...groups].map(([id, group]) => [id, group.map(({ key }) => key)]));
 }
 
-function isSameVip(a: VipDefinition | undefined, b: VipDefinition | undefined): boolean {
+function isSameVip(a: VipDefinition | undefined, b: VipDefinition): boolean {
   return (
-    a?.serviceId === b?.serviceId &&
-    a?.gateway === b?.gateway &&
-    a?.networkId === b?.networkId &&
-    a?.taskId === b?.taskId
+    a?.serviceId === b.serviceId &&
+    a.gateway === b.gateway &&
+    a.networkId === b.networkId &&
+    a.taskId === b.taskId
   );
 }
 

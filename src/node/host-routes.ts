@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../core/capabilities.ts';
 import { formatIp } from '../core/ip.ts';
 import { IpCommand } from '../io/linux/ip-command.ts';
@@ -38,8 +39,8 @@ export class HostRoutes {
   readonly #log: Log;
   readonly #ip: IpCommand;
   readonly #host: HostInterface;
-  /** What was asked for last, if all of it was done. */
-  #done = '';
+  /** Networks of the last change, if that change was complete. */
+  #done: readonly NetworkAssignment[] | undefined;
   #wanted: WantedRoutes = { gateways: new Set(), routes: new Map(), rules: new Map() };
   #conflicts: readonly NetworkConflict[] = [];
   #gateways: readonly string[] = [];
@@ -67,14 +68,13 @@ export class HostRoutes {
    * @throws {SyscallError} if the kernel does not say what there is; single refusals are logged
    */
   async follow(networks: readonly NetworkAssignment[]): Promise<void> {
-    const asked = JSON.stringify(networks);
-    if (asked === this.#done) return;
+    if (isDeepStrictEqual(networks, this.#done)) return;
     const plan = planHostRoutes(networks, this.#host, await readRoutingState());
     this.#noteConflicts(plan.conflicts);
     this.#gateways = plan.gateways.map(formatIp);
     this.#wanted = plan.wanted;
     const isDone = await this.#apply(plan);
-    this.#done = isDone && plan.conflicts.length === 0 ? asked : '';
+    this.#done = isDone && plan.conflicts.length === 0 ? networks : undefined;
   }
 
   /**

@@ -54,10 +54,12 @@ export class Names {
   readonly #server: DnsServer;
   #sources: NamesSources = { networks: [], services: [] };
   #zones: Zones | undefined;
-  /** By id. */
-  #networks: ReadonlyMap<string, NetworkAssignment> = new Map();
   /** What the server was told of who is on several networks, by the text of the address. */
   #askers = new Map<string, readonly string[]>();
+  /** Inputs of the last change of the server's addresses. */
+  #listensFor:
+    | { readonly networks: NamesSources['networks']; readonly hasIpv6: boolean }
+    | undefined;
   #listens = '';
   #toldMs = Number.NEGATIVE_INFINITY;
   #takeBack: (() => void) | undefined;
@@ -89,9 +91,8 @@ export class Names {
   define(sources: NamesSources, hasIpv6: boolean): void {
     if (this.#isClosed) return;
     this.#sources = sources;
-    this.#networks = new Map(sources.networks.map((network) => [network.id, network]));
     if (this.#zones !== undefined) this.#defineZones(this.#zones);
-    this.#listen(hasIpv6);
+    this.#listen(sources.networks, hasIpv6);
     this.#prepareForTasks();
   }
 
@@ -119,8 +120,8 @@ export class Names {
   /** How it stands with each address. */
   listening(): readonly NameListen[] {
     return this.#server.listening().map((state) => {
-      const network =
-        state.scope.kind === 'host' ? undefined : this.#networks.get(state.scope.networkId)?.name;
+      const networkId = state.scope.kind === 'host' ? undefined : state.scope.networkId;
+      const network = this.#sources.networks.find(({ id }) => id === networkId)?.name;
       return { ...state, ...(network === undefined ? {} : { network }) };
     });
   }
@@ -180,9 +181,11 @@ export class Names {
     this.#askers = askers;
   }
 
-  #listen(hasIpv6: boolean): void {
+  #listen(networks: NamesSources['networks'], hasIpv6: boolean): void {
+    if (networks === this.#listensFor?.networks && hasIpv6 === this.#listensFor.hasIpv6) return;
+    this.#listensFor = { networks, hasIpv6 };
     const { stub } = this.#options;
-    const gateways = [...this.#networks.values()].flatMap(({ id, gateway, gateway6 }) => {
+    const gateways = networks.flatMap(({ id, gateway, gateway6 }) => {
       const texts = hasIpv6 && gateway6 !== undefined ? [gateway, gateway6] : [gateway];
       const scope = { kind: 'network', networkId: id } as const;
       return texts.map((text): DnsListen => ({ address: parseIp(text), port: DNS_PORT, scope }));

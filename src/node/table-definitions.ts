@@ -48,20 +48,49 @@ export interface TableDefinitions {
 /** Nothing at all. */
 export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
 
-/** @throws {RangeError} if an address or VNI is none */
-export function readDefinitions(sources: TableSources): TableDefinitions {
-  const { networks, services, taskPorts } = sources;
-  const byId = new Map(networks.map((network) => [network.id, network]));
-  const vips = [
-    ...services.flatMap((service) => [
+/** Networks as the manager has assigned them, and the definitions that follow from these networks. */
+interface ReadNetworks {
+  readonly assigned: readonly NetworkAssignment[];
+  readonly byId: ReadonlyMap<string, NetworkAssignment>;
+  readonly commands: ReadonlyMap<string, SetNetwork>;
+  /** VIPs of the services on these networks. */
+  readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
+}
+
+/** A reader of assignments. Unchanged assignments keep their identity, and so do their definitions. */
+export class DefinitionReader {
+  #networks: ReadNetworks = readNetworks([]);
+
+  /** Reads the definitions. @throws {RangeError} if an address or VNI is none */
+  read({ networks, services, taskPorts }: TableSources): TableDefinitions {
+    if (networks !== this.#networks.assigned) this.#networks = readNetworks(networks);
+    const vips = new Map<string, VipDefinition>();
+    for (const service of services) {
+      for (const vip of this.#vipsOf(service)) vips.set(vip.key, vip);
+    }
+    for (const port of taskPorts) {
+      for (const vip of taskPortVips(port, networks)) vips.set(vip.key, vip);
+    }
+    return { networks: this.#networks.commands, vips };
+  }
+
+  #vipsOf(service: ServiceAssignment): readonly VipDefinition[] {
+    const { assigned, byId, vips } = this.#networks;
+    const read = vips.get(service) ?? [
       ...internalVips(service, byId),
-      ...ingressVips(service, networks),
-    ]),
-    ...taskPorts.flatMap((port) => taskPortVips(port, networks)),
-  ];
+      ...ingressVips(service, assigned),
+    ];
+    vips.set(service, read);
+    return read;
+  }
+}
+
+function readNetworks(assigned: readonly NetworkAssignment[]): ReadNetworks {
   return {
-    networks: new Map(networks.map((network) => [network.id, setNetwork(network)])),
-    vips: new Map(vips.map((vip) => [vip.key, vip])),
+    assigned,
+    byId: new Map(assigned.map((network) => [network.id, network])),
+    commands: new Map(assigned.map((network) => [network.id, setNetwork(network)])),
+    vips: new WeakMap(),
   };
 }
 

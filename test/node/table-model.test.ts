@@ -16,7 +16,9 @@ const SELF = 'b';
 const NODES = ['a', SELF, 'c', 'd'];
 
 type Definition = Pick<TableSources, 'networks' | 'services'>;
-type Step = GossipStep | ({ readonly kind: 'define' } & Definition);
+type Step =
+  | GossipStep
+  | ({ readonly kind: 'define'; readonly kept: readonly (keyof Definition)[] } & Definition);
 
 const node = fc.constantFrom(...NODES);
 const garbage = fc.constantFrom<Json>(null, 'x', {}, { address: '10.0.1.300' });
@@ -87,9 +89,11 @@ const services = fc
       ),
     ),
   );
+/** Lists that a change of assignments leaves as they are. */
+const kept = fc.subarray<keyof Definition>(['networks', 'services']);
 const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 15, arbitrary: gossipSteps({ node, vtep, endpoint, garbage, endpointKeys }) },
-  { weight: 5, arbitrary: fc.record({ kind: fc.constant('define'), networks, services }) },
+  { weight: 5, arbitrary: fc.record({ kind: fc.constant('define'), networks, services, kept }) },
 );
 
 /** The slot of a VTEP: any number will do that follows from its address. */
@@ -132,8 +136,11 @@ test('after each change the tables are those of a rebuild, and the commands thos
       let applied: SlowTables = new Map();
       for (const [index, [one, isLooked]] of taken.entries()) {
         if (one.kind === 'define') {
-          defined = one;
-          tables.define({ ...one, taskPorts: [] });
+          defined = {
+            networks: (one.kept.includes('networks') ? defined : one).networks,
+            services: (one.kept.includes('services') ? defined : one).services,
+          };
+          tables.define({ ...defined, taskPorts: [] });
         } else {
           tellView(view, one, gossip.keysOf(one.node));
           gossip.take(one);
