@@ -140,6 +140,9 @@ export class DataPlane {
    */
   apply(commands: readonly DataPlaneCommand[]): Promise<void> {
     if (commands.length === 0) return Promise.resolve();
+    const only = this.#threads.length === 1 ? this.#threads[0] : undefined;
+    // The channel of a single thread keeps the order.
+    if (only !== undefined) return only.request({ kind: 'apply', commands }).then(() => {});
     const applied = this.#applied.then(() => this.#applyToAll(commands));
     this.#applied = applied.catch(() => {});
     return applied;

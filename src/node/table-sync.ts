@@ -36,10 +36,10 @@ export class TableSync {
    * Resolves when the tables are as they were desired at this moment, or newer. What the data plane refuses
    * is logged and left out: one entry must not keep all others from it.
    */
-  async sync(): Promise<void> {
+  sync(): Promise<void> {
     this.#isWanted = true;
     if (!this.#isRunning) this.#run = this.#applyWanted();
-    await this.#run;
+    return this.#run;
   }
 
   async #applyWanted(): Promise<void> {
@@ -47,26 +47,17 @@ export class TableSync {
     try {
       while (this.#isWanted) {
         this.#isWanted = false;
-        await this.#applyChanges(this.#changes());
+        const changes = this.#changes();
+        if (changes.length === 0) continue;
+        for (const batch of this.#dataPlane.isServing ? batches(changes) : [changes]) {
+          // To set and to remove twice does no harm.
+          await this.#dataPlane.apply(batch).catch(() => this.#applyEach(batch));
+        }
+        this.#log.debug({ changes: changes.length }, 'tables changed');
       }
     } finally {
       // In the same turn as the last look: who calls later would else wait for a run that is over.
       this.#isRunning = false;
-    }
-  }
-
-  async #applyChanges(changes: readonly DataPlaneCommand[]): Promise<void> {
-    if (changes.length === 0) return;
-    const parts = this.#dataPlane.isServing ? batches(changes) : [changes];
-    for (const part of parts) await this.#apply(part);
-    this.#log.debug({ changes: changes.length }, 'tables changed');
-  }
-
-  async #apply(batch: readonly DataPlaneCommand[]): Promise<void> {
-    try {
-      await this.#dataPlane.apply(batch);
-    } catch {
-      await this.#applyEach(batch); // to set and to remove twice does no harm
     }
   }
 
