@@ -8,6 +8,8 @@ import { isNewer, type RecordVersion } from './record-version.ts';
 const PEERS_MAX = 128;
 /** Maximum number of direct broadcasts in a summary interval. An epidemic packs further changes into fewer packets. */
 const BROADCASTS_MAX = 5;
+/** Interval after a lost ping in which changes are sent twice. A link with 1 % of loss loses a ping about every minute. */
+const LOSSY_MS = 300_000;
 
 /** Dependencies of a {@link DirectBroadcast}. */
 export interface DirectBroadcastParts {
@@ -16,6 +18,8 @@ export interface DirectBroadcastParts {
   readonly messageBytesMax: number;
   /** Lists the other live members that keep endpoint tables. */
   readonly peers: () => Iterable<PeerAddress>;
+  /** Returns the time at which a direct ping last went unanswered. */
+  readonly lossAtMs: () => number;
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
 }
 
@@ -28,8 +32,9 @@ interface Repeat {
 }
 
 /**
- * The broadcast of small changes in a small cluster: the owner sends each change to all members, twice.
- * A member handles two packets, where an epidemic costs it sixteen. Summaries repair the loss of both packets.
+ * The broadcast of small changes in a small cluster: the owner sends each change to all members.
+ * A member handles one packet, where an epidemic costs it sixteen. An owner that loses pings sends each change twice.
+ * Summaries repair the remaining loss.
  */
 export class DirectBroadcast {
   readonly #parts: DirectBroadcastParts;
@@ -47,7 +52,7 @@ export class DirectBroadcast {
 
   /** Sends the changes of this node's record after `since`. @returns false if they need an epidemic */
   offer(since: RecordVersion, nowMs: number): boolean {
-    const { table, tuning, messageBytesMax, peers, send } = this.#parts;
+    const { table, tuning, messageBytesMax, peers, lossAtMs, send } = this.#parts;
     if (this.#left === 0) return false;
     // The packet also repeats the previous change.
     const delta = table.deltaFor(since.node, this.#repeat?.since ?? since);
@@ -59,7 +64,8 @@ export class DirectBroadcast {
     if (message.length > messageBytesMax) return false;
     for (const member of members) send(member, [message]);
     this.#left--;
-    this.#repeat = { since, until: delta, message, atMs: nowMs + tuning.gossipIntervalMs };
+    const repeat = { since, until: delta, message, atMs: nowMs + tuning.gossipIntervalMs };
+    this.#repeat = nowMs - lossAtMs() < LOSSY_MS ? repeat : undefined;
     return true;
   }
 

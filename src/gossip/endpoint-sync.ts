@@ -45,6 +45,8 @@ export interface EndpointSyncParts {
   readonly isPeer: (peer: PeerAddress) => boolean;
   /** Live members that keep endpoint tables, this node not among them. */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
+  /** Returns the time at which a direct ping last went unanswered. */
+  readonly lossAtMs: () => number;
   /** Sends a user message by stream, for an answer. */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
 }

@@ -105,6 +105,7 @@ export class Gossip {
       tellOf: (to, node) => this.#swim.tellOf(to, node),
       isPeer: (peer) => this.#swim.isPeer(peer),
       peers: () => this.#peersWithTables(),
+      lossAtMs: () => this.#swim.lossAtMs,
       ask: (to, payload) => outbox.push({ kind: 'ask', to, bytes: encodeUserStream(payload) }),
     });
     // Summaries and probes share a wake-up.

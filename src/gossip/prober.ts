@@ -69,6 +69,7 @@ export class Prober {
   readonly #source: PingSource;
   #sequence: number;
   #probe: Probe | undefined;
+  #lossAtMs = Number.NEGATIVE_INFINITY;
   /** By the sequence of our ping. BOUNDED by {@link RELAYS_MAX}; each ends after a ping timeout. */
   readonly #relays = new Map<number, Relay>();
 
@@ -82,6 +83,11 @@ export class Prober {
   /** Whether a probe is under way; another one must wait for its end. */
   get busy(): boolean {
     return this.#probe !== undefined;
+  }
+
+  /** Time at which a direct ping last went unanswered. */
+  get lossAtMs(): number {
+    return this.#lossAtMs;
   }
 
   /** Starts to probe the next member of the ring, if there is one. */
@@ -171,6 +177,7 @@ export class Prober {
 
   #goIndirect(probe: Probe, nowMs: number): ProbeAction[] {
     probe.phase = 'indirect';
+    this.#lossAtMs = nowMs;
     const { tuning, table, self } = this.#parts;
     const { target, sequence } = probe;
     const helpers = table.pick(

@@ -104,6 +104,11 @@ export class Swim {
     return this.#probeTurn.nextMs;
   }
 
+  /** Time at which a direct ping last went unanswered. */
+  get lossAtMs(): number {
+    return this.#prober.lossAtMs;
+  }
+
   /** True while news of members waits for transmission. */
   get hasRumours(): boolean {
     return this.#queue.size > 0;

@@ -15,6 +15,24 @@ function idleCluster(count: number): GossipSim {
   return sim;
 }
 
+/** Makes an idle cluster whose members have each lost a ping. */
+function lossyCluster(count: number): GossipSim {
+  const sim = idleCluster(count);
+  sim.loss = 1;
+  sim.run(1_000);
+  sim.loss = 0;
+  sim.run(30_000);
+  return sim;
+}
+
+/** Counts the packets that each member gets for one change, beside the three of an idle second. */
+function packetsOfChange(sim: GossipSim, value: number): number {
+  const before = sim.packets;
+  change(sim, value);
+  sim.run(1_000);
+  return Math.round((sim.packets - before) / sim.running().length) - 3;
+}
+
 function exchanges(effects: readonly Effect[]): readonly string[] {
   return effects.flatMap((effect) => (effect.kind === 'pushPull' ? effect.to.address : []));
 }
@@ -89,15 +107,33 @@ test('a planned rest counts in full, and a stall does not', async (t) => {
 });
 
 for (const count of [20, 60]) {
-  test(`a change costs each of ${count} members two packets`, async (t) => {
+  test(`a change costs each of ${count} members one packet`, async (t) => {
     const sim = idleCluster(count);
-    const before = sim.packets;
-    change(sim, 1);
-    sim.run(1_000);
+    t.equal(packetsOfChange(sim, 1), 1);
     t.ok(sim.converged());
-    t.equal(Math.round((sim.packets - before) / count), 3 + 2);
   });
 }
+
+test('an owner sends its changes twice for five minutes after a lost ping', async (t) => {
+  const sim = lossyCluster(20);
+  t.equal(packetsOfChange(sim, 1), 2);
+  sim.run(260_000);
+  t.equal(packetsOfChange(sim, 2), 2);
+  sim.run(10_000);
+  t.equal(packetsOfChange(sim, 3), 1);
+  t.ok(sim.converged());
+});
+
+test('a member that misses a change has the change after its next summary', async (t) => {
+  const sim = idleCluster(20);
+  sim.partition((from, to) => from === 'n0' && to === 'n5');
+  change(sim, 1);
+  sim.run(6);
+  sim.heal();
+  t.not(sim.visible('n5'), sim.visible('n0'));
+  sim.run(1_020);
+  t.equal(sim.visible('n5'), sim.visible('n0'));
+});
 
 test('a change reaches a member that its owner cannot reach', async (t) => {
   const sim = idleCluster(20);
@@ -108,7 +144,7 @@ test('a change reaches a member that its owner cannot reach', async (t) => {
 });
 
 test('the repeat and the next change each make up for a lost packet', async (t) => {
-  const sim = idleCluster(20);
+  const sim = lossyCluster(20);
   for (const [index, makeUp] of [() => sim.run(200), () => change(sim, 9)].entries()) {
     sim.loss = 1;
     change(sim, index);
@@ -120,7 +156,7 @@ test('the repeat and the next change each make up for a lost packet', async (t) 
 });
 
 test('a change that all members have confirmed is not repeated', async (t) => {
-  const sim = idleCluster(20);
+  const sim = lossyCluster(20);
   const before = sim.packets;
   change(sim, 1);
   sim.run(6); // a question that overtakes the change causes a fetch
@@ -131,7 +167,7 @@ test('a change that all members have confirmed is not repeated', async (t) => {
 });
 
 test('the confirmation of an earlier change cancels no repeat', async (t) => {
-  const sim = idleCluster(20);
+  const sim = lossyCluster(20);
   change(sim, 1);
   sim.askConfirmation('n0');
   sim.loss = 1;

@@ -55,6 +55,7 @@ class Node {
         }
       },
       peers: () => [],
+      lossAtMs: () => 0,
       tellOf: () => {},
       isPeer: () => true,
       ask: (to, payload) => post({ kind: 'ask', ...peer(to), payload }),

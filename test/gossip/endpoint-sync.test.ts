@@ -31,6 +31,7 @@ function newSync(name: string) {
       largest = Math.max(largest, ...messages.map(({ length }) => length));
     },
     peers: () => [],
+    lossAtMs: () => 0,
     tellOf: (_to, node) => told.push(node),
     isPeer: () => true,
     ask: (to, payload) => {

@@ -35,6 +35,7 @@ function newSync(name: string, known: readonly PeerAddress[] = [PEER]) {
     hasten: () => {},
     send: (_to, messages) => sent.push(...messages),
     peers: () => [],
+    lossAtMs: () => 0,
     tellOf: () => {},
     isPeer: ({ address }) => known.some((peer) => peer.address === address),
     ask: (_to, payload) => asked.push(payload),
