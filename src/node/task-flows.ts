@@ -85,7 +85,7 @@ export class TaskFlows {
   async end(task: TaskAssignment): Promise<void> {
     const { log, dataPlane, signal, processDirectory } = this.#deps;
     this.#following.get(task.id)?.abort(); // it must not be announced as active any more
-    await this.#draining.drain(task);
+    if (this.#isBalanced(task)) await this.#draining.drain(task);
     // An answer of the packet threads shows that they have read what had come before.
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
@@ -97,6 +97,11 @@ export class TaskFlows {
       signal,
     });
     if (left > 0) log.info({ taskId: task.id, left }, 'a task is stopped in use');
+  }
+
+  /** Says if a VIP, a name or a host port can lead new flows to a task. A removed service has no VIP and no name. */
+  #isBalanced({ serviceId, hostPorts = [] }: TaskAssignment): boolean {
+    return hostPorts.length > 0 || this.#deps.known.service(serviceId) !== undefined;
   }
 
   /** TCP ports of a task that clients come to by published ports. */
