@@ -23,6 +23,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
   --nodes N           cluster: number of agents (60)
   --joins N           cluster: number of hosts that join at a time (all)
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
+  --with-tasks        cluster: each node also runs a task of a service that does not change
   --checkout DIR      cluster: measures the program of another checkout
   --json              a line of JSON per row, as soon as it is there
   --markdown          a table for a document, with the command and the machine
@@ -60,6 +61,7 @@ const options: BenchOptions = {
   nodes: positive('--nodes', values.nodes),
   joins: positive('--joins', values.joins ?? values.nodes),
   durationSeconds: positive('--duration', values.duration),
+  withTasks: values['with-tasks'],
   checkout: values.checkout,
   ...(threads && { packetThreads: positive('--packet-threads', threads) }),
   only: list('--only', values.only, area.rows({ longSeconds })),
@@ -92,6 +94,7 @@ function parse() {
         nodes: { type: 'string', default: '60' },
         joins: { type: 'string' },
         duration: { type: 'string', default: '600' },
+        'with-tasks': { type: 'boolean', default: false },
         checkout: { type: 'string' },
         json: { type: 'boolean', default: false },
         markdown: { type: 'boolean', default: false },

@@ -2,7 +2,7 @@ import type { HttpClient } from '../src/io/http-client.ts';
 
 /** Overlay network of the services. */
 export const NETWORK = 'bench';
-/** Host that runs all tasks. The other workers have no part in a change. */
+/** Host that runs the tasks of the changing service. The other workers have no part in a change. */
 export const TASK_HOST = 'host2';
 const SERVICE = 'changing';
 const PORT = 8080;
@@ -25,6 +25,19 @@ export const SERVICE_CHANGES: readonly ServiceChange[] = [
   { name: 'create-port', tasks: 1, make: (api) => create(api, published(spec(1, 'first'))) },
   { name: 'remove-port', tasks: 0, make: remove },
 ];
+
+/** Creates a service that never changes, with one task on each node, on the network of the changing service. */
+export async function createSteadyService(api: HttpClient): Promise<void> {
+  await create(api, {
+    Name: 'steady',
+    Labels: { 'weft.runtime': 'process' },
+    TaskTemplate: {
+      ContainerSpec: { Image: 'none', Command: ['sleep', 'infinity'] },
+      Networks: [{ Target: NETWORK }],
+    },
+    Mode: { Global: {} },
+  });
+}
 
 /** Counts the tasks that run. */
 export async function runningTasks(api: HttpClient): Promise<number> {

@@ -1,7 +1,12 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Cluster } from '../test/support/cluster.ts';
 import { Lab } from '../test/support/lab.ts';
-import { runningTasks, SERVICE_CHANGES, TASK_HOST } from './cluster-changes.ts';
+import {
+  createSteadyService,
+  runningTasks,
+  SERVICE_CHANGES,
+  TASK_HOST,
+} from './cluster-changes.ts';
 import { joinAll, nodesNotReady, startAgents } from './cluster-lab.ts';
 import { buildCheckout } from './package.ts';
 import { cpuMs, megabytes, wakeUps, wakeUpsSince } from './process-usage.ts';
@@ -34,7 +39,7 @@ const GOALS = new Map<string, readonly [unit: string, limit: number]>([
 
 type Complain = (text: string, isFailure: boolean) => void;
 
-/** Usage during a period. The figures of workers are means over the workers without tasks. */
+/** Usage during a period. The figures of workers are means over the uninvolved workers. */
 interface Usage {
   readonly elapsedMs: number;
   /** CPU time divided by elapsed time. */
@@ -79,13 +84,15 @@ export async function* benchCluster(
 
 async function* figures(
   cluster: Cluster,
-  { joins, durationSeconds, longSeconds, only }: BenchOptions,
+  { joins, durationSeconds, longSeconds, only, withTasks }: BenchOptions,
   complain: Complain,
 ): AsyncGenerator<readonly [name: string, value: number]> {
   const { manager } = cluster;
   yield ['join', await joinAll(cluster, joins)];
   if (only?.every((name) => name === 'join')) return;
   manager.log = ''; // nodes count as not ready from here on
+  const steadyTasks = withTasks ? cluster.agents.length : 0;
+  if (withTasks) await createSteadyService(manager.api);
   await delay(SETTLE_MS);
   const before = await usageDuring(cluster, () => delay(longSeconds * 1_000));
   const notReady = new Set<string>();
@@ -96,7 +103,7 @@ async function* figures(
       const half = (): Promise<void> => delay(CHANGE_INTERVAL_MS / 2);
       const busy = await usageDuring(cluster, () => Promise.all([make(manager.api), half()]));
       changes.push({ name, busy, rest: await usageDuring(cluster, half) });
-      const running = await runningTasks(manager.api);
+      const running = (await runningTasks(manager.api)) - steadyTasks;
       if (running !== tasks)
         complain(`${running} tasks run after ${name}: expected ${tasks}`, true);
       for (const id of await nodesNotReady(manager)) notReady.add(id);
@@ -141,7 +148,7 @@ async function usageDuring(cluster: Cluster, period: () => Promise<unknown>): Pr
   };
 }
 
-/** Lists the process ids of the workers that never run a task. */
+/** Lists the process ids of the workers that never run a task of the changing service. */
 function uninvolved({ agents, manager }: Cluster): readonly number[] {
   return agents
     .filter((agent) => agent !== manager && agent.host.name !== TASK_HOST)

@@ -15,6 +15,8 @@ export interface BenchOptions {
   readonly joins: number;
   /** Period of service changes in the cluster bench. */
   readonly durationSeconds: number;
+  /** True if each node of the cluster bench runs a task of a service that does not change. */
+  readonly withTasks: boolean;
   /** Root of the checkout that the cluster bench measures; undefined for this checkout. */
   readonly checkout: string | undefined;
   /** Packet threads of each agent; absent: as many as an agent chooses itself. */
