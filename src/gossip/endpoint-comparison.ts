@@ -73,6 +73,8 @@ export class EndpointComparison {
   #mismatches = 0;
   /** Summary intervals since the last difference. */
   #equalRounds = 0;
+  /** True if the last difference came less than {@link EQUAL_ROUNDS_MIN} intervals after another one. */
+  #isRecurring = true;
 
   constructor(parts: ComparisonParts) {
     this.#parts = parts;
@@ -83,9 +85,9 @@ export class EndpointComparison {
     return this.#mismatches;
   }
 
-  /** True if the recent comparisons have found no difference. */
+  /** True unless the recent comparisons have found differences. A single one is mostly a change under way. */
   get isInSync(): boolean {
-    return this.#equalRounds >= EQUAL_ROUNDS_MIN;
+    return !this.#isRecurring || this.#equalRounds >= EQUAL_ROUNDS_MIN;
   }
 
   /** Sends the summary of all records to `peers`; others may be answered anew from now on. */
@@ -100,6 +102,7 @@ export class EndpointComparison {
   /** Answers what another node says of its table, if it differs. */
   receive(message: ComparisonMessage, from: PeerAddress, nowMs: number): void {
     if (message.kind === 'summary' && message.summary === this.#parts.table.summary()) return;
+    if (this.#equalRounds > 0) this.#isRecurring = this.#equalRounds < EQUAL_ROUNDS_MIN;
     this.#equalRounds = 0;
     if (!this.#mayAnswer()) return;
     switch (message.kind) {

@@ -135,6 +135,19 @@ test('a member that misses a change has the change after its next summary', asyn
   t.equal(sim.visible('n5'), sim.visible('n0'));
 });
 
+test('a single difference of summaries causes no further summaries', async (t) => {
+  const sim = idleCluster(20);
+  sim.partition((from, to) => from === 'n0' && to === 'n5');
+  change(sim, 1);
+  sim.run(6);
+  sim.heal();
+  sim.run(2_000);
+  t.ok(sim.converged());
+  const before = sim.packets;
+  sim.run(2_000);
+  t.equal(sim.packets - before, 20 * 3 * 2);
+});
+
 test('a change reaches a member that its owner cannot reach', async (t) => {
   const sim = idleCluster(20);
   sim.partition((from, to) => from === 'n0' && to === 'n5');
