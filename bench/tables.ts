@@ -101,6 +101,7 @@ interface Figures {
 interface Plane {
   readonly isServing: true;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
+  readonly notify: (commands: readonly DataPlaneCommand[]) => void;
   readonly longestMs: () => number;
 }
 
@@ -126,7 +127,8 @@ async function onDataPlane(measured: (plane: Plane) => Promise<Figures>): Promis
     longestMs = Math.max(longestMs, performance.now() - startMs);
   };
   try {
-    return await measured({ isServing: true, apply, longestMs: () => longestMs });
+    const notify: Plane['notify'] = (commands) => dataPlane.notify(commands);
+    return await measured({ isServing: true, apply, notify, longestMs: () => longestMs });
   } finally {
     await dataPlane.close();
     rmSync(directory, { recursive: true });

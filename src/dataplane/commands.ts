@@ -151,6 +151,12 @@ export type DataPlaneRequest =
   | { readonly sequence: number; readonly kind: 'serve' }
   | { readonly sequence: number; readonly kind: 'stop' };
 
+/** Commands that a packet thread applies together, without an answer. A refused command keeps no other one back. */
+export interface DataPlaneNotice {
+  readonly kind: 'notice';
+  readonly commands: readonly DataPlaneCommand[];
+}
+
 /** Gauges of the data plane. */
 export interface DataPlaneStatus {
   readonly ports: number;
@@ -173,6 +179,8 @@ export interface ThreadStatus extends Omit<DataPlaneStatus, 'offloads'> {
 export type DataPlaneEvent =
   | { readonly kind: 'done'; readonly sequence: number; readonly status?: ThreadStatus }
   | { readonly kind: 'refused'; readonly sequence: number; readonly message: string }
+  /** A command of a {@link DataPlaneNotice} was refused. */
+  | { readonly kind: 'noticeRefused'; readonly message: string }
   /** The TAP behind a port is gone, for instance because its namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
   | PathEvent

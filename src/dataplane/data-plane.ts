@@ -48,6 +48,8 @@ export interface DataPlaneOptions {
   readonly onPath: (event: PathEvent) => void;
   /** Told what a packet thread says about encrypted channels. */
   readonly onSecureEvent: (event: SecureEvent) => void;
+  /** Handler of a command of {@link DataPlane.notify} that a packet thread has refused. */
+  readonly onNoticeRefused?: (message: string) => void;
   /** Told when a packet thread has died: a bug, after which nothing works. */
   readonly onFailure: (error: Error) => void;
 }
@@ -73,6 +75,8 @@ export class DataPlane {
   #nextCapture = 1;
   /** Changes of tables are made one after the other, so that all threads see them in one order. */
   #applied: Promise<void> = Promise.resolve();
+  /** True if commands have gone out without an answer since the last {@link apply}. */
+  #hasNotices = false;
   #started = false;
   #isServing: boolean;
   #closed = false;
@@ -139,13 +143,22 @@ export class DataPlane {
    * @throws {Error} if a command names something that does not exist; those before it are in effect
    */
   apply(commands: readonly DataPlaneCommand[]): Promise<void> {
-    if (commands.length === 0) return Promise.resolve();
-    const only = this.#threads.length === 1 ? this.#threads[0] : undefined;
-    // The channel of a single thread keeps the order.
-    if (only !== undefined) return only.request({ kind: 'apply', commands }).then(() => {});
+    if (commands.length === 0 && !this.#hasNotices) return this.#applied;
+    this.#hasNotices = false;
     const applied = this.#applied.then(() => this.#applyToAll(commands));
     this.#applied = applied.catch(() => {});
     return applied;
+  }
+
+  /**
+   * Changes tables without an answer of the packet threads, which saves the control thread a wake-up. The commands
+   * are in effect when a later {@link apply} resolves, be that one without commands.
+   */
+  notify(commands: readonly DataPlaneCommand[]): void {
+    this.#hasNotices = true;
+    this.#applied = this.#applied.then(() => {
+      for (const thread of this.#threads) thread.notify({ kind: 'notice', commands });
+    });
   }
 
   /** Whether packets are taken: until then it does not matter how long a change takes. */
@@ -199,13 +212,19 @@ export class DataPlane {
 
   /** The first thread makes the tables that all share, so it goes ahead. */
   async #begin(shared: SharedData): Promise<void> {
-    const { sockets, onPortGone, onPath, onSecureEvent } = this.#options;
+    const {
+      sockets,
+      onPortGone,
+      onPath,
+      onSecureEvent,
+      onNoticeRefused = () => {},
+    } = this.#options;
     const onFailure = (error: Error): void => {
       const isFirst = !this.#hasFailed;
       this.#hasFailed = true;
       if (this.#started && isFirst) this.#options.onFailure(error);
     };
-    const events = { onPortGone, onPath, onSecureEvent, onFailure };
+    const events = { onPortGone, onPath, onSecureEvent, onNoticeRefused, onFailure };
     for (const [index, thread] of this.#threads.entries()) {
       const place = { index, count: sockets.length };
       thread.start(events, { ...shared, place, socket: sockets[index] ?? -1 });

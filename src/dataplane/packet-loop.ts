@@ -17,6 +17,7 @@ import { CaptureTaps, CROSSING_PORT_IN } from './capture-taps.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
+  DataPlaneNotice,
   DataPlaneRequest,
   DataPlaneWorkerData,
   ThreadPlace,
@@ -351,7 +352,19 @@ export class PacketLoop {
     for (;;) {
       const received = receiveMessageOnPort(this.#channel);
       if (received === undefined) return;
-      this.#handle(received.message as DataPlaneRequest);
+      const message = received.message as DataPlaneRequest | DataPlaneNotice;
+      if (message.kind === 'notice') this.#mesh.together(() => this.#applyEach(message.commands));
+      else this.#handle(message);
+    }
+  }
+
+  #applyEach(commands: readonly DataPlaneCommand[]): void {
+    for (const command of commands) {
+      try {
+        this.#apply([command]);
+      } catch (error) {
+        this.#post({ kind: 'noticeRefused', message: String(error) });
+      }
     }
   }
 

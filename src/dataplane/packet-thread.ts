@@ -3,6 +3,7 @@ import { WakeUp } from '../io/linux/epoll.ts';
 import { workerUrl } from '../io/worker-url.ts';
 import type {
   DataPlaneEvent,
+  DataPlaneNotice,
   DataPlaneRequest,
   DataPlaneWorkerData,
   PathEvent,
@@ -27,6 +28,7 @@ export interface PacketThreadEvents {
   readonly onPortGone: (portId: number) => void;
   readonly onPath: (event: PathEvent) => void;
   readonly onSecureEvent: (event: SecureEvent) => void;
+  readonly onNoticeRefused: (message: string) => void;
   /** The thread has died: a bug, after which it does nothing. */
   readonly onFailure: (error: Error) => void;
 }
@@ -76,6 +78,13 @@ export class PacketThread {
     });
   }
 
+  /** Sends commands without a request for an answer, once the thread was started. */
+  notify(notice: DataPlaneNotice): void {
+    if (this.#hasEnded || this.#failure !== undefined) return;
+    this.#channel.port1.postMessage(notice);
+    this.#wakeUp.signal();
+  }
+
   /** Ends a thread that was not started; does nothing to one that was. */
   async close(): Promise<void> {
     if (this.#events === undefined) await this.stop();
@@ -99,6 +108,10 @@ export class PacketThread {
   #receive(event: DataPlaneEvent, events: PacketThreadEvents): void {
     if (event.kind === 'portGone') {
       events.onPortGone(event.id);
+      return;
+    }
+    if (event.kind === 'noticeRefused') {
+      events.onNoticeRefused(event.message);
       return;
     }
     if (event.kind === 'probeReply' || event.kind === 'pathTooBig') {

@@ -69,6 +69,13 @@ export class NodeTables {
     await this.apply();
   }
 
+  /** Passes the nodes' announcements on to the packet threads, for a caller that does not depend on their effect. */
+  follow(): Promise<void> {
+    const { view, applyTimes } = this.#deps.peers;
+    if (this.#followedVteps !== view.vtepsVersion) return this.apply();
+    return applyTimes.during(() => this.#sync.send());
+  }
+
   /**
    * Resolves when the packet threads go by what the nodes announce now. A path is probed as soon as they know
    * its VTEP.

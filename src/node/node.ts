@@ -462,7 +462,7 @@ export class Node {
     if (this.#isClosed) return;
     this.#tasks.viewChanged();
     this.names?.viewChanged();
-    this.#tables.apply().catch((error: unknown) => this.#failed(error, 'tables'));
+    this.#tables.follow().catch((error: unknown) => this.#failed(error, 'tables'));
   }
 
   #connected(manager: string | undefined): void {

@@ -7,12 +7,15 @@ const BATCH_COST_MAX = 1_000;
 /** What a service costs apart from its backends: its Maglev table. */
 const SERVICE_COST = 200;
 
+/** The part of the data plane that takes changes of tables. */
+type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
+
 /**
  * Keeps the data plane's tables as they are desired. Changes that come while others are applied are
  * gathered into one step, and a step of many changes is made in batches between which packets are served.
  */
 export class TableSync {
-  readonly #dataPlane: Pick<DataPlane, 'apply' | 'isServing'>;
+  readonly #dataPlane: SyncedPlane;
   readonly #log: Log;
   readonly #changes: () => readonly DataPlaneCommand[];
   /** The newest run, which may have ended. */
@@ -20,13 +23,11 @@ export class TableSync {
   /** Whether that run looks once more at what is wanted before it ends. */
   #isRunning = false;
   #isWanted = false;
+  /** Cost of the commands that have gone out since the packet threads last answered. */
+  #unansweredCost = 0;
 
   /** @param changes - What has become different since its last call, in the order to apply it. */
-  constructor(
-    dataPlane: Pick<DataPlane, 'apply' | 'isServing'>,
-    log: Log,
-    changes: () => readonly DataPlaneCommand[],
-  ) {
+  constructor(dataPlane: SyncedPlane, log: Log, changes: () => readonly DataPlaneCommand[]) {
     this.#dataPlane = dataPlane;
     this.#log = log;
     this.#changes = changes;
@@ -36,29 +37,52 @@ export class TableSync {
    * Resolves when the tables are as they were desired at this moment, or newer. What the data plane refuses
    * is logged and left out: one entry must not keep all others from it.
    */
-  sync(): Promise<void> {
-    this.#isWanted = true;
-    if (!this.#isRunning) this.#run = this.#applyWanted();
-    return this.#run;
+  async sync(): Promise<void> {
+    if (this.#isRunning) this.#isWanted = true;
+    else this.#run = this.#applyWanted(this.#changes());
+    await this.#run;
   }
 
-  async #applyWanted(): Promise<void> {
+  /**
+   * Resolves when the packet threads have got the changes, maybe before the changes are in effect. Changes that
+   * together cost less than one batch need no answer.
+   */
+  async send(): Promise<void> {
+    if (this.#isRunning) return await this.sync();
+    const changes = this.#changes();
+    const cost = changes.reduce((sum, change) => sum + costOf(change), this.#unansweredCost);
+    if (cost > BATCH_COST_MAX) {
+      this.#run = this.#applyWanted(changes);
+      await this.#run;
+    } else if (changes.length > 0) {
+      this.#unansweredCost = cost;
+      this.#dataPlane.notify(changes);
+    }
+  }
+
+  async #applyWanted(first: readonly DataPlaneCommand[]): Promise<void> {
     this.#isRunning = true;
     try {
+      await this.#applyChanges(first);
       while (this.#isWanted) {
         this.#isWanted = false;
-        const changes = this.#changes();
-        if (changes.length === 0) continue;
-        for (const batch of this.#dataPlane.isServing ? batches(changes) : [changes]) {
-          // To set and to remove twice does no harm.
-          await this.#dataPlane.apply(batch).catch(() => this.#applyEach(batch));
-        }
-        this.#log.debug({ changes: changes.length }, 'tables changed');
+        await this.#applyChanges(this.#changes());
       }
     } finally {
       // In the same turn as the last look: who calls later would else wait for a run that is over.
       this.#isRunning = false;
     }
+  }
+
+  async #applyChanges(changes: readonly DataPlaneCommand[]): Promise<void> {
+    if (changes.length === 0 && this.#unansweredCost === 0) return;
+    this.#unansweredCost = 0;
+    const isCut = this.#dataPlane.isServing && changes.length > 0;
+    for (const batch of isCut ? batches(changes) : [changes]) {
+      // To set and to remove twice does no harm.
+      await this.#dataPlane.apply(batch).catch(() => this.#applyEach(batch));
+    }
+    this.#log.debug({ changes: changes.length }, 'tables changed');
   }
 
   async #applyEach(batch: readonly DataPlaneCommand[]): Promise<void> {

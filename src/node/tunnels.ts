@@ -101,6 +101,8 @@ export class Tunnels {
         ...{ vtepAddress, held: true, flowFile, linkMtuBytes, udpSegmentation },
         ...{ onFailure, onPortGone },
         sockets: underlaySockets(keeper, vtepAddress, identity.dataPathPort, packetThreads),
+        onNoticeRefused: (error) =>
+          deps.log.error({ error }, 'the data plane refused table entries'),
         onPath: (event) => tunnels?.paths.hear(event),
         onSecureEvent: (event) => tunnels?.encryption.receive(event),
       },

@@ -41,6 +41,10 @@ class Plane {
   readonly isServing = true;
   readonly #held = new Map<string, string>();
 
+  notify(commands: readonly DataPlaneCommand[]): void {
+    void this.apply(commands);
+  }
+
   async apply(commands: readonly DataPlaneCommand[]): Promise<void> {
     await undefined;
     for (const command of commands) {

@@ -24,6 +24,7 @@ function service(backends: number): DataPlaneCommand {
 /** A data plane that refuses some commands, and answers when the test says so. */
 class Plane {
   readonly batches: number[][] = [];
+  readonly notices: (readonly DataPlaneCommand[])[] = [];
   readonly held: number[] = [];
   readonly #refused: ReadonlySet<number>;
   #answer: (() => void) | undefined;
@@ -44,6 +45,10 @@ class Plane {
     }
   }
 
+  notify(commands: readonly DataPlaneCommand[]): void {
+    this.notices.push(commands);
+  }
+
   isQuick = true;
   isServing = true;
 
@@ -53,6 +58,29 @@ class Plane {
     this.#answer?.();
   }
 }
+
+test('small changes need no answer, until a caller waits for their effect', async (t) => {
+  const plane = new Plane();
+  const next = [1];
+  const sync = new TableSync(plane, SILENT_LOG, () => next.splice(0).map(removal));
+  await sync.send();
+  await sync.send();
+  t.same([plane.notices.map(vnis), plane.batches], [[[1]], []]);
+  await sync.sync();
+  await sync.sync();
+  t.same(plane.batches, [[]], 'one answer confirms the earlier changes');
+});
+
+test('changes without an answer cost a packet thread one batch at most', async (t) => {
+  const plane = new Plane();
+  plane.isQuick = false;
+  const sync = new TableSync(plane, SILENT_LOG, () => [service(100)]);
+  const sent = Array.from({ length: 20 }, () => sync.send());
+  t.same([plane.notices.length, plane.batches.length], [3, 1]);
+  plane.answer();
+  await Promise.all(sent);
+  t.same([plane.notices.length, plane.batches.length], [3, 2], 'the others make one step');
+});
 
 test('changes that come while others are applied make one step', async (t) => {
   const plane = new Plane();
