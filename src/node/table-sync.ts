@@ -4,7 +4,7 @@ import type { DataPlane } from '../dataplane/data-plane.ts';
 
 /** What one batch may cost a packet thread, which forwards nothing meanwhile, in endpoints. */
 const BATCH_COST_MAX = 1_000;
-/** What a service costs apart from its backends: its Maglev table. */
+/** Cost of a service apart from its backends: a scan of the flow table, and a Maglev table at the next flow. */
 const SERVICE_COST = 200;
 
 /** The part of the data plane that takes changes of tables. */

@@ -33,6 +33,35 @@ interface Walk {
   credit: number;
 }
 
+/** The Maglev table of some backends. The first lookup builds the table: most nodes send no flow to most services. */
+export class MaglevTable {
+  readonly #backends: readonly MaglevBackend[];
+  #slots: Uint16Array | undefined;
+
+  /** @param backends - As for {@link buildMaglevTable}. */
+  constructor(backends: readonly MaglevBackend[]) {
+    this.#backends = backends;
+  }
+
+  /** Says if `backends` lead to the same table. */
+  isFor(backends: readonly MaglevBackend[]): boolean {
+    const own = this.#backends;
+    return (
+      own.length === backends.length &&
+      own.every(({ id, weight }, at) => id === backends[at]?.id && weight === backends[at].weight)
+    );
+  }
+
+  /** Returns the index of the backend for a 32-bit hash. Only the first call allocates. */
+  lookUp(hash: number): number {
+    if (this.#slots === undefined) {
+      this.#slots = new Uint16Array(MAGLEV_SLOTS);
+      buildMaglevTable(this.#backends, this.#slots);
+    }
+    return this.#slots[(hash >>> 0) % MAGLEV_SLOTS] ?? 0;
+  }
+}
+
 /**
  * Shares `table` between backends in proportion to weight; when one leaves, few other slots move.
  * Every backend takes the next free slot of its own permutation in turn; a lighter one sits out rounds

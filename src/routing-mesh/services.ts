@@ -2,7 +2,7 @@ import { AddressMap } from '../core/address-map.ts';
 import { AddressWords } from '../core/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/ip.ts';
 import { isInRanges, type PortRange } from '../core/port-ranges.ts';
-import { buildMaglevTable, MAGLEV_NONE, MAGLEV_SLOTS, type MaglevBackend } from './maglev.ts';
+import { MAGLEV_NONE, MaglevTable } from './maglev.ts';
 
 /** One endpoint behind a VIP. */
 export interface MeshBackend {
@@ -44,8 +44,6 @@ export interface BackendStatus extends MeshBackend {
 
 /** Indexes of backends are 16 bits wide, and one value means "none". */
 const BACKENDS_MAX = MAGLEV_NONE;
-/** Table of the services that have no choice: one backend at most takes new flows. */
-const NO_TABLE = new Uint16Array(0);
 
 /** One service with its lookup table. */
 export class Service {
@@ -59,7 +57,7 @@ export class Service {
   /** Indexes of the backends that take new flows. */
   readonly #eligible: Uint16Array;
   /** Maglev table of positions in `#eligible`. Other backends come and go without changing the table. */
-  readonly #table: Uint16Array;
+  readonly #table: MaglevTable;
   readonly #newFlows: Float64Array;
   /** Closed ports of each backend; empty if no backend has any. */
   readonly #closedPorts: readonly (readonly PortRange[])[];
@@ -67,8 +65,8 @@ export class Service {
   readonly #targets: readonly BackendTarget[];
 
   /**
-   * @param previous - The service that this one replaces, and whose table it takes: its counters go on.
-   * @param sibling - A service that has not been replaced. Its table is copied if the same backends take new flows.
+   * @param previous - The service that this one replaces. Its counters go on.
+   * @param sibling - Another service. Services in which the same backends take new flows share a table.
    * @throws {RangeError} naming the backend or gateway that is wrong
    */
   constructor(spec: MeshService, previous: Service | undefined, sibling?: Service) {
@@ -81,7 +79,9 @@ export class Service {
     this.#eligible = Uint16Array.from(
       this.backends.flatMap((backend, index) => (isEligible(backend) ? index : [])),
     );
-    this.#table = this.#eligible.length > 1 ? this.#makeTable(previous, sibling) : NO_TABLE;
+    const eligible = this.backends.filter(isEligible);
+    const tables = [previous, sibling].map((other) => (other === undefined ? other : other.#table));
+    this.#table = tables.find((table) => table?.isFor(eligible)) ?? new MaglevTable(eligible);
     const counts = new Map(previous?.status().map(({ id, newFlows }) => [id, newFlows]));
     this.#newFlows = Float64Array.from(this.backends, ({ id }) => counts.get(id) ?? 0);
     const closed = this.backends.map(({ closedPorts = [] }) => closedPorts);
@@ -93,21 +93,8 @@ export class Service {
     }));
   }
 
-  #makeTable(previous: Service | undefined, sibling: Service | undefined): Uint16Array {
-    const reusable = previous === undefined ? NO_TABLE : previous.#table;
-    const table = reusable === NO_TABLE ? new Uint16Array(MAGLEV_SLOTS) : reusable;
-    const eligible = this.backends.filter(isEligible);
-    const source = [previous, sibling].find(
-      (other) =>
-        other !== undefined && haveSameWeights(eligible, other.backends.filter(isEligible)),
-    );
-    if (source === undefined) buildMaglevTable(eligible, table);
-    else table.set(source.#table);
-    return table;
-  }
-
   /**
-   * Picks a backend for a new flow and counts it. Allocates nothing.
+   * Picks a backend for a new flow and counts it. Allocates nothing once the Maglev table is built.
    *
    * @param hash - Of the client, 32 bits: equal hashes get equal backends on every node.
    * @param attempt - How many backends were given up on: 0 asks the Maglev table; later ones go through all
@@ -129,7 +116,7 @@ export class Service {
   #candidate(hash: number, attempt: number): number {
     const count = this.#eligible.length;
     if (count === 1) return this.#eligible[0] ?? 0;
-    const position = this.#table[(hash >>> 0) % MAGLEV_SLOTS] ?? 0;
+    const position = this.#table.lookUp(hash);
     const round = attempt % count;
     if (round === 0) return this.#eligible[position] ?? 0;
     const step = 1 + (((hash >>> 16) + round - 1) % (count - 1));
@@ -237,13 +224,6 @@ export class ServiceTable {
 
 function isEligible({ state, weight }: MeshBackend): boolean {
   return state === 'active' && weight > 0;
-}
-
-function haveSameWeights(a: readonly MaglevBackend[], b: readonly MaglevBackend[]): boolean {
-  return (
-    a.length === b.length &&
-    a.every(({ id, weight }, index) => id === b[index]?.id && weight === b[index].weight)
-  );
 }
 
 function nameOf(spec: MeshService): string {
