@@ -23,6 +23,7 @@ const PROGRAMS = {
   socat: { package: 'socat', for: 'tests and bench' },
   dig: { package: 'bind9-dnsutils', for: 'tests' },
   openssl: { package: 'openssl', for: 'tests' },
+  tshark: { package: 'tshark', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
   gcc: { package: 'gcc', for: 'tests' },
   'musl-gcc': { package: 'musl-tools', for: 'tests' },
