@@ -33,6 +33,14 @@ function packetsOfChange(sim: GossipSim, value: number): number {
   return Math.round((sim.packets - before) / sim.running().length) - 3;
 }
 
+/** Makes a change whose packet to one member is lost. */
+function changeMissedBy(sim: GossipSim, member: string): void {
+  sim.partition((from, to) => from === 'n0' && to === member);
+  change(sim, 1);
+  sim.run(6);
+  sim.heal();
+}
+
 function exchanges(effects: readonly Effect[]): readonly string[] {
   return effects.flatMap((effect) => (effect.kind === 'pushPull' ? effect.to.address : []));
 }
@@ -126,10 +134,7 @@ test('an owner sends its changes twice for five minutes after a lost ping', asyn
 
 test('a member that misses a change has the change after its next summary', async (t) => {
   const sim = idleCluster(20);
-  sim.partition((from, to) => from === 'n0' && to === 'n5');
-  change(sim, 1);
-  sim.run(6);
-  sim.heal();
+  changeMissedBy(sim, 'n5');
   t.not(sim.visible('n5'), sim.visible('n0'));
   sim.run(1_020);
   t.equal(sim.visible('n5'), sim.visible('n0'));
@@ -137,10 +142,7 @@ test('a member that misses a change has the change after its next summary', asyn
 
 test('a single difference of summaries causes no further summaries', async (t) => {
   const sim = idleCluster(20);
-  sim.partition((from, to) => from === 'n0' && to === 'n5');
-  change(sim, 1);
-  sim.run(6);
-  sim.heal();
+  changeMissedBy(sim, 'n5');
   sim.run(2_000);
   t.ok(sim.converged());
   const before = sim.packets;
