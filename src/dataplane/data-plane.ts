@@ -152,7 +152,7 @@ export class DataPlane {
 
   /**
    * Changes tables without an answer of the packet threads, which saves the control thread a wake-up. The commands
-   * are in effect when a later {@link apply} resolves, be that one without commands.
+   * are in effect when a later {@link apply} resolves. That call may have an empty list of commands.
    */
   notify(commands: readonly DataPlaneCommand[]): void {
     this.#hasNotices = true;

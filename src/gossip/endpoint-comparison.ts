@@ -85,7 +85,7 @@ export class EndpointComparison {
     return this.#mismatches;
   }
 
-  /** True unless the recent comparisons have found differences. A single one is mostly a change under way. */
+  /** True unless recent comparisons have found repeated differences. A change in transit causes a single difference. */
   get isInSync(): boolean {
     return !this.#isRecurring || this.#equalRounds >= EQUAL_ROUNDS_MIN;
   }

@@ -59,7 +59,8 @@ export async function changeNftElements(
     WHAT,
   );
   const address = netlinkAddress(OWN_CHANGES_PORT_ID);
-  bind(fd, address, address.length); // after a refusal the change's events count as another program's
+  // A failed bind does no harm: the events of this change then cause one needless comparison.
+  bind(fd, address, address.length);
   // Writing and closing can wait for a transaction of another program, so both run in the thread pool.
   try {
     await promisify(write)(fd, batch);
