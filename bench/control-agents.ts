@@ -4,9 +4,9 @@
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { newCertificateRequest } from '../src/io/pki/node-key.ts';
 import { digestOfToken } from '../src/manager/objects/join-tokens.ts';
-import type { LogRecord, NodeDescription } from '../src/manager/session/session-protocol.ts';
-import { askToJoin } from '../src/node/ask-to-join.ts';
-import { Session } from '../src/node/session.ts';
+import type { LogRecord, NodeDescription } from '../src/manager/protocol/session-protocol.ts';
+import { askToJoin } from '../src/node/session/ask-to-join.ts';
+import { Session } from '../src/node/session/session.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);

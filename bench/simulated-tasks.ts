@@ -3,7 +3,7 @@ import type {
   AssignmentSet,
   TaskState,
   TaskStatusReport,
-} from '../src/manager/session/session-protocol.ts';
+} from '../src/manager/protocol/session-protocol.ts';
 
 /** About what a process in a network namespace takes. */
 const START_MS = 100;

@@ -11,9 +11,13 @@ import { type TableCommand, Tables } from '../src/dataplane/tables.ts';
 import { openSharedPort } from '../src/io/linux/shared-port.ts';
 import { collectGarbage } from '../src/io/resting-heap.ts';
 import { SYSTEM_RANDOM } from '../src/io/system.ts';
-import { DesiredTables } from '../src/node/desired-tables.ts';
-import { EndpointView, type PlacedVtep, type VisibleEntry } from '../src/node/endpoint-view.ts';
-import { TableSync } from '../src/node/table-sync.ts';
+import { DesiredTables } from '../src/node/tables/desired-tables.ts';
+import {
+  EndpointView,
+  type PlacedVtep,
+  type VisibleEntry,
+} from '../src/node/tables/endpoint-view.ts';
+import { TableSync } from '../src/node/tables/table-sync.ts';
 import { flowTableBytes } from '../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
 import { makePacketMemory } from '../test/dataplane/frames.ts';

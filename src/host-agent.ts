@@ -13,11 +13,11 @@ import { KernelChanges } from './io/linux/kernel-changes.ts';
 import { missingPrerequisites } from './io/linux/prerequisites.ts';
 import { packageVersion } from './io/package-version.ts';
 import { SYSTEM_CLOCK } from './io/system.ts';
-import { type SwarmRole, withEngine } from './node/engine-api.ts';
-import { isForEngine } from './node/engine-routes.ts';
-import { HostReconciler } from './node/host-reconciler.ts';
+import { type SwarmRole, withEngine } from './node/containers/engine-api.ts';
+import { isForEngine } from './node/containers/engine-routes.ts';
+import { HostReconciler } from './node/host-network/host-reconciler.ts';
 import { localApi } from './node/local-api.ts';
-import type { ManagerHost } from './node/manager-host.ts';
+import type { ManagerHost } from './node/manager/manager-host.ts';
 import { Membership } from './node/membership.ts';
 import { hostFacts, nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
 

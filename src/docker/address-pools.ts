@@ -1,6 +1,6 @@
 import { ipOfBits } from '../core/cidr.ts';
 import { formatIp, parseIp } from '../core/ip.ts';
-import type { NetworkAssignment } from '../manager/session/session-protocol.ts';
+import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
 import { conflictOf } from './asked-network.ts';
 import { firstAddressOf, isSame, prefixOf } from './cidr-text.ts';
 import { DriverError } from './driver-error.ts';

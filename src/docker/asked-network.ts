@@ -1,4 +1,4 @@
-import type { NetworkAssignment, NetworkRequest } from '../manager/session/session-protocol.ts';
+import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
 import { isSame } from './cidr-text.ts';
 import type { AskedNetwork } from './driver-records.ts';
 

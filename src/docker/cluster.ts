@@ -1,4 +1,4 @@
-import type { NetworkAssignment, NetworkRequest } from '../manager/session/session-protocol.ts';
+import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
 import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';
 
 /** The cluster's networks, as this node knows them. */

@@ -1,4 +1,4 @@
-import type { PortAssignment } from '../manager/session/session-protocol.ts';
+import type { PortAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** What labels of a container say about the service that it is part of. */
 export interface LabelledMembership {

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { NetworkWish } from '../manager/session/session-protocol.ts';
+import type { NetworkWish } from '../manager/protocol/session-protocol.ts';
 
 /** What a network of the engine asks of the network of the cluster behind it; what is absent may be anything. */
 export type AskedNetwork = Omit<NetworkWish, 'labels'>;

@@ -3,7 +3,7 @@ import type {
   LabelledContainer,
   NetworkAssignment,
   ServiceAssignment,
-} from '../manager/session/session-protocol.ts';
+} from '../manager/protocol/session-protocol.ts';
 import { type LabelledMembership, readContainerLabels } from './container-labels.ts';
 
 /** Whether a container takes flows: as other nodes are told of its endpoint. */

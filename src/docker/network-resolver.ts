@@ -1,6 +1,6 @@
 import type { Log } from '../core/capabilities.ts';
 import type { EngineNetwork } from '../io/docker/engine-objects.ts';
-import type { NetworkAssignment } from '../manager/session/session-protocol.ts';
+import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
 import { NETWORK_OPTION } from './address-pools.ts';
 import { conflictOf, networkRequest } from './asked-network.ts';
 import type { ClusterNetworks } from './cluster.ts';

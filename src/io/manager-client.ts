@@ -12,7 +12,7 @@ import type {
   SessionMessage,
   StatusReport,
   StatusResponse,
-} from '../manager/session/session-protocol.ts';
+} from '../manager/protocol/session-protocol.ts';
 import { ConnectionPool } from './connection-pool.ts';
 import { HttpClient } from './http-client.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';

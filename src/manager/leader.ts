@@ -8,16 +8,16 @@ import { inventoryOf } from './objects/lost-changes.ts';
 import { sideFor } from './objects/recover-cluster.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
 import type { Schedule } from './orchestration/schedule.ts';
-import { Dispatcher } from './session/dispatcher.ts';
-import { LogRelay } from './session/log-relay.ts';
-import { NetworkRequests } from './session/network-requests.ts';
-import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
 import type {
   CertificateRequest,
   CertificateResponse,
   JoinRequest,
   JoinResponse,
-} from './session/session-protocol.ts';
+} from './protocol/session-protocol.ts';
+import { Dispatcher } from './session/dispatcher.ts';
+import { LogRelay } from './session/log-relay.ts';
+import { NetworkRequests } from './session/network-requests.ts';
+import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
 import type { ClusterState } from './state/cluster-state.ts';
 import type { NodeRecord } from './state/records.ts';
 import type { StateWriter } from './state/state-writer.ts';

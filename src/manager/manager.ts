@@ -15,8 +15,7 @@ import { type JoinTokens, joinTokensOf, type Sha256 } from './objects/join-token
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.ts';
 import type { Schedule } from './orchestration/schedule.ts';
-import type { TaskLogs } from './session/log-stream.ts';
-import type { Invite, SessionBindings } from './session/session-api.ts';
+import type { Recovery } from './protocol/recovery.ts';
 import {
   type CertificateRequest,
   type CertificateResponse,
@@ -24,14 +23,15 @@ import {
   type JoinResponse,
   TASK_STATES,
   type TaskState,
-} from './session/session-protocol.ts';
+} from './protocol/session-protocol.ts';
+import type { TaskLogs } from './session/log-stream.ts';
+import type { Invite, SessionBindings } from './session/session-api.ts';
+import { ManagerError } from './spec/errors.ts';
 import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
-import { ManagerError } from './state/errors.ts';
 import { newId } from './state/ids.ts';
 import { GOSSIP_KEYS_KEY } from './state/keys.ts';
 import type { NodeRecord, NodeState } from './state/records.ts';
-import type { Recovery } from './state/recovery.ts';
 import { StateWriter } from './state/state-writer.ts';
 
 /** What a manager needs of the world. */

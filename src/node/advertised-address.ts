@@ -10,8 +10,8 @@ import {
 } from '../io/host-facts.ts';
 import type { IpCommand } from '../io/linux/ip-command.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
-import { HOST_DEVICE } from './host-port.ts';
-import type { AddressChoice, Identity } from './identity.ts';
+import type { AddressChoice, Identity } from './files/identity.ts';
+import { HOST_DEVICE } from './host-network/host-port.ts';
 
 /** Time that a lost address has to return before the node uses another one of the same interface. */
 const RETURN_MS = 2_000;

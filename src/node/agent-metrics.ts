@@ -1,10 +1,10 @@
 import { Metrics } from '../io/metrics.ts';
-import type { HostReconciler } from './host-reconciler.ts';
-import type { ManagerHost } from './manager-host.ts';
-import { addManagerMetrics } from './manager-metrics.ts';
-import { addNamesMetrics } from './names-metrics.ts';
+import { addNamesMetrics } from './diagnostics/names-metrics.ts';
+import type { NodeCertificate } from './files/node-certificate.ts';
+import type { HostReconciler } from './host-network/host-reconciler.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import { addManagerMetrics } from './manager/manager-metrics.ts';
 import type { Node } from './node.ts';
-import type { NodeCertificate } from './node-certificate.ts';
 import { addNodeMetrics } from './node-metrics.ts';
 
 /** All that an agent says of itself; what it is not, at the moment of asking, has no values. */

@@ -3,21 +3,21 @@ import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../io/system.ts';
-import type { AssignmentSet, ReportedManagerState } from '../manager/session/session-protocol.ts';
-import type { HostEngine } from './host-engine.ts';
+import type { AssignmentSet, ReportedManagerState } from '../manager/protocol/session-protocol.ts';
+import type { HostEngine } from './common/host-engine.ts';
+import type { Identity } from './files/identity.ts';
+import { NodeCertificate } from './files/node-certificate.ts';
+import type { NodeHome } from './files/node-home.ts';
+import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { HostOptions } from './host-options.ts';
-import type { HostReconciler } from './host-reconciler.ts';
-import type { Identity } from './identity.ts';
 import { describeHost } from './join-request.ts';
-import type { ManagerHost } from './manager-host.ts';
-import { ManagerRequests } from './manager-requests.ts';
-import { followRole, loadManager, managerOptions } from './manager-role.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import { followRole, loadManager, managerOptions } from './manager/manager-role.ts';
+import type { ManagerHostOptions } from './manager/running-manager.ts';
+import type { ManagerStanding } from './manager/store-report.ts';
 import { Node } from './node.ts';
-import { NodeCertificate } from './node-certificate.ts';
-import type { NodeHome } from './node-home.ts';
 import { NodeRecovery } from './node-recovery.ts';
-import type { ManagerHostOptions } from './running-manager.ts';
-import type { ManagerStanding } from './store-report.ts';
+import { ManagerRequests } from './session/manager-requests.ts';
 
 /** What a {@link ClusterMember} works with. */
 export interface ClusterMemberDeps {

@@ -1,7 +1,7 @@
+import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
 import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
-import type { InitClusterOptions, InitGossipOptions } from '../manager/state/init-cluster.ts';
-import { ETCD_PREFIX, type StateSettings } from './manager-state.ts';
-import type { InitGossip, InitRequest, InitState } from './swarm-requests.ts';
+import type { InitGossip, InitRequest, InitState } from './common/swarm-requests.ts';
+import { ETCD_PREFIX, type StateSettings } from './manager/manager-state.ts';
 
 const NANOSECONDS_PER_MS = 1e6;
 

@@ -1,5 +1,5 @@
-import type { GenericResource } from '../manager/session/session-protocol.ts';
-import type { NamesOptions } from './names.ts';
+import type { GenericResource } from '../manager/protocol/session-protocol.ts';
+import type { NamesOptions } from './names/names.ts';
 
 /** Set-up of this host that does not depend on a cluster. */
 export interface HostOptions {

@@ -3,9 +3,9 @@ import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
 import { packageVersion } from '../io/package-version.ts';
 import { newCertificateRequest } from '../io/pki/node-key.ts';
-import type { JoinRequest, NodeDescription } from '../manager/session/session-protocol.ts';
+import type { JoinRequest, NodeDescription } from '../manager/protocol/session-protocol.ts';
+import type { ChosenAddresses } from './common/swarm-addresses.ts';
 import type { HostOptions } from './host-options.ts';
-import type { ChosenAddresses } from './swarm-addresses.ts';
 
 /** What a host says of itself to be let into a cluster. */
 export interface HostJoinRequest extends Omit<JoinRequest, 'token' | 'availability'> {

@@ -4,18 +4,13 @@ import type { Json } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
 import { BackupError } from '../io/store/backup-error.ts';
 import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/api-version.ts';
-import { boundedMessage, engineMessage, limitBody } from '../manager/api/http-errors.ts';
 import { requireJson } from '../manager/api/json-content.ts';
 import { answerPing } from '../manager/api/ping.ts';
-import { parseBody } from '../manager/api/request-body.ts';
 import { isFlagSet } from '../manager/api/request-query.ts';
-import { httpStatusOf, ManagerError } from '../manager/state/errors.ts';
-import type { Insight } from './insight.ts';
-import { insightApi } from './insight-api.ts';
-import { LocalApiError } from './local-api-error.ts';
-import { promotionText } from './manager-role.ts';
-import type { RecoveryReport } from './node-recovery.ts';
-import type { ManagerStanding, StoreReport } from './store-report.ts';
+import { boundedMessage, engineMessage, limitBody } from '../manager/http/http-errors.ts';
+import { parseBody } from '../manager/http/request-body.ts';
+import { httpStatusOf, ManagerError } from '../manager/spec/errors.ts';
+import { LocalApiError } from './common/local-api-error.ts';
 import {
   type BackupRequest,
   backupSchema,
@@ -26,7 +21,12 @@ import {
   joinSchema,
   stateSchema,
   unlockSchema,
-} from './swarm-requests.ts';
+} from './common/swarm-requests.ts';
+import type { Insight } from './diagnostics/insight.ts';
+import { insightApi } from './diagnostics/insight-api.ts';
+import { promotionText } from './manager/manager-role.ts';
+import type { ManagerStanding, StoreReport } from './manager/store-report.ts';
+import type { RecoveryReport } from './node-recovery.ts';
 
 /** What brings a host into a cluster is short. */
 const BODY_BYTES_MAX = 1024 * 1024;

@@ -7,8 +7,8 @@ import { IpCommand } from '../io/linux/ip-command.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { digestOfToken } from '../manager/objects/join-tokens.ts';
-import type { JoinResponse } from '../manager/session/session-protocol.ts';
-import { ManagerError, malformed } from '../manager/state/errors.ts';
+import type { JoinResponse } from '../manager/protocol/session-protocol.ts';
+import { ManagerError, malformed } from '../manager/spec/errors.ts';
 import { AddressWatch } from './address-watch.ts';
 import {
   type ChosenUnderlay,
@@ -16,35 +16,40 @@ import {
   identityAt,
   UnderlayFinder,
 } from './advertised-address.ts';
-import { askToJoin } from './ask-to-join.ts';
-import { closedInterfaceProblems } from './closed-interfaces.ts';
 import { ClusterMember, type ClusterMemberDeps, type MemberFacts } from './cluster-member.ts';
 import { clusterWishes, stateSettings } from './cluster-wishes.ts';
-import { flowFileProblem } from './flow-file.ts';
-import { nextGeneration } from './generation.ts';
-import type { HostOptions } from './host-options.ts';
-import { HOST_DEVICE } from './host-port.ts';
-import type { AddressChoice, Identity } from './identity.ts';
-import { type HostJoinRequest, newJoinRequest } from './join-request.ts';
-import { LocalApiError } from './local-api-error.ts';
-import type { ManagerHost } from './manager-host.ts';
-import { ManagerRequests } from './manager-requests.ts';
-import { leavingManager, loadManager, managerOptions, promotionText } from './manager-role.ts';
-import type { Node } from './node.ts';
-import type { NodeCertificate } from './node-certificate.ts';
-import { NodeHome } from './node-home.ts';
-import type { RecoveryReport } from './node-recovery.ts';
-import type { OrphanedState } from './orphaned-state.ts';
-import { seekManagers, untilReady } from './seek-managers.ts';
-import { StartGate } from './start-gate.ts';
-import type { ManagerStanding, StoreReport } from './store-report.ts';
-import { type ChosenAddresses, chooseAddresses } from './swarm-addresses.ts';
+import { LocalApiError } from './common/local-api-error.ts';
+import { type ChosenAddresses, chooseAddresses } from './common/swarm-addresses.ts';
 import type {
   BackupRequest,
   InitRequest,
   InitState,
   JoinClusterRequest,
-} from './swarm-requests.ts';
+} from './common/swarm-requests.ts';
+import { flowFileProblem } from './files/flow-file.ts';
+import { nextGeneration } from './files/generation.ts';
+import type { AddressChoice, Identity } from './files/identity.ts';
+import type { NodeCertificate } from './files/node-certificate.ts';
+import { NodeHome } from './files/node-home.ts';
+import { closedInterfaceProblems } from './host-network/closed-interfaces.ts';
+import { HOST_DEVICE } from './host-network/host-port.ts';
+import type { HostOptions } from './host-options.ts';
+import { type HostJoinRequest, newJoinRequest } from './join-request.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import {
+  leavingManager,
+  loadManager,
+  managerOptions,
+  promotionText,
+} from './manager/manager-role.ts';
+import type { ManagerStanding, StoreReport } from './manager/store-report.ts';
+import type { Node } from './node.ts';
+import type { RecoveryReport } from './node-recovery.ts';
+import type { OrphanedState } from './orphaned-state.ts';
+import { seekManagers, untilReady } from './seek-managers.ts';
+import { askToJoin } from './session/ask-to-join.ts';
+import { ManagerRequests } from './session/manager-requests.ts';
+import { StartGate } from './start-gate.ts';
 
 /** What {@link Membership} works with. */
 export type MembershipDeps = Pick<ClusterMemberDeps, 'log' | 'engine' | 'reconciler' | 'onFailure'>;

@@ -1,9 +1,9 @@
 import { formatIp } from '../core/ip.ts';
 import type { TrafficCounter } from '../dataplane/counters.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
+import type { PeerReport } from './diagnostics/peer-report.ts';
 import type { Node } from './node.ts';
-import type { PathReport } from './path-monitor.ts';
-import type { PeerReport } from './peer-report.ts';
+import type { PathReport } from './tables/path-monitor.ts';
 
 /** Adds the metrics of the node, if there is one, to `metrics`. */
 export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): void {

@@ -3,15 +3,15 @@ import type {
   AssignmentSet,
   NodeDescription,
   ReportedManagerState,
-} from '../manager/session/session-protocol.ts';
-import type { GossipKeyFile } from './gossip-key-file.ts';
-import type { HostEngine } from './host-engine.ts';
-import type { HostReconciler } from './host-reconciler.ts';
-import type { Identity } from './identity.ts';
-import type { AssignmentFile } from './known-assignments.ts';
-import type { NamesOptions } from './names.ts';
-import type { NodeCertificate } from './node-certificate.ts';
-import type { RecoveryWatch } from './recovery-watch.ts';
+} from '../manager/protocol/session-protocol.ts';
+import type { HostEngine } from './common/host-engine.ts';
+import type { GossipKeyFile } from './files/gossip-key-file.ts';
+import type { Identity } from './files/identity.ts';
+import type { AssignmentFile } from './files/known-assignments.ts';
+import type { NodeCertificate } from './files/node-certificate.ts';
+import type { HostReconciler } from './host-network/host-reconciler.ts';
+import type { NamesOptions } from './names/names.ts';
+import type { RecoveryWatch } from './session/recovery-watch.ts';
 
 /** What a {@link Node} works with. */
 export interface NodeDeps {

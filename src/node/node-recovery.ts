@@ -1,10 +1,10 @@
 import type { Log } from '../core/capabilities.ts';
 import type { ManagerTrust } from '../io/manager-client.ts';
-import type { AssignmentSet } from '../manager/session/session-protocol.ts';
-import { describeRecovery, isBefore, type RecoveredSide } from '../manager/state/recovery.ts';
-import type { Identity, RecoveryLosses } from './identity.ts';
+import { describeRecovery, isBefore, type RecoveredSide } from '../manager/protocol/recovery.ts';
+import type { AssignmentSet } from '../manager/protocol/session-protocol.ts';
+import type { Identity, RecoveryLosses } from './files/identity.ts';
 import type { Node } from './node.ts';
-import { RecoveryWatch, readSide, SIDE_KEY } from './recovery-watch.ts';
+import { RecoveryWatch, readSide, SIDE_KEY } from './session/recovery-watch.ts';
 
 /** Maximum length of one list of lost changes in `weft status`. The log has the whole list. */
 const LIST_CHARS_MAX = 400;

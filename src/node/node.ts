@@ -9,31 +9,34 @@ import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { systemSchedule } from '../io/system.ts';
-import { GOSSIP_SETTINGS_BEFORE, type GossipSettings } from '../manager/session/gossip-protocol.ts';
-import type { AssignmentSet } from '../manager/session/session-protocol.ts';
+import {
+  GOSSIP_SETTINGS_BEFORE,
+  type GossipSettings,
+} from '../manager/protocol/gossip-protocol.ts';
+import type { AssignmentSet } from '../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
-import { type Encryption, encryptedPeers } from './encryption.ts';
-import { EndpointPorts } from './endpoint-ports.ts';
-import { EngineSide } from './engine-side.ts';
-import { flowFileIn } from './flow-file.ts';
-import type { GossipKeys } from './gossip-keys.ts';
-import { HOST_DEVICE } from './host-port.ts';
-import { Insight } from './insight.ts';
-import { KnownAssignments } from './known-assignments.ts';
-import { locateManagers } from './manager-addresses.ts';
-import { ManagerRequests } from './manager-requests.ts';
-import { Names } from './names.ts';
-import { NewestOnly } from './newest-only.ts';
-import { NodeGossip } from './node-gossip.ts';
+import { NewestOnly } from './common/newest-only.ts';
+import { EngineSide } from './containers/engine-side.ts';
+import { Insight } from './diagnostics/insight.ts';
+import { flowFileIn } from './files/flow-file.ts';
+import { KnownAssignments } from './files/known-assignments.ts';
+import { HOST_DEVICE } from './host-network/host-port.ts';
+import { PublishedPorts } from './host-network/published-ports.ts';
+import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
-import { NodeTables } from './node-tables.ts';
-import { NodeTasks } from './node-tasks.ts';
-import type { PathMonitor } from './path-monitor.ts';
-import type { Peers } from './peers.ts';
-import { PublishedPorts } from './published-ports.ts';
-import { Session } from './session.ts';
-import { Tunnels } from './tunnels.ts';
+import { locateManagers } from './session/manager-addresses.ts';
+import { ManagerRequests } from './session/manager-requests.ts';
+import { Session } from './session/session.ts';
+import { type Encryption, encryptedPeers } from './tables/encryption.ts';
+import type { GossipKeys } from './tables/gossip-keys.ts';
+import { NodeGossip } from './tables/node-gossip.ts';
+import { NodeTables } from './tables/node-tables.ts';
+import type { PathMonitor } from './tables/path-monitor.ts';
+import type { Peers } from './tables/peers.ts';
+import { Tunnels } from './tables/tunnels.ts';
+import { EndpointPorts } from './tasks/endpoint-ports.ts';
+import { NodeTasks } from './tasks/node-tasks.ts';
 
 /** What a node is made of that is there before it, and goes after it. */
 interface Ground {

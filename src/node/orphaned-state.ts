@@ -7,12 +7,12 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import { CLUSTER_KEY, UNLOCK_KEY } from '../manager/state/keys.ts';
 import type { ClusterRecord } from '../manager/state/records.ts';
 import { ProcessRuntime } from '../runtime/process-runtime.ts';
+import { LocalApiError } from './common/local-api-error.ts';
+import type { NodeHome } from './files/node-home.ts';
 import type { HostOptions } from './host-options.ts';
-import { LocalApiError } from './local-api-error.ts';
-import { ManagerHome } from './manager-home.ts';
-import { fileState } from './manager-state.ts';
-import type { NodeHome } from './node-home.ts';
-import { restoreAdvice } from './state-advice.ts';
+import { ManagerHome } from './manager/manager-home.ts';
+import { fileState } from './manager/manager-state.ts';
+import { restoreAdvice } from './manager/state-advice.ts';
 
 /** Reason why a host is in no cluster, although it has files of one. */
 export interface Obstacle {

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { SYSTEM_CLOCK } from '../io/system.ts';
-import { LocalApiError } from './local-api-error.ts';
+import { LocalApiError } from './common/local-api-error.ts';
 import type { Node } from './node.ts';
 
 /** Timeout for a manager of the cluster to answer: several managers need some seconds to agree on a leader. */

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { ManagerHost } from './manager-host.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
 
 /** Timeout of a request that waits for the start of the agent. */
 const PATIENCE_MS = 10_000;

@@ -10,12 +10,12 @@ import {
   infoObject,
   versionObject,
 } from '../manager/api/system-objects.ts';
-import { isFinished } from '../manager/orchestration/task-states.ts';
-import type { Identity } from './identity.ts';
+import { isFinished } from '../manager/state/task-states.ts';
+import { namesAddresses } from './diagnostics/name-report.ts';
+import type { Identity } from './files/identity.ts';
+import type { NodeCertificate } from './files/node-certificate.ts';
 import type { Membership } from './membership.ts';
-import { namesAddresses } from './name-report.ts';
 import type { Node } from './node.ts';
-import type { NodeCertificate } from './node-certificate.ts';
 
 /** What this host is to a cluster. */
 type HostMembership = Pick<

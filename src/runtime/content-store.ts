@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { isInMemory } from '../io/linux/file-system.ts';
 import type { RunCommand } from '../io/process.ts';
-import type { ContentAssignment } from '../manager/session/session-protocol.ts';
+import type { ContentAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** What a {@link ContentStore} works with. */
 export interface ContentStoreDeps {

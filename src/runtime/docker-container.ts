@@ -9,7 +9,7 @@ import type {
   AddressAssignment,
   ContainerAssignment,
   TaskAssignment,
-} from '../manager/session/session-protocol.ts';
+} from '../manager/protocol/session-protocol.ts';
 import { qualifiedImage } from './docker-image.ts';
 
 /** Of a container that runs a task: the task's id. */

@@ -1,4 +1,4 @@
-import type { HealthCheckAssignment } from '../manager/session/session-protocol.ts';
+import type { HealthCheckAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** What one check found. */
 export interface CheckResult {

@@ -12,7 +12,7 @@ import {
   runCommand,
   signalProcess,
 } from '../io/process.ts';
-import type { TaskAssignment } from '../manager/session/session-protocol.ts';
+import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
 import { ExitWatch, readExit, readProcessFile } from './exit-watch.ts';
 import { HealthState } from './health-state.ts';
 import { HealthWatch } from './health-watch.ts';

@@ -5,7 +5,7 @@ import { ControlGroups, ControllerError } from '../io/linux/control-groups.ts';
 import { type PrivateFile, PrivateFileError } from '../io/linux/private-files.ts';
 import { PrivateFilesOpener } from '../io/linux/private-files-opener.ts';
 import { CommandError, type RunCommand } from '../io/process.ts';
-import type { FileAssignment, TaskAssignment } from '../manager/session/session-protocol.ts';
+import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
 import { killTask } from './task-processes.ts';
 import { RuntimeError } from './task-runtime.ts';
 

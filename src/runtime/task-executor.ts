@@ -1,5 +1,5 @@
 import type { Clock, Log } from '../core/capabilities.ts';
-import type { TaskAssignment, TaskStatusReport } from '../manager/session/session-protocol.ts';
+import type { TaskAssignment, TaskStatusReport } from '../manager/protocol/session-protocol.ts';
 import { assignedStatus, type TaskRecord } from './task-lifecycle.ts';
 import type {
   AdoptedTask,

@@ -10,7 +10,7 @@ import {
   type RunCommand,
   spawnDetached,
 } from '../io/process.ts';
-import type { TaskAssignment } from '../manager/session/session-protocol.ts';
+import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
 import { CHECK_OUTPUT_BYTES_MAX } from './health-state.ts';
 import { awaitEntry } from './start-watch.ts';
 import {

@@ -3,7 +3,7 @@ import type {
   TaskAssignment,
   TaskState,
   TaskStatusReport,
-} from '../manager/session/session-protocol.ts';
+} from '../manager/protocol/session-protocol.ts';
 import type { TaskExit } from './task-runtime.ts';
 
 /** A task as a node knows it: what it is to be, and what it is. */

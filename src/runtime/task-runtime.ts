@@ -1,4 +1,4 @@
-import type { PortAssignment, TaskAssignment } from '../manager/session/session-protocol.ts';
+import type { PortAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** How a task's process ended. */
 export interface TaskExit {

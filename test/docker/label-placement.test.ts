@@ -8,7 +8,7 @@ import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
-} from '../../src/manager/session/session-protocol.ts';
+} from '../../src/manager/protocol/session-protocol.ts';
 import { engineContainer, engineEndpoint } from '../support/engine-container.ts';
 
 function network(name: string, rest: Partial<NetworkAssignment> = {}): NetworkAssignment {

@@ -18,7 +18,7 @@ import type { EngineContainer, EngineNetwork } from '../../src/io/docker/engine-
 import { engineUpstreams } from '../../src/io/docker/name-servers.ts';
 import { renderRedirect } from '../../src/io/linux/container-rules.ts';
 import { SavedValue } from '../../src/io/saved-value.ts';
-import type { NetworkAssignment } from '../../src/manager/session/session-protocol.ts';
+import type { NetworkAssignment } from '../../src/manager/protocol/session-protocol.ts';
 
 const NET: NetworkAssignment = {
   ...{ id: 'k1', name: 'net', vni: 4097, ingress: false, attachable: true },

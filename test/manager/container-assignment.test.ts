@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import type { TaskAssignment } from '../../src/manager/session/session-protocol.ts';
+import type { TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab } from '../support/manager-lab.ts';
 

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { z } from 'zod';
-import { withSchemaCase } from '../../src/manager/api/field-case.ts';
-import { parseBody } from '../../src/manager/api/request-body.ts';
+import { withSchemaCase } from '../../src/manager/http/field-case.ts';
+import { parseBody } from '../../src/manager/http/request-body.ts';
 import { serviceSpecSchema } from '../../src/manager/spec/service-schema.ts';
 
 const schema = z.strictObject({

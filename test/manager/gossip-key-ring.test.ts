@@ -16,7 +16,7 @@ import {
   withNext,
   withoutKey,
 } from '../../src/manager/objects/gossip-key-ring.ts';
-import type { GossipKeysReport } from '../../src/manager/session/gossip-protocol.ts';
+import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
 
 function key(id: string): GossipKey {
   return { id, key: `secret-${id}`, createdAtMs: 0 };

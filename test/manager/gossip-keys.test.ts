@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { MemoryStore } from '../../src/io/store/memory.ts';
-import { type InitGossipOptions, initCluster } from '../../src/manager/state/init-cluster.ts';
+import { type InitGossipOptions, initCluster } from '../../src/manager/objects/init-cluster.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
 import { FakeTime, ManagerLab, seededRandom, sha256 } from '../support/manager-lab.ts';

@@ -5,7 +5,7 @@ import type {
   LabelledContainer,
   LabelRefusal,
   StatusResponse,
-} from '../../src/manager/session/session-protocol.ts';
+} from '../../src/manager/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { PoolState } from '../../src/ipam/pool.ts';
-import type { AddressResponse, LeaseClaim } from '../../src/manager/session/session-protocol.ts';
+import type { AddressResponse, LeaseClaim } from '../../src/manager/protocol/session-protocol.ts';
 import type { LeaseRecord } from '../../src/manager/state/records.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab, serviceSpec } from '../support/manager-lab.ts';

@@ -3,7 +3,8 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import type { ServiceSpec } from '../../src/core/service-spec.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
-import { parseBody } from '../../src/manager/api/request-body.ts';
+import { parseBody } from '../../src/manager/http/request-body.ts';
+import { initCluster } from '../../src/manager/objects/init-cluster.ts';
 import { removeNode, setNodeState } from '../../src/manager/objects/nodes.ts';
 import {
   createService,
@@ -18,12 +19,11 @@ import {
 } from '../../src/manager/orchestration/quiet-services.ts';
 import { ReconcilePass } from '../../src/manager/orchestration/reconcile-pass.ts';
 import { reconcile } from '../../src/manager/orchestration/reconciler.ts';
-import { TASK_STATES } from '../../src/manager/session/session-protocol.ts';
+import { TASK_STATES } from '../../src/manager/protocol/session-protocol.ts';
 import { applyReport } from '../../src/manager/session/status-reports.ts';
+import { ManagerError } from '../../src/manager/spec/errors.ts';
 import { serviceSpecSchema } from '../../src/manager/spec/service-schema.ts';
 import { ClusterState } from '../../src/manager/state/cluster-state.ts';
-import { ManagerError } from '../../src/manager/state/errors.ts';
-import { initCluster } from '../../src/manager/state/init-cluster.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../../src/manager/state/records.ts';
 import { Draft } from '../../src/manager/state/state-writer.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';

@@ -7,8 +7,8 @@ import {
   identityAt,
   UnderlayFinder,
 } from '../../src/node/advertised-address.ts';
-import type { Identity } from '../../src/node/identity.ts';
-import { locateManagers } from '../../src/node/manager-addresses.ts';
+import type { Identity } from '../../src/node/files/identity.ts';
+import { locateManagers } from '../../src/node/session/manager-addresses.ts';
 
 /** Addresses of each interface of a host, and the interface of the default route. */
 interface HostLinks {

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import type { Json } from '../../src/core/store.ts';
-import { VTEP_KEY } from '../../src/node/endpoint-record.ts';
-import type { EndpointView, VisibleEntry } from '../../src/node/endpoint-view.ts';
+import { VTEP_KEY } from '../../src/node/tables/endpoint-record.ts';
+import type { EndpointView, VisibleEntry } from '../../src/node/tables/endpoint-view.ts';
 
 /** What gossip says next of a node. */
 export type GossipStep =

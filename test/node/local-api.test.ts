@@ -3,17 +3,17 @@ import { StoreError } from '../../src/core/store-error.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { BackupError } from '../../src/io/store/backup-error.ts';
 import type { ClusterSpecRequest } from '../../src/manager/spec/cluster-spec.ts';
-import { invalid, ManagerError, malformed } from '../../src/manager/state/errors.ts';
+import { invalid, ManagerError, malformed } from '../../src/manager/spec/errors.ts';
 import { clusterWishes } from '../../src/node/cluster-wishes.ts';
-import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
-import { LocalApiError } from '../../src/node/local-api-error.ts';
-import { chooseAddresses } from '../../src/node/swarm-addresses.ts';
+import { LocalApiError } from '../../src/node/common/local-api-error.ts';
+import { chooseAddresses } from '../../src/node/common/swarm-addresses.ts';
 import type {
   BackupRequest,
   InitRequest,
   InitState,
   JoinClusterRequest,
-} from '../../src/node/swarm-requests.ts';
+} from '../../src/node/common/swarm-requests.ts';
+import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 
 /** An agent that takes note of what it is asked. */
 function fakeAgent(more: Partial<LocalAgent> = {}): {

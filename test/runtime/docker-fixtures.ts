@@ -11,7 +11,7 @@ import { runCommand } from '../../src/io/process.ts';
 import type {
   ContainerAssignment,
   TaskAssignment,
-} from '../../src/manager/session/session-protocol.ts';
+} from '../../src/manager/protocol/session-protocol.ts';
 import { DockerFiles } from '../../src/runtime/docker-files.ts';
 import { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import type { DockerOwner } from '../../src/runtime/docker-tasks.ts';

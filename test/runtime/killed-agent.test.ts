@@ -9,7 +9,7 @@ import { runCommand } from '../../src/io/process.ts';
 import type {
   TaskAssignment,
   TaskStatusReport,
-} from '../../src/manager/session/session-protocol.ts';
+} from '../../src/manager/protocol/session-protocol.ts';
 import { ContentStore } from '../../src/runtime/content-store.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';

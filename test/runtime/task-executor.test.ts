@@ -9,7 +9,7 @@ import type {
   PortAssignment,
   TaskAssignment,
   TaskState,
-} from '../../src/manager/session/session-protocol.ts';
+} from '../../src/manager/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';
 import { hasEnded, nextStep } from '../../src/runtime/task-lifecycle.ts';

@@ -1,10 +1,10 @@
 import { readApiDocument } from '../../src/io/api-document.ts';
 import { readClusterSpec } from '../../src/manager/spec/cluster-spec.ts';
-import { ManagerError } from '../../src/manager/state/errors.ts';
-import type { Insight } from '../../src/node/insight.ts';
+import { ManagerError } from '../../src/manager/spec/errors.ts';
+import { LocalApiError } from '../../src/node/common/local-api-error.ts';
+import type { Insight } from '../../src/node/diagnostics/insight.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
-import { LocalApiError } from '../../src/node/local-api-error.ts';
-import type { StoreReport } from '../../src/node/store-report.ts';
+import type { StoreReport } from '../../src/node/manager/store-report.ts';
 import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
 import type { ApiDocument, Operation } from './openapi.ts';

@@ -10,8 +10,8 @@ import { configureInterface } from '../../src/io/linux/netns.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
 import { TapOpener } from '../../src/io/linux/tap-opener.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemSchedule } from '../../src/io/system.ts';
-import { Encryption } from '../../src/node/encryption.ts';
-import { PathMonitor } from '../../src/node/path-monitor.ts';
+import { Encryption } from '../../src/node/tables/encryption.ts';
+import { PathMonitor } from '../../src/node/tables/path-monitor.ts';
 import { VXLAN_PORT } from '../../src/vxlan/header.ts';
 
 /** Tables of a data plane under test. Addresses are text. */

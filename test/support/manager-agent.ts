@@ -1,4 +1,4 @@
-import type { GossipKeysReport } from '../../src/manager/session/gossip-protocol.ts';
+import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
 import type {
   AssignmentSet,
   CertificateResponse,
@@ -10,7 +10,7 @@ import type {
   TaskAssignment,
   TaskState,
   TaskStatusReport,
-} from '../../src/manager/session/session-protocol.ts';
+} from '../../src/manager/protocol/session-protocol.ts';
 import type { Peer } from '../../src/pki/peer.ts';
 import { fakeChain } from './fake-certificates.ts';
 import { type Answer, type ManagerLab, settle } from './manager-lab.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
 import { SqliteStore } from '../../src/io/store/sqlite.ts';
-import { ManagerHome } from '../../src/node/manager-home.ts';
+import { ManagerHome } from '../../src/node/manager/manager-home.ts';
 import type { LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 

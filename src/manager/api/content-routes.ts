@@ -1,4 +1,6 @@
 import type { Hono } from 'hono';
+import { type Filters, parseFilters, passesAny, passesLabels } from '../http/filters.ts';
+import { parseBody } from '../http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
 import { CONTENT_TABLES, type ContentKind, contentRequestSchema } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
@@ -8,8 +10,6 @@ import { findContent } from '../state/lookup.ts';
 import type { ContentRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { type DockerObject, objectHeader } from './docker-objects.ts';
-import { type Filters, parseFilters, passesAny, passesLabels } from './filters.ts';
-import { parseBody } from './request-body.ts';
 import { checkVersion } from './request-query.ts';
 
 const FILTERS = ['id', 'label', 'name', 'names'];

@@ -1,7 +1,7 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../../core/address.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION } from '../../core/network-options.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
-import type { NodeDescription } from '../session/session-protocol.ts';
+import type { NodeDescription } from '../protocol/session-protocol.ts';
 import { type IpamConfig, ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { recordKey, type TableName } from '../state/keys.ts';

@@ -1,5 +1,6 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
+import { parseBody } from '../http/request-body.ts';
 import type { GossipKey, GossipKeyRing } from '../objects/gossip-key-ring.ts';
 import {
   hasConfirmed,
@@ -16,7 +17,6 @@ import { GOSSIP_KEYS_KEY } from '../state/keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { timestamp } from './docker-objects.ts';
-import { parseBody } from './request-body.ts';
 import { isFlagSet } from './request-query.ts';
 
 const installSchema = z.strictObject(

@@ -1,10 +1,10 @@
 import { Hono } from 'hono';
+import { answerErrors, limitBody } from '../http/http-errors.ts';
 import type { ApiContext } from './api-context.ts';
 import { engineApi, VERSION_SEGMENT } from './api-version.ts';
 import { contentRoutes } from './content-routes.ts';
 import { eventRoutes } from './event-routes.ts';
 import { gossipRoutes } from './gossip-routes.ts';
-import { answerErrors, limitBody } from './http-errors.ts';
 import { requireJson } from './json-content.ts';
 import { networkRoutes } from './network-routes.ts';
 import { nodeRoutes } from './node-routes.ts';

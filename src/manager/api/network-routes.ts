@@ -1,16 +1,22 @@
 import type { Hono } from 'hono';
+import {
+  matchesPattern,
+  parseFilters,
+  passes,
+  passesLabels,
+  requireValues,
+} from '../http/filters.ts';
+import { parseBody } from '../http/request-body.ts';
 import { createNetwork, deleteNetwork, userOf, visibleNetworks } from '../objects/networks.ts';
+import { malformed, notFound } from '../spec/errors.ts';
 import { networkCreateSchema } from '../spec/network-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import { malformed, notFound } from '../state/errors.ts';
 import { findNetwork } from '../state/lookup.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { networkObject, networkSummary } from './docker-objects.ts';
-import { matchesPattern, parseFilters, passes, passesLabels, requireValues } from './filters.ts';
 import { readPruneFilters } from './prune-filters.ts';
-import { parseBody } from './request-body.ts';
 import { parseFlag } from './request-query.ts';
 
 const SCOPES = ['swarm', 'global', 'local'];

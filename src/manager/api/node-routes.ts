@@ -1,16 +1,16 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
+import { parseFilters, passes, passesLabels, requireValues } from '../http/filters.ts';
+import { parseBody } from '../http/request-body.ts';
 import { removeNode, updateNode } from '../objects/nodes.ts';
 import { labelsSchema } from '../spec/common-spec.ts';
+import { malformed } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { malformed } from '../state/errors.ts';
 import { recordKey } from '../state/keys.ts';
 import { findDownNode, findNode } from '../state/lookup.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { nodeObject } from './docker-objects.ts';
-import { parseFilters, passes, passesLabels, requireValues } from './filters.ts';
-import { parseBody } from './request-body.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 
 const nodeSpecSchema = z.strictObject(

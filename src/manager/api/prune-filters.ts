@@ -1,8 +1,8 @@
 import { parseDurationNs } from '../../core/units.ts';
 import { parseTime } from '../events/event-query.ts';
-import { malformed } from '../state/errors.ts';
+import { type Filters, parseFilters, passesLabels } from '../http/filters.ts';
+import { malformed } from '../spec/errors.ts';
 import type { NetworkRecord } from '../state/records.ts';
-import { type Filters, parseFilters, passesLabels } from './filters.ts';
 
 const FILTERS = ['label', 'label!', 'until'];
 const NANOSECONDS_PER_MS = 1_000_000;

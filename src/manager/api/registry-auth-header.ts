@@ -1,5 +1,5 @@
 import type { RegistryAuthWish } from '../objects/registry-auths.ts';
-import { malformed } from '../state/errors.ts';
+import { malformed } from '../spec/errors.ts';
 
 const HEADER = 'X-Registry-Auth';
 /** More than any registry's token takes. */

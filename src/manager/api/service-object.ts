@@ -1,8 +1,8 @@
 import { isGlobal, isJob, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
 import type { LabelledCount } from '../objects/labelled-counts.ts';
-import { isLive } from '../orchestration/task-states.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
+import { isLive } from '../state/task-states.ts';
 import { type DockerObject, objectHeader, timestamp, withPrefixes } from './docker-objects.ts';
 import { withSpecDefaults } from './service-defaults.ts';
 

@@ -1,5 +1,7 @@
 import type { Context, Hono } from 'hono';
 import { modeOf, type ServiceSpec } from '../../core/service-spec.ts';
+import { parseFilters, passes, passesLabels, requireValues } from '../http/filters.ts';
+import { parseBody } from '../http/request-body.ts';
 import { labelledCounts, refuseIfLabelled } from '../objects/labelled-counts.ts';
 import {
   createService,
@@ -9,21 +11,19 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
+import { invalid, malformed } from '../spec/errors.ts';
 import { hasRuntime, runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions } from '../spec/unknown-names.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { invalid, malformed } from '../state/errors.ts';
 import { recordKey } from '../state/keys.ts';
 import { findService } from '../state/lookup.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
-import { parseFilters, passes, passesLabels, requireValues } from './filters.ts';
 import { heldPorts } from './held-ports.ts';
 import { logsResponse } from './log-requests.ts';
 import { ObjectTexts } from './object-texts.ts';
 import { readRegistryAuth } from './registry-auth-header.ts';
-import { parseBody } from './request-body.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 import { serviceObject } from './service-object.ts';
 

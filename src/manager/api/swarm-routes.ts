@@ -1,4 +1,5 @@
 import type { Hono } from 'hono';
+import { parseBody } from '../http/request-body.ts';
 import { authorityOf } from '../objects/authority.ts';
 import { wantedAuthority } from '../objects/root-rotation.ts';
 import { clusterObject, updateCluster } from '../objects/swarm.ts';
@@ -7,7 +8,6 @@ import { clusterOf } from '../state/cluster.ts';
 import { CLUSTER_KEY, UNLOCK_KEY } from '../state/keys.ts';
 import type { NodeRole } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
-import { parseBody } from './request-body.ts';
 import { checkVersion, parseFlag } from './request-query.ts';
 
 /** `/swarm`, but for what a host does to get into a cluster and out of it. */

@@ -2,7 +2,7 @@ import type { Hono } from 'hono';
 import { managerAddress, managersOf } from '../objects/managers.ts';
 import { nodeWarnings } from '../objects/node-warnings.ts';
 import { clusterObject } from '../objects/swarm.ts';
-import { isFinished } from '../orchestration/task-states.ts';
+import { isFinished } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
 import { API_VERSION, API_VERSION_MIN } from './api-version.ts';
 import type { DockerObject } from './docker-objects.ts';

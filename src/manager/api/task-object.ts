@@ -1,4 +1,4 @@
-import type { PortAssignment } from '../session/session-protocol.ts';
+import type { PortAssignment } from '../protocol/session-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';

@@ -1,12 +1,12 @@
 import type { Hono } from 'hono';
+import { parseFilters, passes, passesLabels, requireValues } from '../http/filters.ts';
 import { isOutdated } from '../orchestration/slots.ts';
-import { newestFirst } from '../orchestration/task-states.ts';
-import { TASK_STATES } from '../session/session-protocol.ts';
+import { TASK_STATES } from '../protocol/session-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
+import { newestFirst } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
-import { parseFilters, passes, passesLabels, requireValues } from './filters.ts';
 import { logsResponse } from './log-requests.ts';
 import { ObjectTexts } from './object-texts.ts';
 import { taskObject } from './task-object.ts';

@@ -1,8 +1,8 @@
 import type { CertificateMaker, RootAuthority } from '../../pki/authority.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
-import type { CertificateAssignment, CertificateResponse } from '../session/session-protocol.ts';
+import type { CertificateAssignment, CertificateResponse } from '../protocol/session-protocol.ts';
+import { ManagerError } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { ManagerError } from '../state/errors.ts';
 import { AUTHORITY_KEY } from '../state/keys.ts';
 import type { NodeRole } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

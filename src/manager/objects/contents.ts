@@ -6,7 +6,7 @@ import {
   readContentSpec,
   readData,
 } from '../spec/content-spec.ts';
-import { invalid, ManagerError } from '../state/errors.ts';
+import { invalid, ManagerError } from '../spec/errors.ts';
 import { newId } from '../state/ids.ts';
 import { nameKey } from '../state/keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';

@@ -2,7 +2,7 @@ import type {
   GossipKeyMode,
   GossipKeysAssignment,
   GossipKeysReport,
-} from '../session/gossip-protocol.ts';
+} from '../protocol/gossip-protocol.ts';
 
 /** Keys of a ring at rest: the one in use, and those that a late packet may be sealed by. */
 export const GOSSIP_KEYS_MAX = 3;

@@ -4,9 +4,9 @@ import {
   GOSSIP_SETTINGS_BEFORE,
   type GossipKeysAssignment,
   type GossipSettings,
-} from '../session/gossip-protocol.ts';
+} from '../protocol/gossip-protocol.ts';
+import { invalid, notFound, preconditionFailed } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { invalid, notFound, preconditionFailed } from '../state/errors.ts';
 import { toHex } from '../state/ids.ts';
 import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/keys.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';

@@ -1,5 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
-import { ManagerError } from '../state/errors.ts';
+import { ManagerError } from '../spec/errors.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
 import type { ClusterRecord, NodeRole } from '../state/records.ts';
 import type { AuthorityRecord } from './authority.ts';

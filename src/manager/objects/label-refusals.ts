@@ -1,4 +1,4 @@
-import type { LabelledContainer, LabelRefusal } from '../session/session-protocol.ts';
+import type { LabelledContainer, LabelRefusal } from '../protocol/session-protocol.ts';
 import type { Draft } from '../state/state-writer.ts';
 
 /** What a container of a node asks for by its labels. */

@@ -1,5 +1,5 @@
+import { preconditionFailed } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { preconditionFailed } from '../state/errors.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
 /** How many containers labels join to a service. */

@@ -1,14 +1,14 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
-import type { LabelledContainer, PortAssignment } from '../session/session-protocol.ts';
+import type { LabelledContainer, PortAssignment } from '../protocol/session-protocol.ts';
 import { nameSchema } from '../spec/common-spec.ts';
-import { LABELLED_LABEL } from '../spec/labelled-rules.ts';
+import { ManagerError } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { ManagerError } from '../state/errors.ts';
 import { nameKey } from '../state/keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { type LabelNotice, LabelRefusals, type LabelWish } from './label-refusals.ts';
+import { LABELLED_LABEL } from './labelled-rules.ts';
 import { visibleNetworks } from './networks.ts';
 import { portName, portOwner } from './published-ports.ts';
 import { createLabelledService, deleteService, reshapeService } from './services.ts';

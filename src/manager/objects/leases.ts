@@ -1,8 +1,8 @@
 import { formatIp, parseIp } from '../../core/ip.ts';
 import { IpamError } from '../../ipam/errors.ts';
-import type { AddressRequest, AddressResponse, LeaseClaim } from '../session/session-protocol.ts';
+import type { AddressRequest, AddressResponse, LeaseClaim } from '../protocol/session-protocol.ts';
+import { nodeRemoved } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { nodeRemoved } from '../state/errors.ts';
 import { nameKey } from '../state/keys.ts';
 import { taskName } from '../state/lookup.ts';
 import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts';

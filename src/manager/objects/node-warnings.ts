@@ -1,8 +1,8 @@
 import { describeOffset } from '../../core/durations.ts';
+import { describeRecovery, type Recovery } from '../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
-import { describeRecovery, type Recovery } from '../state/recovery.ts';
 import { managerAddress } from './managers.ts';
 import { possibleRivals } from './recover-cluster.ts';
 

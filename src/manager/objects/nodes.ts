@@ -3,10 +3,9 @@ import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import { IpamError } from '../../ipam/errors.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import { orphanTask } from '../orchestration/reaper.ts';
-import { takesRoom } from '../orchestration/task-states.ts';
-import type { JoinRequest } from '../session/session-protocol.ts';
+import type { JoinRequest } from '../protocol/session-protocol.ts';
+import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/errors.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
-import { invalid, ManagerError, notAvailable, preconditionFailed } from '../state/errors.ts';
 import type {
   ClusterRecord,
   NodeAvailability,
@@ -15,6 +14,7 @@ import type {
   NodeState,
 } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { takesRoom } from '../state/task-states.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';

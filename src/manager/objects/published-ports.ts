@@ -4,8 +4,8 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
+import { invalid, preconditionFailed } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { invalid, preconditionFailed } from '../state/errors.ts';
 import { publishedPortKey } from '../state/keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

@@ -1,9 +1,9 @@
 import type { Random } from '../../core/capabilities.ts';
-import { isFinished, isLive } from '../orchestration/task-states.ts';
+import { preconditionFailed } from '../spec/errors.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { preconditionFailed } from '../state/errors.ts';
 import { newId } from '../state/ids.ts';
 import type { RegistryAuth, ServiceRecord } from '../state/records.ts';
+import { isFinished, isLive } from '../state/task-states.ts';
 
 /**
  * By what the images of a service's next tasks are pulled: by what the request brought, which may be

@@ -1,7 +1,7 @@
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { ROOT_LIFE_MIN_MS } from '../../pki/certificate-life.ts';
 import type { ClusterSpecRequest } from '../spec/cluster-spec.ts';
-import { invalid, preconditionFailed } from '../state/errors.ts';
+import { invalid, preconditionFailed } from '../spec/errors.ts';
 import { type AuthorityRecord, rotationTo, type Signer, signerOf } from './authority.ts';
 
 /** What a request says of the root certificate. */

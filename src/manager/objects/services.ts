@@ -8,10 +8,7 @@ import {
 } from '../../core/service-spec.ts';
 import { IpamError } from '../../ipam/errors.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
-import { retireTask } from '../orchestration/task-lifecycle.ts';
-import { checkContents } from '../spec/file-references.ts';
-import { checkLabelledUpdate, staysLabelled } from '../spec/labelled-rules.ts';
-import { randomServiceName } from '../spec/service-names.ts';
+import { invalid, ManagerError, preconditionFailed } from '../spec/errors.ts';
 import {
   checkServiceSpec,
   checkServiceUpdate,
@@ -20,16 +17,19 @@ import {
 } from '../spec/service-rules.ts';
 import { storedSpec } from '../spec/stored-spec.ts';
 import { refuseUnknownNames } from '../spec/unknown-names.ts';
-import { invalid, ManagerError, preconditionFailed } from '../state/errors.ts';
 import { newId } from '../state/ids.ts';
 import { nameKey, recordKey } from '../state/keys.ts';
 import { findNetwork } from '../state/lookup.ts';
 import type { NetworkAddress, ServiceRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
+import { checkContents } from './file-references.ts';
+import { checkLabelledUpdate, staysLabelled } from './labelled-rules.ts';
 import { ingressNetworkOf } from './networks.ts';
 import { claimPorts, releasePorts, resolvePorts } from './published-ports.ts';
 import { chooseRegistryAuth, type RegistryAuthWish, withRegistryAuth } from './registry-auths.ts';
+import { randomServiceName } from './service-names.ts';
+import { retireTask } from './task-lifecycle.ts';
 
 /** What a new or changed service depends on besides its spec. */
 export interface ServiceContext {

@@ -2,8 +2,8 @@ import { IpamError } from '../../ipam/errors.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { isLive, withStatus } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
-import { isLive, withStatus } from './task-states.ts';
 
 /**
  * Gives new tasks their addresses, all of a task's or none, and makes them pending. A task that a

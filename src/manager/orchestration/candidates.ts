@@ -1,7 +1,7 @@
 import { portName } from '../objects/published-ports.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import { isLive, stateOrder, takesRoom } from '../state/task-states.ts';
 import { type GenericPool, genericPool, takeAssigned } from './generic-resources.ts';
-import { isLive, stateOrder, takesRoom } from './task-states.ts';
 
 /** How long a failure counts against a node (swarmkit `scheduler.go`: monitorFailures). */
 const FAILURE_WINDOW_MS = 5 * 60 * 1_000;

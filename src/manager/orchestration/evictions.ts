@@ -1,9 +1,9 @@
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { isFinished, isLive, newestFirst, stateOrder } from '../state/task-states.ts';
 import { genericPool, takeAssigned } from './generic-resources.ts';
 import { isMisplaced } from './slots.ts';
-import { isFinished, isLive, newestFirst, stateOrder } from './task-states.ts';
 
 /**
  * The tasks that must leave their nodes because these are not any more what they were: a label was

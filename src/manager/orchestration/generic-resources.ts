@@ -1,5 +1,5 @@
 import type { GenericResourceSpec } from '../../core/service-spec.ts';
-import type { GenericResource } from '../session/session-protocol.ts';
+import type { GenericResource } from '../protocol/session-protocol.ts';
 
 /** What of one kind is free: so many, or these by name (swarmkit `api/genericresource`). */
 export type FreeOfKind = { readonly count: number } | { readonly names: readonly string[] };

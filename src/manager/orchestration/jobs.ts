@@ -1,9 +1,9 @@
 import { isGlobal } from '../../core/service-spec.ts';
+import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Planning } from './planning.ts';
 import { type Slot, slotsOf } from './slots.ts';
-import { createTask, retireTask } from './task-lifecycle.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 
 /**

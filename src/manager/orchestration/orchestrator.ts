@@ -1,4 +1,5 @@
 import { isGlobal, isJob, replicasOf } from '../../core/service-spec.ts';
+import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { planJob } from './jobs.ts';
@@ -6,7 +7,6 @@ import { nodeOf, type Planning } from './planning.ts';
 import type { ReplacementReason } from './restart.ts';
 import { rollUpdate } from './rolling-update.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
-import { createTask, retireTask } from './task-lifecycle.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 import { judgeUpdate } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';

@@ -1,8 +1,6 @@
+import { deleteTask, finishTask } from '../objects/task-lifecycle.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import type { ServiceInputs } from './quiet-services.ts';
-import type { ReconcilePass } from './reconcile-pass.ts';
-import { deleteTask, finishTask } from './task-lifecycle.ts';
 import {
   isFinished,
   isLive,
@@ -11,7 +9,9 @@ import {
   slotKeyOf,
   takesRoom,
   withStatus,
-} from './task-states.ts';
+} from '../state/task-states.ts';
+import type { ServiceInputs } from './quiet-services.ts';
+import type { ReconcilePass } from './reconcile-pass.ts';
 
 /** A node that is down for so long is taken to be gone with its tasks (swarmkit dispatcher). */
 export const ORPHAN_AFTER_MS: number = 24 * 60 * 60 * 1_000;

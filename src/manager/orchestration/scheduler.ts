@@ -1,11 +1,11 @@
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { isLive, withStatus } from '../state/task-states.ts';
 import { type Candidate, candidateOf, occupy } from './candidates.ts';
 import { claimGeneric } from './generic-resources.ts';
 import { chooseNode } from './node-choice.ts';
 import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
-import { isLive, withStatus } from './task-states.ts';
 
 /**
  * Assigns pending tasks to nodes: each to the fitting node with the fewest tasks of its service, then

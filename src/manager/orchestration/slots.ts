@@ -1,7 +1,7 @@
 import { isGlobal } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
-import { isLive, newestFirst, slotKeyOf } from './task-states.ts';
+import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 
 /** One of the places of a service: a number for replicated services, a node for global ones. */
 export interface Slot {

@@ -1,7 +1,7 @@
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { isFinished } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
-import { isFinished } from './task-states.ts';
 
 /** A task waits this long for the one it replaces (swarmkit `restart.go`: old task timeout). */
 export const PREDECESSOR_WAIT_MS = 60_000;

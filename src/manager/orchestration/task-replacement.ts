@@ -1,8 +1,8 @@
+import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import { isFinished } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './planning.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
-import { createTask, placeOf, predecessorFor, retireTask } from './task-lifecycle.ts';
-import { isFinished } from './task-states.ts';
 
 /** Why the holder of a slot must give way, if it must; updates are not looked at here. */
 export function reasonToReplace(plan: Planning, holder: TaskRecord): ReplacementReason | undefined {

@@ -1,8 +1,8 @@
 import { revertService } from '../objects/services.ts';
-import { ManagerError } from '../state/errors.ts';
+import { ManagerError } from '../spec/errors.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord, UpdateState } from '../state/records.ts';
+import { isFinished, isLive } from '../state/task-states.ts';
 import type { Planning } from './planning.ts';
-import { isFinished, isLive } from './task-states.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
 /**

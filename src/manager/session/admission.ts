@@ -8,18 +8,18 @@ import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
-import { clusterOf } from '../state/cluster.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import { invalid, ManagerError, nodeRemoved } from '../state/errors.ts';
-import { newId } from '../state/ids.ts';
-import type { NodeRecord, NodeRole } from '../state/records.ts';
-import type { StateWriter } from '../state/state-writer.ts';
 import type {
   CertificateRequest,
   CertificateResponse,
   JoinRequest,
   JoinResponse,
-} from './session-protocol.ts';
+} from '../protocol/session-protocol.ts';
+import { invalid, ManagerError, nodeRemoved } from '../spec/errors.ts';
+import { clusterOf } from '../state/cluster.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import { newId } from '../state/ids.ts';
+import type { NodeRecord, NodeRole } from '../state/records.ts';
+import type { StateWriter } from '../state/state-writer.ts';
 
 /** What {@link Admission} works with. */
 export interface AdmissionDeps {

@@ -3,11 +3,23 @@ import { formatHostPort } from '../../core/ip.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { authorityOf, certificateAssignment } from '../objects/authority.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
-import { isFinished, isLive, wasHandedOut } from '../orchestration/task-states.ts';
+import type { GossipKeysAssignment, GossipSettings } from '../protocol/gossip-protocol.ts';
+import type { Recovery } from '../protocol/recovery.ts';
+import type {
+  AssignmentChange,
+  AssignmentSet,
+  CertificateAssignment,
+  ContentAssignment,
+  NetworkAssignment,
+  NodeAssignment,
+  ServiceAssignment,
+  TaskAssignment,
+} from '../protocol/session-protocol.ts';
 import { hostReachOf } from '../spec/cluster-spec.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import { isEncrypted, isReachedByHosts } from '../spec/network-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
+import { filesOf } from '../spec/task-files.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, type TableName, type Tables } from '../state/keys.ts';
 import type {
@@ -20,20 +32,8 @@ import type {
   ServiceRecord,
   TaskRecord,
 } from '../state/records.ts';
-import type { Recovery } from '../state/recovery.ts';
-import type { GossipKeysAssignment, GossipSettings } from './gossip-protocol.ts';
-import type {
-  AssignmentChange,
-  AssignmentSet,
-  CertificateAssignment,
-  ContentAssignment,
-  NetworkAssignment,
-  NodeAssignment,
-  ServiceAssignment,
-  TaskAssignment,
-} from './session-protocol.ts';
+import { isFinished, isLive, wasHandedOut } from '../state/task-states.ts';
 import { portAssignment, taskAssignment } from './task-assignment.ts';
-import { filesOf } from './task-files.ts';
 
 /** Members that a node is told to join by: any one of them would do. */
 const GOSSIP_SEEDS_MAX = 8;

@@ -1,9 +1,9 @@
 import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
 import type { TaskSpec } from '../../core/service-spec.ts';
+import type { ContainerAssignment } from '../protocol/session-protocol.ts';
 import { parseSignal } from '../spec/signals.ts';
 import { expandTemplate, type TemplateContext } from '../spec/templates.ts';
 import type { TaskRecord } from '../state/records.ts';
-import type { ContainerAssignment } from './session-protocol.ts';
 
 /**
  * How the container of a task is made. Templates are expanded in the fields in which swarmkit does so

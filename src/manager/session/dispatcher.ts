@@ -1,9 +1,16 @@
 import type { Peer } from '../../pki/peer.ts';
 import { HEARTBEAT_FAILURE, releaseNode, setNodeState } from '../objects/nodes.ts';
 import type { CancelSchedule, Schedule } from '../orchestration/schedule.ts';
+import type {
+  JoinRequest,
+  JoinResponse,
+  LogSessionMessage,
+  StatusReport,
+  StatusResponse,
+} from '../protocol/session-protocol.ts';
 import { heartbeatMsOf } from '../spec/cluster-spec.ts';
+import { ManagerError, nodeRemoved } from '../spec/errors.ts';
 import { clusterOf } from '../state/cluster.ts';
-import { ManagerError, nodeRemoved } from '../state/errors.ts';
 import { CLUSTER_KEY } from '../state/keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
@@ -12,13 +19,6 @@ import { AssignmentBuilder } from './assignments.ts';
 import { LeaseRequests } from './lease-requests.ts';
 import { NodeLiveness } from './node-liveness.ts';
 import { Session } from './session.ts';
-import type {
-  JoinRequest,
-  JoinResponse,
-  LogSessionMessage,
-  StatusReport,
-  StatusResponse,
-} from './session-protocol.ts';
 import { applyReport, isNews } from './status-reports.ts';
 
 /** Changes that come within this time go to the nodes in one message (swarmkit: 100 ms). */

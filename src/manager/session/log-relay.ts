@@ -1,17 +1,17 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { readLines } from '../api/json-lines.ts';
+import { readLines } from '../http/json-lines.ts';
 import type { CancelSchedule, Schedule } from '../orchestration/schedule.ts';
-import { logUnavailable, type ManagerError, notFound } from '../state/errors.ts';
-import { newSecret } from '../state/ids.ts';
-import type { NodeRecord } from '../state/records.ts';
-import type { TaskLogOptions } from './log-stream.ts';
 import {
   type LogRecord,
   type LogRefusal,
   type LogSessionMessage,
   TIMESTAMP_MS_MAX,
-} from './session-protocol.ts';
+} from '../protocol/session-protocol.ts';
+import { logUnavailable, type ManagerError, notFound } from '../spec/errors.ts';
+import { newSecret } from '../state/ids.ts';
+import type { NodeRecord } from '../state/records.ts';
+import type { TaskLogOptions } from './log-stream.ts';
 
 /** A node that has not begun to answer by then counts as silent. */
 const ANSWER_TIMEOUT_MS = 10_000;

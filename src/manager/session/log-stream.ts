@@ -1,9 +1,9 @@
 import type { Clock } from '../../core/capabilities.ts';
 import { timestamp } from '../api/docker-objects.ts';
-import { isLogUnavailable } from '../state/errors.ts';
+import type { LogRecord } from '../protocol/session-protocol.ts';
+import { isLogUnavailable } from '../spec/errors.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
-import type { LogRecord } from './session-protocol.ts';
 
 /** Which part of a log is wanted. */
 export interface TaskLogOptions {

@@ -2,13 +2,13 @@ import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
 import { NETWORK_OPTIONS } from '../../core/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
-import { parseValue } from '../api/request-body.ts';
+import { parseValue } from '../http/request-body.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
+import type { NetworkAssignment, NetworkRequest } from '../protocol/session-protocol.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';
 import { CLUSTER_KEY, nameKey } from '../state/keys.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 import { networkAssignment } from './assignments.ts';
-import type { NetworkAssignment, NetworkRequest } from './session-protocol.ts';
 
 const text = z.string('expected a string').max(256, 'expected 256 characters at most');
 /** Of options or labels: who reads them says what may be in them. */

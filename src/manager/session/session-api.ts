@@ -4,17 +4,11 @@ import type { Log } from '../../core/capabilities.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/peer.ts';
-import { answerErrors, limitBody } from '../api/http-errors.ts';
-import { parseBody } from '../api/request-body.ts';
+import { answerErrors, limitBody } from '../http/http-errors.ts';
+import { parseBody } from '../http/request-body.ts';
 import type { Inventory } from '../objects/lost-changes.ts';
-import { ManagerError } from '../state/errors.ts';
-import type { NodeRecord } from '../state/records.ts';
-import type { ClusterSide } from '../state/recovery.ts';
-import type { Dispatcher } from './dispatcher.ts';
-import { GOSSIP_KEY_MODES } from './gossip-protocol.ts';
-import { addressRequestSchema, leaseIdSchema } from './lease-requests.ts';
-import { type LogRelay, logRefusalSchema } from './log-relay.ts';
-import { type NetworkRequests, networkRequestSchema } from './network-requests.ts';
+import { GOSSIP_KEY_MODES } from '../protocol/gossip-protocol.ts';
+import type { ClusterSide } from '../protocol/recovery.ts';
 import {
   type CertificateRequest,
   type JoinRequest,
@@ -23,7 +17,13 @@ import {
   TASK_STATES,
   type TaskState,
   TIMESTAMP_MS_MAX,
-} from './session-protocol.ts';
+} from '../protocol/session-protocol.ts';
+import { ManagerError } from '../spec/errors.ts';
+import type { NodeRecord } from '../state/records.ts';
+import type { Dispatcher } from './dispatcher.ts';
+import { addressRequestSchema, leaseIdSchema } from './lease-requests.ts';
+import { type LogRelay, logRefusalSchema } from './log-relay.ts';
+import { type NetworkRequests, networkRequestSchema } from './network-requests.ts';
 
 /** A report about some ten thousand tasks; a longer one is no report. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024;

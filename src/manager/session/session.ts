@@ -1,6 +1,6 @@
+import type { LogSessionMessage, SessionMessage } from '../protocol/session-protocol.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { type Assignments, changeBetween, completeSet } from './assignments.ts';
-import type { LogSessionMessage, SessionMessage } from './session-protocol.ts';
 
 /** Messages that wait for a slow reader; later changes are merged until it has caught up. */
 const QUEUED_MESSAGES_MAX = 4;

@@ -2,12 +2,12 @@ import { isSameFamily } from '../../core/cidr.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
 import { releaseLeases } from '../objects/leases.ts';
 import { setNodeState } from '../objects/nodes.ts';
-import { finishTask } from '../orchestration/task-lifecycle.ts';
-import { isFinished, stateOrder, withReportedStatus } from '../orchestration/task-states.ts';
+import { finishTask } from '../objects/task-lifecycle.ts';
+import type { StatusReport, TaskStatusReport } from '../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import type { StatusReport, TaskStatusReport } from './session-protocol.ts';
+import { isFinished, stateOrder, withReportedStatus } from '../state/task-states.ts';
 
 /** What a report means depends on this, too. */
 export interface ReportContext {

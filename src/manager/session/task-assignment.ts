@@ -1,13 +1,13 @@
 import { argvOf, type PortConfig } from '../../core/service-spec.ts';
+import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import { millisecondsOf } from '../spec/common-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { parseSignal } from '../spec/signals.ts';
+import { filesOf } from '../spec/task-files.ts';
 import { expandTemplate, expandVariable, type TemplateContext } from '../spec/templates.ts';
 import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import { containerAssignment } from './container-assignment.ts';
-import type { PortAssignment, TaskAssignment } from './session-protocol.ts';
-import { filesOf } from './task-files.ts';
 import { resolverOf, settingsOf } from './task-settings.ts';
 
 /** What every container engine sends first (Docker's default stop signal and grace). */

@@ -1,12 +1,12 @@
 import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
 import type { TaskSpec } from '../../core/service-spec.ts';
-import { millisecondsOf } from '../spec/common-spec.ts';
 import type {
   HealthCheckAssignment,
   LimitsAssignment,
   ResolverAssignment,
   TaskAssignment,
-} from './session-protocol.ts';
+} from '../protocol/session-protocol.ts';
+import { millisecondsOf } from '../spec/common-spec.ts';
 
 /** What a health check is, unless it says otherwise (moby `daemon/health.go`). */
 const HEALTH_DEFAULTS = {

@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import { HEARTBEAT_MS } from '../session/node-liveness.ts';
-import { invalid, malformed, notAvailable } from '../state/errors.ts';
 import type { ClusterRecord } from '../state/records.ts';
 import {
   countSchema,
@@ -11,6 +10,7 @@ import {
   millisecondsOf,
   nanosecondsSchema,
 } from './common-spec.ts';
+import { invalid, malformed, notAvailable } from './errors.ts';
 
 /** Finished tasks kept in each slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;

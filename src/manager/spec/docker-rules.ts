@@ -1,6 +1,6 @@
 import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from '../state/errors.ts';
+import { invalid } from './errors.ts';
 import { isImageReference } from './image-reference.ts';
 import { checkTemplates } from './template-rules.ts';
 

@@ -1,4 +1,4 @@
-import type { RuntimeKind } from '../session/session-protocol.ts';
+import type { RuntimeKind } from '../protocol/session-protocol.ts';
 import type { NodeRecord } from '../state/records.ts';
 
 /** The label that says how a service's tasks are run. */

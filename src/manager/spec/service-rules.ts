@@ -5,10 +5,10 @@ import {
   type ResourceRequirements,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { invalid, ManagerError } from '../state/errors.ts';
+import { checkFileTargets } from '../objects/file-references.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import { checkDockerSpec } from './docker-rules.ts';
-import { checkFileTargets } from './file-references.ts';
+import { invalid, ManagerError } from './errors.ts';
 import { checkProcessSpec } from './process-rules.ts';
 import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';
 

@@ -1,4 +1,4 @@
-import { invalid } from '../state/errors.ts';
+import { invalid } from './errors.ts';
 import { templateFault } from './templates.ts';
 
 /**

@@ -1,5 +1,5 @@
+import { ManagerError } from '../spec/errors.ts';
 import type { StateView } from './cluster-state.ts';
-import { ManagerError } from './errors.ts';
 import { CLUSTER_KEY } from './keys.ts';
 import type { ClusterRecord } from './records.ts';
 

@@ -1,7 +1,6 @@
-import { slotKeyOf } from '../orchestration/task-states.ts';
 import { CONTENT_TABLES, type ContentKind } from '../spec/content-spec.ts';
+import { ManagerError, notFound, type ObjectKind } from '../spec/errors.ts';
 import type { StateView } from './cluster-state.ts';
-import { ManagerError, notFound, type ObjectKind } from './errors.ts';
 import type { TableName, Tables } from './keys.ts';
 import type {
   ContentRecord,
@@ -10,6 +9,7 @@ import type {
   ServiceRecord,
   TaskRecord,
 } from './records.ts';
+import { slotKeyOf } from './task-states.ts';
 
 /** Maximum number of IDs that the refusal of an ambiguous reference lists. */
 const LISTED_IDS_MAX = 10;

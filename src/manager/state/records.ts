@@ -4,7 +4,8 @@ import type {
   ServiceSpec,
   TaskSpec,
 } from '../../core/service-spec.ts';
-import type { GossipKeysReport, GossipSettings } from '../session/gossip-protocol.ts';
+import type { GossipKeysReport, GossipSettings } from '../protocol/gossip-protocol.ts';
+import type { Recovery } from '../protocol/recovery.ts';
 import type {
   LabelledContainer,
   LabelRefusal,
@@ -12,10 +13,9 @@ import type {
   PortAssignment,
   ReportedManagerState,
   TaskState,
-} from '../session/session-protocol.ts';
+} from '../protocol/session-protocol.ts';
 import type { ContentSpec } from '../spec/content-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';
-import type { Recovery } from './recovery.ts';
 
 /** What every stored object has. Its version is the store's revision of its key. */
 export interface ObjectRecord {

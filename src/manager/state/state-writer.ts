@@ -1,6 +1,6 @@
 import type { Json, Store, StoreCondition, StoreOp } from '../../core/store.ts';
+import { ManagerError } from '../spec/errors.ts';
 import type { ClusterState, StateView } from './cluster-state.ts';
-import { ManagerError } from './errors.ts';
 import {
   CLUSTER_KEY,
   type Key,

@@ -31,7 +31,7 @@ import {
   type StreamMessage,
   StreamReader,
 } from '../../../src/gossip/push-pull.ts';
-import { readEndpointRecord, readVtepRecord } from '../../../src/node/endpoint-record.ts';
+import { readEndpointRecord, readVtepRecord } from '../../../src/node/tables/endpoint-record.ts';
 import { bytesOf, type FuzzTarget, require, textOf } from '../target.ts';
 
 /** Who sends. */

@@ -8,7 +8,7 @@ import { formatIp, parseIp } from '../../../src/core/ip.ts';
 import { parseDurationNs } from '../../../src/core/units.ts';
 import { parseListeners } from '../../../src/io/linux/listeners.ts';
 import { parseProcessStat } from '../../../src/io/process.ts';
-import { parseBody } from '../../../src/manager/api/request-body.ts';
+import { parseBody } from '../../../src/manager/http/request-body.ts';
 import { networkCreateSchema } from '../../../src/manager/spec/network-spec.ts';
 import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
 import { parseExitFile, parseProcessFile } from '../../../src/runtime/supervisor.ts';

@@ -5,12 +5,12 @@ import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
-} from '../../../src/manager/session/session-protocol.ts';
+} from '../../../src/manager/protocol/session-protocol.ts';
 import {
   type EndpointRecord,
   endpointKey,
   type VtepRecord,
-} from '../../../src/node/endpoint-record.ts';
+} from '../../../src/node/tables/endpoint-record.ts';
 import type { MeshService } from '../../../src/routing-mesh/services.ts';
 import { HOST_SCOPE } from '../../../src/routing-mesh/verdict.ts';
 import { toVni } from '../../../src/vxlan/vni.ts';

@@ -5,14 +5,14 @@ import type { ZoneEndpoint, ZoneNetwork, ZoneNode } from '../../../src/dns/zone.
 import type {
   NetworkAssignment,
   ServiceAssignment,
-} from '../../../src/manager/session/session-protocol.ts';
+} from '../../../src/manager/protocol/session-protocol.ts';
 import {
   type EndpointRecord,
   readEndpointRecord,
   readVtepRecord,
   VTEP_KEY,
-} from '../../../src/node/endpoint-record.ts';
-import type { VisibleEntry } from '../../../src/node/endpoint-view.ts';
+} from '../../../src/node/tables/endpoint-record.ts';
+import type { VisibleEntry } from '../../../src/node/tables/endpoint-view.ts';
 
 /** All that names follow from. */
 export interface SlowSources {

@@ -1,4 +1,4 @@
-import type { EndpointReport } from '../../../src/node/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/node/diagnostics/endpoint-report.ts';
 
 /** A container as its engine shows it. */
 export interface ContainerFact {

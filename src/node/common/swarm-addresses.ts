@@ -1,0 +1,95 @@
+import { formatHostPort, isIpAddress } from '../../core/ip.ts';
+import { findUnderlay, type Underlay } from '../../io/host-facts.ts';
+import type { IpCommand } from '../../io/linux/ip-command.ts';
+import { splitHostPort } from '../../io/manager-client.ts';
+import { malformed, notAvailable } from '../../manager/spec/errors.ts';
+import { LocalApiError } from './local-api-error.ts';
+import type { InitRequest } from './swarm-requests.ts';
+
+/** What a request says about addresses, as `HOST[:PORT]` where HOST may be an interface. */
+type AddressWishes = Pick<InitRequest, 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'>;
+
+/** What the agent's own flags say. */
+export interface AddressDefaults {
+  /** Address or interface to advertise. */
+  readonly advertiseAddress?: string;
+  readonly listenAddress: { readonly host: string; readonly port: number };
+}
+
+/** By which addresses a host takes part in a cluster. */
+export interface ChosenAddresses {
+  /** Where it takes sessions if it is a manager: `ADDRESS:PORT`. */
+  readonly listenAddress: string;
+  /** The interface that other nodes reach it by. */
+  readonly underlay: Underlay;
+  /** The address or interface that the request or the agent's flag gave for `underlay`. */
+  readonly wanted?: string;
+}
+
+/**
+ * Chooses the addresses of a host that is about to enter a cluster, as the engine does (moby
+ * `daemon/cluster/listen_addr.go`).
+ *
+ * @throws {LocalApiError} if this host has no such address or interface
+ * @throws {ManagerError} MALFORMED, or NOT_AVAILABLE if it is to be reached otherwise by VXLAN, or at another port
+ */
+export async function chooseAddresses(
+  ip: IpCommand,
+  wishes: AddressWishes,
+  defaults: AddressDefaults,
+): Promise<ChosenAddresses> {
+  const listen = await listenOn(ip, wishes.ListenAddr, defaults.listenAddress);
+  const listenAddress = formatHostPort(listen.host, listen.port);
+  const wanted = advertised(wishes.AdvertiseAddr, defaults, listen.port);
+  const underlay = await underlayOf(ip, wanted);
+  const { DataPathAddr } = wishes;
+  if (DataPathAddr && (await underlayOf(ip, DataPathAddr)).address !== underlay.address) {
+    throw notAvailable(
+      `DataPathAddr (--data-path-addr) ${DataPathAddr} is not the advertised address ${underlay.address}: weft uses one address for both`,
+    );
+  }
+  return { listenAddress, underlay, ...(wanted === undefined ? {} : { wanted }) };
+}
+
+async function listenOn(
+  ip: IpCommand,
+  wanted: string | undefined,
+  usual: AddressDefaults['listenAddress'],
+): Promise<AddressDefaults['listenAddress']> {
+  if (!wanted) return usual;
+  const { host, port } = splitAddress(wanted, 'ListenAddr', usual.port);
+  return { host: isIpAddress(host) ? host : (await underlayOf(ip, host)).address, port };
+}
+
+/** Returns the address or interface to advertise; undefined if the host is to choose. */
+function advertised(
+  wanted: string | undefined,
+  defaults: AddressDefaults,
+  listenPort: number,
+): string | undefined {
+  if (!wanted) return defaults.advertiseAddress;
+  const { host, port } = splitAddress(wanted, 'AdvertiseAddr', listenPort);
+  if (port === listenPort) return host;
+  throw notAvailable(
+    `AdvertiseAddr (--advertise-addr) ${wanted} has another port than ListenAddr (--listen-addr), ${listenPort}: weft advertises the port that it listens on`,
+  );
+}
+
+async function underlayOf(ip: IpCommand, wanted: string | undefined): Promise<Underlay> {
+  return await findUnderlay(ip, wanted).catch((cause: Error) => {
+    throw new LocalApiError(400, cause.message, { cause });
+  });
+}
+
+function splitAddress(
+  text: string,
+  field: string,
+  defaultPort: number,
+): ReturnType<typeof splitHostPort> {
+  try {
+    return splitHostPort(text, defaultPort);
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error);
+    throw malformed(`Invalid ${field}: ${reason}`, field, error);
+  }
+}

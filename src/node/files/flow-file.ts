@@ -1,0 +1,30 @@
+import { statfsSync, statSync } from 'node:fs';
+import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
+import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
+
+const MIB = 1024 * 1024;
+/** Unit of `blocks` in stat(2). */
+const BLOCK_BYTES = 512;
+
+/** Path of a node's flow table. */
+export function flowFileIn(runDirectory: string): string {
+  return `${runDirectory}/flows`;
+}
+
+/**
+ * Checks that the flow table can grow to its full size. The kernel ends the agent (SIGBUS) when the file system has no
+ * room for a flow.
+ *
+ * @returns the problem and what to do; undefined if there is room
+ */
+export function flowFileProblem(runDirectory: string): string | undefined {
+  const path = flowFileIn(runDirectory);
+  const file = statSync(path, { throwIfNoEntry: false });
+  if (file === undefined) return undefined; // this host is in no cluster
+  const { blocks, bavail, bsize } = statfsSync(runDirectory);
+  const isUnlimited = blocks === 0; // tmpfs with size=0
+  const neededBytes = flowTableBytes(FLOW_CAPACITY) - file.blocks * BLOCK_BYTES;
+  if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
+  const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
+  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Without them the agent ends: make room`;
+}

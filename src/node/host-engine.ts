@@ -1,8 +1,0 @@
-import type { EngineClient } from '../io/docker/engine-client.ts';
-import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
-
-/** The engine of this host: how it is asked, and what is heard of it. */
-export interface HostEngine {
-  readonly client: EngineClient;
-  readonly watcher: EngineWatcher;
-}

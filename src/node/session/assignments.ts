@@ -1,0 +1,57 @@
+import type {
+  AssignmentChange,
+  AssignmentSet,
+  TaskAssignment,
+} from '../../manager/protocol/session-protocol.ts';
+
+/**
+ * Applies a change to what is assigned.
+ *
+ * @returns a new set; `known` stays as it is. A list without changes keeps its identity
+ */
+export function applyChange(known: AssignmentSet, change: AssignmentChange): AssignmentSet {
+  const tasks = merge(known.tasks, change.tasks, change.removedTasks);
+  const used = usedContents(tasks);
+  const { contents: before = [], ...rest } = known;
+  const contents = merge(before, change.contents ?? [], []).filter(({ id }) => used.has(id));
+  return {
+    ...rest,
+    networks: merge(known.networks, change.networks, change.removedNetworks),
+    services: merge(known.services, change.services, change.removedServices),
+    tasks,
+    nodes: merge(known.nodes ?? [], change.nodes, change.removedNodes),
+    managers: change.managers,
+    certificate: change.certificate,
+    gossipSeeds: change.gossipSeeds,
+    ...(contents.length === 0 ? {} : { contents }),
+    ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
+    ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
+    ...(change.recovery === undefined ? {} : { recovery: change.recovery }),
+  };
+}
+
+/**
+ * Ids of the secrets, configs and credentials of tasks that may still be started; all others are to be
+ * forgotten.
+ */
+export function usedContents(tasks: readonly TaskAssignment[]): ReadonlySet<string> {
+  const wanted = tasks.filter(({ desiredState }) => desiredState === 'running');
+  return new Set(
+    wanted.flatMap(({ files = [], container }) => [
+      ...files.map(({ contentId }) => contentId),
+      ...(container?.registryAuthId === undefined ? [] : [container.registryAuthId]),
+    ]),
+  );
+}
+
+function merge<Item extends { readonly id: string }>(
+  known: readonly Item[],
+  changed: readonly Item[],
+  removed: readonly string[],
+): readonly Item[] {
+  if (changed.length === 0 && removed.length === 0) return known;
+  const items = new Map(known.map((item) => [item.id, item]));
+  for (const id of removed) items.delete(id);
+  for (const item of changed) items.set(item.id, item);
+  return [...items.values()];
+}

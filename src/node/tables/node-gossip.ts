@@ -1,0 +1,92 @@
+import type { Log } from '../../core/capabilities.ts';
+import type {
+  GossipKeysAssignment,
+  GossipSettings,
+} from '../../manager/protocol/gossip-protocol.ts';
+import type { NodeOptions, StepFailed } from '../node-options.ts';
+import { GossipKeys } from './gossip-keys.ts';
+import { Peers, type PeersDeps } from './peers.ts';
+
+/** What {@link NodeGossip} works with. */
+export interface NodeGossipDeps extends PeersDeps {
+  readonly log: Log;
+  /** Told that the manager is to hear of other keys. */
+  readonly keysChanged: () => void;
+  readonly failed: StepFailed;
+}
+
+/** How it is set up. */
+export type NodeGossipOptions = Pick<
+  NodeOptions,
+  'identity' | 'description' | 'gossipKeyFile' | 'runDir' | 'isAddressMissing'
+> & {
+  /** By which this node gossips until it is started anew. */
+  readonly settings: GossipSettings;
+};
+
+/** How a node gossips: with whom, by which settings, and by which keys. */
+export class NodeGossip {
+  readonly peers: Peers;
+  /** The keys that this node gossips by. */
+  readonly keys: GossipKeys;
+  readonly #deps: NodeGossipDeps;
+  readonly #settings: GossipSettings;
+  readonly #isAddressMissing: boolean;
+  /** Whether it has been said that the settings are not the manager's. */
+  #hasWarned = false;
+
+  constructor(deps: NodeGossipDeps, options: NodeGossipOptions) {
+    const { identity, description, gossipKeyFile: file, runDir, settings } = options;
+    this.#deps = deps;
+    this.#settings = settings;
+    this.#isAddressMissing = options.isAddressMissing;
+    const memoryFile = `${runDir}/endpoints.jsonl`;
+    this.peers = new Peers(deps, { identity, settings, description, memoryFile });
+    this.keys = new GossipKeys({
+      ...{ file, log: deps.log },
+      apply: (keys, modes) => this.peers.setKeys(keys, modes),
+    });
+  }
+
+  /** Recalls what the last agent of this host knew; gossip itself is silent until {@link start}. */
+  async recall(): Promise<void> {
+    await this.peers.recall();
+    await this.keys.recall();
+  }
+
+  /**
+   * Starts to gossip. In a cluster that encrypts, a node without keys waits for those that the manager tells it. A node
+   * without its address does not gossip: it starts anew once there is an address.
+   *
+   * @throws {Error} if the port is taken
+   */
+  async start(): Promise<void> {
+    if (this.#isAddressMissing) return;
+    if (this.#settings.encryption && this.keys.count === 0) {
+      this.#deps.log.warn({}, 'no gossip keys are known: gossip waits for a manager');
+    } else {
+      await this.peers.start();
+    }
+  }
+
+  /** Takes the keys that a manager told. Tasks and networks do not depend on them. */
+  async takeKeys(told: GossipKeysAssignment | undefined): Promise<void> {
+    if (told === undefined) return;
+    try {
+      if (await this.keys.take(told)) this.#deps.keysChanged();
+      if (this.keys.count > 0 && !this.#isAddressMissing) await this.peers.start();
+    } catch (error) {
+      this.#deps.failed(error, 'gossip keys');
+    }
+  }
+
+  /** Says once if gossip was started by other settings than the manager's. */
+  compareSettings(told: GossipSettings | undefined): void {
+    const { encryption: _, ...used } = this.#settings;
+    const { encryption: __, ...wanted } = told ?? this.#settings;
+    if (this.#hasWarned || JSON.stringify(wanted) === JSON.stringify(used)) return;
+    this.#hasWarned = true;
+    const fields = { told: wanted, used };
+    this.#deps.log.warn(fields, 'gossip settings differ: restart the agent to use them');
+  }
+}

@@ -1,0 +1,165 @@
+import { parseCidr, parseIpv4 } from '../../core/address.ts';
+import { parseIpv6Cidr } from '../../core/cidr.ts';
+import { formatIp, type Ip, parseIp, parseIpv6 } from '../../core/ip.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import type {
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../manager/protocol/session-protocol.ts';
+import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+import { toVni } from '../../vxlan/vni.ts';
+import { hostPortAddress, hostPortAddress6 } from './host-port-address.ts';
+import type { TaskPort } from './task-ports.ts';
+
+/** What the manager says that tables follow from. */
+export interface TableSources {
+  readonly networks: readonly NetworkAssignment[];
+  /** Those that are to be balanced. */
+  readonly services: readonly ServiceAssignment[];
+  /** Ports of this host that lead to one task each. */
+  readonly taskPorts: readonly TaskPort[];
+}
+
+/** How a network is made. */
+export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;
+
+/**
+ * A service's address in one scope and family: a dual-stack service has two in each scope. Or the address
+ * that stands for a port of this host.
+ */
+export interface VipDefinition {
+  /** Tells it from all others. */
+  readonly key: string;
+  readonly serviceId: string;
+  readonly scope: number;
+  readonly vip: Ip;
+  readonly gateway: Ip;
+  /** The network whose endpoints may be behind it; absent: it is each task's first attachment. */
+  readonly networkId?: string;
+  /** The one task that may be behind it; absent: all of the service. */
+  readonly taskId?: string;
+}
+
+/** What the manager has said, read once. */
+export interface TableDefinitions {
+  /** By id, in the order in which they are to be made. */
+  readonly networks: ReadonlyMap<string, SetNetwork>;
+  /** By key. */
+  readonly vips: ReadonlyMap<string, VipDefinition>;
+}
+
+/** Nothing at all. */
+export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
+
+/** Networks as the manager has assigned them, and the definitions that follow from these networks. */
+interface ReadNetworks {
+  readonly assigned: readonly NetworkAssignment[];
+  readonly byId: ReadonlyMap<string, NetworkAssignment>;
+  readonly commands: ReadonlyMap<string, SetNetwork>;
+  /** VIPs of the services on these networks. */
+  readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
+}
+
+/** A reader of assignments. Unchanged assignments keep their identity, and so do their definitions. */
+export class DefinitionReader {
+  #networks: ReadNetworks = readNetworks([]);
+
+  /** Reads the definitions. @throws {RangeError} if an address or VNI is none */
+  read({ networks, services, taskPorts }: TableSources): TableDefinitions {
+    if (networks !== this.#networks.assigned) this.#networks = readNetworks(networks);
+    const vips = new Map<string, VipDefinition>();
+    for (const service of services) {
+      for (const vip of this.#vipsOf(service)) vips.set(vip.key, vip);
+    }
+    for (const port of taskPorts) {
+      for (const vip of taskPortVips(port, networks)) vips.set(vip.key, vip);
+    }
+    return { networks: this.#networks.commands, vips };
+  }
+
+  #vipsOf(service: ServiceAssignment): readonly VipDefinition[] {
+    const { assigned, byId, vips } = this.#networks;
+    const read = vips.get(service) ?? [
+      ...internalVips(service, byId),
+      ...ingressVips(service, assigned),
+    ];
+    vips.set(service, read);
+    return read;
+  }
+}
+
+function readNetworks(assigned: readonly NetworkAssignment[]): ReadNetworks {
+  return {
+    assigned,
+    byId: new Map(assigned.map((network) => [network.id, network])),
+    commands: new Map(assigned.map((network) => [network.id, setNetwork(network)])),
+    vips: new WeakMap(),
+  };
+}
+
+function setNetwork(network: NetworkAssignment): SetNetwork {
+  const { vni, subnet, gateway, subnet6, gateway6, encrypted, ingress, hostReach } = network;
+  const ipv6 =
+    subnet6 === undefined || gateway6 === undefined
+      ? {}
+      : { subnet6: parseIpv6Cidr(subnet6), gateway6: parseIpv6(gateway6) };
+  return {
+    kind: 'setNetwork',
+    vni: toVni(vni),
+    subnet: parseCidr(subnet),
+    gateway: parseIpv4(gateway),
+    ...ipv6,
+    ...(encrypted === true ? { encrypted } : {}),
+    ...(ingress ? { ingress } : {}),
+    ...(hostReach === true ? { hostReach } : {}),
+  };
+}
+
+function internalVips(
+  { id: serviceId, vips }: ServiceAssignment,
+  networks: ReadonlyMap<string, NetworkAssignment>,
+): VipDefinition[] {
+  return vips.flatMap(({ networkId, address, address6 }) => {
+    const network = networks.get(networkId);
+    if (network === undefined) return [];
+    const { vni: scope, gateway, gateway6 } = network;
+    const common = { serviceId, scope, networkId };
+    const vips = [vipDefinition({ ...common, vip: address, gateway })];
+    if (address6 === undefined || gateway6 === undefined) return vips;
+    return [...vips, vipDefinition({ ...common, vip: address6, gateway: gateway6 })];
+  });
+}
+
+function ingressVips(
+  { id: serviceId, ingressVip, ingressVip6 }: ServiceAssignment,
+  networks: readonly NetworkAssignment[],
+): VipDefinition[] {
+  if (ingressVip === undefined) return [];
+  const { gateway = '0.0.0.0', gateway6 = '::' } = networks.find(({ ingress }) => ingress) ?? {};
+  const common = { serviceId, scope: HOST_SCOPE };
+  const vips = [vipDefinition({ ...common, vip: ingressVip, gateway })];
+  if (ingressVip6 === undefined) return vips;
+  return [...vips, vipDefinition({ ...common, vip: ingressVip6, gateway: gateway6 })];
+}
+
+function taskPortVips(port: TaskPort, networks: readonly NetworkAssignment[]): VipDefinition[] {
+  const { serviceId, taskId, hasIpv6 } = port;
+  const ingress = networks.find((network) => network.ingress);
+  if (ingress === undefined) return [];
+  const { gateway, subnet6, gateway6 } = ingress;
+  const common = { serviceId, taskId, scope: HOST_SCOPE };
+  const vips = [vipDefinition({ ...common, vip: formatIp(hostPortAddress(port)), gateway })];
+  const vip6 = subnet6 === undefined ? undefined : hostPortAddress6(port, subnet6);
+  if (!hasIpv6 || vip6 === undefined || gateway6 === undefined) return vips;
+  return [...vips, vipDefinition({ ...common, vip: vip6, gateway: gateway6 })];
+}
+
+function vipDefinition(
+  text: Omit<VipDefinition, 'key' | 'vip' | 'gateway'> & {
+    readonly vip: string;
+    readonly gateway: string;
+  },
+): VipDefinition {
+  const vip = parseIp(text.vip);
+  return { ...text, vip, gateway: parseIp(text.gateway), key: `${text.scope}/${vip}` };
+}

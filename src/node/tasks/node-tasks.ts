@@ -1,0 +1,182 @@
+import { parseIpv4 } from '../../core/address.ts';
+import type { Clock, Log } from '../../core/capabilities.ts';
+import type { ExpectedEndpoint } from '../../docker/cluster.ts';
+import { runCommand } from '../../io/process.ts';
+import type {
+  ContentAssignment,
+  TaskAssignment,
+  TaskStatusReport,
+} from '../../manager/protocol/session-protocol.ts';
+import { ContentStore } from '../../runtime/content-store.ts';
+import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
+import { ProcessRuntime } from '../../runtime/process-runtime.ts';
+import { TaskExecutor } from '../../runtime/task-executor.ts';
+import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
+import { TaskStore } from '../../runtime/task-store.ts';
+import type { KnownAssignments } from '../files/known-assignments.ts';
+import { readHostResolvConf } from '../names/host-resolver.ts';
+import type { NodeOptions, StepFailed } from '../node-options.ts';
+import { usedContents } from '../session/assignments.ts';
+import type { Tunnels } from '../tables/tunnels.ts';
+import { Attachments, type HostPorts } from './attachments.ts';
+import type { DrainingDeps } from './draining.ts';
+import type { EndpointPorts } from './endpoint-ports.ts';
+import { TaskFlows } from './task-flows.ts';
+import { resolverText } from './task-resolver.ts';
+
+/** What {@link NodeTasks} work with. */
+export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly known: KnownAssignments;
+  readonly tunnels: Tunnels;
+  readonly ports: EndpointPorts;
+  readonly hostPorts: HostPorts;
+  /** Runs tasks as containers; undefined if no engine is to be used. Whose it is closes it. */
+  readonly docker: DockerRuntime | undefined;
+  /** Whether this node answers for names. */
+  readonly servesNames: boolean;
+  readonly reported: (status: TaskStatusReport) => void;
+  readonly failed: StepFailed;
+  /** Aborted when the node is closed. */
+  readonly signal: AbortSignal;
+}
+
+/** The tasks of a node: what they run as, what they are told, their ends on networks, and their flows. */
+export class NodeTasks {
+  readonly executor: TaskExecutor;
+  readonly #deps: NodeTasksDeps;
+  readonly #contents: ContentStore;
+  readonly #flows: TaskFlows;
+  readonly #attachments: Attachments;
+  readonly #processes: ProcessRuntime;
+
+  constructor(
+    deps: NodeTasksDeps,
+    { stateDir, runDir, netnsPrefix }: Pick<NodeOptions, 'stateDir' | 'runDir' | 'netnsPrefix'>,
+  ) {
+    const { clock, log, docker } = deps;
+    this.#deps = deps;
+    this.#contents = new ContentStore({ log, run: runCommand }, `${runDir}/contents`);
+    this.#attachments = this.#makeAttachments();
+    this.#flows = this.#makeFlows();
+    this.#processes = new ProcessRuntime(
+      {
+        ...{ clock, log },
+        content: (id) => this.content(id),
+        resolver: (task) => this.#resolverText(task),
+      },
+      { stateDirectory: `${stateDir}/tasks`, netnsPrefix },
+    );
+    this.executor = new TaskExecutor({
+      ...{ clock, log, network: this.#attachments },
+      store: new TaskStore({ log }, `${stateDir}/assigned-tasks`),
+      runtimes: { process: this.#processes, ...(docker && { docker }) },
+      report: (status) => this.#changed(status),
+    });
+  }
+
+  /** The content of a secret, config or credential by its id; undefined if this node was not told. */
+  content(id: string): Uint8Array | undefined {
+    return this.#contents.get(id);
+  }
+
+  isRunning(taskId: string): boolean {
+    return this.executor
+      .statuses()
+      .some((status) => status.taskId === taskId && status.state === 'running');
+  }
+
+  /** The end that a task is to have at an address, for the engine that asks for it; undefined if none is. */
+  expected(networkId: string, address: string): ExpectedEndpoint | undefined {
+    const expected = this.#attachments.ownerAt(networkId, parseIpv4(address));
+    if (expected === undefined) return undefined;
+    const { named, serviceId, names } = expected.owner;
+    const { id, name, aliases = [] } = named;
+    const { address6 } = expected.assigned;
+    return {
+      address,
+      ...(address6 === undefined ? {} : { address6 }),
+      owner: { id, name, aliases, serviceId, names },
+    };
+  }
+
+  /** What a task wrote; undefined if this node does not know the task. */
+  logs(taskId: string, options: LogOptions): AsyncIterable<LogRecord> | undefined {
+    const isKnown = this.executor.statuses().some((status) => status.taskId === taskId);
+    return isKnown ? this.executor.logs(taskId, options) : undefined;
+  }
+
+  /** Reads what tasks were told under an earlier agent. Call it first and once. */
+  async recall(): Promise<void> {
+    await this.#contents.recall();
+  }
+
+  /** Takes over the tasks of an earlier agent. Networks must be known. */
+  async restore(): Promise<void> {
+    await this.executor.restore();
+  }
+
+  /** Sets the tasks of this node. @param contents - All that is new of what they are told. */
+  async assign(
+    tasks: readonly TaskAssignment[],
+    contents: readonly ContentAssignment[],
+  ): Promise<void> {
+    await this.#contents.take(contents, usedContents(tasks));
+    this.executor.assign(tasks);
+  }
+
+  /** Something in the view has changed. */
+  viewChanged(): void {
+    this.#flows.viewChanged();
+  }
+
+  /** Forgets what tasks were told: this host is in no cluster any more. */
+  async forget(): Promise<void> {
+    await this.#contents.take([], new Set());
+  }
+
+  /** Lets go of all tasks, which run on. */
+  async close(): Promise<void> {
+    this.executor.close();
+    await this.#processes.close();
+  }
+
+  #makeAttachments(): Attachments {
+    const { ports, hostPorts, known, tunnels, failed } = this.#deps;
+    return new Attachments({
+      ...{ ports, hostPorts },
+      network: (id) => known.network(id),
+      mtuBytes: (network) => tunnels.mtuBytesOn(network),
+      drain: (task) => this.#flows.end(task),
+      isRunning: (taskId) => this.isRunning(taskId),
+      onConfigFailed: (device, error) => failed(error, `settings of ${device}`),
+    });
+  }
+
+  #makeFlows(): TaskFlows {
+    const { log, known, tunnels, view, settled, signal, ports } = this.#deps;
+    return new TaskFlows({
+      ...{ log, known, dataPlane: tunnels.dataPlane, view, settled, signal },
+      announceState: (...state) => this.#attachments.announceState(...state),
+      closePorts: (...closed) => ports.closePorts(...closed),
+      processDirectory: (taskId) => this.executor.processDirectory(taskId),
+      isRunning: (taskId) => this.isRunning(taskId),
+    });
+  }
+
+  async #resolverText(task: TaskAssignment): Promise<string | undefined> {
+    return resolverText(task, {
+      networks: this.#deps.known.networks,
+      answers: this.#deps.servesNames,
+      hostSearch: (await readHostResolvConf()).search,
+    });
+  }
+
+  #changed(status: TaskStatusReport): void {
+    const { taskId, state, error } = status;
+    this.#deps.log.info({ taskId, state, ...(error === undefined ? {} : { error }) }, 'task');
+    if (state === 'running') void this.#flows.begin(taskId);
+    this.#deps.reported(status);
+  }
+}

@@ -1,0 +1,150 @@
+import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import type { EngineNetworkRecord } from '../../../src/docker/driver-records.ts';
+import type { EngineNetworkRequest } from '../../../src/io/docker/engine-client.ts';
+import type { EngineNetwork } from '../../../src/io/docker/engine-objects.ts';
+import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { EngineTaskNetworks } from '../../../src/node/containers/engine-task-networks.ts';
+
+const NET: NetworkAssignment = {
+  ...{ id: 'n1', name: 'net', vni: 4097, ingress: false },
+  ...{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+};
+const DUAL: NetworkAssignment = { ...NET, subnet6: 'fd00:1::/64', gateway6: 'fd00:1::1' };
+
+type Asked = Partial<EngineNetworkRecord['asked']>;
+
+/** An engine with networks, and what the driver knows of them. */
+class World {
+  readonly networks: EngineNetwork[] = [];
+  readonly records = new Map<string, EngineNetworkRecord>();
+  readonly requests: EngineNetworkRequest[] = [];
+  /** Of networks that cannot be removed. */
+  readonly used = new Set<string>();
+  readonly forTasks = new EngineTaskNetworks({
+    log: SILENT_LOG,
+    client: {
+      networks: async (isWanted) => this.networks.filter(({ driver }) => isWanted(driver)),
+      createNetwork: async (request) => this.#create(request),
+      removeNetwork: async (id) => {
+        if (this.used.has(id)) throw new Error('network has active endpoints');
+        this.networks.splice(
+          this.networks.findIndex((one) => one.id === id),
+          1,
+        );
+      },
+    },
+    book: { networks: this.records },
+  });
+
+  get names(): readonly string[] {
+    return this.networks.map(({ name }) => name);
+  }
+
+  /** One that a user has made. */
+  made(name: string, asked: Asked, clusterId = NET.id): void {
+    const { internal = false } = asked;
+    const id = this.#add(name, 'weft', {}, internal);
+    const all = { ipv6: asked.subnet6 !== undefined, internal: false, options: {}, ...asked };
+    this.records.set(id, { id, name, clusterId, asked: all });
+  }
+
+  #create(request: EngineNetworkRequest): string {
+    this.requests.push(request);
+    const id = this.#add(request.name, request.driver, request.labels);
+    this.records.set(id, {
+      ...{ id, name: NET.name, clusterId: NET.id },
+      asked: { ipv6: request.ipv6, internal: request.internal, options: {} },
+    });
+    return id;
+  }
+
+  #add(name: string, driver: string, labels: EngineNetwork['labels'], internal = false): string {
+    const id = `engine-${this.networks.length}`;
+    const ipam = { driver, options: {}, subnets: [] };
+    const what = { internal, ipv6: false, options: {}, endpoints: [] };
+    this.networks.push({ id, name, driver, scope: 'local', labels, ipam, ...what });
+    return id;
+  }
+}
+
+test('a network is made with the addresses of the cluster’s, once, and goes with its last task', async (t) => {
+  const world = new World();
+  t.same(await Promise.all([world.forTasks.ensure(DUAL), world.forTasks.ensure(DUAL)]), [
+    'net',
+    'net',
+  ]);
+  t.match(world.requests, [
+    {
+      ...{ name: 'net', driver: 'weft', ipv6: true, internal: false },
+      ipam: {
+        driver: 'weft',
+        options: { 'weft.network': 'net' },
+        config: [
+          { subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+          { subnet: 'fd00:1::/64', gateway: 'fd00:1::1' },
+        ],
+      },
+    },
+  ]);
+  t.equal(await world.forTasks.ensure(DUAL), 'net', 'that is used again');
+  t.equal(world.requests.length, 1);
+  await world.forTasks.release('another');
+  t.same(world.names, ['net']);
+  await world.forTasks.release(NET.id);
+  t.same(world.names, []);
+});
+
+test('a network of a user is taken if tasks can have their addresses on it', async (t) => {
+  const cases: readonly (readonly [string, NetworkAssignment, Asked, boolean])[] = [
+    ['with the subnet', NET, { subnet: NET.subnet }, true],
+    ['without', NET, {}, false],
+    ['with both subnets', DUAL, { subnet: NET.subnet, subnet6: 'fd00:1::/64' }, true],
+    ['with one of two', DUAL, { subnet: NET.subnet }, false],
+    ['without a way out', NET, { subnet: NET.subnet, internal: true }, false],
+    ['as the cluster’s', { ...NET, internal: true }, { subnet: NET.subnet, internal: true }, true],
+    [
+      'with a way out that the cluster’s has not',
+      { ...NET, internal: true },
+      { subnet: NET.subnet },
+      false,
+    ],
+  ];
+  for (const [title, network, asked, isTaken] of cases) {
+    const world = new World();
+    world.made('mine', asked);
+    t.equal(await world.forTasks.ensure(network), isTaken ? 'mine' : 'net', title);
+    await world.forTasks.release(NET.id);
+    t.same(world.names, ['mine'], 'it stays');
+  }
+});
+
+test('names that are taken are left to who has them', async (t) => {
+  const world = new World();
+  world.made('net', {});
+  world.made('mine', { subnet: NET.subnet }, 'another');
+  t.equal(await world.forTasks.ensure(NET), 'net.tasks');
+  t.match(world.requests, [{ options: { 'weft.network': 'net' } }]);
+  world.used.add('engine-2');
+  await world.forTasks.release(NET.id);
+  t.same(world.names, ['net', 'mine', 'net.tasks'], 'a container is on it');
+  t.equal(await world.forTasks.ensure(NET), 'net.tasks');
+});
+
+test('a network that could not be made is made at the next try', async (t) => {
+  const client = {
+    networks: async () => [],
+    createNetwork: async () => {
+      throw new Error('the engine is away');
+    },
+    removeNetwork: async () => {},
+  };
+  const failing = new EngineTaskNetworks({
+    log: SILENT_LOG,
+    client,
+    book: { networks: new Map() },
+  });
+  await t.rejects(failing.ensure(NET), /the engine is away/);
+  Object.assign(client, { createNetwork: async () => 'id' });
+  t.equal(await failing.ensure(NET), 'net');
+});

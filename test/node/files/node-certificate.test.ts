@@ -1,0 +1,182 @@
+import { readFile, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { type Test, test } from 'tap';
+import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
+import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-identity.ts';
+import type { CertificateAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { NodeCertificate } from '../../../src/node/files/node-certificate.ts';
+import type { NodeIdentity } from '../../../src/pki/node-identity.ts';
+import { FakeTime } from '../../support/manager-lab.ts';
+import { TestAuthority } from '../../support/tls-manager.ts';
+import { Transcript } from '../../support/transcript.ts';
+
+const SECOND_MS = 1_000;
+const HOUR_MS = 3_600_000;
+const WORKER: NodeIdentity = { clusterId: 'cluster', nodeId: 'node1', role: 'worker' };
+
+const present = await TestAuthority.make();
+const next = await TestAuthority.make();
+
+/** What a manager that has `authority` says. */
+function wish(
+  authority: TestAuthority,
+  role: NodeIdentity['role'] = 'worker',
+): CertificateAssignment {
+  return { role, issuerPublicKey: authority.publicKey, trust: authority.root.certificate };
+}
+
+/** A node's certificate, on a clock that starts when it was issued, and who renews it. */
+class Lab {
+  readonly time = new FakeTime();
+  /** `asked`, `changed`, and what is logged. */
+  readonly told = new Transcript<string>();
+  /** Who signs, for whom. */
+  authority = present;
+  role: NodeIdentity['role'] = 'worker';
+  isReachable = true;
+  readonly path: string;
+  readonly certificate: NodeCertificate;
+
+  private constructor(path: string, identity: TlsIdentity) {
+    this.path = path;
+    const { notBeforeMs } = certificateMaker().read(identity.certificate);
+    this.time.setClock(notBeforeMs + HOUR_MS - this.time.epochMs());
+    const tell = (_: object, message: string): void => this.told.add(message);
+    const log: Log = { ...SILENT_LOG, info: tell, warn: tell, error: tell };
+    this.certificate = new NodeCertificate(
+      {
+        clock: this.time,
+        random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
+        log,
+        file: new TlsIdentityFile(path),
+        renew: async ({ certificateRequest }) => {
+          this.told.add('asked');
+          if (!this.isReachable) throw new Error('no manager answers');
+          const identity = { ...WORKER, role: this.role };
+          return {
+            certificate: await this.authority.issue(certificateRequest, identity),
+            trust: this.authority.root.certificate,
+          };
+        },
+        changed: () => this.told.add('changed'),
+        schedule: this.time.schedule,
+      },
+      identity,
+    );
+  }
+
+  static async start(t: Test): Promise<Lab> {
+    const path = join(t.testdir(), 'certificate.json');
+    const lab = new Lab(path, await present.identify(WORKER));
+    t.teardown(() => lab.certificate.close());
+    return lab;
+  }
+
+  /** What was told since the last call, once `last` is among it. */
+  async until(last: string): Promise<readonly string[]> {
+    const start = this.#seen;
+    await this.told.until((item) => item === last, start);
+    this.#seen = this.told.all.length;
+    return this.told.all.slice(start);
+  }
+  #seen = 0;
+
+  /** Does whatever is told, and nothing more comes of it. */
+  async expectNothing(t: Test, told: CertificateAssignment): Promise<void> {
+    this.certificate.expect(told);
+    const marker = await present.identify(WORKER);
+    await this.certificate.replace(marker); // its turn comes after all that went before
+    t.same(await this.until('changed'), ['changed']);
+  }
+}
+
+const RENEWED = ['asked', 'changed', 'certificate renewed'];
+
+test('a certificate is renewed in the second half of its life, by another key', async (t) => {
+  const lab = await Lab.start(t);
+  const { identity, owner, description } = lab.certificate;
+  t.same(owner, WORKER);
+  t.match(description, {
+    trustRoot: present.root.certificate,
+    issuerPublicKey: present.publicKey,
+  });
+  await lab.time.advance(HOUR_MS / 2 - 10 * SECOND_MS);
+  t.same(lab.told.all, []);
+  await lab.time.advance(20 * SECOND_MS);
+  t.same(await lab.until('certificate renewed'), RENEWED);
+  t.not(lab.certificate.identity.key, identity.key);
+  t.not(lab.certificate.identity.certificate, identity.certificate);
+});
+
+test('a role or an authority that a manager names is had at once', async (t) => {
+  const lab = await Lab.start(t);
+  await lab.expectNothing(t, wish(present));
+  lab.role = 'manager';
+  lab.certificate.expect(wish(present, 'manager'));
+  t.same(await lab.until('certificate renewed'), RENEWED);
+  t.equal(lab.certificate.owner.role, 'manager');
+
+  lab.authority = next;
+  lab.certificate.expect({ ...wish(next, 'manager'), trust: present.root.certificate });
+  t.same(await lab.until('certificate renewed'), RENEWED);
+  t.equal(lab.certificate.description.issuerPublicKey, next.publicKey);
+  lab.certificate.expect(wish(next, 'manager'));
+  await lab.certificate.close();
+  t.same(lab.told.all.slice(-3), RENEWED, 'and it stays as it is');
+});
+
+test('another root is trusted without another certificate', async (t) => {
+  const lab = await Lab.start(t);
+  const { certificate, key, trust } = lab.certificate.identity;
+  const both = `${trust}\n${next.root.certificate}`;
+  lab.certificate.expect({ ...wish(present), trust: both });
+  t.same(await lab.until('changed'), ['changed']);
+  t.same(lab.certificate.identity, { certificate, key, trust: both });
+  t.same(await new TlsIdentityFile(lab.path).read(), { certificate, key, trust: both });
+});
+
+test('a manager that does not answer is asked again, less and less often', async (t) => {
+  const lab = await Lab.start(t);
+  const before = lab.certificate.identity;
+  lab.isReachable = false;
+  lab.role = 'manager';
+  const FAILED = 'certificate cannot be renewed yet';
+  lab.certificate.expect(wish(present, 'manager'));
+  t.same(await lab.until(FAILED), ['asked', FAILED]);
+  for (const waitMs of [5, 10, 20, 40].map((seconds) => seconds * SECOND_MS)) {
+    lab.certificate.expect(wish(present, 'manager')); // as with each change in the cluster
+    await lab.time.advance(waitMs - 1);
+    t.same(lab.told.all.at(-1), FAILED, `not before ${waitMs} ms`);
+    await lab.time.advance(1);
+    t.same(await lab.until(FAILED), ['asked', FAILED]);
+  }
+  t.same(lab.certificate.identity, before);
+  lab.isReachable = true;
+  await lab.time.advance(80 * SECOND_MS);
+  t.same(await lab.until('certificate renewed'), RENEWED);
+  t.equal(lab.certificate.owner.role, 'manager');
+});
+
+test('what a node proves itself with is on its disk, whole, for its owner alone', async (t) => {
+  const lab = await Lab.start(t);
+  lab.authority = next;
+  lab.certificate.expect(wish(next));
+  await lab.until('certificate renewed');
+  const { identity } = lab.certificate;
+  t.same(await new TlsIdentityFile(lab.path).read(), identity);
+  t.same(JSON.parse(await readFile(lab.path, 'utf8')), { version: 1, ...identity });
+  t.equal((await stat(lab.path)).mode & 0o777, 0o600);
+  const other = await next.identify(WORKER);
+  await lab.certificate.replace(other);
+  t.same(await new TlsIdentityFile(lab.path).read(), other);
+});
+
+test('a certificate that is closed asks nobody any more', async (t) => {
+  const lab = await Lab.start(t);
+  await lab.certificate.close();
+  lab.certificate.expect(wish(present, 'manager'));
+  await lab.time.advance(HOUR_MS);
+  await lab.certificate.close();
+  t.same(lab.told.all, []);
+});

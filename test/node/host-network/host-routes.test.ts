@@ -1,0 +1,294 @@
+// What a host gets for networks: gateways' addresses, routes and rules, beside what it has of its own.
+import { randomBytes } from 'node:crypto';
+import { type Test, test } from 'tap';
+import { parseCidr, parseIpv4 } from '../../../src/core/address.ts';
+import { type LogFields, SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { parseIpv6Cidr } from '../../../src/core/cidr.ts';
+import { parseIpv6 } from '../../../src/core/ip.ts';
+import { IpCommand } from '../../../src/io/linux/ip-command.ts';
+import { createNetns, deleteNetns, runInNetns } from '../../../src/io/linux/netns.ts';
+import type { RoutingState } from '../../../src/io/linux/routing-state.ts';
+import { type RunCommand, runCommand } from '../../../src/io/process.ts';
+import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { planHostRoutes } from '../../../src/node/host-network/host-route-plan.ts';
+import { HostRoutes } from '../../../src/node/host-network/host-routes.ts';
+import { enterNetns } from '../../support/own-netns.ts';
+
+const HOST = {
+  device: 'weft0',
+  address: parseIpv4('10.255.0.2'),
+  subnet: parseCidr('10.255.0.0/16'),
+  ipv6: { address: parseIpv6('fdaa::2'), subnet: parseIpv6Cidr('fdaa::/64') },
+  mtuBytes: 1450,
+  encryptedMtuBytes: 1418,
+};
+const NOTHING: RoutingState = {
+  ...{ links: [], addresses: [], routes: [], rules: [], neighbours: [], loopbacks6: [] },
+};
+const HOP6 = 'fe80::57:45ff:fe46:5401';
+
+function network(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssignment {
+  return {
+    id: `n${index}`,
+    name: `net${index}`,
+    vni: 4096 + index,
+    subnet: `10.0.${index}.0/24`,
+    gateway: `10.0.${index}.1`,
+    ingress: false,
+    hostReach: true,
+    ...more,
+  };
+}
+
+function dual(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssignment {
+  return network(index, { subnet6: `fd00:${index}::/64`, gateway6: `fd00:${index}::1`, ...more });
+}
+
+test('planHostRoutes() routes what hosts reach, and answers for the rest', (t) => {
+  const networks = [dual(1, { encrypted: true }), network(2, { hostReach: false })];
+  const ingress = network(255, { ingress: true, subnet: '10.255.0.0/16', gateway: '10.255.0.1' });
+  const { wanted: _, ...plan } = planHostRoutes([...networks, ingress], HOST, NOTHING);
+  t.same(plan, {
+    commands: [
+      'addr replace 10.0.1.1/32 scope link preferred_lft 0 dev weft0',
+      'addr replace 10.0.2.1/32 scope link preferred_lft 0 dev weft0',
+      'addr replace 10.255.0.1/32 scope link preferred_lft 0 dev weft0',
+      'route replace 10.0.1.0/24 via 240.86.0.0 dev weft0 table 4790 src 10.255.0.2 metric 4789 mtu 1418',
+      'route replace 10.0.2.0/24 via 240.86.0.0 dev weft0 table 4789 metric 4789',
+      'rule add iif lo lookup 4790 priority 32765',
+      'rule add from 10.0.2.1 lookup 4789 priority 4789',
+    ],
+    commands6: [
+      'addr replace fd00:1::1/128 nodad preferred_lft 0 dev weft0',
+      `route replace fd00:1::/64 via ${HOP6} dev weft0 table 4790 src fdaa::2 metric 4789 mtu 1418`,
+      'rule add iif lo lookup 4790 priority 32765',
+    ],
+    conflicts: [],
+    gateways: [
+      parseIpv4('10.0.1.1'),
+      parseIpv6('fd00:1::1'),
+      parseIpv4('10.0.2.1'),
+      parseIpv4('10.255.0.1'),
+    ],
+  });
+  const { ipv6: _ipv6, ...ipv4 } = HOST;
+  t.same(planHostRoutes([dual(1)], ipv4, NOTHING).commands6, [], 'a host without IPv6');
+  t.end();
+});
+
+/** A namespace with `weft0`, and what is logged about it. */
+async function newHost(t: Test, before: readonly string[] = []) {
+  const netns = `weft-t${randomBytes(3).toString('hex')}`;
+  await createNetns(netns);
+  t.teardown(() => deleteNetns(netns));
+  const ip = new IpCommand();
+  await ip.batch(netns, [
+    'link add weft0 type veth peer name far0',
+    'link add eth0 type veth peer name far1',
+    ...['weft0', 'far0', 'eth0', 'far1'].map((name) => `link set ${name} up`),
+  ]);
+  await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.weft0.disable_ipv6=0']);
+  await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.eth0.disable_ipv6=0']);
+  await ip.batch(netns, [
+    'addr add 10.255.0.2/16 dev weft0',
+    'addr add fdaa::2/128 dev weft0 nodad',
+    'route add 240.86.0.0/15 dev weft0 src 10.255.0.2',
+    'addr add 192.168.5.9/24 dev eth0',
+    'route add default via 192.168.5.1 dev eth0',
+    ...before,
+  ]);
+  enterNetns(t, netns);
+  const warnings: LogFields[] = [];
+  const errors: LogFields[] = [];
+  const note = (list: LogFields[]) => (fields: LogFields) => void list.push(fields);
+  const log = { ...SILENT_LOG, warn: note(warnings), error: note(errors) };
+  let commands = 0;
+  const run: RunCommand = (command, options) => {
+    if (command.includes('-batch')) commands += 1;
+    return runInNetns(netns, runCommand)(command, options);
+  };
+  const newRoutes = () => new HostRoutes({ log, run }, HOST);
+  const show = async (...args: string[]): Promise<string> =>
+    (await runInNetns(netns)(['ip', ...args])).replace(/ +$/gm, '').trim();
+  const sees = async (): Promise<string[]> => {
+    const address = (await show('-o', 'addr', 'show', 'dev', 'weft0')).matchAll(
+      /inet6? (\S+) .*deprecated/g,
+    );
+    const routes = [
+      ...(await show('-4', 'route', 'show', 'table', 'all', 'metric', '4789')).split('\n'),
+      ...(await show('-6', 'route', 'show', 'table', 'all', 'metric', '4789')).split('\n'),
+    ];
+    const rules = [
+      ...(await show('-4', 'rule', 'show')).split('\n'),
+      ...(await show('-6', 'rule', 'show')).split('\n'),
+    ];
+    const own = rules.filter((line) => line.includes('lookup 47'));
+    const found = [...Array.from(address, ([, text]) => text ?? ''), ...routes, ...own];
+    return found.filter((line) => line !== '').sort();
+  };
+  const way = async (...to: string[]): Promise<string> =>
+    /dev (\S+)(?: src (\S+))?/.exec(
+      (await show('route', 'get', ...to)).replace(/ table \S+/, ''),
+    )?.[0] ?? '';
+  return { newRoutes, sees, way, show, warnings, errors, batches: () => commands };
+}
+
+test('HostRoutes follows networks, over a new agent, and leaves nothing', async (t) => {
+  const host = await newHost(t);
+  const routes = host.newRoutes();
+  const networks = [dual(1), dual(2, { hostReach: false, encrypted: true })];
+  await routes.follow(networks);
+  const all = await host.sees();
+  t.same(
+    all.map((line) => line.replace(/\s+/g, ' ').replace(/ pref medium| flags.*/, '')),
+    [
+      '10.0.1.0/24 via 240.86.0.0 dev weft0 table 4790 src 10.255.0.2',
+      '10.0.1.1/32',
+      '10.0.2.0/24 via 240.86.0.0 dev weft0 table 4789 mtu 1418',
+      '10.0.2.1/32',
+      '32765: from all iif lo lookup 4790',
+      '32765: from all iif lo lookup 4790',
+      '4789: from 10.0.2.1 lookup 4789',
+      '4789: from fd00:2::1 lookup 4789',
+      `fd00:1::/64 via ${HOP6} dev weft0 table 4790 src fdaa::2`,
+      'fd00:1::1/128',
+      `fd00:2::/64 via ${HOP6} dev weft0 table 4789 mtu 1418`,
+      'fd00:2::1/128',
+    ].sort(),
+  );
+  t.equal(await host.way('10.0.1.7'), 'dev weft0 src 10.255.0.2');
+  t.equal(await host.way('fd00:1::7'), 'dev weft0 src fdaa::2');
+  t.match(await host.way('10.0.2.7'), 'dev eth0', 'what hosts do not reach goes where it went');
+  t.equal(await host.way('10.0.2.7', 'from', '10.0.2.1'), 'dev weft0', 'but not an answer');
+  t.equal(await host.way('10.255.0.7'), 'dev weft0 src 10.255.0.2');
+  t.equal(await host.way('240.87.0.7'), 'dev weft0 src 10.255.0.2');
+  t.same(routes.gateways, ['10.0.1.1', 'fd00:1::1', '10.0.2.1', 'fd00:2::1']);
+
+  const before = host.batches();
+  await routes.follow(networks);
+  await host.newRoutes().follow(networks);
+  t.equal(host.batches(), before, 'nothing is done twice');
+  t.same(await host.sees(), all);
+
+  await routes.follow([dual(1, { hostReach: false })]);
+  t.equal((await host.sees()).length, 6);
+  t.match(await host.way('10.0.1.7'), 'dev eth0');
+  await routes.follow([]);
+  t.same(await host.sees(), []);
+  t.equal(await host.way('192.168.5.7'), 'dev eth0 src 192.168.5.9');
+
+  await routes.follow([dual(2, { hostReach: false })]);
+  await routes.remove();
+  t.notMatch((await host.sees()).join(), 'lookup', 'the rest goes with the device');
+  t.same([host.warnings, host.errors], [[], []]);
+});
+
+test('HostRoutes takes nothing from the host', async (t) => {
+  const host = await newHost(t, [
+    'addr add 10.0.1.200/24 dev eth0',
+    'route add 10.0.2.0/23 via 192.168.5.3',
+    'route add 0.0.0.0/1 via 192.168.5.4',
+  ]);
+  const routes = host.newRoutes();
+  const conflicts = [
+    { network: 'net1', subnet: '10.0.1.0/24', holder: 'eth0', hasNames: false },
+    {
+      ...{ network: 'net3', subnet: '10.0.3.0/24', hasNames: true },
+      holder: '10.0.2.0/23 via 192.168.5.3 dev eth0',
+    },
+  ];
+  const networks = [network(1), network(3), network(4)];
+  await routes.follow(networks);
+  await routes.follow(networks);
+  t.same(routes.conflicts, conflicts);
+  t.same(host.warnings, conflicts, 'each is said once');
+  t.match(await host.way('10.0.1.7'), 'dev eth0');
+  t.match(await host.way('10.0.1.1'), 'dev eth0', 'its router, perhaps');
+  t.match(await host.way('10.0.3.7'), 'dev eth0');
+  t.equal(await host.way('10.0.3.7', 'from', '10.0.3.1'), 'dev weft0');
+  t.match(await host.way('10.0.4.7'), 'dev weft0', 'half of a default route is no claim');
+  t.same(routes.gateways, ['10.0.3.1', '10.0.4.1']);
+
+  await host.show('route', 'del', '10.0.2.0/23');
+  await host.show('addr', 'del', '10.0.1.200/24', 'dev', 'eth0');
+  await routes.follow(networks);
+  t.same(routes.conflicts, []);
+  t.match(await host.way('10.0.1.7'), 'dev weft0');
+  t.match(await host.way('10.0.3.7'), 'dev weft0');
+  t.same(host.errors, []);
+});
+
+test('HostRoutes: what is refused keeps nothing else back', async (t) => {
+  const host = await newHost(t);
+  const routes = host.newRoutes();
+  await host.show('route', 'del', '240.86.0.0/15'); // without the next hop’s link no route is taken
+  await routes.follow([dual(1)]);
+  t.notMatch((await host.sees()).join('\n'), '10.0.1.0/24');
+  t.match((await host.sees()).join('\n'), 'fd00:1::/64');
+  t.match(host.errors, [{ command: /^route replace 10\.0\.1\.0\/24/ }]);
+  await host.show('route', 'add', '240.86.0.0/15', 'dev', 'weft0');
+  await routes.follow([dual(1)]);
+  t.match((await host.sees()).join('\n'), '10.0.1.0/24', 'it is tried again');
+});
+
+test('HostRoutes restores what somebody has changed, and nothing else', async (t) => {
+  const host = await newHost(t);
+  const routes = host.newRoutes();
+  await routes.follow([dual(1), dual(2, { hostReach: false })]);
+  await routes.restore();
+  // weft0 has no link-local address; this stand-in does. The kernel's own routes to single IPv6 addresses in
+  // the main table mean nothing.
+  const show = async (...words: string[]) =>
+    (await host.show(...words))
+      .split('\n')
+      .filter((line) => !/^(fd00|fdaa)\S+ proto kernel metric 256|(^|local |inet6 )fe80/.test(line))
+      .sort();
+  const state = async () =>
+    Promise.all([
+      show('-4', 'route', 'show', 'table', 'all', 'dev', 'weft0'),
+      show('-6', 'route', 'show', 'table', 'all', 'dev', 'weft0'),
+      show('-o', 'addr', 'show', 'dev', 'weft0'),
+      show('rule'),
+      show('-6', 'rule'),
+      show('neigh', 'show', 'dev', 'weft0', 'nud', 'permanent'),
+    ]);
+  await host.show('route', 'add', '10.77.0.0/16', 'dev', 'eth0');
+  t.same((await routes.differences()).commands, []);
+  const before = await state();
+  for (const change of [
+    'route flush dev weft0',
+    '-6 route flush dev weft0',
+    'addr flush dev weft0',
+    'neigh del 240.86.0.0 dev weft0',
+    'rule del priority 32765',
+    '-6 rule del priority 4789',
+    'link set weft0 down',
+    'link set weft0 mtu 1300',
+  ]) {
+    await host.show(...change.split(' '));
+    const { commands, isInterfaceMissing } = await routes.differences();
+    t.ok(commands.length > 0, `${change}: ${commands.join('; ')}`);
+    t.notOk(isInterfaceMissing);
+    t.ok(await routes.restore(), change);
+    t.same((await routes.differences()).commands, [], `nothing is left of "${change}"`);
+    t.same(await state(), before);
+  }
+  t.equal((await show('route', 'show', '10.77.0.0/16')).length, 1, "the administrator's route");
+  await host.show('neigh', 'del', '240.86.0.0', 'dev', 'weft0');
+  t.match(await routes.missingNextHops(), [/^neigh replace 240\.86\.0\.0 /]);
+  await routes.restore();
+  t.same(await routes.missingNextHops(), []);
+  await host.show('link', 'del', 'weft0');
+  t.same(await routes.missingNextHops(), []);
+  t.ok((await routes.differences()).isInterfaceMissing);
+  t.same(host.errors, []);
+});
+
+test('what the host forwards finds no way into a network that the host reaches', async (t) => {
+  const host = await newHost(t);
+  await host.newRoutes().follow([dual(1)]);
+  await runCommand(['sysctl', '-qw', 'net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1']);
+  t.match(await host.way('10.0.1.7'), 'dev weft0');
+  t.match(await host.way('10.0.1.7', 'from', '192.168.5.50', 'iif', 'eth0'), 'dev eth0');
+  t.match(await host.way('10.255.0.7', 'from', '192.168.5.50', 'iif', 'eth0'), 'dev weft0');
+});

@@ -1,0 +1,72 @@
+import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import type { PortName } from '../../../src/core/service-spec.ts';
+import type { PublishedPort } from '../../../src/io/linux/published-port-elements.ts';
+import { PortRules } from '../../../src/node/host-network/port-rules.ts';
+
+const VIP = '10.255.0.5';
+
+function port(publishedPort: number, vip = VIP): PublishedPort {
+  return { protocol: 'tcp', publishedPort, targetPort: 80, vip };
+}
+
+/** Rules whose reads of the host's sockets and changes of the kernel's table are counted. */
+function countedRules() {
+  const holders = new Map<PortName, string>();
+  const counts = { reads: 0, changes: 0 };
+  const kernel: { ports: readonly PublishedPort[]; error?: Error } = { ports: [] };
+  const rules = new PortRules({
+    log: SILENT_LOG,
+    portHolders: async (names) => {
+      counts.reads += 1;
+      return new Map([...holders].filter(([name]) => names.includes(name)));
+    },
+    table: {
+      replace: async (ports) => {
+        counts.changes += 1;
+        if (kernel.error !== undefined) throw kernel.error;
+        kernel.ports = ports;
+      },
+    },
+  });
+  const apply = async (ingress: readonly PublishedPort[], tasks: readonly PublishedPort[] = []) => {
+    Object.assign(counts, { reads: 0, changes: 0 });
+    const ofTasks = tasks.map((one) => ({ port: one, taskName: 'db.1' }));
+    await rules.apply({ ingress, ofTasks, gateways: [] });
+    return { ...counts, published: kernel.ports.map(({ publishedPort }) => publishedPort) };
+  };
+  return { rules, holders, kernel, apply };
+}
+
+test('a change reads the sockets of the host once, or not at all if no port differs', async (t) => {
+  const { apply } = countedRules();
+  const many = Array.from({ length: 1_000 }, (_, index) => port(10_000 + index));
+  t.match(await apply(many), { reads: 1, changes: 1 });
+  t.match(await apply([...many]), { reads: 0, changes: 0 }, 'a service without ports');
+  t.match(await apply([...many, port(80)]), { reads: 1, changes: 1 });
+});
+
+test('a port that something else holds is published once it is free', async (t) => {
+  const { rules, holders, apply } = countedRules();
+  holders.set('tcp/80', 'nginx (pid 5)');
+  t.match(await apply([port(80), port(81), port(82)], [port(81, '240.86.0.81')]), {
+    published: [82, 81],
+  });
+  t.same(rules.conflicts, [
+    { protocol: 'tcp', port: 80, holder: 'nginx (pid 5)' },
+    { protocol: 'tcp', port: 81, holder: 'task db.1' },
+  ]);
+  holders.clear();
+  t.match(await apply([port(80), port(81), port(82)]), { reads: 1, published: [80, 81, 82] });
+  t.same(rules.conflicts, []);
+});
+
+test('a change that the kernel refuses is tried again by the next one', async (t) => {
+  const { kernel, apply } = countedRules();
+  await apply([port(80)]);
+  kernel.error = new Error('refused');
+  await t.rejects(apply([port(81)]), { message: 'refused' });
+  t.same(kernel.ports, [port(80)]);
+  delete kernel.error;
+  t.match(await apply([port(80)]), { changes: 1, published: [80] });
+});

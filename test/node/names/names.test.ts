@@ -1,0 +1,77 @@
+// The first computation of a node's zones, with a real DNS server on loopback addresses.
+import { Resolver } from 'node:dns/promises';
+import { once } from 'node:events';
+import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { SYSTEM_CLOCK, systemSchedule } from '../../../src/io/system.ts';
+import { Names } from '../../../src/node/names/names.ts';
+import { Zones } from '../../../src/node/names/zones.ts';
+import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { TASK } from '../../support/endpoint-value.ts';
+
+const GATEWAY = '127.83.0.1';
+const NETWORK = {
+  id: 'blue',
+  name: 'blue',
+  vni: 4097,
+  subnet: '127.0.0.0/8',
+  gateway: GATEWAY,
+  ingress: false,
+};
+const SERVICE = {
+  id: 'web',
+  name: 'web',
+  vips: [{ networkId: 'blue', address: '127.83.0.2' }],
+  ports: [],
+};
+const ADDRESS = '127.83.0.5';
+/** Timeout of a query, which includes the start of the DNS thread. */
+const QUERY_TIMEOUT_MS = 30_000;
+
+/** Makes the names of the node `self`, and announces a task on `node`. */
+function namesWithTaskOn(t: Test, node: string): Names {
+  const view = new EndpointView('self');
+  const deps = { clock: SYSTEM_CLOCK, log: SILENT_LOG, view, schedule: systemSchedule };
+  const names = new Names(deps, {
+    stub: { host: GATEWAY, port: 0 },
+    upstreams: [{ host: GATEWAY, port: 9 }],
+  });
+  t.teardown(() => names.close());
+  names.define({ networks: [NETWORK], services: [] }, false);
+  names.define({ networks: [NETWORK], services: [SERVICE] }, false);
+  const added = [
+    { key: 'vtep', value: { address: '192.0.2.1', port: 4789 } },
+    { key: `endpoint/blue/${ADDRESS}`, value: { ...TASK, address: ADDRESS } },
+  ];
+  view.change({ node, added, changed: [], removed: [] });
+  names.viewChanged();
+  return names;
+}
+
+/** Asks at the host's address, whose port needs no root. */
+async function resolve(names: Names, name: string): Promise<string[]> {
+  const stub = names.listening().find(({ scope }) => scope.kind === 'host');
+  const resolver = new Resolver({ timeout: QUERY_TIMEOUT_MS });
+  resolver.setServers([`${GATEWAY}:${stub?.port}`]);
+  return await resolver.resolve4(`${name}.blue.weft`);
+}
+
+test('a node without endpoints computes its zones for the first query', async (t) => {
+  const definitions = t.capture(Zones.prototype, 'define', Zones.prototype.define);
+  const names = namesWithTaskOn(t, 'other');
+  t.equal(definitions().length, 0);
+  t.same(await resolve(names, 'tasks.web'), [ADDRESS]);
+  t.same(await resolve(names, 'web'), ['127.83.0.2']);
+  t.equal(definitions().length, 1);
+});
+
+test('the first endpoint of a node starts the DNS thread', async (t) => {
+  const names = namesWithTaskOn(t, 'self');
+  await once(process, 'worker');
+  t.same(await resolve(names, 'tasks.web'), [ADDRESS]);
+});
+
+test('a look-up gets the zones before any query', async (t) => {
+  const networks = [...namesWithTaskOn(t, 'other').zones().networks()];
+  t.match(networks, [{ name: 'blue', services: [{ name: 'web', endpoints: [{ serves: true }] }] }]);
+});

@@ -1,0 +1,423 @@
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import fc from 'fast-check';
+import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { HttpError } from '../../../src/io/http-client.ts';
+import type {
+  AddressRequest,
+  AddressResponse,
+  LeaseClaim,
+  NetworkAssignment,
+} from '../../../src/manager/protocol/session-protocol.ts';
+import { AddressLeases, LABELLED, SPARES } from '../../../src/node/session/address-leases.ts';
+import { seededRandom } from '../../support/manager-lab.ts';
+
+const NET: NetworkAssignment = {
+  ...{ id: 'n1', name: 'net', vni: 4097, ingress: false, attachable: true },
+  ...{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+};
+const DUAL: NetworkAssignment = { ...NET, id: 'n2', name: 'dual', subnet6: 'fd00:2::/64' };
+const FOR_TASKS: NetworkAssignment = { ...NET, id: 'n3', name: 'tasks', attachable: false };
+
+const FIRST_HOST = 2;
+/** Looks at something that comes by itself: many more than it takes. */
+const TURNS_MAX = 5_000;
+
+interface Given {
+  readonly claim: LeaseClaim;
+  readonly address: string;
+}
+
+/** A manager that gives addresses of a network in turn. */
+class Manager {
+  /** By the id of the lease. */
+  readonly leases = new Map<string, Given>();
+  readonly requests: AddressRequest[] = [];
+  /** Whether it can be reached, or its answers get lost. */
+  state: 'here' | 'away' | 'mute' = 'here';
+  /** How many addresses a network has. */
+  hosts = 100;
+  /** Why it refuses all claims. */
+  refusal: string | undefined;
+  /** Resolved before each answer. */
+  before: Promise<unknown> = Promise.resolve();
+
+  /** Ids of leases of containers, and of spare ones. */
+  held(isSpare: boolean): readonly string[] {
+    return [...this.leases]
+      .filter(([, { claim }]) => (claim.container === undefined) === isSpare)
+      .map(([id]) => id);
+  }
+
+  /** Hears at the beginning of a session what the node holds, and takes back what else it has given. */
+  report(ids: readonly string[]): void {
+    for (const id of [...this.leases.keys()]) if (!ids.includes(id)) this.leases.delete(id);
+  }
+
+  async ask(request: AddressRequest): Promise<AddressResponse> {
+    this.requests.push(request);
+    await this.before;
+    if (this.state === 'away')
+      throw new HttpError({ code: 'UNREACHABLE', systemCode: 'X' }, 'away');
+    for (const id of request.releases) this.leases.delete(id);
+    const claims = request.claims.map((claim) => this.#answer(claim));
+    if (this.state === 'mute')
+      throw new HttpError({ code: 'TIMED_OUT', timeoutMs: 1 }, 'no answer');
+    return { claims };
+  }
+
+  #answer(claim: LeaseClaim): AddressResponse['claims'][number] {
+    const { leaseId, networkId } = claim;
+    const known = this.leases.get(leaseId)?.address;
+    const address = known ?? claim.address ?? this.#free(networkId);
+    const isTaken = [...this.leases].some(
+      ([id, one]) => id !== leaseId && one.address === address && one.claim.networkId === networkId,
+    );
+    if (this.refusal !== undefined) return { leaseId, message: this.refusal };
+    if (address === undefined || isTaken) return { leaseId, message: 'There is no such address' };
+    this.leases.set(leaseId, { claim, address });
+    const address6 =
+      networkId === DUAL.id ? { address6: address.replace('10.0.1.', 'fd00:2::') } : {};
+    return { leaseId, address, ...address6 };
+  }
+
+  #free(networkId: string): string | undefined {
+    const taken = new Set(
+      [...this.leases.values()]
+        .filter(({ claim }) => claim.networkId === networkId)
+        .map(({ address }) => address),
+    );
+    const all = Array.from({ length: this.hosts }, (_, at) => `10.0.1.${at + FIRST_HOST}`);
+    return all.find((address) => !taken.has(address));
+  }
+}
+
+/** A node whose agents come one after the other. */
+class World {
+  readonly manager = new Manager();
+  readonly file: string;
+  networks: NetworkAssignment[] = [NET, DUAL, FOR_TASKS];
+  recoveryId: string | undefined;
+  #seed: number;
+
+  constructor(file: string, seed = 1) {
+    this.file = file;
+    this.#seed = seed;
+  }
+
+  async agent(): Promise<AddressLeases> {
+    this.#seed += 1;
+    const leases = new AddressLeases({
+      log: SILENT_LOG,
+      random: seededRandom(this.#seed),
+      file: this.file,
+      recoveryId: () => this.recoveryId,
+      request: (request) => this.manager.ask(request),
+      network: (id) => this.networks.find((network) => network.id === id),
+    });
+    await leases.recall();
+    return leases;
+  }
+}
+
+function worldOf(t: Test): World {
+  return new World(join(t.testdir(), 'leases.json'));
+}
+
+/** Waits for what goes on in the background. */
+async function until(what: () => boolean): Promise<void> {
+  for (let turns = 0; !what(); turns += 1) {
+    if (turns > TURNS_MAX) throw new Error(`It does not happen: ${what}`);
+    await new Promise((resolve) => setTimeout(resolve, 1));
+  }
+}
+
+/** What an agent and the manager both hold. */
+function isAgreed({ manager }: World, leases: AddressLeases): boolean {
+  return [...manager.leases.keys()].sort().join() === [...leases.ids].sort().join();
+}
+
+/** An agent with its spare addresses of one network. */
+async function withSpares(world: World): Promise<AddressLeases> {
+  const leases = await world.agent();
+  leases.use(new Set([NET.id]));
+  await until(() => world.manager.leases.size === SPARES && isAgreed(world, leases));
+  return leases;
+}
+
+test('each network in use has spare addresses, as long as it is and may be used', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await world.agent();
+  leases.use(new Set([NET.id, DUAL.id, FOR_TASKS.id, 'unknown']));
+  await until(() => manager.leases.size === 2 * SPARES && isAgreed(world, leases));
+  t.equal(manager.held(true).length, 2 * SPARES, 'and none where containers may not be');
+  leases.use(new Set([NET.id]));
+  await until(() => manager.leases.size === SPARES && isAgreed(world, leases));
+  const [asked] = [...manager.leases.values()];
+  t.equal(asked?.claim.networkId, NET.id);
+  t.equal(leases.find(NET.id, asked?.address ?? ''), undefined, 'nobody has it yet');
+
+  const { address } = await leases.take(NET);
+  t.equal(address, asked?.address, 'a spare one is taken first');
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
+  leases.name(NET.id, address, 'db');
+  await until(() => manager.held(false).length === 1);
+  t.equal(
+    [...manager.leases.values()].find((one) => one.address === address)?.claim.container,
+    'db',
+  );
+
+  world.networks = [{ ...NET, removed: true }];
+  await leases.tend();
+  await until(() => manager.leases.size === 1 && isAgreed(world, leases));
+  t.match(leases.find(NET.id, address), { address }, 'what a container has stays');
+  await leases.giveBack(NET.id, address);
+  await leases.giveBack(NET.id, '10.0.1.77');
+  await until(() => manager.leases.size === 0 && isAgreed(world, leases));
+  await leases.close();
+});
+
+test('a certain address is asked for, and a pair is one', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await world.agent();
+  t.match(await leases.take(DUAL, { address: '10.0.1.50' }), {
+    address: '10.0.1.50',
+    address6: 'fd00:2::50',
+  });
+  t.match(leases.find(DUAL.id, '10.0.1.50'), { address6: 'fd00:2::50' });
+  await t.rejects(leases.take(DUAL, { address: '10.0.1.50' }), /There is no such address/);
+  t.equal(manager.leases.size, 1);
+  const [spare] = manager.leases.values();
+  t.equal(spare?.claim.container, 'a container');
+  await leases.close();
+});
+
+test('without a manager spare addresses do, and those that were given back', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await withSpares(world);
+  manager.state = 'away';
+  const one = await leases.take(NET);
+  const two = await leases.take(NET);
+  t.not(one.address, two.address);
+  await t.rejects(
+    leases.take(NET),
+    /no spare address of network net on this host, and no manager gives one: away/,
+  );
+  await leases.giveBack(NET.id, one.address);
+  t.equal(leases.find(NET.id, one.address), undefined);
+  await t.rejects(leases.take(NET, { address: two.address }), /no spare address/);
+  t.match(await leases.take(NET, { address: one.address }), one);
+  manager.state = 'here';
+  await leases.tend();
+  await until(() => manager.leases.size === 2 + SPARES && isAgreed(world, leases));
+  t.match(leases.find(NET.id, one.address), one, 'it was not taken back meanwhile');
+  await leases.close();
+});
+
+test('an address that is taken again is asked for before others', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await world.agent();
+  const { address } = await leases.take(NET);
+  manager.state = 'mute';
+  await leases.giveBack(NET.id, address);
+  await until(() => manager.leases.size === 0);
+  t.match(await leases.take(NET), { address }, 'nobody has it, as far as this node knows');
+  manager.state = 'here';
+  t.not((await leases.take(NET)).address, address);
+  t.ok(isAgreed(world, leases));
+  t.match(leases.find(NET.id, address), { address });
+  await leases.close();
+});
+
+test('what a manager gave without being heard goes back', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await world.agent();
+  manager.state = 'mute';
+  await t.rejects(leases.take(NET), /no manager gives one: no answer/);
+  leases.use(new Set([NET.id]));
+  await until(() => manager.requests.length === 2 && manager.leases.size === SPARES);
+  t.same(leases.ids, []);
+  manager.state = 'here';
+  await until(() => {
+    void leases.tend();
+    return manager.leases.size === SPARES && isAgreed(world, leases);
+  });
+  t.pass('spare ones, too');
+  await leases.close();
+});
+
+test('an address that is on its way back is given to nobody', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await world.agent();
+  const { address } = await leases.take(NET);
+  let answer = (): void => {};
+  manager.before = new Promise<void>((resolve) => {
+    answer = resolve;
+  });
+  const sent = manager.requests.length;
+  await leases.giveBack(NET.id, address);
+  await until(() => manager.requests.length > sent);
+  const taken = leases.take(NET);
+  answer();
+  await taken;
+  t.ok(isAgreed(world, leases));
+  t.equal(manager.leases.size, 1);
+  await leases.close();
+});
+
+test('no request is longer than a manager takes, however long none answers', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  manager.state = 'away';
+  const networks = Array.from({ length: 200 }, (_, at) => ({ ...NET, id: `m${at}` }));
+  world.networks = networks;
+  const leases = await world.agent();
+  for (let at = 0; at < 300; at += 1) await t.rejects(leases.take(networks[0] ?? NET));
+  manager.state = 'here';
+  leases.use(new Set(networks.map(({ id }) => id)));
+  await until(() => manager.leases.size === 200 * SPARES && isAgreed(world, leases));
+  t.ok(Math.max(...manager.requests.map(({ claims }) => claims.length)) <= 256);
+  t.ok(Math.max(...manager.requests.map(({ releases }) => releases.length)) <= 256);
+  await leases.close();
+});
+
+test('the next agent holds what the last one did, and owes what that owed', async (t) => {
+  const world = worldOf(t);
+  const { manager, file } = world;
+  const first = await withSpares(world);
+  const { address } = await first.take(NET);
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, first));
+  const other = await first.take(NET);
+  manager.state = 'away';
+  await first.giveBack(NET.id, other.address);
+  await first.close();
+  const second = await world.agent();
+  t.same([...second.ids].sort(), [...first.ids].sort());
+  t.match(second.find(NET.id, address), { address });
+  t.equal(second.find(NET.id, other.address), undefined);
+  manager.state = 'here';
+  second.use(new Set([NET.id]));
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, second));
+  await second.remove();
+  t.same((await world.agent()).ids, [], 'nothing is kept of a cluster that was left');
+  await writeFile(file, '{"leases": [{}]}');
+  await t.rejects(world.agent(), /leaseId/);
+});
+
+test('who asks anew says what is used, each for his own', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await world.agent();
+  const engine = await leases.take(NET);
+  const gone = await leases.take(NET);
+  const service = { purpose: LABELLED, service: 'web' } as const;
+  const label = await leases.take(FOR_TASKS, {}, service);
+  t.match(
+    manager.requests
+      .flatMap(({ claims }) => claims)
+      .find(({ networkId }) => networkId === FOR_TASKS.id),
+    { service: 'web' },
+    'a container with labels may be where tasks are',
+  );
+  await leases.keepOnly((networkId, address) => networkId === NET.id && address === engine.address);
+  await until(() => manager.leases.size === 2 && isAgreed(world, leases));
+  t.equal(leases.find(NET.id, gone.address), undefined);
+  t.match(leases.find(FOR_TASKS.id, label.address), label, 'labels ask for themselves');
+  await leases.keepOnly(() => false, LABELLED);
+  await until(() => manager.leases.size === 1 && isAgreed(world, leases));
+  t.match(leases.find(NET.id, engine.address), engine);
+
+  leases.use(new Set([NET.id]));
+  await until(() => manager.leases.size === 1 + SPARES && isAgreed(world, leases));
+  await leases.keepOnly(() => false);
+  await until(() => manager.held(false).length === 0 && isAgreed(world, leases));
+  t.equal(manager.leases.size, SPARES, 'spare addresses are for whoever comes');
+  await leases.close();
+});
+
+test('a refusal is told in the manager’s words', async (t) => {
+  const world = worldOf(t);
+  world.manager.refusal = 'Cannot lease an address of network net: it has been removed';
+  const leases = await world.agent();
+  leases.use(new Set([NET.id]));
+  await t.rejects(leases.take(NET), { name: 'DriverError', message: world.manager.refusal });
+  t.same(leases.ids, []);
+  await leases.close();
+});
+
+test('whatever is lost, no address has two holders, and in the end all agree', async (t) => {
+  const step = fc.oneof(
+    fc.constantFrom('here', 'away', 'mute').map((state) => ({ do: 'state', state }) as const),
+    fc.constant({ do: 'take' } as const),
+    fc.nat(5).map((at) => ({ do: 'giveBack', at }) as const),
+    fc.constant({ do: 'restart' } as const),
+  );
+  let runs = 0;
+  const folder = t.testdir();
+  const property = fc.asyncProperty(fc.array(step, { maxLength: 25 }), async (steps) => {
+    runs += 1;
+    const world = new World(join(folder, `${runs}.json`), runs * 1_000);
+    const { manager } = world;
+    let leases = await world.agent();
+    leases.use(new Set([NET.id]));
+    const held: string[] = [];
+    for (const one of steps) {
+      if (one.do === 'state') manager.state = one.state;
+      else if (one.do === 'take') {
+        const taken = await leases.take(NET).catch(() => undefined);
+        if (taken === undefined) continue;
+        if (held.includes(taken.address)) throw new Error(`${taken.address} was given twice`);
+        held.push(taken.address);
+      } else if (one.do === 'giveBack') {
+        const [address] = held.splice(one.at % Math.max(held.length, 1), 1);
+        if (address !== undefined) await leases.giveBack(NET.id, address);
+      } else {
+        await leases.close();
+        leases = await world.agent();
+        manager.report(leases.ids);
+        leases.use(new Set([NET.id]));
+      }
+    }
+    manager.state = 'here';
+    await until(() => {
+      void leases.tend();
+      return isAgreed(world, leases) && manager.leases.size === held.length + SPARES;
+    });
+    for (const address of held) {
+      if (leases.find(NET.id, address) === undefined) throw new Error(`${address} was lost`);
+    }
+    await leases.close();
+  });
+  await fc.assert(property, { numRuns: 60 });
+  t.ok(runs > 0);
+});
+
+test('a recovered cluster learns the addresses of containers, and gives new spare ones', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const before = await withSpares(world);
+  const { address } = await before.take(NET, {}, { purpose: LABELLED, service: 'web' });
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, before));
+  await before.close();
+  manager.leases.clear();
+  world.recoveryId = 'restored';
+  const leases = await world.agent();
+  leases.use(new Set([NET.id]));
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
+  await leases.close();
+  t.match(
+    manager.held(false).map((id) => manager.leases.get(id)),
+    [{ address, claim: { service: 'web' } }],
+  );
+  t.same(
+    manager.held(true).filter((id) => before.ids.includes(id)),
+    [],
+  );
+});

@@ -1,0 +1,47 @@
+import type { Server } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import { type Test, test } from 'tap';
+import { ManagerRequests } from '../../../src/node/session/manager-requests.ts';
+import { TestAuthority } from '../../support/tls-manager.ts';
+
+/** A node's requests to managers that answer with these statuses. */
+async function requestsTo(t: Test, ...statuses: readonly number[]) {
+  const authority = await TestAuthority.make();
+  const asked: string[] = [];
+  const servers: Server[] = [];
+  for (const status of statuses) {
+    const server = await authority.serve(
+      (request, response) => {
+        asked.push(`${request.url} ${status}`);
+        response.writeHead(status, { 'content-type': 'application/json' });
+        response.end(JSON.stringify({ message: `says ${status}` }));
+      },
+      '127.0.0.1',
+      0,
+    );
+    t.teardown(() => server.close());
+    servers.push(server);
+  }
+  const managers = servers.map((server) => `127.0.0.1:${(server.address() as AddressInfo).port}`);
+  const identity = { nodeId: 'node', role: 'worker', clusterId: 'cluster' } as const;
+  const own = await authority.identify(identity);
+  return { requests: new ManagerRequests({ trust: () => own, managers: () => managers }), asked };
+}
+
+test('a manager that cannot answer now is not the last one that is asked', async (t) => {
+  const { requests, asked } = await requestsTo(t, 503, 200, 200);
+  await requests.leave();
+  t.same(asked, ['/weft/v1/leave 503', '/weft/v1/leave 200']);
+});
+
+test('a refusal is final', async (t) => {
+  const { requests, asked } = await requestsTo(t, 403, 200);
+  await t.rejects(requests.leave(), { message: 'says 403' });
+  t.same(asked, ['/weft/v1/leave 403']);
+});
+
+test('the last one says why nobody answers', async (t) => {
+  const { requests, asked } = await requestsTo(t, 503, 500);
+  await t.rejects(requests.leave(), { message: 'says 500' });
+  t.equal(asked.length, 2);
+});

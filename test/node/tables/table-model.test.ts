@@ -1,0 +1,166 @@
+// Tables that follow changes one by one against tables that are made anew, from everything, for each.
+import { deepEqual } from 'node:assert/strict';
+import fc from 'fast-check';
+import { test } from 'tap';
+import type { Json } from '../../../src/core/store.ts';
+import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
+import type { ServiceAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { DesiredTables } from '../../../src/node/tables/desired-tables.ts';
+import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import type { TableSources } from '../../../src/node/tables/table-definitions.ts';
+import { GossipModel, type GossipStep, gossipSteps, tellView } from '../gossip-steps.ts';
+import { placedEndpoints, vtepRecords } from '../slow/gossip-view.ts';
+import { desiredTables, type DesiredTables as SlowTables, tableChanges } from '../slow/tables.ts';
+
+const SELF = 'b';
+const NODES = ['a', SELF, 'c', 'd'];
+
+type Definition = Pick<TableSources, 'networks' | 'services'>;
+type Step =
+  | GossipStep
+  | ({ readonly kind: 'define'; readonly kept: readonly (keyof Definition)[] } & Definition);
+
+const node = fc.constantFrom(...NODES);
+const garbage = fc.constantFrom<Json>(null, 'x', {}, { address: '10.0.1.300' });
+const vtep = fc.record({
+  address: fc.constantFrom('192.0.2.1', '192.0.2.2', '192.0.2.3', 'fd00:f::4'),
+  port: fc.constantFrom(4789, 4790),
+});
+const endpoint = fc
+  .record({
+    networkId: fc.constantFrom('ingress', 'blue', 'red', 'unknown'),
+    address: fc.constantFrom('10.0.1.5', '10.0.1.6', '10.0.1.7', '200.0.1.8'),
+    address6: fc.constantFrom(undefined, 'fd00:1::5', 'FD00:1:0::5', 'fd00:1::6'),
+    mac: fc.constantFrom('02:42:0a:00:01:05', '02:42:0a:00:01:06'),
+    serviceId: fc.constantFrom('web', 'db', ''),
+    taskId: fc.constantFrom('t1', 't2', 't3', 'T1'),
+    state: fc.constantFrom('warm', 'active', 'draining'),
+    primary: fc.boolean(),
+    weight: fc.constantFrom(undefined, 0, 1, 7),
+  })
+  .map(
+    ({ address6, weight, ...rest }): Json => ({
+      ...rest,
+      ...(address6 && { address6 }),
+      ...(weight !== undefined && { weight }),
+    }),
+  );
+const endpointKeys = ['e1', 'e2', 'e3', 'e4', 'e5'];
+const DUAL = { subnet6: 'fd00:1::/64', gateway6: 'fd00:1::1' };
+const networks = fc
+  .tuple(
+    fc.shuffledSubarray(['ingress', 'blue', 'red']),
+    fc.shuffledSubarray([4096, 4097, 4098], { minLength: 3 }),
+    fc.constantFrom('10.0.1.1', '10.0.1.2'),
+    fc.boolean(),
+    fc.boolean(),
+    fc.boolean(),
+  )
+  .map(([ids, vnis, gateway, isDual, encrypted, hostReach]) =>
+    ids.map((id, index) => ({
+      ...{ id, name: id, vni: vnis[index] ?? 0, subnet: '10.0.1.0/24', gateway },
+      ...{ ingress: id === 'ingress', ...(isDual && DUAL), ...(encrypted && { encrypted }) },
+      ...(hostReach && { hostReach }),
+    })),
+  );
+const services = fc
+  .tuple(
+    fc.shuffledSubarray(['web', 'db'], { minLength: 1 }),
+    fc.shuffledSubarray(['blue', 'red', 'ingress']),
+  )
+  .chain(([ids, on]) =>
+    fc.tuple(
+      ...ids.map((id) =>
+        fc
+          .tuple(
+            fc.constantFrom('10.0.1.100', '10.0.1.101'),
+            fc.constantFrom(undefined, 'fd00:1::64'),
+            fc.constantFrom(undefined, '10.0.0.100', '10.0.0.101'),
+            fc.constantFrom(undefined, 'fd00::64'),
+          )
+          .map(
+            ([address, address6, ingressVip, ingressVip6]): ServiceAssignment => ({
+              ...{ id, name: id, ports: [] },
+              vips: on.map((networkId) => ({ networkId, address, ...(address6 && { address6 }) })),
+              ...(ingressVip && { ingressVip }),
+              ...(ingressVip6 && { ingressVip6 }),
+            }),
+          ),
+      ),
+    ),
+  );
+/** Lists that a change of assignments leaves as they are. */
+const kept = fc.subarray<keyof Definition>(['networks', 'services']);
+const step: fc.Arbitrary<Step> = fc.oneof(
+  { weight: 15, arbitrary: gossipSteps({ node, vtep, endpoint, garbage, endpointKeys }) },
+  { weight: 5, arbitrary: fc.record({ kind: fc.constant('define'), networks, services, kept }) },
+);
+
+/** The slot of a VTEP: any number will do that follows from its address. */
+function placed<Vtep extends { readonly address: unknown }>(vteps: readonly Vtep[]) {
+  return vteps.map((one) => ({ ...one, slot: String(one.address).length }));
+}
+
+/** The tables of all that was told, made anew. */
+function slowTables(gossip: GossipModel, defined: Definition): SlowTables {
+  const visible = gossip.visible();
+  return desiredTables({
+    ...defined,
+    endpoints: placedEndpoints(visible, SELF, gossip.suspects),
+    vteps: placed(vtepRecords(visible, SELF)),
+  });
+}
+
+/** What commands about one thing have in common, and where they stand in a step. */
+function rankOf({ kind }: DataPlaneCommand): number {
+  const order = [
+    ...['removeService', 'removeEndpoint', 'removeVtep', 'removeNetwork'],
+    ...['setNetwork', 'setVtep', 'setEndpoint', 'setService'],
+  ];
+  return order.indexOf(kind);
+}
+
+function texts(commands: Iterable<DataPlaneCommand>): string[] {
+  return Array.from(commands, (command) => JSON.stringify(command)).sort();
+}
+
+test('after each change the tables are those of a rebuild, and the commands those that it takes', (t) => {
+  let changes = 0;
+  const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
+  fc.assert(
+    fc.property(steps, (taken) => {
+      const view = new EndpointView(SELF);
+      const tables = new DesiredTables(view, (vteps) => placed(vteps));
+      const gossip = new GossipModel();
+      let defined: Definition = { networks: [], services: [] };
+      let applied: SlowTables = new Map();
+      for (const [index, [one, isLooked]] of taken.entries()) {
+        if (one.kind === 'define') {
+          defined = {
+            networks: (one.kept.includes('networks') ? defined : one).networks,
+            services: (one.kept.includes('services') ? defined : one).services,
+          };
+          tables.define({ ...defined, taskPorts: [] });
+        } else {
+          tellView(view, one, gossip.keysOf(one.node));
+          gossip.take(one);
+        }
+        // Changes that come while others are applied make one step.
+        if (!isLooked && index < taken.length - 1) continue;
+        const desired = slowTables(gossip, defined);
+        const commands = tables.changes();
+        const ranks = commands.map(rankOf);
+        deepEqual(texts(commands), texts(tableChanges(applied, desired)));
+        deepEqual(
+          ranks,
+          ranks.toSorted((a, b) => a - b),
+        );
+        applied = desired;
+        changes += commands.length;
+      }
+    }),
+    { numRuns: 2_000 },
+  );
+  t.ok(changes > 1_000, 'there was something to compare');
+  t.end();
+});

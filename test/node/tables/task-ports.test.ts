@@ -1,0 +1,143 @@
+import fc from 'fast-check';
+import { test } from 'tap';
+import { cidrContains, parseCidr } from '../../../src/core/address.ts';
+import { ipCidrContains, parseIpv6Cidr } from '../../../src/core/cidr.ts';
+import { formatIp } from '../../../src/core/ip.ts';
+import type { PortName } from '../../../src/core/service-spec.ts';
+import type {
+  PortAssignment,
+  TaskAssignment,
+} from '../../../src/manager/protocol/session-protocol.ts';
+import {
+  HOST_PORT_SUBNET,
+  hostPortAddress,
+  hostPortAddress6,
+} from '../../../src/node/tables/host-port-address.ts';
+import { TaskPorts } from '../../../src/node/tables/task-ports.ts';
+
+const TASK: TaskAssignment = {
+  id: 't1',
+  serviceId: 'web',
+  serviceName: 'web',
+  slot: 1,
+  name: 'web.1.t1',
+  desiredState: 'running',
+  runtime: 'process',
+  argv: ['true'],
+  env: [],
+  stopSignal: 'SIGTERM',
+  stopGraceMs: 1_000,
+  attachments: [{ networkId: 'app', address: '10.0.1.5' }],
+};
+
+function port(publishedPort: number, targetPort = 80, protocol: 'tcp' | 'udp' = 'tcp') {
+  return { protocol, targetPort, publishedPort };
+}
+
+function taskOf(id: string, ...hostPorts: PortAssignment[]): TaskAssignment {
+  return { ...TASK, id, name: `web.1.${id}`, hostPorts };
+}
+
+/** A host with four ports to choose from, on some of which something listens. */
+function host() {
+  const holders = new Map<PortName, string>();
+  const published: PortAssignment[] = [];
+  const ports = new TaskPorts({
+    portHolders: async (names) => new Map([...holders].filter(([name]) => names.includes(name))),
+    listeningPorts: async (protocol) => {
+      const names = [...holders.keys()].filter((name) => name.startsWith(protocol));
+      return new Set(names.map((name) => Number(name.slice(4))));
+    },
+    portRange: async () => ({ first: 40_000, last: 40_003 }),
+    published: () => published,
+  });
+  return { ports, holders, published };
+}
+
+test('a task gets the ports that it asks for, once', async (t) => {
+  const { ports } = host();
+  const asked = [port(8080), port(53, 5353, 'udp')];
+  t.same(await ports.claim(taskOf('t1', ...asked), []), asked);
+  t.same(await ports.claim(taskOf('t1', ...asked), asked), asked, 'repeatable');
+  t.match(ports.all, [
+    { ...asked[0], taskId: 't1', taskName: 'web.1.t1', serviceId: 'web', hasIpv6: false },
+    { ...asked[1] },
+  ]);
+  await t.rejects(
+    ports.claim(taskOf('t2', port(81), port(8080)), []),
+    { message: 'Cannot publish port 8080/tcp of this host: task web.1.t1 has it' },
+    'and no other task',
+  );
+  t.equal(ports.all.length, 2, 'which has none of its ports then');
+  t.equal(ports.release('t2'), false);
+  t.equal(ports.release('t1'), true);
+  t.same(ports.all, []);
+});
+
+test('what a process holds is refused, until it is free', async (t) => {
+  const { ports, holders } = host();
+  holders.set('tcp/8080', 'nginx (pid 5)');
+  const message = 'Cannot publish port 8080/tcp of this host: nginx (pid 5) has it';
+  await t.rejects(ports.claim(taskOf('t1', port(8080)), []), { message });
+  t.same(ports.all, []);
+  t.same(ports.refused, [{ protocol: 'tcp', port: 8080, holder: 'nginx (pid 5)' }]);
+  holders.set('tcp/8080', 'caddy (pid 6)');
+  await ports.lookAgain();
+  t.same(ports.refused, [{ protocol: 'tcp', port: 8080, holder: 'caddy (pid 6)' }]);
+  t.same(await ports.claim(taskOf('t1', port(8080, 80, 'udp')), []), [port(8080, 80, 'udp')]);
+  holders.clear();
+  await ports.lookAgain();
+  t.same(ports.refused, []);
+});
+
+test('a port that nobody chose is one that nobody has', async (t) => {
+  const { ports, holders, published } = host();
+  holders.set('tcp/40000', 'nginx (pid 5)');
+  published.push(port(40_001));
+  const open = port(0);
+  t.same(await ports.claim(taskOf('t1', open), []), [port(40_002)]);
+  t.same(await ports.claim(taskOf('t1', open), [port(40_002)]), [port(40_002)], 'and it stays');
+  t.same(await ports.claim(taskOf('t2', open), []), [port(40_003)]);
+  const message = /no port from 40000 to 40003 is free/;
+  await t.rejects(ports.claim(taskOf('t3', open), []), { message });
+  ports.release('t1');
+  t.same(await ports.claim(taskOf('t3', open), []), [port(40_002)]);
+  t.same(await ports.claim(taskOf('t4', port(0, 53, 'udp')), []), [port(40_003, 53, 'udp')]);
+  ports.release('t2');
+  const other = [port(40_000, 81)];
+  t.same(await ports.claim(taskOf('t2', open), other), [port(40_003)], 'not one for another port');
+});
+
+test('tasks that ask at the same time get different ports', async (t) => {
+  const { ports } = host();
+  const ids = ['a', 'b', 'c', 'd'];
+  const claimed = await Promise.all(ids.map((id) => ports.claim(taskOf(id, port(0)), [])));
+  t.equal(new Set(claimed.flat().map(({ publishedPort }) => publishedPort)).size, 4);
+});
+
+test('each port has addresses of its own', (t) => {
+  const name = fc.record({
+    protocol: fc.constantFrom('tcp' as const, 'udp' as const),
+    publishedPort: fc.integer({ min: 1, max: 65_535 }),
+  });
+  const subnet6 = 'fd12:3456:789a:1::/64';
+  fc.assert(
+    fc.property(name, name, (a, b) => {
+      const isSame = a.protocol === b.protocol && a.publishedPort === b.publishedPort;
+      const [one, other] = [hostPortAddress(a), hostPortAddress(b)];
+      const [one6, other6] = [hostPortAddress6(a, subnet6), hostPortAddress6(b, subnet6)];
+      if (one6 === undefined) return false;
+      return (
+        (one === other) === isSame &&
+        (one6 === other6) === isSame &&
+        cidrContains(parseCidr(HOST_PORT_SUBNET), one) &&
+        ipCidrContains(parseIpv6Cidr(subnet6), one6)
+      );
+    }),
+  );
+  const web = { protocol: 'tcp', publishedPort: 8080 } as const;
+  t.equal(formatIp(hostPortAddress(web)), '240.86.31.144');
+  t.equal(hostPortAddress6(web, subnet6), 'fd12:3456:789a:1:ffff::1f90');
+  t.equal(hostPortAddress6(web, 'fd12:3456::/96'), undefined, 'no room for it');
+  t.end();
+});

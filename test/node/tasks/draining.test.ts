@@ -1,0 +1,143 @@
+// Tasks that leave, on nodes that hear of each other's announcements in any order.
+import fc from 'fast-check';
+import { test } from 'tap';
+import { parseIpv4 } from '../../../src/core/address.ts';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import {
+  type EndpointState,
+  VTEP_KEY,
+  writeEndpointRecord,
+  writeVtepRecord,
+} from '../../../src/node/tables/endpoint-record.ts';
+import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { meshService } from '../../../src/node/tables/mesh-services.ts';
+import { Draining } from '../../../src/node/tasks/draining.ts';
+import { toVni } from '../../../src/vxlan/vni.ts';
+
+const APP = { vni: toVni(4097), address: parseIpv4('10.0.1.2'), gateway: parseIpv4('10.0.1.1') };
+const NETWORKS = new Map([
+  [
+    'app',
+    {
+      kind: 'setNetwork' as const,
+      vni: APP.vni,
+      subnet: { address: parseIpv4('10.0.1.0'), prefix: 24 },
+      gateway: APP.gateway,
+    },
+  ],
+]);
+const VIP = {
+  key: 'web',
+  serviceId: 'web',
+  scope: APP.vni,
+  vip: APP.address,
+  gateway: APP.gateway,
+};
+
+/** Nodes with a task each, named alike, whose announcements travel as `scheduler` says. */
+class World {
+  readonly views = new Map<string, EndpointView>();
+  readonly draining = new Map<string, Draining>();
+  readonly stopped = new Set<string>();
+  /** What went wrong. */
+  readonly faults: string[] = [];
+  readonly #scheduler: fc.Scheduler;
+  readonly #heard = new Map<string, number>();
+  readonly #deliveries = new Map<string, Promise<unknown>[]>();
+  #version = 0;
+
+  constructor(names: readonly string[], scheduler: fc.Scheduler) {
+    this.#scheduler = scheduler;
+    for (const name of names) {
+      const view = new EndpointView(name);
+      this.views.set(name, view);
+      for (const [index, node] of names.entries()) {
+        const vtep = { address: parseIpv4(`192.0.2.${index + 1}`), port: 4789 };
+        const added = [{ key: VTEP_KEY, value: writeVtepRecord(vtep) }];
+        view.change({ node, added, changed: [], removed: [] });
+      }
+      const draining = new Draining({
+        log: SILENT_LOG,
+        view,
+        announce: (_task, state, reserve) => this.announce(name, state, reserve),
+        settled: async (nodes) => {
+          const about = [name, ...nodes].flatMap((node) => this.#deliveries.get(node) ?? []);
+          await Promise.all(about);
+          return [];
+        },
+        signal: new AbortController().signal,
+      });
+      this.draining.set(name, draining);
+    }
+  }
+
+  /** @param atOnce - Whether all know it at once, as what was there before. */
+  announce(node: string, state: EndpointState, reserve = false, atOnce = false): void {
+    this.#version += 1;
+    const version = this.#version;
+    for (const name of this.views.keys()) {
+      const deliver = () => this.#hear(name, node, version, state, reserve);
+      if (atOnce || name === node) deliver();
+      else {
+        const delivery = this.#scheduler.schedule(Promise.resolve(), `${node} to ${name}`);
+        const known = this.#deliveries.get(node) ?? [];
+        this.#deliveries.set(node, [...known, delivery.then(deliver)]);
+      }
+    }
+  }
+
+  /** Takes a task's flows away, and stops it. */
+  async leave(name: string): Promise<void> {
+    await this.draining.get(name)?.drain({ id: name, serviceId: 'web' });
+    this.stopped.add(name);
+    this.check();
+  }
+
+  /** Every node must send new flows to somebody, and to nobody who has stopped. */
+  check(): void {
+    for (const [name, view] of this.views) {
+      const { backends } = meshService(VIP, view.ofService('web'), NETWORKS);
+      const takers = backends.filter(({ state }) => state === 'active').map(({ id }) => id);
+      if (takers.length === 0) this.faults.push(`${name} has nobody`);
+      const gone = takers.filter((id) => this.stopped.has(id));
+      if (gone.length > 0) this.faults.push(`${name} sends to ${gone}, which has stopped`);
+    }
+  }
+
+  #hear(name: string, node: string, version: number, state: EndpointState, reserve: boolean): void {
+    const key = `${name} of ${node}`;
+    if ((this.#heard.get(key) ?? 0) > version) return;
+    this.#heard.set(key, version);
+    const address = parseIpv4(`10.0.1.${10 + [...this.views.keys()].indexOf(node)}`);
+    const value = writeEndpointRecord({
+      ...{ networkId: 'app', address, mac: 0x0242_0a00_0105, serviceId: 'web', taskId: node },
+      ...{ state, primary: true, ...(reserve ? { reserve } : {}) },
+    });
+    this.views.get(name)?.change({ node, added: [{ key: 'e', value }], changed: [], removed: [] });
+    this.draining.get(name)?.viewChanged();
+    if (version > this.views.size) this.check();
+  }
+}
+
+test('whoever leaves at the same time, somebody takes flows, and nobody who has stopped', async (t) => {
+  const leavers = fc.integer({ min: 1, max: 4 });
+  await fc.assert(
+    fc.asyncProperty(fc.scheduler(), leavers, fc.boolean(), async (scheduler, count, stays) => {
+      const leaving = Array.from({ length: count }, (_, index) => `old${index}`);
+      const names = [...leaving, 'new', ...(stays ? ['other'] : [])];
+      const world = new World(names, scheduler);
+      for (const name of names) {
+        world.announce(name, name === 'new' ? 'warm' : 'active', false, true);
+      }
+      const left = Promise.all(leaving.map((name) => world.leave(name)));
+      void scheduler
+        .schedule(Promise.resolve(), 'the new one listens')
+        .then(() => world.announce('new', 'active'));
+      await scheduler.waitFor(left);
+      await scheduler.waitIdle();
+      return world.faults.length === 0 && world.stopped.size === count;
+    }),
+    { numRuns: 300 },
+  );
+  t.pass('in all orders');
+});

@@ -1,0 +1,39 @@
+import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
+import type { TaskAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
+import { shellTask } from '../../runtime/fixtures.ts';
+
+const HOST_PORT = { protocol: 'tcp', publishedPort: 80, targetPort: 80 } as const;
+
+/** Ends the flows of a task. @returns the states that the node announces, and its requests for confirmation */
+async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<readonly string[]> {
+  const steps: string[] = [];
+  const service = { id: task.serviceId, name: task.serviceName, vips: [], ports: [] };
+  const flows = new TaskFlows({
+    log: SILENT_LOG,
+    view: new EndpointView('self'),
+    known: { task: () => task, service: () => (hasService ? service : undefined) },
+    dataPlane: { status: async () => ({}) as DataPlaneStatus },
+    announceState: (_, state) => void steps.push(state),
+    settled: async () => {
+      steps.push('confirmed');
+      return [];
+    },
+    closePorts: () => {},
+    processDirectory: () => undefined,
+    isRunning: () => true,
+    signal: new AbortController().signal,
+  });
+  await flows.end(task);
+  return steps;
+}
+
+test('a task is drained while its service or a port of its host leads to the task', async (t) => {
+  const drained = ['draining', 'confirmed'];
+  t.same(await stepsOfEnd(shellTask('true'), true), drained);
+  t.same(await stepsOfEnd(shellTask('true', { hostPorts: [HOST_PORT] }), false), drained);
+  t.same(await stepsOfEnd(shellTask('true'), false), [], 'the task of a removed service');
+});

@@ -1,0 +1,80 @@
+// What is in the resolv.conf of a task.
+import { test } from 'tap';
+import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { resolverText } from '../../../src/node/tasks/task-resolver.ts';
+
+function network(id: string, subnet: string, ingress = false): NetworkAssignment {
+  return { id, name: id, vni: 4096, subnet: `${subnet}.0/24`, gateway: `${subnet}.1`, ingress };
+}
+
+const networks = [
+  network('blue', '10.0.1'),
+  network('red', '10.0.2'),
+  network('ingress', '10.0.0', true),
+];
+const on = (...ids: string[]) => ({
+  attachments: ids.map((networkId) => ({ networkId, address: '10.0.0.9' })),
+});
+const sources = { networks, answers: true, hostSearch: ['corp.example'] };
+const text = (...words: string[]): string =>
+  ['# Made by weft for this task.', ...words, ''].join('\n');
+const OPTIONS = 'options timeout:2 attempts:3';
+
+test('a task asks the gateway of its first network, and is completed by all', (t) => {
+  t.equal(
+    resolverText(on('red', 'blue'), sources),
+    text('nameserver 10.0.2.1', 'search red.weft blue.weft corp.example', OPTIONS),
+  );
+  t.equal(
+    resolverText(on('ingress'), { ...sources, hostSearch: [] }),
+    text('nameserver 10.0.0.1', OPTIONS),
+    'on the ingress network nothing has a name',
+  );
+  t.end();
+});
+
+test('the host’s stays where nothing else is said', (t) => {
+  t.equal(resolverText(on(), sources), undefined, 'a task on no network');
+  t.equal(resolverText(on('unknown'), sources), undefined);
+  t.equal(resolverText(on('blue'), { ...sources, answers: false }), undefined);
+  t.end();
+});
+
+test('what a service says wins', (t) => {
+  const dns = { nameservers: ['192.0.2.53', 'fd00::53'], search: [], options: [] };
+  t.equal(
+    resolverText({ ...on('blue'), dns }, sources),
+    text('nameserver 192.0.2.53', 'nameserver fd00::53', 'search corp.example'),
+  );
+  t.equal(
+    resolverText(
+      { ...on('blue'), dns: { nameservers: [], search: ['a.b'], options: ['ndots:3'] } },
+      sources,
+    ),
+    text('nameserver 10.0.1.1', 'search blue.weft a.b', 'options ndots:3'),
+  );
+  t.equal(
+    resolverText({ ...on('blue'), dns: { ...dns, search: ['.'] } }, { ...sources, answers: false }),
+    text('nameserver 192.0.2.53', 'nameserver fd00::53'),
+    'a dot is no domain',
+  );
+  t.equal(
+    resolverText({ ...on(), dns: { nameservers: [], search: ['a.b'], options: [] } }, sources),
+    text('search a.b'),
+  );
+  t.end();
+});
+
+test('no more domains than every C library reads', (t) => {
+  const hostSearch = Array.from({ length: 9 }, (_, index) => `d${index}.example`);
+  t.match(
+    resolverText(on('blue'), { ...sources, hostSearch }),
+    /^search blue.weft( d\d.example){5}$/m,
+  );
+  const long = `${'x'.repeat(240)}.example`;
+  t.match(
+    resolverText(on('blue'), { ...sources, hostSearch: [long, 'short.example', 'blue.weft'] }),
+    /^search blue.weft short.example$/m,
+  );
+  t.end();
+});
