@@ -5,8 +5,8 @@ import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { newCertificateRequest } from '../src/io/pki/node-key.ts';
 import { digestOfToken } from '../src/manager/objects/join-tokens.ts';
 import type { LogRecord, NodeDescription } from '../src/manager/protocol/session-protocol.ts';
-import { askToJoin } from '../src/node/session/ask-to-join.ts';
-import { Session } from '../src/node/session/session.ts';
+import { requestJoin } from '../src/node/session/join-client.ts';
+import { SessionClient } from '../src/node/session/session-client.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);
@@ -23,7 +23,7 @@ async function join(index: number): Promise<void> {
     runtimes: ['process'],
   };
   const { key, request } = await newCertificateRequest();
-  const joined = await askToJoin([managerAddress], digestOfToken(token) ?? new Uint8Array(), {
+  const joined = await requestJoin([managerAddress], digestOfToken(token) ?? new Uint8Array(), {
     token,
     certificateRequest: request,
     description,
@@ -35,7 +35,7 @@ async function join(index: number): Promise<void> {
   });
   const tasks = new SimulatedTasks((status) => session.taskChanged(status));
   let keys: readonly string[] = [];
-  const session = new Session(
+  const session = new SessionClient(
     {
       trust: () => ({ ...joined, key }),
       description: () => description,

@@ -2,7 +2,7 @@
 // the bench. Prints a line of JSON when it answers: what this process took before the server's thread.
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseIpv4 } from '../src/core/address.ts';
-import { collectGarbage } from '../src/io/resting-heap.ts';
+import { collectGarbage } from '../src/io/idle-gc.ts';
 import { systemLog } from '../src/io/system.ts';
 import { benchNetwork } from './dns-names.ts';
 

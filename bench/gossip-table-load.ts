@@ -6,7 +6,7 @@ import type { Member } from '../src/gossip/member.ts';
 import type { PeerAddress } from '../src/gossip/peer-address.ts';
 import { NodeGossipCipher } from '../src/io/gossip-cipher.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../src/io/system.ts';
-import { endpointKey } from '../src/node/tables/endpoint-record.ts';
+import { endpointKey } from '../src/node/tables/announcements.ts';
 import { firstChanges, SIZE } from './table-load.ts';
 
 /** Nodes that announce endpoints. */

@@ -5,8 +5,8 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../src/manager/protocol/session-protocol.ts';
-import { endpointKey, VTEP_KEY } from '../src/node/tables/endpoint-record.ts';
-import type { VisibleEntry } from '../src/node/tables/endpoint-view.ts';
+import { endpointKey, VTEP_KEY } from '../src/node/tables/announcements.ts';
+import type { VisibleEntry } from '../src/node/tables/endpoint-index.ts';
 
 /** A cluster as large as weft is made for: what its manager says, and what its nodes announce. */
 export const SIZE = { networks: 100, services: 1_000, nodes: 200, endpoints: 100_000 } as const;

@@ -8,15 +8,15 @@ import { DataPlane } from '../src/dataplane/data-plane.ts';
 import { Peers } from '../src/dataplane/peers.ts';
 import { Switch } from '../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../src/dataplane/tables.ts';
+import { collectGarbage } from '../src/io/idle-gc.ts';
 import { openSharedPort } from '../src/io/linux/shared-port.ts';
-import { collectGarbage } from '../src/io/resting-heap.ts';
 import { SYSTEM_RANDOM } from '../src/io/system.ts';
 import { DesiredTables } from '../src/node/tables/desired-tables.ts';
 import {
-  EndpointView,
+  EndpointIndex,
   type PlacedVtep,
   type VisibleEntry,
-} from '../src/node/tables/endpoint-view.ts';
+} from '../src/node/tables/endpoint-index.ts';
 import { TableSync } from '../src/node/tables/table-sync.ts';
 import { flowTableBytes } from '../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
@@ -145,7 +145,7 @@ async function ofChanges(
   first: () => ReturnType<typeof firstChanges>,
 ): Promise<Figures> {
   const before = heapMegabytes();
-  const view = new EndpointView('self');
+  const view = new EndpointIndex('self');
   const desired = new DesiredTables(view, placed);
   const sync = new TableSync(plane, SILENT_LOG, () => desired.changes());
   const startMs = performance.now();
@@ -239,7 +239,7 @@ function packetThreadMegabytes(): number {
 
 /** Everything but the tables is garbage when it returns. Commands come as copies, as from another thread. */
 function fill(tables: Tables): void {
-  const view = new EndpointView('self');
+  const view = new EndpointIndex('self');
   const desired = new DesiredTables(view, placed);
   desired.define({ networks: networks(), services: services(), taskPorts: [] });
   for (const change of firstChanges()) view.change(change);

@@ -2,7 +2,7 @@ import type { AgentOptions } from './agent-options.ts';
 import { PacketThread } from './dataplane/packet-thread.ts';
 import { packetThreadsFor } from './dataplane/packet-thread-count.ts';
 import { usableCores } from './io/host-facts.ts';
-import { collectAtRest, limitFreeMemory } from './io/resting-heap.ts';
+import { collectWhenIdle, limitFreeMemory } from './io/idle-gc.ts';
 import { systemLog } from './io/system.ts';
 
 /**
@@ -29,7 +29,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     await agent.start(threads).catch((error: unknown) => {
       throw toStartError(error);
     });
-    collectAtRest();
+    collectWhenIdle();
     await stopped.promise.finally(() => agent.stop());
   } finally {
     await Promise.all(threads.map((thread) => thread.close())); // if this host is in no cluster

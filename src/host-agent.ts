@@ -13,12 +13,12 @@ import { KernelChanges } from './io/linux/kernel-changes.ts';
 import { missingPrerequisites } from './io/linux/prerequisites.ts';
 import { packageVersion } from './io/package-version.ts';
 import { SYSTEM_CLOCK } from './io/system.ts';
+import { ClusterLifecycle } from './node/cluster-lifecycle.ts';
 import { type SwarmRole, withEngine } from './node/containers/engine-api.ts';
 import { isForEngine } from './node/containers/engine-routes.ts';
 import { HostReconciler } from './node/host-network/host-reconciler.ts';
 import { localApi } from './node/local-api.ts';
 import type { ManagerHost } from './node/manager/manager-host.ts';
-import { Membership } from './node/membership.ts';
 import { hostFacts, nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
 
 /** The configuration of an agent, with what it lacked. */
@@ -38,7 +38,7 @@ export class HostAgent {
   /** Undefined until the host is known to have all that weft needs. */
   #changes: KernelChanges | undefined;
   readonly #reconciler: HostReconciler;
-  readonly #membership: Membership;
+  readonly #membership: ClusterLifecycle;
   readonly #servers: HttpServer[] = [];
 
   /** @param onFailure - Told of a failure after which the agent is of no use. */
@@ -53,7 +53,7 @@ export class HostAgent {
     const takeChanges = () => this.#changes?.take() ?? [];
     const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
     this.#reconciler = reconciler;
-    this.#membership = new Membership({ log, engine, reconciler, onFailure }, options);
+    this.#membership = new ClusterLifecycle({ log, engine, reconciler, onFailure }, options);
   }
 
   /**
@@ -198,7 +198,7 @@ const OF_HOST: ReadonlySet<string> = new Set(['/_ping', '/info', '/version']);
 /** A manager answers once it has the cluster's state; until then people hear of its host, or wait. */
 function managerApiFor(
   path: string,
-  manager: Membership['manager'],
+  manager: ClusterLifecycle['manager'],
 ): ManagerHost['api'] | undefined {
   if (manager === undefined || manager.isLocked || manager.isLeaving) return undefined;
   return manager.isReady || !OF_HOST.has(path) ? manager.api : undefined;

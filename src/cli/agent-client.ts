@@ -27,7 +27,7 @@ import type {
   SystemVersion,
   Task,
 } from './api-types.ts';
-import { refused, usageError } from './errors.ts';
+import { refused, usageError } from './cli-error.ts';
 import type { Filters } from './filters.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';

@@ -1,6 +1,6 @@
 import type { AgentOptions } from '../agent-options.ts';
+import { refused } from './cli-error.ts';
 import { type Cli, repeatable, type WeftCommand } from './command.ts';
-import { refused } from './errors.ts';
 import { pair } from './values.ts';
 
 /** Runs an agent until it is told to stop. */
@@ -64,7 +64,7 @@ function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
     )
     .option('--netns-prefix <prefix>', "Start of the names of tasks' network namespaces", 'weft-')
     .action(async (flags: Readonly<Record<string, unknown>>) => {
-      const { toAgentOptions } = await import('./agent-options.ts');
+      const { toAgentOptions } = await import('./agent-flags.ts');
       await runAgent(toAgentOptions(flags)).catch(rethrow);
     });
 }

@@ -347,7 +347,7 @@ export interface AgentStatus {
     readonly issuer?: string;
   };
   /** Absent on workers. */
-  readonly manager?: ManagerStanding;
+  readonly manager?: ManagerCondition;
   /** Absent while the node is in no cluster. */
   readonly cluster?: {
     readonly id?: string;
@@ -457,7 +457,7 @@ export interface AgentStatus {
 }
 
 /** How a host's manager stands. */
-export interface ManagerStanding {
+export interface ManagerCondition {
   /** `leading`, `following`, `starting`, `waiting` or `locked`. */
   readonly state?: string;
   /** What it waits for. */
@@ -471,7 +471,7 @@ export interface StoreStatus {
   /** Of etcd that others run. */
   readonly endpoints?: readonly string[];
   readonly prefix?: string;
-  readonly manager?: ManagerStanding;
+  readonly manager?: ManagerCondition;
   readonly managers?: readonly {
     readonly id?: string;
     readonly hostname?: string;

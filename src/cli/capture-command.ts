@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import type { CaptureQuery } from './agent-client.ts';
 import { CaptureBlocks } from './capture-blocks.ts';
+import { refused, usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { refused, usageError } from './errors.ts';
 import { duration, integer, nonEmpty } from './values.ts';
 
 /** What the agent keeps of a frame, in bytes: an Ethernet header at least, a superframe at most. */

@@ -1,9 +1,9 @@
 import { Argument, Option } from 'commander';
 import { formatHostPort } from '../core/ip.ts';
 import type { SwarmJoinRequest } from './api-types.ts';
+import { refused, usageError } from './cli-error.ts';
 import { type ClusterSettings, certExpiry, hostReach, withSettings } from './cluster-settings.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { refused, usageError } from './errors.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 import { addressOrInterface, hostAndPort, nonEmpty, parseHostAndPort } from './values.ts';
 

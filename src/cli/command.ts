@@ -1,6 +1,6 @@
 import { Command, Help, Option } from 'commander';
 import type { AgentClient } from './agent-client.ts';
-import { CliError, isExpected } from './errors.ts';
+import { CliError, isExpected } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 import { collect, type Parse } from './values.ts';
 

@@ -1,9 +1,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { ContainerSpec, TaskSpec } from './api-types.ts';
-import { changeCapabilities } from './capabilities.ts';
+import { changeCapabilities } from './capability-flags.ts';
+import { usageError } from './cli-error.ts';
 import { addSwitch, repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
-import { usageError } from './errors.ts';
 import { duration, label, nonEmpty, type Pair, type Parse } from './values.ts';
 import { splitWords } from './words.ts';
 

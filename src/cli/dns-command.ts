@@ -1,8 +1,8 @@
 import { Option } from 'commander';
 import type { NameAnswer } from './api-types.ts';
+import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { dnsGuide } from './dns-guide.ts';
-import { usageError } from './errors.ts';
 import { formatTable } from './table.ts';
 import { nonEmpty } from './values.ts';
 

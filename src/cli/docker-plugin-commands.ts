@@ -1,7 +1,7 @@
 import { createPlugin, pluginConfig } from '../io/docker/managed-plugin.ts';
 import { HttpError } from '../io/http-client.ts';
+import { refused } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { refused } from './errors.ts';
 import { nonEmpty } from './values.ts';
 
 interface PluginOptions {

@@ -1,6 +1,6 @@
 import type { Endpoint, EndpointDigest } from './api-types.ts';
+import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { usageError } from './errors.ts';
 import { listFormat, printRecords, shortId } from './output.ts';
 import { formatTable } from './table.ts';
 import { nonEmpty } from './values.ts';

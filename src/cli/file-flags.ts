@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 import type { AgentClient, ContentKind } from './agent-client.ts';
 import type { ContainerSpec, FileReference } from './api-types.ts';
-import { refused } from './errors.ts';
+import { refused } from './cli-error.ts';
 import { shortId } from './output.ts';
 import { nonEmpty } from './values.ts';
 

@@ -4,7 +4,7 @@ import { TemplateError } from '../core/go-template/syntax.ts';
 import { GoTemplate, type TemplateOptions } from '../core/go-template/template.ts';
 import type { Json } from '../core/store.ts';
 import { readApiDocument } from '../io/api-document.ts';
-import { usageError } from './errors.ts';
+import { usageError } from './cli-error.ts';
 import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
 

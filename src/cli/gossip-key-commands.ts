@@ -1,8 +1,8 @@
 import { humanDuration } from '../core/durations.ts';
 import type { AgentClient } from './agent-client.ts';
 import type { GossipKeys } from './api-types.ts';
+import { refused } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { refused } from './errors.ts';
 import { addListOptions, type Column, type ListOptions, printList, type Row } from './output.ts';
 import type { Terminal } from './terminal.ts';
 import { gossipKey, nonEmpty } from './values.ts';

@@ -1,9 +1,9 @@
 import { type Command, Option } from 'commander';
 import type { SwarmInitRequest } from './api-types.ts';
+import { usageError } from './cli-error.ts';
 import { advertiseAddr, joinCommand, listenAddr } from './cluster-commands.ts';
 import { type ClusterSettings, certExpiry, hostReach, withSettings } from './cluster-settings.ts';
 import { type Cli, repeatable, type WeftCommand } from './command.ts';
-import { usageError } from './errors.ts';
 import { absolutePath } from './input-file.ts';
 import { secretOf } from './secret-input.ts';
 import { addStateOptions, STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';

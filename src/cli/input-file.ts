@@ -1,4 +1,4 @@
-import { refused } from './errors.ts';
+import { refused } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
 /** `file` as others find it, too: relative paths begin where the command runs. */

@@ -2,8 +2,8 @@ import { hostname } from 'node:os';
 import { CommanderError, Option } from 'commander';
 import { packageVersion } from '../io/package-version.ts';
 import type { RunAgent } from './agent-command.ts';
+import { describeFailure, isExpected } from './cli-error.ts';
 import { type Cli, fullName, WeftCommand } from './command.ts';
-import { describeFailure, isExpected } from './errors.ts';
 import {
   escapingTerminal,
   type ProcessTerminal,

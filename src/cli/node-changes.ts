@@ -1,7 +1,7 @@
 import { HttpError } from '../io/http-client.ts';
 import type { AgentClient } from './agent-client.ts';
 import type { Node, NodeSpec } from './api-types.ts';
-import { refused } from './errors.ts';
+import { refused } from './cli-error.ts';
 import { changeSpec } from './version-conflicts.ts';
 
 /** Changes the spec of a node, and keeps concurrent changes of other fields. */

@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
 import type { AgentClient } from './agent-client.ts';
 import type { Node, NodeSpec } from './api-types.ts';
+import { refused } from './cli-error.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
-import { refused } from './errors.ts';
 import { filter, toFilters } from './filters.ts';
 import { changeNode, explainRemoval, findNodeForRole } from './node-changes.ts';
 import {

@@ -1,5 +1,5 @@
 import { parseBase64, toBase64 } from '../core/base64.ts';
-import { refused } from './errors.ts';
+import { refused } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Maximum size of the file; `docker login` writes less. */

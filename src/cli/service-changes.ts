@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './api-types.ts';
+import { refused } from './cli-error.ts';
 import { repeatable } from './command.ts';
 import {
   addContainerFlags,
@@ -12,15 +13,14 @@ import {
   type ContainerListFlags,
   withContainerLists,
 } from './container-lists.ts';
+import { type SpecSurroundings, toEnvironment } from './create-spec.ts';
 import { definedFields } from './defined-fields.ts';
-import { refused } from './errors.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
-import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './published-ports.ts';
+import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './publish-flags.ts';
 import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
 import { addRestartFlags, type RestartFlags, withRestart } from './restart-flags.ts';
 import { addRolloutFlags, type RolloutFlags, withRollout } from './rollout-flags.ts';
 import { withReplicas } from './service-mode.ts';
-import { type SpecSurroundings, toEnvironment } from './service-spec.ts';
 import { constraint, integer, label, nonEmpty, type Pair, spread } from './values.ts';
 import { splitWords } from './words.ts';
 

@@ -14,7 +14,7 @@ import {
   shortId,
 } from './output.ts';
 import { readClosedPorts } from './port-progress.ts';
-import { formatPorts } from './published-ports.ts';
+import { formatPorts } from './publish-flags.ts';
 import { addCreateCommand } from './service-create.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { isGlobal, isJob, modeOf, replicasOf } from './service-mode.ts';

@@ -1,4 +1,5 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
+import { refused, usageError } from './cli-error.ts';
 import {
   addImageFlags,
   addWaitFlags,
@@ -9,19 +10,18 @@ import {
 } from './command.ts';
 import { addContainerFlags } from './container-flags.ts';
 import { addListFlags } from './container-lists.ts';
-import { refused, usageError } from './errors.ts';
+import { type CreateFlags, isProcessRuntime, toServiceSpec } from './create-spec.ts';
 import { type FileFlag, fileFlag, withFiles } from './file-flags.ts';
 import { addHealthFlags } from './health-flags.ts';
 import { readInputFile } from './input-file.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from './network-flags.ts';
-import { publishedPorts } from './published-ports.ts';
+import { publishedPorts } from './publish-flags.ts';
 import { readRegistryAuth } from './registry-auth.ts';
 import { addGenericResourceFlag, addResourceFlags } from './resource-flags.ts';
 import { addRestartFlags } from './restart-flags.ts';
 import { addRolloutFlags } from './rollout-flags.ts';
 import { SERVICE_MODES } from './service-mode.ts';
 import { waitForService } from './service-progress.ts';
-import { type CreateFlags, isProcessRuntime, toServiceSpec } from './service-spec.ts';
 import type { Terminal } from './terminal.ts';
 import { constraint, integer, label, nonEmpty, spread } from './values.ts';
 

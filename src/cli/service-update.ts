@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { ServiceSpec } from './api-types.ts';
+import { usageError } from './cli-error.ts';
 import {
   addImageFlags,
   addWaitFlags,
@@ -9,7 +10,6 @@ import {
   repeatable,
   type WaitFlags,
 } from './command.ts';
-import { usageError } from './errors.ts';
 import { type FileFlag, fileFlag, withFiles } from './file-flags.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from './network-flags.ts';
 import { readRegistryAuth } from './registry-auth.ts';

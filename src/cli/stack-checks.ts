@@ -4,7 +4,7 @@ import { compareTexts, type Problem, StackError } from '../stack/stack-error.ts'
 import type { StackPlan } from '../stack/stack-plan.ts';
 import type { AgentClient } from './agent-client.ts';
 import type { Content, Network, Service } from './api-types.ts';
-import { refused } from './errors.ts';
+import { refused } from './cli-error.ts';
 import { isSameSpec } from './same-spec.ts';
 
 /** What is in the cluster, by name. */

@@ -2,8 +2,8 @@ import { type Command, InvalidArgumentError } from 'commander';
 import { isStackName, NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { planStack } from '../stack/stack-plan.ts';
 import { writeYaml } from '../stack/write-yaml.ts';
+import { refused } from './cli-error.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
-import { refused } from './errors.ts';
 import { filter, toFilters } from './filters.ts';
 import {
   addListOptions,

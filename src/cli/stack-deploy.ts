@@ -4,7 +4,7 @@ import { IMAGE_LABEL } from '../stack/namespace.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
 import { type AgentClient, type ContentKind, isNameTaken } from './agent-client.ts';
 import type { Content, ContentSpec, Network, Service } from './api-types.ts';
-import { isExpected, refused } from './errors.ts';
+import { isExpected, refused } from './cli-error.ts';
 import { isSameSpec } from './same-spec.ts';
 import {
   checkStack,

@@ -1,7 +1,7 @@
 import { resolvePath } from '../stack/file-path.ts';
 import { type Project, readProject } from '../stack/project.ts';
 import { formatProblem, type Problem } from '../stack/stack-error.ts';
-import { refused, usageError } from './errors.ts';
+import { refused, usageError } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
 /** The flags that say which files a stack is made of. */

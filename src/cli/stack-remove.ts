@@ -1,7 +1,7 @@
 import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import type { AgentClient } from './agent-client.ts';
+import { refused } from './cli-error.ts';
 import { forEachTarget } from './command.ts';
-import { refused } from './errors.ts';
 import { compareNames } from './output.ts';
 import type { Terminal } from './terminal.ts';
 

@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError } from 'commander';
 import type { StateRequest } from './api-types.ts';
+import { usageError } from './cli-error.ts';
 import { repeatable } from './command.ts';
-import { usageError } from './errors.ts';
 import { readPem } from './input-file.ts';
 import { askFor } from './secret-input.ts';
 import type { Terminal } from './terminal.ts';

@@ -1,8 +1,8 @@
 import { packageVersion } from '../io/package-version.ts';
 import { isUnavailable } from './agent-client.ts';
-import type { AgentStatus, ManagerStanding, SystemVersion } from './api-types.ts';
+import type { AgentStatus, ManagerCondition, SystemVersion } from './api-types.ts';
+import { isExpected } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { isExpected } from './errors.ts';
 import { formatOption, SHORT_FORMAT } from './format-flag.ts';
 import { printObjects, shortId } from './output.ts';
 import { closedPortsText } from './port-progress.ts';
@@ -108,7 +108,7 @@ function recoverySection({ recovery }: AgentStatus): string {
   ]);
 }
 
-function managerStanding({ state, reason }: ManagerStanding): string {
+function managerStanding({ state, reason }: ManagerCondition): string {
   if (state === 'locked') return 'locked: "weft unlock" opens the cluster\'s state';
   return reason === undefined ? (state ?? 'unknown') : `${state}: ${reason}`;
 }

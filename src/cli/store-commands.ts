@@ -1,7 +1,7 @@
 import { Option } from 'commander';
 import type { StoreStatus } from './api-types.ts';
+import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { usageError } from './errors.ts';
 import { absolutePath } from './input-file.ts';
 import { capitalise, printObjects } from './output.ts';
 import { secretOf } from './secret-input.ts';

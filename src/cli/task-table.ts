@@ -3,7 +3,7 @@ import type { AgentClient } from './agent-client.ts';
 import type { Service, Task } from './api-types.ts';
 import { type Column, capitalise, compareNames, type Row, shortId } from './output.ts';
 import { closedPortsText } from './port-progress.ts';
-import { formatPorts } from './published-ports.ts';
+import { formatPorts } from './publish-flags.ts';
 
 /** Docker's columns of `service ps` and `node ps`. */
 export const TASK_COLUMNS: readonly Column[] = [

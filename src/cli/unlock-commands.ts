@@ -1,5 +1,5 @@
+import { refused } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { refused } from './errors.ts';
 import { askFor } from './secret-input.ts';
 
 /** Fills `unlock`. */

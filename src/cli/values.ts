@@ -3,7 +3,7 @@ import { parseBase64 } from '../core/base64.ts';
 import { formatIpCidr, parseIpCidr } from '../core/cidr.ts';
 import { formatIp, parseIp } from '../core/ip.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../core/units.ts';
-import { usageError } from './errors.ts';
+import { usageError } from './cli-error.ts';
 
 /** Reads the text of one flag. @throws {InvalidArgumentError} saying what is expected */
 export type Parse<T> = (text: string) => T;

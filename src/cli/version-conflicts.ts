@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { HttpError } from '../io/http-client.ts';
-import { CliError } from './errors.ts';
+import { CliError } from './cli-error.ts';
 
 /** Maximum number of attempts of one update. Another writer has succeeded before each retry. */
 const ATTEMPTS_MAX = 20;

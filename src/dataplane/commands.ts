@@ -3,8 +3,8 @@ import type { Ip, Ipv6 } from '../core/ip.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
 import type { Keypair } from '../noise/keypairs.ts';
 import type { SessionActivity } from '../noise/secure-peer.ts';
-import type { MeshService } from '../routing-mesh/services.ts';
-import type { CaptureFilter } from './capture-taps.ts';
+import type { MeshService } from '../routing-mesh/service-table.ts';
+import type { CaptureFilter } from './capture-hooks.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 
 /** What the control thread tells each packet thread. Plain values: they cross by structured clone. */

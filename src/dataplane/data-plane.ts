@@ -4,9 +4,9 @@ import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/ip.ts';
 import { close } from '../io/linux/ffi.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
+import type { CaptureFilter } from './capture-hooks.ts';
 import { MergedCapture } from './capture-merge.ts';
 import { type CaptureRecords, CaptureRingReader, makeCaptureRing } from './capture-ring.ts';
-import type { CaptureFilter } from './capture-taps.ts';
 import type {
   DataPlaneCommand,
   DataPlaneStatus,

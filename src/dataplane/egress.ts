@@ -16,7 +16,7 @@ import type { DatagramQueue, DatagramQueueOptions } from '../io/linux/datagram-q
 import { EMSGSIZE } from '../io/linux/ffi.ts';
 import { UDP_PAYLOAD_BYTES_MAX } from '../io/linux/udp-socket.ts';
 import { type Destination, VxlanSender } from '../io/linux/vxlan-socket.ts';
-import { DATA_HEADER_BYTES, DATA_OVERHEAD_BYTES } from '../noise/messages.ts';
+import { DATA_HEADER_BYTES, DATA_OVERHEAD_BYTES } from '../noise/handshake-messages.ts';
 import {
   fragmentPayloadBytes,
   mustNotFragment,
@@ -25,7 +25,7 @@ import {
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { IPV6_MTU_BYTES_MIN } from '../routing-mesh/too-big.ts';
 import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
-import { type CaptureTaps, CROSSING_PEER_OUT } from './capture-taps.ts';
+import { type CaptureHooks, CROSSING_PEER_OUT } from './capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
@@ -71,7 +71,7 @@ export interface EgressDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly taps: CaptureTaps;
+  readonly taps: CaptureHooks;
   /** Source of all that leaves; its family is the underlay's. */
   readonly vtepAddress: Ip;
   readonly secure: SecureSessions;
@@ -92,7 +92,7 @@ export class Egress {
   readonly #arena: Arena;
   readonly #checksum: ChecksumKernel;
   readonly #counters: Counters;
-  readonly #taps: CaptureTaps;
+  readonly #taps: CaptureHooks;
   readonly #sender: VxlanSender;
   readonly #secure: SecureSessions;
   readonly #slots: number;

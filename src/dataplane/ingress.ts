@@ -9,10 +9,10 @@ import {
   MESSAGE_COOKIE_REPLY,
   MESSAGE_DATA,
   MESSAGE_INITIATION,
-} from '../noise/messages.ts';
+} from '../noise/handshake-messages.ts';
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { NOT_VXLAN, readVxlanVni, VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
-import { type CaptureTaps, CROSSING_PEER_IN } from './capture-taps.ts';
+import { type CaptureHooks, CROSSING_PEER_IN } from './capture-hooks.ts';
 import { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Egress } from './egress.ts';
@@ -58,7 +58,7 @@ export interface IngressDeps {
   readonly decide: Switch;
   readonly ports: PortWriter;
   readonly egress: Egress;
-  readonly taps: CaptureTaps;
+  readonly taps: CaptureHooks;
   /** Only members among them are listened to. */
   readonly peers: Peers;
   readonly probes: PathProbes;

@@ -3,6 +3,7 @@ import type { Clock } from '../core/capabilities.ts';
 import { loadChecksumKernel } from '../core/checksum.ts';
 import { isIpv6 } from '../core/ip.ts';
 import { aeadProviders, chooseAead } from '../io/aead/choose.ts';
+import { collectIfDue, IdleGc } from '../io/idle-gc.ts';
 import { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue } from '../io/linux/datagram-queue.ts';
 import { clearWakeUp, Epoll } from '../io/linux/epoll.ts';
@@ -10,10 +11,9 @@ import { EAGAIN, errno, readAt } from '../io/linux/ffi.ts';
 import { mapFile, releaseMapped } from '../io/linux/mapped-file.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
-import { collectIfDue, RestingHeap } from '../io/resting-heap.ts';
 import { type FlowSharing, flowHeaderBytes, flowTableBytes } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
-import { CaptureTaps, CROSSING_PORT_IN } from './capture-taps.ts';
+import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
@@ -92,7 +92,7 @@ export class PacketLoop {
   readonly #ingress: Ingress;
   readonly #probes: PathProbes;
   readonly #ports: PortWriter;
-  readonly #taps: CaptureTaps;
+  readonly #taps: CaptureHooks;
   readonly #switch: Switch;
   readonly #mesh: Mesh;
   readonly #tables: Tables;
@@ -107,7 +107,7 @@ export class PacketLoop {
   #underlayBurst = 1;
   #nextSweepMs = 0;
   #nextSegmentRetryMs = 0;
-  readonly #heap = new RestingHeap(true);
+  readonly #heap = new IdleGc(true);
   /** Since the last sweep. */
   #events = 0;
   #running = true;
@@ -122,7 +122,7 @@ export class PacketLoop {
     this.#counters = new Counters(data.counters, place.index);
     const checksum = loadChecksumKernel(arena.memory);
     this.#receiver = new VxlanReceiver(arena, data.socket, isIpv6(data.vtepAddress));
-    this.#taps = new CaptureTaps(arena, CLOCK);
+    this.#taps = new CaptureHooks(arena, CLOCK);
     this.#peers = new Peers(data.linkMtuBytes, new PeerCounters(data.peerCounters, place.index));
     const peers = this.#peers;
     const secure = this.#makeSessions(peers);

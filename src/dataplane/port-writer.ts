@@ -3,7 +3,7 @@ import { ETHERNET_HEADER_BYTES, type Packet, PROTO_TCP } from '../core/packet.ts
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
 import { EINVAL, EIO, errno, writeAt, writev } from '../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
-import { type CaptureTaps, CROSSING_PORT_OUT } from './capture-taps.ts';
+import { type CaptureHooks, CROSSING_PORT_OUT } from './capture-hooks.ts';
 import type { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Answer } from './decision.ts';
@@ -40,7 +40,7 @@ export interface PortWriterDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly taps: CaptureTaps;
+  readonly taps: CaptureHooks;
   readonly calls?: TapCalls;
 }
 
@@ -51,7 +51,7 @@ export interface PortWriterDeps {
 export class PortWriter {
   readonly #arena: Arena;
   readonly #counters: Counters;
-  readonly #taps: CaptureTaps;
+  readonly #taps: CaptureHooks;
   readonly #calls: TapCalls;
   readonly #headers: SegmentHeaders;
   /** Start of the frame whose headers {@link SegmentHeaders} writes. The virtio-net header is in front of it. */

@@ -1,13 +1,13 @@
 import type { AeadProvider, RecordOpener, RecordSealer } from '../io/aead/aead.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import type { Destination } from '../io/linux/datagram-queue.ts';
-import { type Keypair, SESSION_LANES_MAX } from '../noise/keypairs.ts';
 import {
   DATA_COUNTER_OFFSET,
   DATA_HEADER_BYTES,
   DATA_OVERHEAD_BYTES,
   dataHeader,
-} from '../noise/messages.ts';
+} from '../noise/handshake-messages.ts';
+import { type Keypair, SESSION_LANES_MAX } from '../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../noise/replay-window.ts';
 import type { Peer } from './peers.ts';
 

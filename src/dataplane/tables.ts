@@ -5,7 +5,7 @@ import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/packet.t
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { Endpoint, Network } from '../vxlan/fdb.ts';
-import type { CaptureTaps } from './capture-taps.ts';
+import type { CaptureHooks } from './capture-hooks.ts';
 import type { DataPlaneCommand, SecureCommand, ThreadPlace, ThreadStatus } from './commands.ts';
 import type { OffloadFacts } from './offload-report.ts';
 import type { Peer, Peers } from './peers.ts';
@@ -40,7 +40,7 @@ export interface TablesDeps {
   readonly secure: SecureSessions;
   readonly listener: PortListener;
   readonly probes: ProbeSender;
-  readonly taps: CaptureTaps;
+  readonly taps: CaptureHooks;
   /** Which packet thread this is. */
   readonly place: ThreadPlace;
   /** Offloads of the underlay's sockets. */
@@ -54,7 +54,7 @@ export class Tables {
   readonly #peers: Peers;
   readonly #secure: SecureSessions;
   readonly #probes: ProbeSender;
-  readonly #taps: CaptureTaps;
+  readonly #taps: CaptureHooks;
   readonly #listener: PortListener;
   readonly #place: ThreadPlace;
   readonly #underlay: TablesDeps['underlay'];

@@ -1,6 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { type MessagePort, parentPort } from 'node:worker_threads';
-import { collectGarbage } from '../io/resting-heap.ts';
+import { collectGarbage } from '../io/idle-gc.ts';
 import type { DataPlaneWorkerData } from './commands.ts';
 import { PacketLoop } from './packet-loop.ts';
 

@@ -1,12 +1,12 @@
 import { ipOfBits } from '../core/cidr.ts';
 import { formatIp, parseIp } from '../core/ip.ts';
 import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
-import { conflictOf } from './asked-network.ts';
 import { firstAddressOf, isSame, prefixOf } from './cidr-text.ts';
 import { DriverError } from './driver-error.ts';
 import { APART_MAX, POOLS_MAX, type PoolRecord } from './driver-records.ts';
 import type { GivenPool } from './plugin-api.ts';
 import { type IpamData, type RequestPoolRequest, textsOf } from './plugin-requests.ts';
+import { conflictOf } from './requested-network.ts';
 
 /** Option of a network of the engine, and of its addresses: the cluster's network that it stands for. */
 export const NETWORK_OPTION = 'weft.network';

@@ -1,7 +1,7 @@
 import type { PortAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** What labels of a container say about the service that it is part of. */
-export interface LabelledMembership {
+export interface DiscoveredMembership {
   /** Of `weft.service`. */
   readonly service: string;
   /** Of `weft.network`: the name of a network of the cluster; absent: it follows from the rest. */
@@ -14,7 +14,7 @@ export interface LabelledMembership {
 
 /** The labels as they were read: what they say, or why they cannot be followed. */
 export type ReadLabels =
-  | { readonly membership: LabelledMembership }
+  | { readonly membership: DiscoveredMembership }
   /** A sentence that names the label, what it says and what was expected. */
   | { readonly problem: string };
 

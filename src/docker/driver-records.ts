@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import type { NetworkWish } from '../manager/protocol/session-protocol.ts';
+import type { NetworkChoice } from '../manager/protocol/session-protocol.ts';
 
 /** What a network of the engine asks of the network of the cluster behind it; what is absent may be anything. */
-export type AskedNetwork = Omit<NetworkWish, 'labels'>;
+export type RequestedNetwork = Omit<NetworkChoice, 'labels'>;
 
 /** A pool that the engine has been given: one family of one of its networks. */
 export interface PoolRecord {
@@ -14,7 +14,7 @@ export interface PoolRecord {
   /** The network's name, if an option says it. */
   readonly name?: string;
   /** What its user gave. */
-  readonly asked: Pick<AskedNetwork, 'subnet' | 'gateway' | 'ipRange' | 'apart'>;
+  readonly asked: Pick<RequestedNetwork, 'subnet' | 'gateway' | 'ipRange' | 'apart'>;
   /** The engine's network that it is of; absent until that is made. */
   readonly networkId?: string;
 }
@@ -26,7 +26,7 @@ export interface EngineNetworkRecord {
   readonly name?: string;
   /** Id of the cluster's network; absent until there is one. */
   readonly clusterId?: string;
-  readonly asked: AskedNetwork;
+  readonly asked: RequestedNetwork;
 }
 
 /** Of an owner, what other nodes are told, and operators shown. */

@@ -4,9 +4,9 @@ import type { EngineContainer, EngineEvent, NetworkEndpoint } from '../io/docker
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
 import type { SavedValue } from '../io/saved-value.ts';
 import type { AddressPools } from './address-pools.ts';
-import type { EndpointEnds, Leases } from './cluster.ts';
-import type { DriverBook } from './driver-book.ts';
+import type { EndpointDevices, Leases } from './driver-deps.ts';
 import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';
+import type { DriverState } from './driver-state.ts';
 import type { NetworkDriver } from './network-driver.ts';
 import { type NetworkResolver, nameOf } from './network-resolver.ts';
 
@@ -14,7 +14,7 @@ import { type NetworkResolver, nameOf } from './network-resolver.ts';
 export interface EngineFollowerDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'network' | 'container'>;
-  readonly book: DriverBook;
+  readonly book: DriverState;
   readonly pools: AddressPools;
   readonly resolver: NetworkResolver;
   readonly driver: Pick<NetworkDriver, 'removeEndpoint' | 'isGiven' | 'engineGone'>;
@@ -22,7 +22,7 @@ export interface EngineFollowerDeps {
     /** Says which container has an address. */
     name(networkId: string, address: string, container: string): void;
   };
-  readonly ends: EndpointEnds;
+  readonly ends: EndpointDevices;
   readonly saved: Pick<SavedValue<unknown>, 'save'>;
 }
 

@@ -1,10 +1,10 @@
 import type { EngineContainer } from '../io/docker/engine-objects.ts';
 import type {
-  LabelledContainer,
+  DiscoveredContainer,
   NetworkAssignment,
   ServiceAssignment,
 } from '../manager/protocol/session-protocol.ts';
-import { type LabelledMembership, readContainerLabels } from './container-labels.ts';
+import { type DiscoveredMembership, readContainerLabels } from './container-labels.ts';
 
 /** Whether a container takes flows: as other nodes are told of its endpoint. */
 export type ServingState = 'warm' | 'active' | 'draining';
@@ -29,11 +29,11 @@ export type LabelPlacement =
   /** Nothing, as long as it is like this. */
   | { readonly kind: 'refused'; readonly reason: string }
   /** The manager is told of it; what is missing may come. */
-  | { readonly kind: 'waiting'; readonly reason: string; readonly report: LabelledContainer }
-  | ({ readonly kind: 'member'; readonly report: LabelledContainer } & LabelledPlace);
+  | { readonly kind: 'waiting'; readonly reason: string; readonly report: DiscoveredContainer }
+  | ({ readonly kind: 'member'; readonly report: DiscoveredContainer } & DiscoveredPlace);
 
 /** Where a container is part of its service. */
-export interface LabelledPlace {
+export interface DiscoveredPlace {
   readonly serviceId: string;
   readonly networkId: string;
   readonly weight?: number;
@@ -71,7 +71,7 @@ export function placeContainer(
   const obstacle = isOnNetwork ? undefined : interfaceObstacle(container);
   if (obstacle !== undefined) return { kind: 'refused', reason: obstacle };
   const state = servingState(seen);
-  const reportAs = (serves: boolean): LabelledContainer => ({
+  const reportAs = (serves: boolean): DiscoveredContainer => ({
     id: container.id,
     name: container.name,
     service: membership.service,
@@ -119,7 +119,7 @@ type NetworkChoice =
  */
 function chooseNetwork(
   container: EngineContainer,
-  { service: serviceName, network: asked }: LabelledMembership,
+  { service: serviceName, network: asked }: DiscoveredMembership,
   service: ServiceAssignment | undefined,
   { networks, clusterNetworkOf }: LabelSurroundings,
 ): NetworkChoice {

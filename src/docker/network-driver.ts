@@ -6,20 +6,20 @@ import { type AddressPools, NETWORK_OPTION, nameIn } from './address-pools.ts';
 import { addressOf, isSame, pairedAddress, prefixOf } from './cidr-text.ts';
 import {
   deviceOf,
-  type EndpointEnds,
+  type EndpointDevices,
   type ExpectedEndpoint,
   type LeasedAddress,
   type Leases,
-} from './cluster.ts';
-import type { DriverBook } from './driver-book.ts';
+} from './driver-deps.ts';
 import { DriverError } from './driver-error.ts';
 import {
-  type AskedNetwork,
   ENDPOINTS_MAX,
   type EngineEndpointRecord,
   NETWORKS_MAX,
   type PoolRecord,
+  type RequestedNetwork,
 } from './driver-records.ts';
+import type { DriverState } from './driver-state.ts';
 import type { NetworkResolver } from './network-resolver.ts';
 import {
   ADDRESS_SPACE,
@@ -48,11 +48,11 @@ import {
 /** What {@link NetworkDriver} works with. */
 export interface NetworkDriverDeps {
   readonly log: Log;
-  readonly book: DriverBook;
+  readonly book: DriverState;
   readonly pools: AddressPools;
   readonly resolver: NetworkResolver;
   readonly leases: Leases;
-  readonly ends: EndpointEnds;
+  readonly ends: EndpointDevices;
   readonly saved: Pick<SavedValue<unknown>, 'save'>;
   /** What a task of this node is to have at an address. */
   readonly expected: (networkId: string, address: string) => ExpectedEndpoint | undefined;
@@ -334,7 +334,7 @@ function askedNetwork(
   pools: readonly PoolRecord[],
   all: CreateNetworkRequest['Options'],
   options: Readonly<Record<string, string>>,
-): AskedNetwork {
+): RequestedNetwork {
   const asked4 = pools.find(({ ipv6 }) => !ipv6)?.asked;
   const asked6 = pools.find(({ ipv6 }) => ipv6)?.asked;
   const others = Object.entries(options).filter(([key]) => key !== NETWORK_OPTION);

@@ -13,8 +13,8 @@ import {
   type Resume,
   type SeenVersion,
 } from './endpoint-messages.ts';
-import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from './endpoint-tree.ts';
 import { FieldReader, NODE_NAME_BYTES_MAX } from './field-reader.ts';
+import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from './hash-tree.ts';
 import { isJsonTooDeep } from './json-depth.ts';
 import { decodeMsgpack, type MsgpackValue } from './msgpack.ts';
 import { CONFIRM_RECORDS_MAX } from './record-confirmation.ts';

@@ -1,5 +1,5 @@
 import type { Delta } from './endpoint-delta.ts';
-import { TREE_LEAVES } from './endpoint-tree.ts';
+import { TREE_LEAVES } from './hash-tree.ts';
 import type { ConfirmQuestion } from './record-confirmation.ts';
 import type { RecordVersion } from './record-version.ts';
 

@@ -1,6 +1,6 @@
 import type { Delta, DeltaEntry, EntryContent } from './endpoint-delta.ts';
-import { type Fingerprint, leafOf } from './endpoint-tree.ts';
 import { fnv1a } from './fnv1a.ts';
+import { type Fingerprint, leafOf } from './hash-tree.ts';
 
 /** Entries of one record, deletions that are still remembered included. Our own bound. */
 export const RECORD_ENTRIES_MAX = 16_384;

@@ -1,10 +1,10 @@
 import type { Random } from '../core/capabilities.ts';
+import { AntiEntropy } from './anti-entropy.ts';
 import type { BroadcastQueue } from './broadcast-queue.ts';
 import { bytesEqual } from './bytes.ts';
 import type { GossipTuning } from './config.ts';
 import { DirectBroadcast } from './direct-broadcast.ts';
 import type { Outbox } from './effects.ts';
-import { EndpointComparison } from './endpoint-comparison.ts';
 import { decodeEndpointMessage } from './endpoint-decoder.ts';
 import type { Delta } from './endpoint-delta.ts';
 import { encodeEndpointPayload } from './endpoint-encoder.ts';
@@ -12,7 +12,7 @@ import { ALL_LEAVES, type EndpointMessage, type LeafRange } from './endpoint-mes
 import { encodeDeltas } from './endpoint-packing.ts';
 import { EndpointPull } from './endpoint-pull.ts';
 import type { EndpointTable, TableApplied } from './endpoint-table.ts';
-import { leafOf } from './endpoint-tree.ts';
+import { leafOf } from './hash-tree.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 import type { PeerAddress } from './peer-address.ts';
 import { RecordConfirmation } from './record-confirmation.ts';
@@ -64,7 +64,7 @@ export interface SyncStats {
 /**
  * Keeps the endpoint tables of all nodes equal. Changes are broadcast ('delta'). What was lost is
  * found by comparing and fetched from whoever has it (Scuttlebutt reconciliation; van Renesse et
- * al., 2008): see {@link EndpointComparison}. If that is much, the other is told that it is
+ * al., 2008): see {@link AntiEntropy}. If that is much, the other is told that it is
  * 'behind', and pulls it by stream: see {@link EndpointPull}.
  */
 export class EndpointSync {
@@ -73,7 +73,7 @@ export class EndpointSync {
   readonly #parts: EndpointSyncParts;
   readonly #direct: DirectBroadcast;
   readonly #pull: EndpointPull;
-  readonly #comparison: EndpointComparison;
+  readonly #comparison: AntiEntropy;
   readonly #messageBytesMax: number;
   /** This node's record up to here has been broadcast. */
   #flushed: Omit<RecordVersion, 'node'>;
@@ -101,7 +101,7 @@ export class EndpointSync {
     const onConfirmed = (version: RecordVersion): void => this.#direct.confirmed(version);
     const firstId = Math.floor(parts.random.next() * 2 ** 32);
     this.confirmation = new RecordConfirmation({ ...parts, fetch, onConfirmed }, firstId);
-    this.#comparison = new EndpointComparison({
+    this.#comparison = new AntiEntropy({
       ...parts,
       messageBytesMax: this.#messageBytesMax,
       pull: (from, range, nowMs) => this.#pullRange(from, range, nowMs),

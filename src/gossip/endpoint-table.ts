@@ -5,7 +5,7 @@ import { changeOf, visibilityChange } from './endpoint-change.ts';
 import { type Delta, deltaBytes, type EntryContent } from './endpoint-delta.ts';
 import { checkEndpoint, checkRoom, TABLE_BYTES_MAX } from './endpoint-limits.ts';
 import { type ApplyResult, EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint-record.ts';
-import type { EndpointTree } from './endpoint-tree.ts';
+import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
 import { isNewer, type RecordVersion, versionOf } from './record-version.ts';
 
@@ -88,7 +88,7 @@ export class EndpointTable {
   }
 
   /** Sums of all visible records, to compare with those of other nodes. */
-  get tree(): Pick<EndpointTree, 'root' | 'branches' | 'leaves'> {
+  get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#store.tree;
   }
 

@@ -8,10 +8,10 @@ import { FailedMembers } from './failed-members.ts';
 import { aliveOf, isLive, type Member, newMember, viewMember } from './member.ts';
 import type { MemberTable } from './member-table.ts';
 import { movedAtMs } from './member-tags.ts';
-import { type Accusation, type Alive, encodeMessage, type Rumour } from './messages.ts';
+import { type Alive, encodeMessage, type MemberUpdate, type SuspectOrDead } from './messages.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 import type { PushPullNode } from './push-pull.ts';
-import { QuietTimes } from './quiet-times.ts';
+import { RateLimiter } from './rate-limiter.ts';
 import { Suspicion, suspicionMinMs } from './suspicion.ts';
 
 /** Incarnations are 32 bits on the wire; at the last one nothing can be refuted any more. */
@@ -34,7 +34,7 @@ export interface MembershipParts {
   readonly awareness: Awareness;
   readonly outbox: Outbox;
   /** Sends one rumour directly. */
-  readonly tell: (to: PeerAddress, rumour: Rumour) => void;
+  readonly tell: (to: PeerAddress, rumour: MemberUpdate) => void;
   /** Gives one object for all that say the same of a living member; see {@link Sharing}. */
   readonly share?: ((member: Member) => Member) | undefined;
 }
@@ -49,7 +49,7 @@ export class Membership {
   readonly #parts: MembershipParts;
   readonly #selfName: string;
   /** About members, and to peers. */
-  readonly #quiet = new QuietTimes(QUIET_MS);
+  readonly #quiet = new RateLimiter(QUIET_MS);
   readonly #failed: FailedMembers;
   #leaving = false;
   /** When the first suspect's time is over; undefined if that must be looked up. */
@@ -96,7 +96,7 @@ export class Membership {
   }
 
   /** @param from - Who sent it, if it came in a packet. */
-  apply(rumour: Rumour, nowMs: number, from?: PeerAddress): void {
+  apply(rumour: MemberUpdate, nowMs: number, from?: PeerAddress): void {
     if (rumour.kind === 'alive') this.#alive(rumour, nowMs);
     else {
       if (from !== undefined) this.#correct(rumour, from, nowMs);
@@ -109,7 +109,7 @@ export class Membership {
    * Answers who accuses this node of what it has refuted already: the refutation did not get there.
    * memberlist is silent, and the accuser goes on until a push/pull, or declares this node dead.
    */
-  #correct({ node, incarnation }: Accusation, from: PeerAddress, nowMs: number): void {
+  #correct({ node, incarnation }: SuspectOrDead, from: PeerAddress, nowMs: number): void {
     const { self } = this;
     const isOld = node === self.name && incarnation < self.incarnation && isLive(self);
     if (isOld && this.#quiet.break(formatPeer(from), nowMs)) this.#parts.tell(from, aliveOf(self));
@@ -135,7 +135,7 @@ export class Membership {
    * What to tell one other node of `name`: a member that is dead here is only suspected there, so that
    * it can refute. Undefined if it is not known.
    */
-  rumourOf(name: string): Rumour | undefined {
+  rumourOf(name: string): MemberUpdate | undefined {
     const member = this.find(name);
     if (member === undefined) return undefined;
     const { state, incarnation } = member;
@@ -158,7 +158,7 @@ export class Membership {
     for (const member of table.troubled()) {
       if (member.suspicion !== undefined && member.suspicion.deadlineMs <= nowMs) {
         const { name, incarnation } = member;
-        const dead: Accusation = { kind: 'dead', incarnation, node: name, from: this.#selfName };
+        const dead: SuspectOrDead = { kind: 'dead', incarnation, node: name, from: this.#selfName };
         this.#dead(dead, nowMs);
       } else if (member.suspicion?.takeTell(nowMs) === true) {
         this.#deadlineMs = undefined;
@@ -256,7 +256,7 @@ export class Membership {
     if (rumour.incarnation >= self.incarnation && !same) this.#refute(rumour.incarnation);
   }
 
-  #suspect(rumour: Accusation, nowMs: number): void {
+  #suspect(rumour: SuspectOrDead, nowMs: number): void {
     const member = this.#parts.table.get(rumour.node);
     if (member === undefined || rumour.incarnation < member.incarnation) return;
     if (member.suspicion !== undefined) {
@@ -292,7 +292,7 @@ export class Membership {
     });
   }
 
-  #dead(rumour: Accusation, nowMs: number): void {
+  #dead(rumour: SuspectOrDead, nowMs: number): void {
     const member = this.#parts.table.get(rumour.node);
     if (member === undefined || rumour.incarnation < member.incarnation) return;
     if (!isLive(member)) return;
@@ -363,7 +363,7 @@ export class Membership {
     if (member.state === 'dead') this.#failed.add(member);
   }
 
-  #broadcast(rumour: Rumour): void {
+  #broadcast(rumour: MemberUpdate): void {
     this.#parts.queue.push(rumour.node, encodeMessage(rumour));
   }
 

@@ -73,7 +73,7 @@ export interface Alive extends PeerAddress {
 }
 
 /** A rumour by `from` that `node` does not answer, or (dead) is gone. Dead by itself is "left". */
-export interface Accusation {
+export interface SuspectOrDead {
   readonly kind: 'suspect' | 'dead';
   readonly incarnation: number;
   readonly node: string;
@@ -87,9 +87,9 @@ export interface UserMessage {
 }
 
 /** SWIM's rumours: what is gossiped on. */
-export type Rumour = Alive | Accusation;
+export type MemberUpdate = Alive | SuspectOrDead;
 /** All that a packet may hold. */
-export type Message = Ping | IndirectPing | Ack | Nack | Rumour | UserMessage;
+export type Message = Ping | IndirectPing | Ack | Nack | MemberUpdate | UserMessage;
 
 /** Why one message was dropped: returned, never thrown. */
 export type MessageDrop = 'empty' | 'malformed' | 'unknown-type' | 'unexpected-type';

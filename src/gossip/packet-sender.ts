@@ -9,7 +9,7 @@ import {
   COMPOUND_HEADER_BYTES,
   COMPOUND_MESSAGES_MAX,
   CRC_HEADER_BYTES,
-} from './packet.ts';
+} from './packet-codec.ts';
 import type { PeerAddress } from './peer-address.ts';
 import type { Wire } from './wire.ts';
 

@@ -1,5 +1,5 @@
 import type { EndpointRecord } from './endpoint-record.ts';
-import { EndpointTree } from './endpoint-tree.ts';
+import { HashTree } from './hash-tree.ts';
 import { NameIndex } from './name-index.ts';
 
 /** What the membership protocol thinks of a record's owner. */
@@ -30,7 +30,7 @@ export class RecordStore {
   /** Slots of records that have deletions to be forgotten in time. */
   readonly #withDeletions = new Set<number>();
   /** Sums of the records that are visible. */
-  readonly #tree = new EndpointTree();
+  readonly #tree = new HashTree();
   #bytes = 0;
   #recordCount = 0;
 
@@ -56,7 +56,7 @@ export class RecordStore {
   }
 
   /** Sums of all visible records. */
-  get tree(): Pick<EndpointTree, 'root' | 'branches' | 'leaves'> {
+  get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#tree;
   }
 

@@ -6,7 +6,7 @@ import type { Outbox, PushPullEffect } from './effects.ts';
 import { isLive, type Member, type MemberView, newMember, viewMember } from './member.ts';
 import { MemberTable } from './member-table.ts';
 import { Membership } from './membership.ts';
-import { encodeMessage, type Message, type Rumour } from './messages.ts';
+import { encodeMessage, type MemberUpdate, type Message } from './messages.ts';
 import { type BroadcastSource, PacketSender } from './packet-sender.ts';
 import { type PeerAddress, samePeer } from './peer-address.ts';
 import { Periodic } from './periodic.ts';
@@ -72,7 +72,8 @@ export class Swim {
     const shared = { tuning, table: this.#table, awareness: this.#awareness, outbox };
     const rumours = { queue: this.#queue, weftOnly: false };
     this.sender = new PacketSender({ ...shared, wire, queues: [rumours, ...parts.queues] });
-    const tell = (to: PeerAddress, rumour: Rumour): void => this.sender.send(to, '', [rumour]);
+    const tell = (to: PeerAddress, rumour: MemberUpdate): void =>
+      this.sender.send(to, '', [rumour]);
     const { share } = parts;
     this.#membership = new Membership(
       { ...shared, queue: this.#queue, tell, share },

@@ -12,7 +12,7 @@ import {
   encodeCompound,
   type PacketDrop,
   withChecksum,
-} from './packet.ts';
+} from './packet-codec.ts';
 import { StreamReader } from './push-pull.ts';
 import {
   type GossipCipher,

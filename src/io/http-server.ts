@@ -13,7 +13,7 @@ import { getRequestListener, type HttpBindings } from '@hono/node-server';
 import { formatHostPort } from '../core/ip.ts';
 import type { Peer } from '../pki/peer.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
-import { type PassThrough, passThrough } from './pass-through.ts';
+import { type DockerProxy, passThrough } from './docker-proxy.ts';
 import { ConnectionPeers } from './pki/connection-peers.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsServerOptions } from './pki/tls-options.ts';
@@ -64,7 +64,7 @@ export interface HttpServer {
 export async function serveHttp(
   handler: FetchHandler,
   address: ListenAddress,
-  others?: PassThrough,
+  others?: DockerProxy,
 ): Promise<HttpServer> {
   const answer = getRequestListener(handler);
   const http = createServer((request, response) => {

@@ -12,7 +12,7 @@ import {
   widthOf,
 } from '../core/cidr.ts';
 import { invariant } from '../core/invariant.ts';
-import { IpamError } from './errors.ts';
+import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import { parseSubnet, type Refuse } from './subnet.ts';
 

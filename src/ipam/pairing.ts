@@ -9,7 +9,7 @@ import {
   parseIpv6Cidr,
 } from '../core/cidr.ts';
 import { type Ipv6, parseIpv6 } from '../core/ip.ts';
-import { IpamError } from './errors.ts';
+import { IpamError } from './ipam-error.ts';
 import {
   isHostAddress,
   lastAddress,

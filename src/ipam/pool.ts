@@ -8,7 +8,7 @@ import {
   parseIpv4,
 } from '../core/address.ts';
 import { invariant } from '../core/invariant.ts';
-import { IpamError } from './errors.ts';
+import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import {
   createPairing,

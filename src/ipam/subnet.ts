@@ -8,7 +8,7 @@ import {
   parseIpCidr,
   parseIpv6Cidr,
 } from '../core/cidr.ts';
-import { IpamError } from './errors.ts';
+import { IpamError } from './ipam-error.ts';
 
 /** Fewest host bits of a subnet: a gateway and one more address. */
 const HOST_BITS_MIN = 2;

@@ -10,7 +10,7 @@ import { clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-log.ts';
 import { Leader } from './leader.ts';
 import { poolUsage } from './objects/addresses.ts';
-import { authorityOf } from './objects/authority.ts';
+import { authorityOf } from './objects/cluster-ca.ts';
 import { type JoinTokens, joinTokensOf, type Sha256 } from './objects/join-tokens.ts';
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.ts';
@@ -26,11 +26,11 @@ import {
 } from './protocol/session-protocol.ts';
 import type { TaskLogs } from './session/log-stream.ts';
 import type { Invite, SessionBindings } from './session/session-api.ts';
-import { ManagerError } from './spec/errors.ts';
+import { ManagerError } from './spec/manager-error.ts';
 import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
 import { newId } from './state/ids.ts';
-import { GOSSIP_KEYS_KEY } from './state/keys.ts';
+import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
 import type { NodeRecord, NodeState } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
 

@@ -11,7 +11,7 @@ import {
 import type { IpCommand } from '../io/linux/ip-command.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import type { AddressChoice, Identity } from './files/identity.ts';
-import { HOST_DEVICE } from './host-network/host-port.ts';
+import { HOST_DEVICE } from './host-network/host-interface.ts';
 
 /** Time that a lost address has to return before the node uses another one of the same interface. */
 const RETURN_MS = 2_000;

@@ -7,14 +7,14 @@ import type { AssignmentSet, ReportedManagerState } from '../manager/protocol/se
 import type { HostEngine } from './common/host-engine.ts';
 import type { Identity } from './files/identity.ts';
 import { NodeCertificate } from './files/node-certificate.ts';
-import type { NodeHome } from './files/node-home.ts';
+import type { NodeFiles } from './files/node-files.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { HostOptions } from './host-options.ts';
 import { describeHost } from './join-request.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
-import { followRole, loadManager, managerOptions } from './manager/manager-role.ts';
+import { followRole, loadManager, managerOptions } from './manager/manager-promotion.ts';
 import type { ManagerHostOptions } from './manager/running-manager.ts';
-import type { ManagerStanding } from './manager/store-report.ts';
+import type { ManagerCondition } from './manager/store-report.ts';
 import { Node } from './node.ts';
 import { NodeRecovery } from './node-recovery.ts';
 import { ManagerRequests } from './session/manager-requests.ts';
@@ -25,7 +25,7 @@ export interface ClusterMemberDeps {
   /** This host's Docker engine; undefined if none is to be used. */
   readonly engine: HostEngine | undefined;
   readonly reconciler: HostReconciler;
-  readonly home: NodeHome;
+  readonly home: NodeFiles;
   /** Told of a failure after which the agent is of no use. */
   readonly onFailure: (error: Error) => void;
   /** Makes a change when those before it are done: of a host's role, or of whether it is in a cluster. */
@@ -38,7 +38,7 @@ export interface ClusterMemberDeps {
 const ROLE_RETRY_MS = 1_000;
 
 /** States that the leader gets, by the standing of this host's manager. */
-const REPORTED_STATES: Readonly<Record<ManagerStanding['state'], ReportedManagerState>> = {
+const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManagerState>> = {
   leading: 'reachable',
   following: 'reachable',
   locked: 'locked',
@@ -142,7 +142,7 @@ export class ClusterMember {
   }
 
   /** State of this host's manager, from its promotion on; undefined on a worker. */
-  get standing(): ManagerStanding | undefined {
+  get standing(): ManagerCondition | undefined {
     if (this.#manager !== undefined || this.#identity.role !== 'manager')
       return this.#manager?.standing;
     const reason = this.#promotionFailure;

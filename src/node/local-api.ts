@@ -3,13 +3,13 @@ import type { z } from 'zod';
 import type { Json } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
 import { BackupError } from '../io/store/backup-error.ts';
-import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/api-version.ts';
 import { requireJson } from '../manager/api/json-content.ts';
 import { answerPing } from '../manager/api/ping.ts';
 import { isFlagSet } from '../manager/api/request-query.ts';
+import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/version-routing.ts';
 import { boundedMessage, engineMessage, limitBody } from '../manager/http/http-errors.ts';
 import { parseBody } from '../manager/http/request-body.ts';
-import { httpStatusOf, ManagerError } from '../manager/spec/errors.ts';
+import { httpStatusOf, ManagerError } from '../manager/spec/manager-error.ts';
 import { LocalApiError } from './common/local-api-error.ts';
 import {
   type BackupRequest,
@@ -22,10 +22,10 @@ import {
   stateSchema,
   unlockSchema,
 } from './common/swarm-requests.ts';
-import type { Insight } from './diagnostics/insight.ts';
-import { insightApi } from './diagnostics/insight-api.ts';
-import { promotionText } from './manager/manager-role.ts';
-import type { ManagerStanding, StoreReport } from './manager/store-report.ts';
+import type { Diagnostics } from './diagnostics/diagnostics.ts';
+import { diagnosticsApi } from './diagnostics/diagnostics-api.ts';
+import { promotionText } from './manager/manager-promotion.ts';
+import type { ManagerCondition, StoreReport } from './manager/store-report.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 
 /** What brings a host into a cluster is short. */
@@ -55,7 +55,7 @@ export interface LocalAgent {
   /** Whether this host's manager needs an unlock key. */
   readonly isLocked: () => boolean;
   /** Returns the state of this host's manager; undefined on a worker. */
-  readonly standing: () => ManagerStanding | undefined;
+  readonly standing: () => ManagerCondition | undefined;
   /** Returns the last recovery of this host's cluster. */
   readonly recovery: () => RecoveryReport | undefined;
   /** Where the cluster's state is, if this host is a manager. */
@@ -69,7 +69,7 @@ export interface LocalAgent {
   /** What `weft status` shows. */
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
   /** What can be seen of this host's packets, if it is in a cluster. */
-  readonly insight: () => Insight | undefined;
+  readonly insight: () => Diagnostics | undefined;
 }
 
 const STARTING = 'The weft agent is starting: try again in a moment';
@@ -130,7 +130,7 @@ export function localApi(agent: LocalAgent): Hono {
       return context.body(null, 204);
     });
     app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
-    app.route(`${prefix}/weft`, insightApi(agent.insight));
+    app.route(`${prefix}/weft`, diagnosticsApi(agent.insight));
   }
   app.all('*', async (context) => {
     const path = withoutVersion(context.req.path);

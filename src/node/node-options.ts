@@ -5,9 +5,9 @@ import type {
   ReportedManagerState,
 } from '../manager/protocol/session-protocol.ts';
 import type { HostEngine } from './common/host-engine.ts';
+import type { AssignmentFile } from './files/assignment-cache.ts';
 import type { GossipKeyFile } from './files/gossip-key-file.ts';
 import type { Identity } from './files/identity.ts';
-import type { AssignmentFile } from './files/known-assignments.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { NamesOptions } from './names/names.ts';

@@ -3,7 +3,7 @@ import type { PortName } from '../core/service-spec.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { removeFile } from '../io/json-file.ts';
-import { FdKeeper } from '../io/linux/fd-keeper.ts';
+import { FdStore } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
@@ -17,32 +17,32 @@ import type { AssignmentSet } from '../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
 import { NewestOnly } from './common/newest-only.ts';
-import { EngineSide } from './containers/engine-side.ts';
-import { Insight } from './diagnostics/insight.ts';
+import { DockerIntegration } from './containers/docker-integration.ts';
+import { Diagnostics } from './diagnostics/diagnostics.ts';
+import { AssignmentCache } from './files/assignment-cache.ts';
 import { flowFileIn } from './files/flow-file.ts';
-import { KnownAssignments } from './files/known-assignments.ts';
-import { HOST_DEVICE } from './host-network/host-port.ts';
-import { PublishedPorts } from './host-network/published-ports.ts';
+import { HOST_DEVICE } from './host-network/host-interface.ts';
+import { PortPublisher } from './host-network/port-publisher.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { locateManagers } from './session/manager-addresses.ts';
 import { ManagerRequests } from './session/manager-requests.ts';
-import { Session } from './session/session.ts';
+import { SessionClient } from './session/session-client.ts';
+import type { ClusterGossip } from './tables/cluster-gossip.ts';
 import { type Encryption, encryptedPeers } from './tables/encryption.ts';
-import type { GossipKeys } from './tables/gossip-keys.ts';
+import type { GossipKeys } from './tables/gossip-keyring.ts';
 import { NodeGossip } from './tables/node-gossip.ts';
 import { NodeTables } from './tables/node-tables.ts';
 import type { PathMonitor } from './tables/path-monitor.ts';
-import type { Peers } from './tables/peers.ts';
-import { Tunnels } from './tables/tunnels.ts';
+import { UnderlayTransport } from './tables/underlay.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
 import { NodeTasks } from './tasks/node-tasks.ts';
 
 /** What a node is made of that is there before it, and goes after it. */
 interface Ground {
-  readonly keeper: FdKeeper;
-  readonly known: KnownAssignments;
-  readonly tunnels: Tunnels;
+  readonly keeper: FdStore;
+  readonly known: AssignmentCache;
+  readonly tunnels: UnderlayTransport;
   /** By which this node gossips until it is started anew. */
   readonly settings: GossipSettings;
 }
@@ -55,22 +55,22 @@ export class Node {
   /** Undefined if this node answers for none. */
   readonly names: Names | undefined;
   /** The ports of this host that lead into the cluster. */
-  readonly publishedPorts: PublishedPorts;
+  readonly publishedPorts: PortPublisher;
   /** What this node has to do with its host's engine; undefined if none is to be used. */
-  readonly engineSide: EngineSide | undefined;
+  readonly engineSide: DockerIntegration | undefined;
   /** What operators look into. */
-  readonly insight: Insight;
+  readonly insight: Diagnostics;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
-  readonly #keeper: FdKeeper;
-  readonly #known: KnownAssignments;
-  readonly #tunnels: Tunnels;
+  readonly #keeper: FdStore;
+  readonly #known: AssignmentCache;
+  readonly #tunnels: UnderlayTransport;
   readonly #opener: TapOpener;
   readonly #tables: NodeTables;
   readonly #ports: EndpointPorts;
   readonly #tasks: NodeTasks;
-  readonly #session: Session;
+  readonly #session: SessionClient;
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #nextPortId = 1;
@@ -125,7 +125,7 @@ export class Node {
   ): Promise<Node> {
     const { identity, runDir } = options;
     const { clock, random, log, onFailure } = deps;
-    const keeper = await FdKeeper.open(log, runDir);
+    const keeper = await FdStore.open(log, runDir);
     let node: Node | undefined;
     const failed = (error: unknown, what: string): void => {
       if (node !== undefined) node.#failed(error, what);
@@ -133,12 +133,12 @@ export class Node {
     const onPortGone = (portId: number): void => {
       if (node !== undefined) node.#portGone(portId);
     };
-    const tunnels = await Tunnels.open(
+    const tunnels = await UnderlayTransport.open(
       { clock, random, log, keeper, failed, onFailure, onPortGone },
       { ...options, flowFile: flowFileIn(runDir) },
       threads,
     );
-    const known = new KnownAssignments(options.assignmentFile);
+    const known = new AssignmentCache(options.assignmentFile);
     const told = await known.read().catch(() => undefined);
     // What a manager has said since is newer than what was said at the join.
     const settings = told?.gossip ?? identity.gossip ?? GOSSIP_SETTINGS_BEFORE;
@@ -152,7 +152,7 @@ export class Node {
     }
   }
 
-  get peers(): Peers {
+  get peers(): ClusterGossip {
     return this.#gossip.peers;
   }
 
@@ -190,7 +190,7 @@ export class Node {
     return this.#manager;
   }
 
-  get session(): Session {
+  get session(): SessionClient {
     return this.#session;
   }
 
@@ -309,9 +309,9 @@ export class Node {
     return new Names({ clock, log, view: this.peers.view, schedule: systemSchedule }, names);
   }
 
-  #makePublishedPorts(): PublishedPorts {
+  #makePublishedPorts(): PortPublisher {
     const { identity, names, runDir } = this.#options;
-    return new PublishedPorts(
+    return new PortPublisher(
       {
         ...{ dataPlane: this.dataPlane, opener: this.#opener, log: this.#deps.log },
         ...{ known: this.#known, tables: this.#tables, signal: this.#stopped.signal },
@@ -331,10 +331,10 @@ export class Node {
     );
   }
 
-  #makeEngineSide(): EngineSide | undefined {
+  #makeEngineSide(): DockerIntegration | undefined {
     const { clock, random, log, engine } = this.#deps;
     if (engine === undefined) return undefined;
-    return new EngineSide(
+    return new DockerIntegration(
       {
         ...{ clock, random, log, engine, known: this.#known, tunnels: this.#tunnels },
         ...{ ports: this.#ports, view: this.peers.view, signal: this.#stopped.signal },
@@ -371,10 +371,10 @@ export class Node {
     );
   }
 
-  #makeSession(): Session {
+  #makeSession(): SessionClient {
     const { identity, description } = this.#options;
     const { log, onRemoved, certificate, recoveries } = this.#deps;
-    return new Session(
+    return new SessionClient(
       {
         ...{ trust: () => certificate.identity, log },
         description: () => {
@@ -407,9 +407,9 @@ export class Node {
     );
   }
 
-  #makeInsight(): Insight {
+  #makeInsight(): Diagnostics {
     const { dataPlane, names, peers, publishedPorts } = this;
-    return new Insight({
+    return new Diagnostics({
       ...{ clock: this.#deps.clock, dataPlane, names, view: peers.view },
       flowFile: flowFileIn(this.#options.runDir),
       slots: this.#tables.slots,

@@ -1,16 +1,16 @@
 import type { Log } from '../core/capabilities.ts';
 import { eraseMember } from '../io/etcd/etcd-member.ts';
 import { FileError } from '../io/file-error.ts';
-import { FdKeeper } from '../io/linux/fd-keeper.ts';
+import { FdStore } from '../io/linux/fd-store.ts';
 import { RotatingBackups } from '../io/store/rotating-backups.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
-import { CLUSTER_KEY, UNLOCK_KEY } from '../manager/state/keys.ts';
+import { CLUSTER_KEY, UNLOCK_KEY } from '../manager/state/record-keys.ts';
 import type { ClusterRecord } from '../manager/state/records.ts';
 import { ProcessRuntime } from '../runtime/process-runtime.ts';
 import { LocalApiError } from './common/local-api-error.ts';
-import type { NodeHome } from './files/node-home.ts';
+import type { NodeFiles } from './files/node-files.ts';
 import type { HostOptions } from './host-options.ts';
-import { ManagerHome } from './manager/manager-home.ts';
+import { ManagerFiles } from './manager/manager-files.ts';
 import { fileState } from './manager/manager-state.ts';
 import { restoreAdvice } from './manager/state-advice.ts';
 
@@ -32,14 +32,14 @@ const BACKUPS_KEPT = 24;
 
 /** State of a cluster on a host that has lost the files of its node. */
 export class OrphanedState {
-  readonly #node: NodeHome;
-  readonly #manager: ManagerHome;
+  readonly #node: NodeFiles;
+  readonly #manager: ManagerFiles;
   readonly #options: OrphanOptions;
   readonly #log: Log;
 
-  constructor(node: NodeHome, options: OrphanOptions, log: Log) {
+  constructor(node: NodeFiles, options: OrphanOptions, log: Log) {
     this.#node = node;
-    this.#manager = new ManagerHome(options.stateDirectory);
+    this.#manager = new ManagerFiles(options.stateDirectory);
     this.#options = options;
     this.#log = log;
   }
@@ -139,7 +139,7 @@ export class OrphanedState {
   async #erase(): Promise<void> {
     await this.#endTasks();
     const { runDirectory } = this.#options;
-    await (await FdKeeper.open(this.#log, runDirectory)).end();
+    await (await FdStore.open(this.#log, runDirectory)).end();
     const { memberDirectory: dataDirectory } = this.#manager;
     await eraseMember({ dataDirectory, socketDirectory: `${runDirectory}/etcd`, name: '' });
     await this.#manager.erase();

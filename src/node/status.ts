@@ -2,7 +2,6 @@ import { formatIpPort } from '../core/ip.ts';
 import { formatPortRange } from '../core/port-ranges.ts';
 import { machineFacts, systemFacts } from '../io/host-facts.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
-import { API_VERSION, API_VERSION_MIN } from '../manager/api/api-version.ts';
 import type { DockerObject } from '../manager/api/docker-objects.ts';
 import {
   type HostFacts,
@@ -10,16 +9,17 @@ import {
   infoObject,
   versionObject,
 } from '../manager/api/system-objects.ts';
+import { API_VERSION, API_VERSION_MIN } from '../manager/api/version-routing.ts';
 import { isFinished } from '../manager/state/task-states.ts';
+import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { namesAddresses } from './diagnostics/name-report.ts';
 import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
-import type { Membership } from './membership.ts';
 import type { Node } from './node.ts';
 
 /** What this host is to a cluster. */
 type HostMembership = Pick<
-  Membership,
+  ClusterLifecycle,
   'identity' | 'node' | 'certificate' | 'standing' | 'problems' | 'recovery'
 >;
 

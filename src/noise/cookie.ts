@@ -2,7 +2,7 @@ import { xchacha20poly1305 } from '@noble/ciphers/chacha.js';
 import type { Clock, Random } from '../core/capabilities.ts';
 import { COOKIE_MS } from './constants.ts';
 import { concatBytes, equalBytes, KEY_BYTES, labelBytes, type NoiseCrypto } from './crypto.ts';
-import { COOKIE_NONCE_BYTES, encodeCookieReply, MAC_BYTES } from './messages.ts';
+import { COOKIE_NONCE_BYTES, encodeCookieReply, MAC_BYTES } from './handshake-messages.ts';
 
 // The denial-of-service defence of WireGuard, whitepaper section 5.4.7. mac1 shows that the sender knows
 // whom it talks to; mac2, which a node asks for only under load, that it receives at its address. Where

@@ -2,7 +2,6 @@ import type { Clock, Random } from '../core/capabilities.ts';
 import { formatIpPort, type Ip } from '../core/ip.ts';
 import { CookieChecker } from './cookie.ts';
 import { equalBytes, KEY_BYTES, labelBytes, toHex } from './crypto.ts';
-import { type Endpoint, type HandshakeDrop, isSameEndpoint, type SecureEffect } from './effects.ts';
 import { type HandshakeIdentity, ResponderHandshake } from './handshake.ts';
 import { HandshakeLoad } from './handshake-load.ts';
 import {
@@ -10,7 +9,13 @@ import {
   type HandshakeMessage,
   MESSAGE_COOKIE_REPLY,
   MESSAGE_INITIATION,
-} from './messages.ts';
+} from './handshake-messages.ts';
+import {
+  type Endpoint,
+  type HandshakeDrop,
+  isSameEndpoint,
+  type SecureEffect,
+} from './secure-effects.ts';
 import { type PeerDeps, type PeerSpec, SecurePeer, type SessionActivity } from './secure-peer.ts';
 import { tai64n } from './tai64n.ts';
 

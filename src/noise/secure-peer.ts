@@ -12,15 +12,20 @@ import {
 } from './constants.ts';
 import { CookieJar } from './cookie.ts';
 import { toHex } from './crypto.ts';
-import { type Endpoint, type HandshakeDrop, isSameEndpoint, type SecureEffect } from './effects.ts';
 import {
   type HandshakeIdentity,
   InitiatorHandshake,
   type ResponderHandshake,
   type TransportKeys,
 } from './handshake.ts';
+import { encodeInitiation, encodeResponse } from './handshake-messages.ts';
 import { type Keypair, Keypairs } from './keypairs.ts';
-import { encodeInitiation, encodeResponse } from './messages.ts';
+import {
+  type Endpoint,
+  type HandshakeDrop,
+  isSameEndpoint,
+  type SecureEffect,
+} from './secure-effects.ts';
 import { isLater, TAI64N_BYTES } from './tai64n.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;

@@ -4,7 +4,7 @@ import { pickHash } from './flow-hash.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
 import { Rewrite } from './nat.ts';
-import type { Service } from './services.ts';
+import type { Service } from './service-table.ts';
 import {
   FLOW_CLOSING,
   FLOW_DATAGRAM,

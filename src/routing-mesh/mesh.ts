@@ -13,7 +13,7 @@ import {
   type MeshBackend,
   type MeshService,
   ServiceTable,
-} from './services.ts';
+} from './service-table.ts';
 import { MARK_GONE } from './tcp-tracking.ts';
 import { toTicks } from './ticks.ts';
 import { HOST_SCOPE, type HostTarget, type Verdict, type VtepOrigin } from './verdict.ts';

@@ -7,7 +7,7 @@ import type { FragmentTable } from './fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket, rewriteIcmpError } from './icmp-error.ts';
 import { rewritePacket } from './nat.ts';
 import { ReturnFlows } from './return-flows.ts';
-import type { Service, ServiceTable } from './services.ts';
+import type { Service, ServiceTable } from './service-table.ts';
 import {
   FLOW_CLOSING,
   FLOW_STALE_TICKS,

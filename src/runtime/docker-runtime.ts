@@ -5,10 +5,10 @@ import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { RunClient } from '../io/docker/run-client.ts';
 import { EngineError } from '../io/engine.ts';
 import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import { ContainerCreator, type EngineNetworks } from './container-creator.ts';
 import { graceSeconds } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';
 import { logRecords } from './docker-log.ts';
-import { DockerMaker, type EngineNetworks } from './docker-maker.ts';
 import type { DockerTask } from './docker-task.ts';
 import { type DockerOwner, DockerTasks, inTurns } from './docker-tasks.ts';
 import type { ReadContent } from './task-confinement.ts';
@@ -49,12 +49,12 @@ export interface DockerRuntimeDeps {
 export class DockerRuntime implements TaskRuntime {
   readonly #deps: DockerRuntimeDeps;
   readonly #tasks: DockerTasks;
-  readonly #maker: DockerMaker;
+  readonly #maker: ContainerCreator;
 
   constructor(deps: DockerRuntimeDeps, owner: DockerOwner) {
     this.#deps = deps;
     this.#tasks = new DockerTasks({ ...deps, onConnected: () => this.#connected() }, owner);
-    this.#maker = new DockerMaker({ ...deps, tasks: this.#tasks }, owner);
+    this.#maker = new ContainerCreator({ ...deps, tasks: this.#tasks }, owner);
   }
 
   /**

@@ -5,7 +5,7 @@ import type { ListedRun, RunClient } from '../io/docker/run-client.ts';
 import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
 import { nodeLabels, TASK_LABEL } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
-import { EngineGate } from './engine-gate.ts';
+import { EngineAvailability } from './engine-availability.ts';
 
 /** Containers that are looked at in one go. */
 const LOOKS_MAX = 16;
@@ -29,7 +29,7 @@ export interface DockerOwner {
 /** The tasks of this node that are containers, as their engine tells of them. */
 export class DockerTasks {
   /** Whether the engine answers, and all is known of its containers. */
-  readonly gate: EngineGate = new EngineGate();
+  readonly gate: EngineAvailability = new EngineAvailability();
   readonly #deps: DockerTasksDeps;
   readonly #owner: DockerOwner;
   /** By task id. BOUNDED by the tasks that are assigned to this node. */

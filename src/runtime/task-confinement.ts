@@ -2,8 +2,8 @@ import { closeSync, existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join, normalize, resolve } from 'node:path';
 import { ControlGroups, ControllerError } from '../io/linux/control-groups.ts';
-import { type PrivateFile, PrivateFileError } from '../io/linux/private-files.ts';
-import { PrivateFilesOpener } from '../io/linux/private-files-opener.ts';
+import { PrivateFileError, type SecretFile } from '../io/linux/secret-mounts.ts';
+import { SecretMountsOpener } from '../io/linux/secret-mounts-opener.ts';
 import { CommandError, type RunCommand } from '../io/process.ts';
 import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
 import { killTask } from './task-processes.ts';
@@ -45,7 +45,7 @@ export class Confiner {
   readonly #content: ReadContent;
   readonly #resolver: ResolverText;
   readonly #run: RunCommand;
-  readonly #opener = new PrivateFilesOpener();
+  readonly #opener = new SecretMountsOpener();
   #groups: Promise<ControlGroups> | undefined;
 
   constructor(deps: {
@@ -141,7 +141,7 @@ export class Confiner {
 
   async #showFiles(task: TaskAssignment, scratch: string): Promise<number | undefined> {
     const { files = [] } = task;
-    const own = files.map((file): PrivateFile => {
+    const own = files.map((file): SecretFile => {
       const { path, uid, gid, mode } = file;
       return { path, uid, gid, mode, data: this.#contentOf(file) };
     });
@@ -158,7 +158,7 @@ export class Confiner {
   }
 
   /** The task's resolv.conf, which is kept to tell that it has one; undefined if it sees the host's, or has its own as a file. */
-  async #resolverFile(task: TaskAssignment, directory: string): Promise<PrivateFile | undefined> {
+  async #resolverFile(task: TaskAssignment, directory: string): Promise<SecretFile | undefined> {
     if ((task.files ?? []).some(({ path }) => normalize(path) === RESOLV_CONF)) return undefined;
     const text = await this.#resolver(task);
     if (text === undefined) return undefined;

@@ -1,6 +1,5 @@
 import type { Clock, Log } from '../core/capabilities.ts';
 import type { TaskAssignment, TaskStatusReport } from '../manager/protocol/session-protocol.ts';
-import { assignedStatus, type TaskRecord } from './task-lifecycle.ts';
 import type {
   AdoptedTask,
   LogOptions,
@@ -8,6 +7,7 @@ import type {
   TaskNetwork,
   TaskRuntime,
 } from './task-runtime.ts';
+import { assignedStatus, type TaskRecord } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
 import { TaskWorker } from './task-worker.ts';
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { FileError } from '../io/file-error.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
-import type { TaskRecord } from './task-lifecycle.ts';
+import type { TaskRecord } from './task-steps.ts';
 
 /** Where a node remembers its tasks while no manager answers, and across its own restarts. */
 export class TaskStore {

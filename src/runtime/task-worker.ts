@@ -1,6 +1,15 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
 import type { TaskAssignment, TaskStatusReport } from '../manager/protocol/session-protocol.ts';
+import { TaskEvents } from './task-events.ts';
+import type {
+  AdoptedTask,
+  TaskExit,
+  TaskHealth,
+  TaskNetwork,
+  TaskRuntime,
+  UnhealthyTask,
+} from './task-runtime.ts';
 import {
   advanceStatus,
   hasEnded,
@@ -10,17 +19,8 @@ import {
   statusOfExit,
   statusOfUnhealthy,
   type TaskRecord,
-} from './task-lifecycle.ts';
-import type {
-  AdoptedTask,
-  TaskExit,
-  TaskHealth,
-  TaskNetwork,
-  TaskRuntime,
-  UnhealthyTask,
-} from './task-runtime.ts';
+} from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
-import { TaskVitals } from './task-vitals.ts';
 
 /** How long to wait before what could not be removed is tried again. */
 const REMOVE_RETRY_MS = 5_000;
@@ -62,7 +62,7 @@ export class TaskWorker {
   #wake: () => void = () => {};
   #saved: Promise<void> = Promise.resolve();
   /** From its start on. */
-  #vitals: TaskVitals | undefined;
+  #vitals: TaskEvents | undefined;
   /** Aborted when the task is not to run any more. */
   readonly #unwanted = new AbortController();
 
@@ -234,7 +234,7 @@ export class TaskWorker {
     let health: TaskHealth | undefined;
     if (!this.#isClosed && runtime !== undefined) {
       health = pid === undefined ? undefined : runtime.watchHealth(assignment, isHealthy);
-      this.#vitals = new TaskVitals(runtime, assignment.id, health);
+      this.#vitals = new TaskEvents(runtime, assignment.id, health);
     }
     const state = health !== undefined && !isHealthy ? 'starting' : 'running';
     await this.#become({ state, ...ports, ...(pid === undefined ? {} : { pid }) });

@@ -21,7 +21,7 @@ import {
 } from './namespace.ts';
 import { present } from './present.ts';
 import type { Section } from './section.ts';
-import { forProcess } from './unhonoured.ts';
+import { forProcess } from './unsupported-fields.ts';
 
 /** The extension by which a service, or the whole file, asks for a runtime. */
 export const RUNTIME_KEY = 'x-weft-runtime';

@@ -7,7 +7,7 @@ import type { Project } from './project.ts';
 import { Section } from './section.ts';
 import { type Problem, StackError, sortProblems } from './stack-error.ts';
 import { textOf } from './tree.ts';
-import { unhonoured, unhonouredByProcess } from './unhonoured.ts';
+import { unhonoured, unhonouredByProcess } from './unsupported-fields.ts';
 
 /** All that a stack is made of. Nothing in it is wrong as far as files can tell. */
 export interface StackPlan {

@@ -5,7 +5,7 @@ import {
   formatPorts,
   publishedPorts,
   removedPorts,
-} from '../../src/cli/published-ports.ts';
+} from '../../src/cli/publish-flags.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { publishedPorts } from '../../src/cli/published-ports.ts';
+import { publishedPorts } from '../../src/cli/publish-flags.ts';
 import { formatPairs, formatTable } from '../../src/cli/table.ts';
 import { parseHostAndPort } from '../../src/cli/values.ts';
 import { splitWords } from '../../src/cli/words.ts';

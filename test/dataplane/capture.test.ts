@@ -4,23 +4,23 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import fc from 'fast-check';
 import { test } from 'tap';
-import { MergedCapture } from '../../src/dataplane/capture-merge.ts';
-import {
-  CaptureRingReader,
-  CaptureRingWriter,
-  makeCaptureRing,
-} from '../../src/dataplane/capture-ring.ts';
 import {
   CAPTURES_MAX,
   type CaptureFilter,
-  CaptureTaps,
+  CaptureHooks,
   CROSSING_PEER_IN,
   CROSSING_PEER_OUT,
   CROSSING_PORT_IN,
   CROSSING_PORT_OUT,
   directionOf,
   isPeerCrossing,
-} from '../../src/dataplane/capture-taps.ts';
+} from '../../src/dataplane/capture-hooks.ts';
+import { MergedCapture } from '../../src/dataplane/capture-merge.ts';
+import {
+  CaptureRingReader,
+  CaptureRingWriter,
+  makeCaptureRing,
+} from '../../src/dataplane/capture-ring.ts';
 import { Arena, IOVEC_BYTES } from '../../src/io/linux/arena.ts';
 import { makeRandom, randomBytes } from './frames.ts';
 
@@ -219,11 +219,11 @@ const RED = 4097;
 class FakeThread {
   readonly arena = new Arena(256 * 1024);
   readonly start: number = this.arena.allocate(70_000) + 2;
-  readonly taps: CaptureTaps;
+  readonly taps: CaptureHooks;
   nowMs = 1_000;
 
   constructor() {
-    this.taps = new CaptureTaps(this.arena, {
+    this.taps = new CaptureHooks(this.arena, {
       nowMs: () => this.nowMs,
       epochMs: () => this.nowMs + EPOCH_MS,
     });

@@ -7,7 +7,7 @@ import {
 } from '../../src/core/checksum.ts';
 import { ipWords } from '../../src/core/ip.ts';
 import { ETHERTYPE_IPV4, Packet, PROTO_TCP, PROTO_UDP, parseFrame } from '../../src/core/packet.ts';
-import { CaptureTaps } from '../../src/dataplane/capture-taps.ts';
+import { CaptureHooks } from '../../src/dataplane/capture-hooks.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
@@ -171,12 +171,12 @@ export interface PacketMemory {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly taps: CaptureTaps;
+  readonly taps: CaptureHooks;
 }
 
 export function makePacketMemory(): PacketMemory {
   const arena = new Arena(2048 * 1024);
-  const taps = new CaptureTaps(arena, { nowMs: () => 0, epochMs: () => 0 });
+  const taps = new CaptureHooks(arena, { nowMs: () => 0, epochMs: () => 0 });
   return { arena, checksum: loadChecksumKernel(arena.memory), counters: new Counters(), taps };
 }
 

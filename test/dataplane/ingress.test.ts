@@ -5,12 +5,12 @@ import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
 import { AddressWords } from '../../src/core/address-words.ts';
 import { formatIp } from '../../src/core/ip.ts';
 import { PROTO_ICMP, PROTO_UDP } from '../../src/core/packet.ts';
-import { CaptureRingReader, makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
 import {
   CROSSING_PEER_IN,
   CROSSING_PEER_OUT,
   CROSSING_PORT_OUT,
-} from '../../src/dataplane/capture-taps.ts';
+} from '../../src/dataplane/capture-hooks.ts';
+import { CaptureRingReader, makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
 import type { DropReason, TrafficCounter } from '../../src/dataplane/counters.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';

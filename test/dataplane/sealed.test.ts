@@ -17,8 +17,8 @@ import type { SecureSessions } from '../../src/dataplane/secure-sessions.ts';
 import { WAITING_FRAMES_MAX } from '../../src/dataplane/waiting-frames.ts';
 import { DatagramQueue } from '../../src/io/linux/datagram-queue.ts';
 import { VxlanSender } from '../../src/io/linux/vxlan-socket.ts';
+import { encodeInitiation } from '../../src/noise/handshake-messages.ts';
 import { SESSION_LANES_MAX } from '../../src/noise/keypairs.ts';
-import { encodeInitiation } from '../../src/noise/messages.ts';
 import { REPLAY_WINDOW_WORDS } from '../../src/noise/replay-window.ts';
 import { Endpoint } from '../../src/vxlan/fdb.ts';
 import {

@@ -5,15 +5,15 @@ import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { AddressPools } from '../../src/docker/address-pools.ts';
-import { conflictOf } from '../../src/docker/asked-network.ts';
 import { firstAddressOf, isSame, pairedAddress } from '../../src/docker/cidr-text.ts';
-import type { EndpointEnds, Leases } from '../../src/docker/cluster.ts';
-import { DriverBook } from '../../src/docker/driver-book.ts';
+import type { EndpointDevices, Leases } from '../../src/docker/driver-deps.ts';
 import { driverRecordsSchema } from '../../src/docker/driver-records.ts';
+import { DriverState } from '../../src/docker/driver-state.ts';
 import { EngineFollower } from '../../src/docker/engine-follower.ts';
 import { NetworkDriver } from '../../src/docker/network-driver.ts';
 import { NetworkResolver } from '../../src/docker/network-resolver.ts';
 import { pluginApi } from '../../src/docker/plugin-api.ts';
+import { conflictOf } from '../../src/docker/requested-network.ts';
 import type { EngineContainer, EngineNetwork } from '../../src/io/docker/engine-objects.ts';
 import { engineUpstreams } from '../../src/io/docker/name-servers.ts';
 import { renderRedirect } from '../../src/io/linux/container-rules.ts';
@@ -37,7 +37,7 @@ class World {
   readonly requested: string[] = [];
   /** How they are to be. */
   readonly made: unknown[] = [];
-  readonly book = new DriverBook([], []);
+  readonly book = new DriverState([], []);
   readonly pools: AddressPools;
   readonly driver: NetworkDriver;
   readonly follower: EngineFollower;
@@ -119,7 +119,7 @@ class World {
     };
   }
 
-  #ends(): EndpointEnds {
+  #ends(): EndpointDevices {
     return {
       open: async ({ id, device }) => {
         this.open.add(id);

@@ -1,9 +1,9 @@
 // Hosts whose clocks are wrong: they join where that is safe, and the messages name the clock.
 import { test } from 'tap';
 import { LabAgent, startCluster } from '../support/cluster.ts';
+import { giveOwnClock, setClock } from '../support/faults.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { join, logOnFailure } from '../support/manager-hosts.ts';
-import { giveOwnClock, setClock } from '../support/mishaps.ts';
 
 const HOUR_S = 3_600;
 

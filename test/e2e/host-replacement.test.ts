@@ -3,9 +3,9 @@
 import { test } from 'tap';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
 import { eventually, LabAgent } from '../support/cluster.ts';
+import { killMember } from '../support/faults.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { join, leaderOf, logOnFailure, startManagers } from '../support/manager-hosts.ts';
-import { killMember } from '../support/mishaps.ts';
 
 async function losePower(agent: LabAgent): Promise<void> {
   await agent.kill();

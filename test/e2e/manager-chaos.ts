@@ -8,6 +8,7 @@ import { type Test, test } from 'tap';
 import type { Random } from '../../src/core/capabilities.ts';
 import { AddressWatch } from '../support/address-watch.ts';
 import { eventually, type LabAgent } from '../support/cluster.ts';
+import { MISHAPS, prepareForMishaps } from '../support/faults.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import {
   leaderOf,
@@ -17,7 +18,6 @@ import {
   WriteLedger,
 } from '../support/manager-hosts.ts';
 import { seededRandom } from '../support/manager-lab.ts';
-import { MISHAPS, prepareForMishaps } from '../support/mishaps.ts';
 import { Recoveries, watchLeaders } from '../support/recoveries.ts';
 import { statusOf } from '../support/services.ts';
 

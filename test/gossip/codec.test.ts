@@ -19,7 +19,7 @@ import {
   type MsgpackInput,
   type MsgpackValue,
 } from '../../src/gossip/msgpack.ts';
-import { decodePacket, encodePacket } from '../../src/gossip/packet.ts';
+import { decodePacket, encodePacket } from '../../src/gossip/packet-codec.ts';
 import { addressBytes, addressText } from '../../src/gossip/peer-address.ts';
 import { encodePushPull, StreamReader, type StreamResult } from '../../src/gossip/push-pull.ts';
 

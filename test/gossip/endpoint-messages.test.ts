@@ -3,7 +3,7 @@ import { decodeEndpointMessage } from '../../src/gossip/endpoint-decoder.ts';
 import { encodeEndpointMessage, encodeEndpointPayload } from '../../src/gossip/endpoint-encoder.ts';
 import type { EndpointMessage } from '../../src/gossip/endpoint-messages.ts';
 import { packDigests, packWindows } from '../../src/gossip/endpoint-packing.ts';
-import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../src/gossip/endpoint-tree.ts';
+import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../src/gossip/hash-tree.ts';
 import { CONFIRM_RECORDS_MAX } from '../../src/gossip/record-confirmation.ts';
 import { content, copy, newTable } from '../support/endpoint-tables.ts';
 

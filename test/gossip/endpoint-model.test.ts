@@ -6,7 +6,7 @@ import { LAN_TUNING } from '../../src/gossip/config.ts';
 import { type EndpointChange, Outbox } from '../../src/gossip/effects.ts';
 import { EndpointSync } from '../../src/gossip/endpoint-sync.ts';
 import { EndpointTable } from '../../src/gossip/endpoint-table.ts';
-import { EndpointTree, TREE_FANOUT } from '../../src/gossip/endpoint-tree.ts';
+import { HashTree, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
 import { MESSAGE_TYPE } from '../../src/gossip/messages.ts';
 import type { OwnerState } from '../../src/gossip/record-store.ts';
 import { seededRandom } from '../support/gossip-sim.ts';
@@ -129,7 +129,7 @@ function same(a: ReadonlyMap<string, string>, b: ReadonlyMap<string, string>): b
 }
 
 function sameTree(table: EndpointTable): boolean {
-  const tree = new EndpointTree();
+  const tree = new HashTree();
   for (const record of table.records()) tree.add(record.clone().fingerprint);
   const bytesOf = (one: EndpointTable['tree']): Buffer => {
     const leaves = Array.from({ length: TREE_FANOUT }, (_, branch) => one.leaves(branch));

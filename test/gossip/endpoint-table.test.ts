@@ -3,12 +3,7 @@ import { test } from 'tap';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
 import { ENDPOINT_VALUE_BYTES_MAX, RECORD_BYTES_MAX } from '../../src/gossip/endpoint-limits.ts';
 import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
-import {
-  differingSums,
-  EndpointTree,
-  leafOf,
-  TREE_FANOUT,
-} from '../../src/gossip/endpoint-tree.ts';
+import { differingSums, HashTree, leafOf, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
 import { isJsonTooDeep, JSON_DEPTH_MAX, jsonDepth } from '../../src/gossip/json-depth.ts';
 import { isNewer } from '../../src/gossip/record-version.ts';
 import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
@@ -163,7 +158,7 @@ test('the tree tells in which leaves two tables differ, whatever the order of ch
   fc.assert(
     fc.property(nodes, nodes, (mine, theirs) => {
       const [a, b] = [mine, theirs].map((some) => {
-        const tree = new EndpointTree();
+        const tree = new HashTree();
         for (const index of some) tree.add(new EndpointRecord(`node-${index}`, 1).fingerprint);
         return tree;
       });

@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { Gossip } from '../../src/gossip/gossip.ts';
 import type { Alive, Message } from '../../src/gossip/messages.ts';
 import { encodeMessage } from '../../src/gossip/messages.ts';
-import { encodePacket } from '../../src/gossip/packet.ts';
+import { encodePacket } from '../../src/gossip/packet-codec.ts';
 import { StreamReader } from '../../src/gossip/push-pull.ts';
 import { seededRandom } from '../support/gossip-sim.ts';
 

@@ -9,8 +9,8 @@ import { encodeEndpointMessage, encodeEndpointPayload } from '../../src/gossip/e
 import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
 import { EndpointSync } from '../../src/gossip/endpoint-sync.ts';
 import { EndpointTable } from '../../src/gossip/endpoint-table.ts';
-import { TREE_LEAVES } from '../../src/gossip/endpoint-tree.ts';
 import { Gossip } from '../../src/gossip/gossip.ts';
+import { TREE_LEAVES } from '../../src/gossip/hash-tree.ts';
 import { encodeMessage } from '../../src/gossip/messages.ts';
 import { decodeMsgpack, MSGPACK_VALUES_MAX } from '../../src/gossip/msgpack.ts';
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';

@@ -14,7 +14,7 @@ import { type Member, newMember } from '../../src/gossip/member.ts';
 import { MemberTable } from '../../src/gossip/member-table.ts';
 import { encodeTags, MOVED_TAG } from '../../src/gossip/member-tags.ts';
 import { Membership } from '../../src/gossip/membership.ts';
-import { type Alive, decodeMessage, type Rumour } from '../../src/gossip/messages.ts';
+import { type Alive, decodeMessage, type MemberUpdate } from '../../src/gossip/messages.ts';
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';
 import { Prober, RELAYS_MAX } from '../../src/gossip/prober.ts';
 import { Suspicion, suspicionMinMs, suspicionTimeoutMs } from '../../src/gossip/suspicion.ts';
@@ -34,16 +34,16 @@ function setUp(tuning = LAN_TUNING, own: Partial<Alive> = {}) {
   const queue = new BroadcastQueue(tuning.queueMax);
   const awareness = new Awareness(tuning.awarenessMaxMultiplier);
   const outbox = new Outbox();
-  const told: [PeerAddress, Rumour][] = [];
+  const told: [PeerAddress, MemberUpdate][] = [];
   const self = newMember(alive('self', 1, { address: '10.0.0.1', ...own }));
-  const tell = (to: PeerAddress, rumour: Rumour): number => told.push([to, rumour]);
+  const tell = (to: PeerAddress, rumour: MemberUpdate): number => told.push([to, rumour]);
   const membership = new Membership({ tuning, table, queue, awareness, outbox, tell }, self);
   queue.take(2_000, 2, 1, 255); // its own birth
   return { membership, table, queue, awareness, outbox, told };
 }
 
 /** "suspect 3" as a rumour about `node`. */
-function rumour(text: string, node: string): Rumour {
+function rumour(text: string, node: string): MemberUpdate {
   const [kind = '', incarnation] = text.split(' ');
   if (kind === 'alive') return alive(node, Number(incarnation));
   const from = kind === 'left' ? node : 'accuser';

@@ -6,7 +6,7 @@ import { ENDPOINT_MAGIC } from '../../src/gossip/endpoint-messages.ts';
 import { Gossip } from '../../src/gossip/gossip.ts';
 import { encodeTags } from '../../src/gossip/member-tags.ts';
 import { encodeMessage, type Message } from '../../src/gossip/messages.ts';
-import { decodePacket } from '../../src/gossip/packet.ts';
+import { decodePacket } from '../../src/gossip/packet-codec.ts';
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';
 import type { PushPullNode } from '../../src/gossip/push-pull.ts';
 import {

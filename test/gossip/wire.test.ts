@@ -16,7 +16,7 @@ import {
   type Message,
 } from '../../src/gossip/messages.ts';
 import { type MsgpackInput, writeMsgpack } from '../../src/gossip/msgpack.ts';
-import { decodePacket, PACKET_DECOMPRESSED_BYTES_MAX } from '../../src/gossip/packet.ts';
+import { decodePacket, PACKET_DECOMPRESSED_BYTES_MAX } from '../../src/gossip/packet-codec.ts';
 import { type Versioned, versionConflict } from '../../src/gossip/protocol-versions.ts';
 import {
   encodePushPull,

@@ -17,7 +17,7 @@ import {
   VNI_MAX,
   VNI_MIN,
 } from '../../src/ipam/address-space.ts';
-import { IpamError, type IpamErrorDetail } from '../../src/ipam/errors.ts';
+import { IpamError, type IpamErrorDetail } from '../../src/ipam/ipam-error.ts';
 
 /** The detail of the IpamError that `action` throws; fails on any other outcome. */
 function refusal(action: () => unknown): IpamErrorDetail {

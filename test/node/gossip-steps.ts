@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import type { Json } from '../../src/core/store.ts';
-import { VTEP_KEY } from '../../src/node/tables/endpoint-record.ts';
-import type { EndpointView, VisibleEntry } from '../../src/node/tables/endpoint-view.ts';
+import { VTEP_KEY } from '../../src/node/tables/announcements.ts';
+import type { EndpointIndex, VisibleEntry } from '../../src/node/tables/endpoint-index.ts';
 
 /** What gossip says next of a node. */
 export type GossipStep =
@@ -91,7 +91,7 @@ export class GossipModel {
  *
  * @param known - Keys of the node before the step.
  */
-export function tellView(view: EndpointView, step: GossipStep, known: ReadonlySet<string>): void {
+export function tellView(view: EndpointIndex, step: GossipStep, known: ReadonlySet<string>): void {
   const { node } = step;
   if (step.kind === 'drop') view.drop(node);
   else if (step.kind === 'suspect') view.suspect(node, step.isSuspect);

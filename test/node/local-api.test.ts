@@ -3,8 +3,7 @@ import { StoreError } from '../../src/core/store-error.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { BackupError } from '../../src/io/store/backup-error.ts';
 import type { ClusterSpecRequest } from '../../src/manager/spec/cluster-spec.ts';
-import { invalid, ManagerError, malformed } from '../../src/manager/spec/errors.ts';
-import { clusterWishes } from '../../src/node/cluster-wishes.ts';
+import { invalid, ManagerError, malformed } from '../../src/manager/spec/manager-error.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import { chooseAddresses } from '../../src/node/common/swarm-addresses.ts';
 import type {
@@ -13,6 +12,7 @@ import type {
   InitState,
   JoinClusterRequest,
 } from '../../src/node/common/swarm-requests.ts';
+import { clusterInitOptions } from '../../src/node/init-options.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 
 /** An agent that takes note of what it is asked. */
@@ -33,7 +33,7 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
     standing: () => undefined,
     recovery: () => undefined,
     init: async (request: InitRequest) => {
-      asked.push(clusterWishes(request));
+      asked.push(clusterInitOptions(request));
       return 'node1';
     },
     join: async (request: JoinClusterRequest) => void asked.push(request),

@@ -12,9 +12,9 @@ import { SealedStore } from '../../src/io/store/sealed.ts';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../src/io/system.ts';
 import { Manager } from '../../src/manager/manager.ts';
-import { NodeHome } from '../../src/node/files/node-home.ts';
-import { ManagerHome } from '../../src/node/manager/manager-home.ts';
-import { StateSource } from '../../src/node/manager/state-source.ts';
+import { NodeFiles } from '../../src/node/files/node-files.ts';
+import { ClusterStore } from '../../src/node/manager/cluster-store.ts';
+import { ManagerFiles } from '../../src/node/manager/manager-files.ts';
 import { hostFacts } from '../../src/node/status.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
@@ -63,7 +63,7 @@ async function sameObjects(
 /** Opens the state as a manager does that starts. */
 async function openState(t: Test, folder: string, unlockKey?: string): Promise<Store> {
   const stateDirectory = join(folder, 'state');
-  const home = new ManagerHome(stateDirectory);
+  const home = new ManagerFiles(stateDirectory);
   const { nodeId } = readJson(join(stateDirectory, 'node.json'));
   const unused = () => {
     throw new Error('A manager that is alone asks nobody');
@@ -73,7 +73,7 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
     ...{ runDirectory, log: SILENT_LOG },
     ...{ trust: unused, onLost: unused, invitation: unused, addressOf: () => undefined },
   };
-  const source = new StateSource(home, options, String(nodeId));
+  const source = new ClusterStore(home, options, String(nodeId));
   if (unlockKey !== undefined) {
     t.same(await home.stateKey.read(), { kind: 'locked' });
     await source.unlock(unlockKey);
@@ -123,7 +123,7 @@ async function openAll(t: Test, release: string): Promise<void> {
   t.test('the files of a node', async (t) => {
     for (const name of ['manager', 'worker', 'locked', 'etcd']) {
       const directory = join(folder, name, 'state');
-      const home = new NodeHome(directory, SILENT_LOG);
+      const home = new NodeFiles(directory, SILENT_LOG);
       const known = await home.recall();
       t.same(known?.identity, readJson(join(directory, 'node.json')), `${name}: identity`);
       t.same(known?.tls, readJson(join(directory, 'certificate.json')), 'certificate');

@@ -2,7 +2,6 @@ import { randomBytes } from 'node:crypto';
 import { test } from 'tap';
 import { NODE_NOISE_CRYPTO as crypto } from '../../src/io/noise-crypto.ts';
 import { CookieJar } from '../../src/noise/cookie.ts';
-import type { SecureEffect } from '../../src/noise/effects.ts';
 import {
   COOKIE_REPLY_BYTES,
   encodeInitiation,
@@ -11,8 +10,9 @@ import {
   MESSAGE_INITIATION,
   MESSAGE_RESPONSE,
   RESPONSE_BYTES,
-} from '../../src/noise/messages.ts';
+} from '../../src/noise/handshake-messages.ts';
 import { SecureChannels } from '../../src/noise/secure-channels.ts';
+import type { SecureEffect } from '../../src/noise/secure-effects.ts';
 import { NoiseSim, type SimNode } from '../support/noise-sim.ts';
 
 function pair(seed = 1): readonly [NoiseSim, SimNode, SimNode] {

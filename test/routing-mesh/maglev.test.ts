@@ -14,7 +14,7 @@ import {
   MAGLEV_SLOTS,
   type MaglevBackend,
 } from '../../src/routing-mesh/maglev.ts';
-import { Service, ServiceTable } from '../../src/routing-mesh/services.ts';
+import { Service, ServiceTable } from '../../src/routing-mesh/service-table.ts';
 
 function build(backends: readonly MaglevBackend[]): Uint16Array {
   const table = new Uint16Array(MAGLEV_SLOTS);

@@ -16,7 +16,7 @@ import {
 } from '../../src/core/packet.ts';
 import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
-import type { MeshBackend, MeshService } from '../../src/routing-mesh/services.ts';
+import type { MeshBackend, MeshService } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE, Verdict, VtepOrigin } from '../../src/routing-mesh/verdict.ts';
 import {
   endpoint,

@@ -10,10 +10,10 @@ import type {
   TaskAssignment,
   TaskStatusReport,
 } from '../../src/manager/protocol/session-protocol.ts';
-import { ContentStore } from '../../src/runtime/content-store.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
+import { SecretStore } from '../../src/runtime/secret-store.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';
-import { hasEnded } from '../../src/runtime/task-lifecycle.ts';
+import { hasEnded } from '../../src/runtime/task-steps.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { controlGroups, mountsBelow } from '../support/leftovers.ts';
 import { type Scratch, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
@@ -23,7 +23,7 @@ if (process.getuid?.() !== 0) {
   process.exit();
 }
 
-const DOOMED = new URL('../support/doomed-executor.ts', import.meta.url).pathname;
+const DOOMED = new URL('../support/crashing-executor.ts', import.meta.url).pathname;
 
 /** A task with all that a task can have; it writes down each time that it is started. */
 function wholeTask({ directory }: Scratch): TaskAssignment {
@@ -55,7 +55,7 @@ function wholeTask({ directory }: Scratch): TaskAssignment {
 async function nextAgent(place: Scratch, report: (status: TaskStatusReport) => void) {
   const { directory, netnsPrefix } = place;
   const deps = { log: SILENT_LOG, run: runCommand };
-  const contents = new ContentStore(deps, join(directory, 'contents'));
+  const contents = new SecretStore(deps, join(directory, 'contents'));
   await contents.recall();
   const runtime = new ProcessRuntime(
     { clock: SYSTEM_CLOCK, log: SILENT_LOG, content: (id) => contents.get(id) },

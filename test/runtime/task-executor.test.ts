@@ -12,7 +12,6 @@ import type {
 } from '../../src/manager/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';
-import { hasEnded, nextStep } from '../../src/runtime/task-lifecycle.ts';
 import type {
   AdoptedTask,
   LogRecord,
@@ -21,6 +20,7 @@ import type {
   TaskRuntime,
   UnhealthyTask,
 } from '../../src/runtime/task-runtime.ts';
+import { hasEnded, nextStep } from '../../src/runtime/task-steps.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { logRecords, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
 

@@ -1,8 +1,8 @@
 import { readApiDocument } from '../../src/io/api-document.ts';
 import { readClusterSpec } from '../../src/manager/spec/cluster-spec.ts';
-import { ManagerError } from '../../src/manager/spec/errors.ts';
+import { ManagerError } from '../../src/manager/spec/manager-error.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
-import type { Insight } from '../../src/node/diagnostics/insight.ts';
+import type { Diagnostics } from '../../src/node/diagnostics/diagnostics.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 import type { StoreReport } from '../../src/node/manager/store-report.ts';
 import { FakeAgent } from './manager-agent.ts';
@@ -91,7 +91,7 @@ const INSIGHT = {
     host: { nameservers: ['127.0.0.53'], has: ['systemd-resolved'] },
   }),
   lookUp: async () => [NAME_ANSWER],
-} as unknown as Insight;
+} as unknown as Diagnostics;
 
 const STORE: StoreReport = {
   kind: 'etcd',

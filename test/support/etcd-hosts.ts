@@ -10,7 +10,7 @@ import { EtcdClient } from '../../src/io/etcd/etcd-client.ts';
 import { EtcdMember, eraseMember, type MemberPlace } from '../../src/io/etcd/etcd-member.ts';
 import type { MemberError } from '../../src/io/etcd/member-error.ts';
 import type { MemberStart } from '../../src/io/etcd/member-flags.ts';
-import { MemberRoster } from '../../src/io/etcd/member-roster.ts';
+import { MemberList } from '../../src/io/etcd/member-list.ts';
 import { PeerTunnels } from '../../src/io/etcd/peer-tunnels.ts';
 import { eventually } from './cluster.ts';
 
@@ -164,8 +164,8 @@ export class EtcdHosts {
     return client;
   }
 
-  async roster(host: EtcdHost): Promise<MemberRoster> {
-    return new MemberRoster({
+  async roster(host: EtcdHost): Promise<MemberList> {
+    return new MemberList({
       ...{ client: await this.client(host), log: SILENT_LOG },
       noteHealth: (isHealthy) => host.tunnels?.noteHealth(isHealthy),
     });

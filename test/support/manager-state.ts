@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
 import { SqliteStore } from '../../src/io/store/sqlite.ts';
-import { ManagerHome } from '../../src/node/manager/manager-home.ts';
+import { ManagerFiles } from '../../src/node/manager/manager-files.ts';
 import type { LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 
@@ -16,7 +16,7 @@ export async function readState(
   lab: Lab,
   manager: LabAgent,
 ): Promise<{ readonly list: (prefix: string) => readonly unknown[] }> {
-  const { stateFile, stateKey } = new ManagerHome(manager.stateDirectory);
+  const { stateFile, stateKey } = new ManagerFiles(manager.stateDirectory);
   const key = await stateKey.read();
   if (key?.kind !== 'open') throw new Error(`Cannot read the state of ${manager.host.name}`);
   const copy = mkdtempSync(join(lab.folder, 'store-'));

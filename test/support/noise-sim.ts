@@ -2,9 +2,9 @@ import type { Clock, Random } from '../../src/core/capabilities.ts';
 import { formatIpPort, type Ip } from '../../src/core/ip.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../src/io/noise-crypto.ts';
 import type { KeyPair } from '../../src/noise/crypto.ts';
-import type { Endpoint, HandshakeDrop, SecureEffect } from '../../src/noise/effects.ts';
 import type { Keypair } from '../../src/noise/keypairs.ts';
 import { SecureChannels } from '../../src/noise/secure-channels.ts';
+import type { Endpoint, HandshakeDrop, SecureEffect } from '../../src/noise/secure-effects.ts';
 import type { PeerSpec, SessionActivity } from '../../src/noise/secure-peer.ts';
 
 const PORT = 4789;

@@ -6,7 +6,7 @@ import { connect } from 'node:net';
 import type { Random } from '../../src/core/capabilities.ts';
 import { PROTO_UDP } from '../../src/core/packet.ts';
 import { encodeMessage, type Message } from '../../src/gossip/messages.ts';
-import { encodePacket } from '../../src/gossip/packet.ts';
+import { encodePacket } from '../../src/gossip/packet-codec.ts';
 import { bind, check, setsockopt, socket, writeBuffer } from '../../src/io/linux/ffi.ts';
 import { writeVxlanHeader } from '../../src/vxlan/header.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { flushCompileCache } from 'node:module';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { collectGarbageAtRest } from '../resting-heap.ts';
+import { collectGarbageWhenIdle } from '../idle-gc.ts';
 import type { DnsCommand, DnsEvent, DnsWorkerData } from './dns-commands.ts';
 import { DnsCounters } from './dns-counters.ts';
 import { DnsService } from './dns-service.ts';
@@ -24,4 +24,4 @@ parentPort?.on('message', (commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
 });
 flushCompileCache();
-collectGarbageAtRest(() => {}); // what it was told of a large network is garbage for the most part
+collectGarbageWhenIdle(() => {}); // what it was told of a large network is garbage for the most part

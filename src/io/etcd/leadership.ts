@@ -5,7 +5,7 @@ import { StoreError } from '../../core/store-error.ts';
 import { SYSTEM_CLOCK, systemSchedule } from '../system.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import type { Int64, KeyValue } from './etcd-protocol.ts';
-import { KeptLease, LEASE_TTL_MS } from './kept-lease.ts';
+import { LEASE_TTL_MS, LeaseKeepalive } from './lease-keepalive.ts';
 
 /** Between attempts while etcd does not answer. */
 const RETRY_MS = 200;
@@ -50,7 +50,7 @@ export class Leadership {
   #seen = 0;
   /** The key's revision at which it may be taken: 0 if it is not there. Undefined while another candidate leads. */
   #vacancy: number | undefined;
-  #lease: KeptLease | undefined;
+  #lease: LeaseKeepalive | undefined;
   /**
    * Earlier leases of this candidate: a key that depends on one is as good as gone. It can appear late, when etcd
    * comes back. BOUNDED by the attempts since somebody led.
@@ -209,7 +209,7 @@ export class Leadership {
   async #tryToTake(revision: number): Promise<void> {
     if (this.#isLeading()) return;
     const { client, value } = this.#options;
-    const lease = await KeptLease.grant(client, () => this.#lost(lease));
+    const lease = await LeaseKeepalive.grant(client, () => this.#lost(lease));
     // Known before the key is: the watch may tell of it before the answer comes.
     this.#lease = lease;
     const key = Buffer.from(this.#key);
@@ -228,7 +228,7 @@ export class Leadership {
   }
 
   /** Could not renew its lease: the key may be there still, but nobody leads by it. */
-  #lost(lease: KeptLease): void {
+  #lost(lease: LeaseKeepalive): void {
     if (lease !== this.#lease) return;
     void this.#endLease();
     if (this.#state.kind === 'leading') this.#stand(this.#state.term.revision);

@@ -6,7 +6,7 @@ import { CLIENT_SOCKET, peerUrl } from './peer-socket.ts';
 export type MemberStart =
   /** As the only member of a new cluster. */
   | { readonly kind: 'new' }
-  /** As one that was invited: `MemberRoster.invite` says who the members are. If it fails, ask that again. */
+  /** As one that was invited: `MemberList.invite` says who the members are. If it fails, ask that again. */
   | { readonly kind: 'join'; readonly members: readonly string[] }
   /** With the data that it has. */
   | { readonly kind: 'resume' }

@@ -103,7 +103,7 @@ export interface LinkState {
 }
 
 /** A neighbour that an administrator or a program has entered. */
-export interface PermanentNeighbour {
+export interface PermanentNeighbor {
   readonly device: string;
   readonly address: Ip;
   /** `aa:bb:cc:dd:ee:ff`. */
@@ -118,7 +118,7 @@ export interface RoutingState {
   /** Of all tables but those of local addresses; IPv6 link-local and multicast ones are left out. */
   readonly routes: readonly RouteState[];
   readonly rules: readonly RoutingRule[];
-  readonly neighbours: readonly PermanentNeighbour[];
+  readonly neighbours: readonly PermanentNeighbor[];
   /** Interfaces that answers to a client on ::1 may come in by. */
   readonly loopbacks6: readonly string[];
 }
@@ -161,7 +161,7 @@ export const NOTHING: RoutingState = {
  */
 export async function readNeighbours(
   device: string,
-): Promise<readonly PermanentNeighbour[] | undefined> {
+): Promise<readonly PermanentNeighbor[] | undefined> {
   return await withNetlink(NETLINK_ROUTE, async (socket) => {
     const [index] = [...(await readLinks(socket, device)).keys()];
     if (index === undefined) return undefined;
@@ -223,7 +223,7 @@ class TableReader {
     return { routes, loopbacks6 };
   }
 
-  async neighbours(): Promise<PermanentNeighbour[]> {
+  async neighbours(): Promise<PermanentNeighbor[]> {
     const entries = await this.#dump(RTM_GETNEIGH, (family) => [
       headerOf(NEIGHBOUR_BYTES, family),
       ...this.#filter(NDA_IFINDEX),

@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import { workerUrl } from '../worker-url.ts';
-import type { FdKeeper } from './fd-keeper.ts';
+import type { FdStore } from './fd-store.ts';
 import { mallocTrim } from './ffi.ts';
 import {
   adoptTap,
@@ -48,7 +48,7 @@ export class TapOpener {
   #nextId = 1;
   /** BOUNDED by the callers: one entry per attachment being made. */
   readonly #waiting = new Map<number, Waiting>();
-  readonly #keeper: FdKeeper | undefined;
+  readonly #keeper: FdStore | undefined;
   /** What open TAPs are kept as, by their first descriptor. BOUNDED by the callers: one entry per port. */
   readonly #kept = new Map<number, string>();
 
@@ -56,7 +56,7 @@ export class TapOpener {
    * @param keeper - Keeps what is opened, for the next agent.
    * @param idleMs - How long the thread outlives the last request, in milliseconds.
    */
-  constructor(keeper?: FdKeeper, idleMs: number = IDLE_MS) {
+  constructor(keeper?: FdStore, idleMs: number = IDLE_MS) {
     this.#keeper = keeper;
     this.#idleMs = idleMs;
   }

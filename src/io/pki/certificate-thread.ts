@@ -4,12 +4,12 @@ import { workerUrl } from '../worker-url.ts';
 import type {
   CertificateAnswer,
   CertificateTask,
-  MadeCertificate,
+  IssuedCertificate,
   NumberedTask,
 } from './certificate-worker.ts';
 
 interface Waiting {
-  readonly resolve: (made: MadeCertificate) => void;
+  readonly resolve: (made: IssuedCertificate) => void;
   readonly reject: (error: Error) => void;
 }
 
@@ -34,7 +34,7 @@ export class CertificateThread {
   }
 
   /** @throws {Error} if the certificate is refused */
-  perform(task: CertificateTask): Promise<MadeCertificate> {
+  perform(task: CertificateTask): Promise<IssuedCertificate> {
     const worker = this.#start();
     const id = this.#nextId++;
     return new Promise((resolve, reject) => {

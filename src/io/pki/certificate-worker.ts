@@ -10,7 +10,7 @@ export type CertificateTask =
   | { readonly kind: 'cross-sign'; readonly root: RootAuthority; readonly by: RootAuthority };
 
 /** What was made: a certificate in PEM, and the key of a new root. */
-export interface MadeCertificate {
+export interface IssuedCertificate {
   readonly certificate: string;
   readonly key?: string;
 }
@@ -23,10 +23,10 @@ export interface NumberedTask {
 
 /** What became of a task: `message` says why there is no certificate. */
 export type CertificateAnswer =
-  | { readonly id: number; readonly made: MadeCertificate }
+  | { readonly id: number; readonly made: IssuedCertificate }
   | { readonly id: number; readonly message: string };
 
-async function perform(task: CertificateTask): Promise<MadeCertificate> {
+async function perform(task: CertificateTask): Promise<IssuedCertificate> {
   if (task.kind === 'root') return await newRoot(task.nowMs);
   if (task.kind === 'issue') return { certificate: await issue(task.order, task.issuer) };
   return { certificate: await crossSign(task.root, task.by) };

@@ -1,12 +1,12 @@
 import type { Hono } from 'hono';
-import { type Filters, parseFilters, passesAny, passesLabels } from '../http/filters.ts';
+import { type Filters, parseFilters, passesAny, passesLabels } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
 import { CONTENT_TABLES, type ContentKind, contentRequestSchema } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import { recordKey } from '../state/keys.ts';
 import { findContent } from '../state/lookup.ts';
+import { recordKey } from '../state/record-keys.ts';
 import type { ContentRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { type DockerObject, objectHeader } from './docker-objects.ts';

@@ -4,7 +4,7 @@ import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/mana
 import type { NodeDescription } from '../protocol/session-protocol.ts';
 import { type IpamConfig, ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import { recordKey, type TableName } from '../state/keys.ts';
+import { recordKey, type TableName } from '../state/record-keys.ts';
 import type { NetworkAddress, NetworkRecord, NodeRecord } from '../state/records.ts';
 import { endsOn, networkServices, networkStatus } from './network-details.ts';
 

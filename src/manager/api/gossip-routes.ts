@@ -13,7 +13,7 @@ import {
   useGossipKey,
 } from '../objects/gossip-keys.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { GOSSIP_KEYS_KEY } from '../state/keys.ts';
+import { GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { timestamp } from './docker-objects.ts';

@@ -4,7 +4,7 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/published-ports.ts';
+import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 

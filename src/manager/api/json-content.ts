@@ -1,5 +1,5 @@
 import type { MiddlewareHandler } from 'hono';
-import { invalid } from '../spec/errors.ts';
+import { invalid } from '../spec/manager-error.ts';
 
 /**
  * Lets requests through whose body is JSON by its `Content-Type`, and UTF-8 by its bytes; requests

@@ -1,7 +1,6 @@
 import { Hono } from 'hono';
 import { answerErrors, limitBody } from '../http/http-errors.ts';
 import type { ApiContext } from './api-context.ts';
-import { engineApi, VERSION_SEGMENT } from './api-version.ts';
 import { contentRoutes } from './content-routes.ts';
 import { eventRoutes } from './event-routes.ts';
 import { gossipRoutes } from './gossip-routes.ts';
@@ -12,6 +11,7 @@ import { serviceRoutes } from './service-routes.ts';
 import { swarmRoutes } from './swarm-routes.ts';
 import { systemRoutes } from './system-routes.ts';
 import { taskRoutes } from './task-routes.ts';
+import { engineApi, VERSION_SEGMENT } from './version-routing.ts';
 
 /** More than any spec needs; Docker's own objects are smaller. */
 const BODY_BYTES_MAX = 1024 * 1024;

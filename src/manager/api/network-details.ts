@@ -5,7 +5,7 @@ import type { NetworkAddress, NetworkRecord, ServiceRecord, TaskRecord } from '.
 import type { DockerObject } from './docker-objects.ts';
 
 /** What has addresses on a network: a task, or a container that weft did not start. */
-export interface NetworkEnd {
+export interface NetworkMember {
   readonly id: string;
   readonly name: string;
   readonly nodeId: string;
@@ -13,7 +13,7 @@ export interface NetworkEnd {
 }
 
 /** All that has addresses on `network`, of all nodes. */
-export function* endsOn(view: StateView, network: NetworkRecord): Iterable<NetworkEnd> {
+export function* endsOn(view: StateView, network: NetworkRecord): Iterable<NetworkMember> {
   for (const task of view.all('tasks')) {
     const addresses = task.attachments.find(({ networkId }) => networkId === network.id);
     const { id, nodeId, holdsAddresses } = task;

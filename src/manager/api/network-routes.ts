@@ -5,10 +5,10 @@ import {
   passes,
   passesLabels,
   requireValues,
-} from '../http/filters.ts';
+} from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
 import { createNetwork, deleteNetwork, userOf, visibleNetworks } from '../objects/networks.ts';
-import { malformed, notFound } from '../spec/errors.ts';
+import { malformed, notFound } from '../spec/manager-error.ts';
 import { networkCreateSchema } from '../spec/network-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';

@@ -1,13 +1,13 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
-import { parseFilters, passes, passesLabels, requireValues } from '../http/filters.ts';
+import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
 import { removeNode, updateNode } from '../objects/nodes.ts';
 import { labelsSchema } from '../spec/common-spec.ts';
-import { malformed } from '../spec/errors.ts';
+import { malformed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { recordKey } from '../state/keys.ts';
 import { findDownNode, findNode } from '../state/lookup.ts';
+import { recordKey } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { nodeObject } from './docker-objects.ts';

@@ -1,7 +1,7 @@
 import { parseDurationNs } from '../../core/units.ts';
 import { parseTime } from '../events/event-query.ts';
-import { type Filters, parseFilters, passesLabels } from '../http/filters.ts';
-import { malformed } from '../spec/errors.ts';
+import { type Filters, parseFilters, passesLabels } from '../http/query-filters.ts';
+import { malformed } from '../spec/manager-error.ts';
 import type { NetworkRecord } from '../state/records.ts';
 
 const FILTERS = ['label', 'label!', 'until'];

@@ -1,5 +1,5 @@
-import type { RegistryAuthWish } from '../objects/registry-auths.ts';
-import { malformed } from '../spec/errors.ts';
+import type { RegistryAuthChange } from '../objects/registry-auths.ts';
+import { malformed } from '../spec/manager-error.ts';
 
 const HEADER = 'X-Registry-Auth';
 /** More than any registry's token takes. */
@@ -14,7 +14,7 @@ const BASE64 = /^[A-Za-z0-9_+/-]+={0,2}$/;
  * @param source - Of `registryAuthFrom`: what is used if the request has none.
  * @throws {ManagerError} MALFORMED
  */
-export function readRegistryAuth(header = '', source = ''): RegistryAuthWish {
+export function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
   if (!['', 'spec', 'previous-spec'].includes(source)) {
     throw malformed(
       `unsupported registryAuthFrom value ${source}: expected "spec" or "previous-spec"`,

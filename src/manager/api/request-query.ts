@@ -1,4 +1,4 @@
-import { ManagerError, malformed } from '../spec/errors.ts';
+import { ManagerError, malformed } from '../spec/manager-error.ts';
 
 /** Whether a query parameter says yes, as Docker reads it: anything but nothing, 0, false and no. */
 export function isFlagSet(text: string | undefined): boolean {

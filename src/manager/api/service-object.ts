@@ -1,5 +1,5 @@
 import { isGlobal, isJob, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
-import type { LabelledCount } from '../objects/labelled-counts.ts';
+import type { DiscoveredCount } from '../objects/discovered-counts.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
@@ -9,7 +9,7 @@ import { withSpecDefaults } from './service-defaults.ts';
 /** What a service object has beside the usual. */
 export interface ServiceView {
   /** Its tasks counted, as lists have it when asked, with the containers that labels join to services. */
-  readonly withStatus?: ReadonlyMap<string, LabelledCount>;
+  readonly withStatus?: ReadonlyMap<string, DiscoveredCount>;
   /** What its spec leaves out. */
   readonly withDefaults?: boolean;
 }
@@ -78,7 +78,7 @@ function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateReco
 function serviceStatus(
   state: ClusterState,
   service: ServiceRecord,
-  labelled: LabelledCount = { all: 0, serving: 0 },
+  labelled: DiscoveredCount = { all: 0, serving: 0 },
 ): DockerObject {
   const { spec, job } = service;
   const tasks = [...state.tasksOfService(service.id)].filter(

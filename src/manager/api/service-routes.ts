@@ -1,8 +1,8 @@
 import type { Context, Hono } from 'hono';
 import { modeOf, type ServiceSpec } from '../../core/service-spec.ts';
-import { parseFilters, passes, passesLabels, requireValues } from '../http/filters.ts';
+import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
-import { labelledCounts, refuseIfLabelled } from '../objects/labelled-counts.ts';
+import { labelledCounts, refuseIfLabelled } from '../objects/discovered-counts.ts';
 import {
   createService,
   deleteService,
@@ -11,18 +11,18 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
-import { invalid, malformed } from '../spec/errors.ts';
+import { invalid, malformed } from '../spec/manager-error.ts';
 import { hasRuntime, runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions } from '../spec/unknown-names.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { recordKey } from '../state/keys.ts';
 import { findService } from '../state/lookup.ts';
+import { recordKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { heldPorts } from './held-ports.ts';
+import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
-import { ObjectTexts } from './object-texts.ts';
 import { readRegistryAuth } from './registry-auth-header.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 import { serviceObject } from './service-object.ts';
@@ -35,9 +35,7 @@ const CONTAINER_RUNTIME = 'container';
 /** `/services`. */
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
-  const texts = new ObjectTexts<ServiceRecord>(state, (_, service) =>
-    serviceObject(state, service),
-  );
+  const texts = new JsonCache<ServiceRecord>(state, (_, service) => serviceObject(state, service));
 
   app.get('/services', (c) => {
     const services = selectServices(state.all('services'), c.req.query('filters'));

@@ -4,10 +4,10 @@ import { nodeWarnings } from '../objects/node-warnings.ts';
 import { clusterObject } from '../objects/swarm.ts';
 import { isFinished } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
-import { API_VERSION, API_VERSION_MIN } from './api-version.ts';
 import type { DockerObject } from './docker-objects.ts';
 import { answerPing } from './ping.ts';
 import { infoObject, versionObject } from './system-objects.ts';
+import { API_VERSION, API_VERSION_MIN } from './version-routing.ts';
 
 /** `/_ping`, `/version` and `/info`. */
 export function systemRoutes(app: Hono, context: ApiContext): void {

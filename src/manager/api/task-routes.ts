@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import { parseFilters, passes, passesLabels, requireValues } from '../http/filters.ts';
+import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
 import { isOutdated } from '../orchestration/slots.ts';
 import { TASK_STATES } from '../protocol/session-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
@@ -7,8 +7,8 @@ import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { newestFirst } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
+import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
-import { ObjectTexts } from './object-texts.ts';
 import { taskObject } from './task-object.ts';
 
 /** `_up-to-date` is for the progress that the docker CLI shows: tasks of a service's present form. */
@@ -28,7 +28,7 @@ const CONTAINER_RUNTIMES = ['container', ''];
 /** `/tasks`. */
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
-  const texts = new ObjectTexts(state, taskObject);
+  const texts = new JsonCache(state, taskObject);
 
   app.get('/tasks', (c) => {
     const tasks = selectTasks(state, c.req.query('filters'));

@@ -1,5 +1,5 @@
 import type { StoreEvent } from '../../core/store.ts';
-import { type TableName, tableOfKey } from '../state/keys.ts';
+import { type TableName, tableOfKey } from '../state/record-keys.ts';
 import type { ContentRecord, NetworkRecord, NodeRecord, ServiceRecord } from '../state/records.ts';
 
 /** What people are told of: tasks change too often, as in the engine. */

@@ -1,5 +1,5 @@
-import { type Filters, parseFilters, passes, passesLabels } from '../http/filters.ts';
-import { malformed } from '../spec/errors.ts';
+import { type Filters, parseFilters, passes, passesLabels } from '../http/query-filters.ts';
+import { malformed } from '../spec/manager-error.ts';
 import type { ClusterEvent, EventKind } from './cluster-events.ts';
 
 /** Which events are asked for. */

@@ -2,7 +2,7 @@ import type { Context, Env, Hono, MiddlewareHandler } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
 import type { Log } from '../../core/capabilities.ts';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
-import { httpStatusOf, ManagerError, type ManagerErrorDetail } from '../spec/errors.ts';
+import { httpStatusOf, ManagerError, type ManagerErrorDetail } from '../spec/manager-error.ts';
 
 /**
  * gRPC's names for refusals that come from swarmkit in the engine, which shows them in front of the

@@ -1,7 +1,7 @@
 import type { z } from 'zod';
 import { isUnknownKey } from '../spec/closed-object.ts';
-import { engineRefusalOf } from '../spec/engine-words.ts';
-import { malformed, refusal } from '../spec/errors.ts';
+import { engineRefusalOf } from '../spec/engine-messages.ts';
+import { malformed, refusal } from '../spec/manager-error.ts';
 import { withSchemaCase } from './field-case.ts';
 
 /** Nesting that no request of the Docker API comes near. */

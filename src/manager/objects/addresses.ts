@@ -9,7 +9,7 @@ import {
   releaseSubnet,
   releaseVni,
 } from '../../ipam/address-space.ts';
-import type { IpamError } from '../../ipam/errors.ts';
+import type { IpamError } from '../../ipam/ipam-error.ts';
 import {
   type AddressPair,
   type AddressRequest,
@@ -22,7 +22,7 @@ import {
 } from '../../ipam/pool.ts';
 import type { IpamConfig } from '../spec/network-spec.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { ADDRESS_SPACE_KEY, poolKey } from '../state/keys.ts';
+import { ADDRESS_SPACE_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NetworkAddress, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 

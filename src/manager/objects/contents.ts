@@ -6,9 +6,9 @@ import {
   readContentSpec,
   readData,
 } from '../spec/content-spec.ts';
-import { invalid, ManagerError } from '../spec/errors.ts';
+import { invalid, ManagerError } from '../spec/manager-error.ts';
 import { newId } from '../state/ids.ts';
-import { nameKey } from '../state/keys.ts';
+import { nameKey } from '../state/record-keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 

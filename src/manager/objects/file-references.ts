@@ -1,10 +1,10 @@
 import type { ConfigReference, SecretReference } from '../../core/container-spec.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import type { ContentKind } from '../spec/content-spec.ts';
-import { invalid } from '../spec/errors.ts';
+import { invalid } from '../spec/manager-error.ts';
 import { filesOf } from '../spec/task-files.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { recordKey } from '../state/keys.ts';
+import { recordKey } from '../state/record-keys.ts';
 
 /**
  * Checks that each secret and config has a target, and no two the same (swarmkit

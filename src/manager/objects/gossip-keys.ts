@@ -5,10 +5,10 @@ import {
   type GossipKeysAssignment,
   type GossipSettings,
 } from '../protocol/gossip-protocol.ts';
-import { invalid, notFound, preconditionFailed } from '../spec/errors.ts';
+import { invalid, notFound, preconditionFailed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { toHex } from '../state/ids.ts';
-import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/keys.ts';
+import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import {

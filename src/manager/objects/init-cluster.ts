@@ -5,7 +5,7 @@ import {
   DEFAULT_ADDRESS_POOLS,
   type HostRoute,
 } from '../../ipam/address-space.ts';
-import { IpamError } from '../../ipam/errors.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
 import { GLOBAL_ID_BYTES, uniqueLocalPrefix } from '../../ipam/unique-local.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { GOSSIP_SETTINGS_BEFORE, type GossipSettings } from '../protocol/gossip-protocol.ts';
@@ -14,15 +14,15 @@ import {
   type ClusterSpecRequest,
   readClusterSpec,
 } from '../spec/cluster-spec.ts';
-import { invalid, malformed, preconditionFailed } from '../spec/errors.ts';
+import { invalid, malformed, preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
-import { AUTHORITY_KEY, CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/keys.ts';
+import { AUTHORITY_KEY, CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import type { ClusterGossip, ClusterRecord } from '../state/records.ts';
 import { StateWriter } from '../state/state-writer.ts';
 import { addressPoolsOf } from './addresses.ts';
-import { signerOf } from './authority.ts';
+import { signerOf } from './cluster-ca.ts';
 import { firstRing, type GossipKey } from './gossip-key-ring.ts';
 import {
   KEY_ROTATION_MS_DEFAULT,

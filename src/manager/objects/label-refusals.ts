@@ -1,10 +1,10 @@
-import type { LabelledContainer, LabelRefusal } from '../protocol/session-protocol.ts';
+import type { DiscoveredContainer, LabelRefusal } from '../protocol/session-protocol.ts';
 import type { Draft } from '../state/state-writer.ts';
 
 /** What a container of a node asks for by its labels. */
-export interface LabelWish {
+export interface LabelRequest {
   readonly nodeId: string;
-  readonly container: LabelledContainer;
+  readonly container: DiscoveredContainer;
 }
 
 /** Something that operators should hear of. */
@@ -19,14 +19,14 @@ export class LabelRefusals {
   /** By node. */
   readonly #refusals = new Map<string, LabelRefusal[]>();
 
-  add({ nodeId, container }: LabelWish, message: string): void {
+  add({ nodeId, container }: LabelRequest, message: string): void {
     const refusal = { containerId: container.id, message };
     const refusals = this.#refusals.get(nodeId);
     if (refusals === undefined) this.#refusals.set(nodeId, [refusal]);
     else refusals.push(refusal);
   }
 
-  addAll(wishes: readonly LabelWish[], message: string): void {
+  addAll(wishes: readonly LabelRequest[], message: string): void {
     for (const wish of wishes) this.add(wish, message);
   }
 

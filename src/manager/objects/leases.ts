@@ -1,10 +1,10 @@
 import { formatIp, parseIp } from '../../core/ip.ts';
-import { IpamError } from '../../ipam/errors.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressRequest, AddressResponse, LeaseClaim } from '../protocol/session-protocol.ts';
-import { nodeRemoved } from '../spec/errors.ts';
+import { nodeRemoved } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { nameKey } from '../state/keys.ts';
 import { taskName } from '../state/lookup.ts';
+import { nameKey } from '../state/record-keys.ts';
 import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';

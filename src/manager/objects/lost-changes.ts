@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Recovery, recoverySchema } from '../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
-import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/keys.ts';
+import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/record-keys.ts';
 import { recoveriesOf } from './recover-cluster.ts';
 
 /** Tables of the objects that people create, change and remove. */

@@ -1,9 +1,9 @@
 import { formatIpCidr, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
 import { VNI_OPTION } from '../../core/network-options.ts';
-import { invalid, ManagerError, notFound } from '../spec/errors.ts';
+import { invalid, ManagerError, notFound } from '../spec/manager-error.ts';
 import { ipamConfigsOf, isEncrypted, type NetworkCreate } from '../spec/network-spec.ts';
-import { nameKey } from '../state/keys.ts';
+import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { attachRefusal } from './leases.ts';

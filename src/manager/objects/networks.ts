@@ -1,13 +1,13 @@
 import type { Random } from '../../core/capabilities.ts';
 import { MTU_OPTION, VNI_OPTION } from '../../core/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
-import { IpamError } from '../../ipam/errors.ts';
-import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/errors.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
+import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
 import { ipamConfigsOf, type NetworkCreate } from '../spec/network-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
-import { nameKey } from '../state/keys.ts';
+import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isLive } from '../state/task-states.ts';

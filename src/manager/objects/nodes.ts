@@ -1,10 +1,10 @@
 import { isSameFamily } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
-import { IpamError } from '../../ipam/errors.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import { orphanTask } from '../orchestration/reaper.ts';
 import type { JoinRequest } from '../protocol/session-protocol.ts';
-import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/errors.ts';
+import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type {
   ClusterRecord,

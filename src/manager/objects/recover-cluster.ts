@@ -3,7 +3,7 @@ import { skipAddresses } from '../../ipam/pool.ts';
 import type { ClusterSide, Recovery } from '../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/keys.ts';
+import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { managerAddress, managersOf } from './managers.ts';

@@ -1,5 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
-import { preconditionFailed } from '../spec/errors.ts';
+import { preconditionFailed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
 import type { RegistryAuth, ServiceRecord } from '../state/records.ts';
@@ -9,7 +9,7 @@ import { isFinished, isLive } from '../state/task-states.ts';
  * By what the images of a service's next tasks are pulled: by what the request brought, which may be
  * nothing, or by what the service, or its previous form, has.
  */
-export type RegistryAuthWish =
+export type RegistryAuthChange =
   | { readonly kind: 'given'; readonly value: string | undefined }
   | { readonly kind: 'kept'; readonly from: 'current' | 'previous' };
 
@@ -21,7 +21,7 @@ export type RegistryAuthWish =
  */
 export function chooseRegistryAuth(
   service: ServiceRecord | undefined,
-  wish: RegistryAuthWish,
+  wish: RegistryAuthChange,
   random: Random,
 ): RegistryAuth | undefined {
   const known = service?.registryAuths ?? [];

@@ -1,11 +1,11 @@
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { ROOT_LIFE_MIN_MS } from '../../pki/certificate-life.ts';
 import type { ClusterSpecRequest } from '../spec/cluster-spec.ts';
-import { invalid, preconditionFailed } from '../spec/errors.ts';
-import { type AuthorityRecord, rotationTo, type Signer, signerOf } from './authority.ts';
+import { invalid, preconditionFailed } from '../spec/manager-error.ts';
+import { type AuthorityRecord, rotationTo, type Signer, signerOf } from './cluster-ca.ts';
 
 /** What a request says of the root certificate. */
-export interface RootWish {
+export interface RootCaRequest {
   readonly config: NonNullable<ClusterSpecRequest['CAConfig']>;
   /** The request's counter of changes is another one than the cluster's. */
   readonly isForced: boolean;
@@ -23,7 +23,7 @@ export interface RootWish {
  */
 export async function wantedAuthority(
   present: AuthorityRecord,
-  wish: RootWish,
+  wish: RootCaRequest,
   certificates: CertificateMaker,
 ): Promise<AuthorityRecord | undefined> {
   const { SigningCACert = '', SigningCAKey = '' } = wish.config;
@@ -44,7 +44,7 @@ export async function wantedAuthority(
   return await changeTo(given, present, certificates);
 }
 
-function readRoot({ config, nowMs }: RootWish, certificates: CertificateMaker): Signer {
+function readRoot({ config, nowMs }: RootCaRequest, certificates: CertificateMaker): Signer {
   const { SigningCACert: certificate = '', SigningCAKey: key = '' } = config;
   if (key === '') {
     throw refused(

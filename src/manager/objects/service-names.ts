@@ -1,6 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { nameKey } from '../state/keys.ts';
+import { nameKey } from '../state/record-keys.ts';
 
 const ADJECTIVES = [
   'amber',

@@ -6,9 +6,9 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { IpamError } from '../../ipam/errors.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
-import { invalid, ManagerError, preconditionFailed } from '../spec/errors.ts';
+import { invalid, ManagerError, preconditionFailed } from '../spec/manager-error.ts';
 import {
   checkServiceSpec,
   checkServiceUpdate,
@@ -18,16 +18,16 @@ import {
 import { storedSpec } from '../spec/stored-spec.ts';
 import { refuseUnknownNames } from '../spec/unknown-names.ts';
 import { newId } from '../state/ids.ts';
-import { nameKey, recordKey } from '../state/keys.ts';
 import { findNetwork } from '../state/lookup.ts';
+import { nameKey, recordKey } from '../state/record-keys.ts';
 import type { NetworkAddress, ServiceRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
+import { checkLabelledUpdate, staysLabelled } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
-import { checkLabelledUpdate, staysLabelled } from './labelled-rules.ts';
 import { ingressNetworkOf } from './networks.ts';
-import { claimPorts, releasePorts, resolvePorts } from './published-ports.ts';
-import { chooseRegistryAuth, type RegistryAuthWish, withRegistryAuth } from './registry-auths.ts';
+import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
+import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
 
@@ -39,10 +39,10 @@ export interface ServiceContext {
   /** Ports that something else than a service holds on this node. */
   readonly heldPorts: ReadonlySet<PortName>;
   /** Credentials for the registry of its image; those that it has if absent. A rollback has its own. */
-  readonly registryAuth?: RegistryAuthWish;
+  readonly registryAuth?: RegistryAuthChange;
 }
 
-const KEPT: RegistryAuthWish = { kind: 'kept', from: 'current' };
+const KEPT: RegistryAuthChange = { kind: 'kept', from: 'current' };
 
 /**
  * Creates a service with its VIPs and published ports. Its tasks follow by reconciliation.
@@ -64,7 +64,7 @@ export function createService(
  *
  * @throws {ManagerError} NAME_CONFLICT, NOT_FOUND for a network, or INVALID; nothing is written then
  */
-export function createLabelledService(
+export function createDiscoveredService(
   draft: Draft,
   spec: ServiceSpec,
   context: ServiceContext,

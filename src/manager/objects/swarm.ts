@@ -2,14 +2,14 @@ import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import { type DockerObject, timestamp } from '../api/docker-objects.ts';
 import { type ClusterSpec, clusterSpecObject } from '../spec/cluster-spec.ts';
-import { preconditionFailed } from '../spec/errors.ts';
+import { preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/keys.ts';
+import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
 import type { NodeRole } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { type AuthorityRecord, authorityOf, issuerOf } from './authority.ts';
+import { type AuthorityRecord, authorityOf, issuerOf } from './cluster-ca.ts';
 import { newTokenSecrets } from './join-tokens.ts';
 
 /** What an unlock key begins with, and its bytes (swarmkit `manager/encryption/encryption.go`). */

@@ -1,4 +1,4 @@
-import { IpamError } from '../../ipam/errors.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

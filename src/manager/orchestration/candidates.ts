@@ -1,4 +1,4 @@
-import { portName } from '../objects/published-ports.ts';
+import { portName } from '../objects/port-allocation.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import { isLive, stateOrder, takesRoom } from '../state/task-states.ts';
 import { type GenericPool, genericPool, takeAssigned } from './generic-resources.ts';

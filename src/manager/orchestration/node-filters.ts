@@ -1,5 +1,5 @@
 import type { Placement } from '../../core/service-spec.ts';
-import { portName } from '../objects/published-ports.ts';
+import { portName } from '../objects/port-allocation.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import { hasRuntime, runtimeOf } from '../spec/runtimes.ts';
 import type { TaskRecord } from '../state/records.ts';

@@ -10,8 +10,8 @@ import {
   takesRoom,
   withStatus,
 } from '../state/task-states.ts';
-import type { ServiceInputs } from './quiet-services.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
+import type { ServiceInputs } from './unchanged-services.ts';
 
 /** A node that is down for so long is taken to be gone with its tasks (swarmkit dispatcher). */
 export const ORPHAN_AFTER_MS: number = 24 * 60 * 60 * 1_000;

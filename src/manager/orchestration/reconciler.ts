@@ -1,25 +1,25 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
-import { driveRotation } from '../objects/authority.ts';
+import { driveRotation } from '../objects/cluster-ca.ts';
+import { driveLabelledServices } from '../objects/discovered-services.ts';
 import { driveGossipKeys, type KeyProgress } from '../objects/gossip-keys.ts';
 import type { Sha256 } from '../objects/join-tokens.ts';
 import type { LabelNotice } from '../objects/label-refusals.ts';
-import { driveLabelledServices } from '../objects/labelled-services.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import { CLUSTER_KEY } from '../state/keys.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft, StateWriter } from '../state/state-writer.ts';
 import { allocateTasks } from './allocator.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
 import type { Planning } from './planning.ts';
-import { QuietServices, type ServiceInputs } from './quiet-services.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
 import { ReconcilePass } from './reconcile-pass.ts';
 import type { CancelSchedule, Schedule } from './schedule.ts';
 import { scheduleTasks } from './scheduler.ts';
 import { openStartGates } from './start-gate.ts';
+import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Changes that come within this time are looked at together (swarmkit scheduler: 50 ms). */
 const DEBOUNCE_MS = 20;
@@ -37,7 +37,7 @@ const PASS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0
  *
  * @param quiet - Of the passes before: what it knows saves work, and changes nothing that is written.
  */
-export function reconcile(draft: Draft, pass: ReconcilePass, quiet: QuietServices): void {
+export function reconcile(draft: Draft, pass: ReconcilePass, quiet: UnchangedServices): void {
   const nodes: ReadonlyMap<string, NodeRecord> = new Map(
     Array.from(draft.all('nodes'), (node) => [node.id, node]),
   );
@@ -60,7 +60,7 @@ export function reconcile(draft: Draft, pass: ReconcilePass, quiet: QuietService
 function planServices(
   plan: Planning,
   services: ReadonlyMap<string, ServiceRecord>,
-  quiet: QuietServices,
+  quiet: UnchangedServices,
 ): void {
   const { draft, evicted, nodes, pass } = plan;
   const tasksByService = Map.groupBy(draft.all('tasks'), (task) => task.serviceId);
@@ -113,7 +113,7 @@ export interface ReconcilerDeps {
 export class Reconciler {
   readonly #deps: ReconcilerDeps;
   readonly #seconds = new Histogram(PASS_SECONDS);
-  readonly #quiet = new QuietServices();
+  readonly #quiet = new UnchangedServices();
   #cancel: CancelSchedule | undefined;
   /** On the monotonic clock; infinite while nothing is planned. */
   #dueAtMs = Number.POSITIVE_INFINITY;

@@ -1,5 +1,5 @@
 import { revertService } from '../objects/services.ts';
-import { ManagerError } from '../spec/errors.ts';
+import { ManagerError } from '../spec/manager-error.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord, UpdateState } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
 import type { Planning } from './planning.ts';

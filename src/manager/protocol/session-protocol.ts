@@ -518,7 +518,7 @@ export interface StatusReport {
    * Containers whose labels name a service: all of them, when one changed and in a session's first report.
    * Absent: they are as they were.
    */
-  readonly labelled?: readonly LabelledContainer[];
+  readonly labelled?: readonly DiscoveredContainer[];
 }
 
 /** The address at which other nodes reach a node. */
@@ -530,7 +530,7 @@ export interface AdvertisedAddress {
 }
 
 /** A container that weft did not start, and the service that its labels name. */
-export interface LabelledContainer {
+export interface DiscoveredContainer {
   /** The container's id. */
   readonly id: string;
   /** What the engine calls it, for people. */
@@ -599,11 +599,11 @@ export interface AddressResponse {
 export interface NetworkRequest {
   readonly name: string;
   /** Absent: it must exist. */
-  readonly create?: NetworkWish;
+  readonly create?: NetworkChoice;
 }
 
 /** How a network is to be. What is left open may be anything. */
-export interface NetworkWish {
+export interface NetworkChoice {
   readonly subnet?: string;
   readonly gateway?: string;
   readonly ipRange?: string;

@@ -3,7 +3,7 @@ import type { CertificateMaker } from '../../pki/authority.ts';
 import { validityFrom } from '../../pki/certificate-life.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
 import type { Peer } from '../../pki/peer.ts';
-import { authorityOf, certify } from '../objects/authority.ts';
+import { authorityOf, certify } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
@@ -14,7 +14,7 @@ import type {
   JoinRequest,
   JoinResponse,
 } from '../protocol/session-protocol.ts';
-import { invalid, ManagerError, nodeRemoved } from '../spec/errors.ts';
+import { invalid, ManagerError, nodeRemoved } from '../spec/manager-error.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';

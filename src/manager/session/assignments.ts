@@ -1,7 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
-import { authorityOf, certificateAssignment } from '../objects/authority.ts';
+import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../protocol/gossip-protocol.ts';
 import type { Recovery } from '../protocol/recovery.ts';
@@ -21,7 +21,7 @@ import { isEncrypted, isReachedByHosts } from '../spec/network-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { filesOf } from '../spec/task-files.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
-import { CLUSTER_KEY, type TableName, type Tables } from '../state/keys.ts';
+import { CLUSTER_KEY, type TableName, type Tables } from '../state/record-keys.ts';
 import type {
   ClusterRecord,
   ContentRecord,

@@ -9,9 +9,9 @@ import type {
   StatusResponse,
 } from '../protocol/session-protocol.ts';
 import { heartbeatMsOf } from '../spec/cluster-spec.ts';
-import { ManagerError, nodeRemoved } from '../spec/errors.ts';
+import { ManagerError, nodeRemoved } from '../spec/manager-error.ts';
 import { clusterOf } from '../state/cluster.ts';
-import { CLUSTER_KEY } from '../state/keys.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
 import { Admission, type AdmissionDeps } from './admission.ts';

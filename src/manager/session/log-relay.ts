@@ -8,7 +8,7 @@ import {
   type LogSessionMessage,
   TIMESTAMP_MS_MAX,
 } from '../protocol/session-protocol.ts';
-import { logUnavailable, type ManagerError, notFound } from '../spec/errors.ts';
+import { logUnavailable, type ManagerError, notFound } from '../spec/manager-error.ts';
 import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { TaskLogOptions } from './log-stream.ts';

@@ -1,7 +1,7 @@
 import type { Clock } from '../../core/capabilities.ts';
 import { timestamp } from '../api/docker-objects.ts';
 import type { LogRecord } from '../protocol/session-protocol.ts';
-import { isLogUnavailable } from '../spec/errors.ts';
+import { isLogUnavailable } from '../spec/manager-error.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 

@@ -6,7 +6,7 @@ import { parseValue } from '../http/request-body.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
 import type { NetworkAssignment, NetworkRequest } from '../protocol/session-protocol.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';
-import { CLUSTER_KEY, nameKey } from '../state/keys.ts';
+import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 import { networkAssignment } from './assignments.ts';
 

@@ -18,7 +18,7 @@ import {
   type TaskState,
   TIMESTAMP_MS_MAX,
 } from '../protocol/session-protocol.ts';
-import { ManagerError } from '../spec/errors.ts';
+import { ManagerError } from '../spec/manager-error.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { Dispatcher } from './dispatcher.ts';
 import { addressRequestSchema, leaseIdSchema } from './lease-requests.ts';

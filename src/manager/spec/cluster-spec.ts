@@ -10,7 +10,7 @@ import {
   millisecondsOf,
   nanosecondsSchema,
 } from './common-spec.ts';
-import { invalid, malformed, notAvailable } from './errors.ts';
+import { invalid, malformed, notAvailable } from './manager-error.ts';
 
 /** Finished tasks kept in each slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;

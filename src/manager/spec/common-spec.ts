@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { refusedAs } from './engine-words.ts';
+import { refusedAs } from './engine-messages.ts';
 
 /** User metadata. */
 export const labelsSchema: z.ZodRecord<z.ZodString, z.ZodString> = z.record(

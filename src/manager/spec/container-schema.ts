@@ -8,7 +8,7 @@ import {
   labelsSchema,
   nanosecondsSchema,
 } from './common-spec.ts';
-import { oneOf } from './engine-words.ts';
+import { oneOf } from './engine-messages.ts';
 import { parseSignal } from './signals.ts';
 
 /** Docker's shortest time between checks, and for one. */

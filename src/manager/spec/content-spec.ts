@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { base64Bytes } from '../../core/base64.ts';
 import { labelsSchema } from './common-spec.ts';
-import { invalid } from './errors.ts';
+import { invalid } from './manager-error.ts';
 
 /** What a service's tasks find in files: nobody else sees a secret, everybody a config. */
 export type ContentKind = 'secret' | 'config';

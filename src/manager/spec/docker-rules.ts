@@ -1,7 +1,7 @@
 import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from './errors.ts';
 import { isImageReference } from './image-reference.ts';
+import { invalid } from './manager-error.ts';
 import { checkTemplates } from './template-rules.ts';
 
 const PATH = 'TaskTemplate.ContainerSpec';

@@ -10,7 +10,7 @@ import {
 } from '../../core/network-options.ts';
 import { closedObject } from './closed-object.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-spec.ts';
-import { refusedAs } from './engine-words.ts';
+import { refusedAs } from './engine-messages.ts';
 
 /** The body of `POST /networks/create` (Docker `NetworkCreateRequest`), as far as it is honoured. */
 export interface NetworkCreate {

@@ -1,5 +1,5 @@
 import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec.ts';
-import { invalid } from './errors.ts';
+import { invalid } from './manager-error.ts';
 import { resolverFault } from './resolver-rules.ts';
 import { checkTemplates } from './template-rules.ts';
 

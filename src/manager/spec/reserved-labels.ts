@@ -1,7 +1,7 @@
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
-import { LABELLED_LABEL } from '../objects/labelled-rules.ts';
+import { LABELLED_LABEL } from '../objects/discovered-rules.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
-import { invalid } from './errors.ts';
+import { invalid } from './manager-error.ts';
 import { RUNTIME_LABEL } from './runtimes.ts';
 
 type Labels = Readonly<Record<string, string>>;

@@ -8,7 +8,7 @@ import {
 import { checkFileTargets } from '../objects/file-references.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import { checkDockerSpec } from './docker-rules.ts';
-import { invalid, ManagerError } from './errors.ts';
+import { invalid, ManagerError } from './manager-error.ts';
 import { checkProcessSpec } from './process-rules.ts';
 import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';
 

@@ -11,7 +11,7 @@ import {
 } from './common-spec.ts';
 import { constraintProblem } from './constraints.ts';
 import { containerSpecSchema } from './container-schema.ts';
-import { oneOf, refusedAs } from './engine-words.ts';
+import { oneOf, refusedAs } from './engine-messages.ts';
 
 /** Replicas beyond this are a slip of the finger: they would not fit into any subnet. */
 const REPLICAS_MAX = 65_536;

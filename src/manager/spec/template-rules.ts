@@ -1,4 +1,4 @@
-import { invalid } from './errors.ts';
+import { invalid } from './manager-error.ts';
 import { templateFault } from './templates.ts';
 
 /**

@@ -1,5 +1,5 @@
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from './errors.ts';
+import { invalid } from './manager-error.ts';
 import { checkReservedLabels } from './reserved-labels.ts';
 
 /** Capabilities of Linux (`include/uapi/linux/capability.h`), and Docker's name for all of them. */

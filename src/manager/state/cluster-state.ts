@@ -1,5 +1,5 @@
 import type { Store, StoreEntry, StoreEvent } from '../../core/store.ts';
-import { type Key, type TableName, type Tables, tableOfKey } from './keys.ts';
+import { type Key, type TableName, type Tables, tableOfKey } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
 /** Read access to the cluster's objects: the cache itself, or a transaction in the making. */

@@ -1,6 +1,6 @@
-import { ManagerError } from '../spec/errors.ts';
+import { ManagerError } from '../spec/manager-error.ts';
 import type { StateView } from './cluster-state.ts';
-import { CLUSTER_KEY } from './keys.ts';
+import { CLUSTER_KEY } from './record-keys.ts';
 import type { ClusterRecord } from './records.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { CONTENT_TABLES, type ContentKind } from '../spec/content-spec.ts';
-import { ManagerError, notFound, type ObjectKind } from '../spec/errors.ts';
+import { ManagerError, notFound, type ObjectKind } from '../spec/manager-error.ts';
 import type { StateView } from './cluster-state.ts';
-import type { TableName, Tables } from './keys.ts';
+import type { TableName, Tables } from './record-keys.ts';
 import type {
   ContentRecord,
   NetworkRecord,

@@ -1,6 +1,6 @@
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
-import { type TableName, tableOfKey } from './keys.ts';
+import { type TableName, tableOfKey } from './record-keys.ts';
 
 /** Property of a record that holds the version of its format. Version 1 has no such property. */
 const VERSION_FIELD = 'formatVersion';

@@ -7,7 +7,7 @@ import type {
 import type { GossipKeysReport, GossipSettings } from '../protocol/gossip-protocol.ts';
 import type { Recovery } from '../protocol/recovery.ts';
 import type {
-  LabelledContainer,
+  DiscoveredContainer,
   LabelRefusal,
   NodeDescription,
   PortAssignment,
@@ -123,11 +123,11 @@ export interface AwaitedNode {
 }
 
 /** The containers of one node whose labels name services. */
-export interface LabelledRecord {
+export interface DiscoveredRecord {
   /** The node's. */
   readonly id: string;
   /** BOUNDED by the session API's limit. */
-  readonly containers: readonly LabelledContainer[];
+  readonly containers: readonly DiscoveredContainer[];
   /** What of it could not be done. BOUNDED by the containers and their ports. */
   readonly refusals: readonly LabelRefusal[];
 }
@@ -212,8 +212,8 @@ export interface ServiceRecord extends ObjectRecord {
   readonly update?: UpdateRecord;
   /** Of jobs only. */
   readonly job?: JobRecord;
-  /** Present on a service that labels of containers made: see {@link LabelledMark}. */
-  readonly labelled?: LabelledMark;
+  /** Present on a service that labels of containers made: see {@link DiscoveredMark}. */
+  readonly labelled?: DiscoveredMark;
   /** The credentials that it and its tasks name. Secret: no answer, event or log has them. */
   readonly registryAuths?: readonly RegistryAuth[];
   /** The ones that its next tasks pull by; absent if there are none. */
@@ -221,7 +221,7 @@ export interface ServiceRecord extends ObjectRecord {
 }
 
 /** That a service has no tasks of its own and is there for containers whose labels name it. */
-export interface LabelledMark {
+export interface DiscoveredMark {
   /** Since when there is none; absent while there are some. */
   readonly emptySinceMs?: number;
 }

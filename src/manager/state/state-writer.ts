@@ -1,5 +1,5 @@
 import type { Json, Store, StoreCondition, StoreOp } from '../../core/store.ts';
-import { ManagerError } from '../spec/errors.ts';
+import { ManagerError } from '../spec/manager-error.ts';
 import type { ClusterState, StateView } from './cluster-state.ts';
 import {
   CLUSTER_KEY,
@@ -8,7 +8,7 @@ import {
   type TableName,
   type Tables,
   tableOfKey,
-} from './keys.ts';
+} from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
 /** Attempts before a writer gives up on a store that others keep changing. */

@@ -2,7 +2,7 @@ import { formatHostPort, isIpAddress } from '../../core/ip.ts';
 import { findUnderlay, type Underlay } from '../../io/host-facts.ts';
 import type { IpCommand } from '../../io/linux/ip-command.ts';
 import { splitHostPort } from '../../io/manager-client.ts';
-import { malformed, notAvailable } from '../../manager/spec/errors.ts';
+import { malformed, notAvailable } from '../../manager/spec/manager-error.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
 

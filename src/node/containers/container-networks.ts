@@ -1,8 +1,8 @@
 import type { Log, Random } from '../../core/capabilities.ts';
 import { AddressPools } from '../../docker/address-pools.ts';
-import type { ExpectedEndpoint } from '../../docker/cluster.ts';
-import { DriverBook } from '../../docker/driver-book.ts';
+import type { ExpectedEndpoint } from '../../docker/driver-deps.ts';
 import { type DriverRecords, driverRecordsSchema } from '../../docker/driver-records.ts';
+import { DriverState } from '../../docker/driver-state.ts';
 import { EngineFollower } from '../../docker/engine-follower.ts';
 import { EngineNames } from '../../docker/engine-names.ts';
 import { NetworkDriver } from '../../docker/network-driver.ts';
@@ -19,11 +19,11 @@ import type {
 import type { HostEngine } from '../common/host-engine.ts';
 import type { Names } from '../names/names.ts';
 import { AddressLeases } from '../session/address-leases.ts';
-import type { EndpointState } from '../tables/endpoint-record.ts';
+import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
-import { ContainerEnds } from './container-ends.ts';
+import { ContainerEndpoints } from './container-endpoints.ts';
 import { ContainerResolvers } from './container-resolvers.ts';
-import type { TaskNetworks } from './docker-tasks.ts';
+import type { TaskNetworks } from './container-tasks.ts';
 import { EngineTaskNetworks } from './engine-task-networks.ts';
 
 /** What {@link ContainerNetworks} works with. */
@@ -60,8 +60,8 @@ export class ContainerNetworks {
   readonly #deps: ContainerNetworksDeps;
   readonly #file: SavedValue<DriverRecords>;
   readonly #leases: AddressLeases;
-  readonly #ends: ContainerEnds;
-  readonly #book: DriverBook;
+  readonly #ends: ContainerEndpoints;
+  readonly #book: DriverState;
   readonly #resolver: NetworkResolver;
   readonly #driver: NetworkDriver;
   readonly #forTasks: EngineTaskNetworks;
@@ -85,12 +85,12 @@ export class ContainerNetworks {
       wanted: () => this.resolvers.containers,
       changed: (names) => this.resolvers.setEngineNames(names),
     });
-    this.#ends = new ContainerEnds({
+    this.#ends = new ContainerEndpoints({
       ...{ log, ports, mtuBytes: deps.mtuBytes, taskState: deps.taskState },
       enginePath: (path) => this.enginePath(path),
       resolvers: this.resolvers,
     });
-    const book = new DriverBook(records.networks, records.endpoints);
+    const book = new DriverState(records.networks, records.endpoints);
     const named = (name: string) =>
       deps.networks().find((network) => network.name === name && network.removed !== true);
     const pools = new AddressPools({ chance: () => random.next() }, records.pools);

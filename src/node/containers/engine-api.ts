@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
-import { withoutVersion } from '../../manager/api/api-version.ts';
+import { withoutVersion } from '../../manager/api/version-routing.ts';
 import { discard } from './discard.ts';
 import { engineNetworks } from './engine-networks.ts';
 import { mergeLines } from './merged-lines.ts';

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { EngineError } from '../../io/engine.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
-import { withoutVersion } from '../../manager/api/api-version.ts';
+import { withoutVersion } from '../../manager/api/version-routing.ts';
 import { discard } from './discard.ts';
 import type { AskOptions } from './engine-api.ts';
 

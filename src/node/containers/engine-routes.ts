@@ -1,4 +1,4 @@
-import { withoutVersion } from '../../manager/api/api-version.ts';
+import { withoutVersion } from '../../manager/api/version-routing.ts';
 
 /** First parts of paths that are weft's: the swarm family of the Docker Engine API, and its own. */
 const FAMILIES: readonly string[] = [

@@ -1,18 +1,18 @@
 import type { Log } from '../../core/capabilities.ts';
 import { NETWORK_OPTION } from '../../docker/address-pools.ts';
-import type { DriverBook } from '../../docker/driver-book.ts';
+import type { DriverState } from '../../docker/driver-state.ts';
 import { DRIVER_NAME, isOurDriver } from '../../docker/engine-follower.ts';
 import type { EngineClient } from '../../io/docker/engine-client.ts';
 import type { EngineNetwork } from '../../io/docker/engine-objects.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import type { TaskNetworks } from './docker-tasks.ts';
+import type { TaskNetworks } from './container-tasks.ts';
 
 /** What {@link EngineTaskNetworks} work with. */
 export interface EngineTaskNetworksDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'createNetwork' | 'removeNetwork'>;
   /** Which of the engine's networks stand for which of the cluster's. */
-  readonly book: Pick<DriverBook, 'networks'>;
+  readonly book: Pick<DriverState, 'networks'>;
 }
 
 /** A label of networks of the engine that the agent has made for tasks, and removes. */

@@ -1,4 +1,4 @@
-import { CAPTURES_MAX, type CaptureFilter, isPeerCrossing } from '../../dataplane/capture-taps.ts';
+import { CAPTURES_MAX, type CaptureFilter, isPeerCrossing } from '../../dataplane/capture-hooks.ts';
 import { SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named } from '../common/find-named.ts';

@@ -1,12 +1,12 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../../core/capabilities.ts';
-import type { CaptureRecords } from '../../dataplane/capture-ring.ts';
 import {
   CAPTURES_MAX,
   type CaptureFilter,
   directionOf,
   isPeerCrossing,
-} from '../../dataplane/capture-taps.ts';
+} from '../../dataplane/capture-hooks.ts';
+import type { CaptureRecords } from '../../dataplane/capture-ring.ts';
 import type { RunningCapture } from '../../dataplane/data-plane.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import {

@@ -2,9 +2,9 @@ import { formatMac } from '../../core/address.ts';
 import { formatIp } from '../../core/ip.ts';
 import { formatPortRange } from '../../core/port-ranges.ts';
 import { findNamed, type Named, namedTask } from '../common/find-named.ts';
+import { readEndpointRecord, readVtepRecord, VTEP_KEY } from '../tables/announcements.ts';
 import { endpointDigest } from '../tables/endpoint-digest.ts';
-import { readEndpointRecord, readVtepRecord, VTEP_KEY } from '../tables/endpoint-record.ts';
-import type { VisibleEntry } from '../tables/endpoint-view.ts';
+import type { VisibleEntry } from '../tables/endpoint-index.ts';
 
 /** Which endpoints are asked for: names, ids, or the starts of ids. */
 export interface EndpointRequest {

@@ -4,7 +4,7 @@ import { nameOf } from '../../dns/name.ts';
 import { FLAG, RCODE, rcodeOf, TYPE } from '../../dns/protocol.ts';
 import { reverseName } from '../../dns/reverse-name.ts';
 import type { ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
-import { type Asked, askServer } from '../../io/dns/ask-server.ts';
+import { type Asked, askServer } from '../../io/dns/dns-client.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { NameListen } from '../names/names.ts';
 

@@ -2,10 +2,10 @@ import { formatMac, GATEWAY_MAC, parseCidr } from '../../core/address.ts';
 import { formatIpCidr, type IpCidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
 import { MAIN_TABLE, type RoutingState } from '../../io/linux/routing-state.ts';
-import { HOST_PORT_SUBNET } from '../tables/host-port-address.ts';
+import { HOST_PORT_SUBNET } from '../tables/task-port-address.ts';
 import {
-  type HostInterface,
   type HostRouteCommands,
+  type InterfaceSettings,
   NEXT_HOP,
   NEXT_HOP6,
 } from './host-route-plan.ts';
@@ -16,7 +16,7 @@ import {
  *
  * @param state - Of an interface that exists.
  */
-export function planInterface(host: HostInterface, state: RoutingState): HostRouteCommands {
+export function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteCommands {
   const { device, address, ipv6, mtuBytes } = host;
   const link = state.links.find((one) => one.device === device);
   const lines: string[] = [];
@@ -53,7 +53,7 @@ interface InterfaceSide {
 }
 
 function planSide(
-  { device }: HostInterface,
+  { device }: InterfaceSettings,
   state: RoutingState,
   { address, prefix, ownRoutes }: InterfaceSide,
 ): readonly string[] {

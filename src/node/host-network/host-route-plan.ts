@@ -15,7 +15,7 @@ import {
   type RoutingState,
 } from '../../io/linux/routing-state.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { HOST_PORT_SUBNET } from '../tables/host-port-address.ts';
+import { HOST_PORT_SUBNET } from '../tables/task-port-address.ts';
 
 /** Table of the routes for answers to tasks on networks that the host does not reach. */
 const ANSWER_TABLE = 4789;
@@ -41,7 +41,7 @@ export const NEXT_HOP: Ip = parseCidr(HOST_PORT_SUBNET).address;
 export const NEXT_HOP6: Ip = linkLocalOf(GATEWAY_MAC).toIp();
 
 /** The interface by which the host reaches networks. */
-export interface HostInterface {
+export interface InterfaceSettings {
   readonly device: string;
   /** Its own address on the ingress network, by which the host's packets leave. */
   readonly address: Ip;
@@ -96,7 +96,7 @@ export interface HostRoutePlan extends HostRouteCommands {
  */
 export function planHostRoutes(
   networks: readonly NetworkAssignment[],
-  host: HostInterface,
+  host: InterfaceSettings,
   state: RoutingState,
 ): HostRoutePlan {
   const conflicts: NetworkConflict[] = [];
@@ -130,7 +130,7 @@ export function planHostRoutes(
 /** Plans the commands that turn `state` into what the host needs for networks. */
 export function planDifferences(
   wanted: WantedRoutes,
-  host: HostInterface,
+  host: InterfaceSettings,
   state: RoutingState,
 ): HostRouteCommands {
   return byFamily(commandsFor(wanted, host, state));
@@ -148,7 +148,7 @@ function byFamily(commands: readonly Command[]): HostRouteCommands {
 
 function sidesOf(
   { subnet, gateway, subnet6, gateway6 }: NetworkAssignment,
-  { ipv6 }: HostInterface,
+  { ipv6 }: InterfaceSettings,
 ): readonly { readonly subnet: IpCidr; readonly gateway: Ip }[] {
   const side = { subnet: parseCidr(subnet), gateway: parseIpv4(gateway) };
   if (subnet6 === undefined || gateway6 === undefined || ipv6 === undefined) return [side];
@@ -178,7 +178,7 @@ function holderOf(
 
 function routeTo(
   subnet: IpCidr,
-  { device, address, ipv6: own6, mtuBytes, encryptedMtuBytes }: HostInterface,
+  { device, address, ipv6: own6, mtuBytes, encryptedMtuBytes }: InterfaceSettings,
   how: { readonly isReached: boolean; readonly encrypted: boolean },
 ): RouteState {
   const ipv6 = isIpv6(subnet.address);
@@ -203,7 +203,7 @@ interface Command {
 
 function commandsFor(
   wanted: WantedRoutes,
-  { device, ...own }: HostInterface,
+  { device, ...own }: InterfaceSettings,
   state: RoutingState,
 ): Command[] {
   const dev = `dev ${device}`;

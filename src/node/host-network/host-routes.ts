@@ -7,8 +7,8 @@ import { type RunCommand, runCommand } from '../../io/process.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { planInterface } from './host-interface-plan.ts';
 import {
-  type HostInterface,
   type HostRouteCommands,
+  type InterfaceSettings,
   type NetworkConflict,
   planDifferences,
   planHostRoutes,
@@ -38,14 +38,14 @@ export interface RouteDifferences {
 export class HostRoutes {
   readonly #log: Log;
   readonly #ip: IpCommand;
-  readonly #host: HostInterface;
+  readonly #host: InterfaceSettings;
   /** Networks of the last change, if that change was complete. */
   #done: readonly NetworkAssignment[] | undefined;
   #wanted: WantedRoutes = { gateways: new Set(), routes: new Map(), rules: new Map() };
   #conflicts: readonly NetworkConflict[] = [];
   #gateways: readonly string[] = [];
 
-  constructor({ log, run = runCommand }: HostRoutesDeps, host: HostInterface) {
+  constructor({ log, run = runCommand }: HostRoutesDeps, host: InterfaceSettings) {
     this.#log = log;
     this.#ip = new IpCommand(run);
     this.#host = host;

@@ -20,21 +20,21 @@ import type {
   JoinResponse,
 } from '../../manager/protocol/session-protocol.ts';
 import type { SessionBindings } from '../../manager/session/session-api.ts';
-import { ManagerError, preconditionFailed } from '../../manager/spec/errors.ts';
+import { ManagerError, preconditionFailed } from '../../manager/spec/manager-error.ts';
 import { newId } from '../../manager/state/ids.ts';
+import { ClusterStore } from './cluster-store.ts';
 import { requireNoLeader } from './former-managers.ts';
+import { readBody } from './leader-proxy.ts';
 import { PULSE_PATH, pulses } from './leader-watch.ts';
-import { ManagerHome } from './manager-home.ts';
+import { ManagerFiles } from './manager-files.ts';
+import { ManagerLifecycle } from './manager-lifecycle.ts';
 import type { ManagerPeer } from './manager-peers.ts';
 import { ManagerRecovery } from './manager-recovery.ts';
-import { readBody } from './manager-relay.ts';
 import { type ManagerState, noLeader, type StateSettings } from './manager-state.ts';
 import { type ManagerHostOptions, RunningManager } from './running-manager.ts';
 import { isDamage, restoreAdvice } from './state-advice.ts';
-import { StateHolder } from './state-holder.ts';
-import { StateSource } from './state-source.ts';
-import { backupFacts, StateUpkeep } from './state-upkeep.ts';
-import { type ManagerStanding, type StoreReport, storeReport } from './store-report.ts';
+import { backupFacts, StoreMaintenance } from './store-maintenance.ts';
+import { type ManagerCondition, type StoreReport, storeReport } from './store-report.ts';
 
 /** How long who makes a host a manager waits until it is one. */
 const ENTRY_TIMEOUT_MS = 60_000;
@@ -43,14 +43,14 @@ const LEAD_TIMEOUT_MS = 30_000;
 const RECOVERY_PATH = '/weft/v1/recovery';
 
 /** Where the state of a new cluster is to be, and what is to be in it. */
-export interface StateWish {
+export interface StoreChoice {
   readonly settings: StateSettings;
   /** A backup of another one, which goes on with it. */
   readonly restored?: { readonly path: string; readonly secret?: string | undefined } | undefined;
 }
 
 /** What a cluster is made with; the rest is the host's to say. */
-export type ClusterWishes = Omit<
+export type ClusterInitOptions = Omit<
   InitClusterOptions,
   'clock' | 'random' | 'sha256' | 'certificates'
 >;
@@ -64,11 +64,11 @@ export class ManagerHost {
   readonly #options: ManagerHostOptions;
   /** This host's node: the first one of a new cluster is known by this before it has joined. */
   readonly #nodeId: string;
-  readonly #home: ManagerHome;
-  readonly #source: StateSource;
-  readonly #upkeep: StateUpkeep;
+  readonly #home: ManagerFiles;
+  readonly #source: ClusterStore;
+  readonly #upkeep: StoreMaintenance;
   readonly #certificates = certificateMaker();
-  readonly #state: StateHolder;
+  readonly #state: ManagerLifecycle;
   #server: TlsServer | undefined;
   #isLocked = false;
   /** True from a promotion until this manager has the state. */
@@ -82,8 +82,8 @@ export class ManagerHost {
     const { log, runDirectory, trust, addressOf, invitation } = options;
     this.#options = options;
     this.#nodeId = nodeId;
-    this.#home = new ManagerHome(options.stateDirectory);
-    this.#source = new StateSource(
+    this.#home = new ManagerFiles(options.stateDirectory);
+    this.#source = new ClusterStore(
       this.#home,
       {
         ...{ log, runDirectory, trust, addressOf },
@@ -92,13 +92,13 @@ export class ManagerHost {
       },
       nodeId,
     );
-    this.#state = new StateHolder({
+    this.#state = new ManagerLifecycle({
       ...{ source: this.#source, log },
       start: (state) => this.#start(state),
       onStarted: () => this.#stand(),
       adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#home) : undefined),
     });
-    this.#upkeep = new StateUpkeep(this.#source, () => this.#state.running, log);
+    this.#upkeep = new StoreMaintenance(this.#source, () => this.#state.running, log);
     this.recovery = new ManagerRecovery({
       options,
       home: this.#home,
@@ -117,8 +117,8 @@ export class ManagerHost {
    */
   static async create(
     options: ManagerHostOptions,
-    cluster: ClusterWishes,
-    { settings, restored }: StateWish,
+    cluster: ClusterInitOptions,
+    { settings, restored }: StoreChoice,
   ): Promise<ManagerHost> {
     const host = new ManagerHost(options, newId(SYSTEM_RANDOM));
     const backup = restored && (await readBackup(restored.path, restored.secret));
@@ -173,7 +173,7 @@ export class ManagerHost {
 
   /** Says if this host has files of a cluster's state. */
   static async hasState({ stateDirectory }: ManagerHostOptions): Promise<boolean> {
-    return await new ManagerHome(stateDirectory).hasState();
+    return await new ManagerFiles(stateDirectory).hasState();
   }
 
   /**
@@ -327,7 +327,7 @@ export class ManagerHost {
   }
 
   /** What this manager does, or waits for. */
-  get standing(): ManagerStanding {
+  get standing(): ManagerCondition {
     if (this.#isLocked) return { state: 'locked' };
     if (this.#state.isStarting) return { state: 'starting' };
     if (this.#state.running === undefined) return { state: 'waiting', reason: this.#state.absence };

@@ -10,11 +10,11 @@ import { clusterOf } from '../../manager/state/cluster.ts';
 import { ClusterState } from '../../manager/state/cluster-state.ts';
 import { undoAdvice } from '../node-recovery.ts';
 import { ManagerRequests } from '../session/manager-requests.ts';
-import type { ManagerHome } from './manager-home.ts';
+import type { ClusterStore } from './cluster-store.ts';
+import type { ManagerFiles } from './manager-files.ts';
+import type { ManagerLifecycle } from './manager-lifecycle.ts';
 import type { ManagerHostOptions } from './running-manager.ts';
-import type { StateHolder } from './state-holder.ts';
-import type { StateSource } from './state-source.ts';
-import { backupFacts } from './state-upkeep.ts';
+import { backupFacts } from './store-maintenance.ts';
 
 const INTERRUPTED =
   'this manager has stopped: "weft init --force-new-cluster" did not finish on this host. Run the command again';
@@ -22,9 +22,9 @@ const INTERRUPTED =
 /** Parts of a host's manager that a {@link ManagerRecovery} needs. */
 export interface ManagerRecoveryDeps {
   readonly options: ManagerHostOptions;
-  readonly home: ManagerHome;
-  readonly source: StateSource;
-  readonly state: StateHolder;
+  readonly home: ManagerFiles;
+  readonly source: ClusterStore;
+  readonly state: ManagerLifecycle;
 }
 
 /** Forces a new cluster from this host's state, and stops this host's manager when a recovery supersedes that state. */

@@ -9,16 +9,16 @@ import { Manager } from '../../manager/manager.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import type { TaskLogs } from '../../manager/session/log-stream.ts';
 import type { Invite } from '../../manager/session/session-api.ts';
-import { UNLOCK_KEY } from '../../manager/state/keys.ts';
+import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
-import { HOST_DEVICE } from '../host-network/host-port.ts';
+import { HOST_DEVICE } from '../host-network/host-interface.ts';
 import type { NodeRecovery } from '../node-recovery.ts';
 import { ownRecords } from '../session/log-answers.ts';
 import { hostFacts } from '../status.ts';
+import { LeaderElection } from './leader-election.ts';
+import { LeaderProxy } from './leader-proxy.ts';
 import type { ManagerPeer } from './manager-peers.ts';
-import { ManagerRelay } from './manager-relay.ts';
 import { type Leader, type ManagerState, noLeader } from './manager-state.ts';
-import { ManagerTerms } from './manager-terms.ts';
 
 /** What a manager needs of its host. */
 export interface ManagerHostOptions {
@@ -72,8 +72,8 @@ export class RunningManager {
   readonly state: ManagerState;
   readonly #options: RunningManagerOptions;
   readonly #events: RunningManagerEvents;
-  #terms: ManagerTerms | undefined;
-  #relay: ManagerRelay | undefined;
+  #terms: LeaderElection | undefined;
+  #relay: LeaderProxy | undefined;
   #told = '';
 
   private constructor(
@@ -132,13 +132,13 @@ export class RunningManager {
   }
 
   /** Begins to stand for the leadership. */
-  stand(own: Leader): ManagerTerms {
+  stand(own: Leader): LeaderElection {
     const { trust, log, onStanding: onChange } = this.#options;
     const { manager, state } = this;
     manager.follow(); // the manager that created the cluster has led without a term
-    const terms = new ManagerTerms({ manager, state, trust, log, onChange }, own);
+    const terms = new LeaderElection({ manager, state, trust, log, onChange }, own);
     this.#terms = terms;
-    this.#relay = new ManagerRelay({ manager, state, terms, trust, log });
+    this.#relay = new LeaderProxy({ manager, state, terms, trust, log });
     return terms;
   }
 
@@ -155,12 +155,12 @@ export class RunningManager {
       );
   }
 
-  get terms(): ManagerTerms | undefined {
+  get terms(): LeaderElection | undefined {
     return this.#terms;
   }
 
   /** Answers requests; undefined until it stands. */
-  get relay(): ManagerRelay | undefined {
+  get relay(): LeaderProxy | undefined {
     return this.#relay;
   }
 

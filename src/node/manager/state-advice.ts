@@ -1,7 +1,7 @@
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { FileError } from '../../io/file-error.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
-import type { ManagerHome } from './manager-home.ts';
+import type { ManagerFiles } from './manager-files.ts';
 
 /** Errors of a store after which only a backup helps. */
 const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
@@ -20,7 +20,7 @@ export function isDamage(error: unknown): boolean {
 }
 
 /** Names the newest backup of this host's manager, and the command that restores it. */
-export async function restoreAdvice(home: ManagerHome): Promise<string> {
+export async function restoreAdvice(home: ManagerFiles): Promise<string> {
   const { kind } = await home.settings().catch(() => ({ kind: 'file' }) as const);
   const flag = kind === 'members' ? ' --ha' : '';
   const newest = await home.newestBackup();

@@ -9,7 +9,7 @@ import type { StateSettings } from './manager-state.ts';
 import type { RunningManager } from './running-manager.ts';
 
 /** What a host's manager does. */
-export type ManagerStanding =
+export type ManagerCondition =
   | { readonly state: 'leading' | 'following' }
   /** It needs an unlock key. */
   | { readonly state: 'locked' }
@@ -25,7 +25,7 @@ export interface StoreReport {
   readonly endpoints?: readonly string[];
   readonly prefix?: string;
   /** This host's. */
-  readonly manager: ManagerStanding;
+  readonly manager: ManagerCondition;
   /** As far as this host's manager knows. */
   readonly managers: readonly ManagerReport[];
 }
@@ -44,7 +44,7 @@ export interface ManagerReport {
 /** @param running - Undefined while the manager has no state. */
 export function storeReport(
   settings: StateSettings,
-  manager: ManagerStanding,
+  manager: ManagerCondition,
   running: RunningManager | undefined,
 ): StoreReport {
   const leaderId = running?.terms?.leader?.nodeId;

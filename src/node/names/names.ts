@@ -8,8 +8,8 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
-import type { EndpointView } from '../tables/endpoint-view.ts';
-import { Zones } from './zones.ts';
+import type { EndpointIndex } from '../tables/endpoint-index.ts';
+import { ZoneBuilder } from './zone-builder.ts';
 
 /** The port of DNS (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
@@ -21,7 +21,7 @@ export interface NamesDeps {
   readonly clock: Clock;
   readonly log: Log;
   /** What the nodes announce. */
-  readonly view: EndpointView;
+  readonly view: EndpointIndex;
   /** Runs a task at a time of the clock. @returns what takes it back */
   readonly schedule: (atMs: number, task: () => void) => () => void;
 }
@@ -56,7 +56,7 @@ export class Names {
   readonly #options: NamesOptions;
   readonly #server: DnsServer;
   #sources: NamesSources = { networks: [], services: [] };
-  #zones: Zones | undefined;
+  #zones: ZoneBuilder | undefined;
   /** What the server was told of who is on several networks, by the text of the address. */
   #askers = new Map<string, readonly string[]>();
   /** Inputs of the last change of the server's addresses. */
@@ -77,9 +77,9 @@ export class Names {
   }
 
   /** Returns the zones. The first call computes them, and passes them to the server. */
-  zones(): Zones {
+  zones(): ZoneBuilder {
     if (this.#zones === undefined) {
-      this.#zones = new Zones(this.#deps.view);
+      this.#zones = new ZoneBuilder(this.#deps.view);
       this.#defineZones(this.#zones);
     }
     return this.#zones;
@@ -141,7 +141,7 @@ export class Names {
     await this.#server.close();
   }
 
-  #defineZones(zones: Zones): void {
+  #defineZones(zones: ZoneBuilder): void {
     try {
       zones.define(this.#sources);
     } catch (error) {
@@ -150,7 +150,7 @@ export class Names {
     this.#tell(zones);
   }
 
-  #tell(zones: Zones): void {
+  #tell(zones: ZoneBuilder): void {
     this.#takeBack?.();
     this.#takeBack = undefined;
     this.#toldMs = this.#deps.clock.nowMs();
@@ -206,7 +206,7 @@ export class Names {
 }
 
 /** The networks of this node's endpoints that are on several, by the text of each of their addresses. */
-function askersOf(view: EndpointView): Map<string, readonly string[]> {
+function askersOf(view: EndpointIndex): Map<string, readonly string[]> {
   const byOwner = Map.groupBy(view.own(), ({ taskId }) => taskId);
   const askers = new Map<string, readonly string[]>();
   for (const records of byOwner.values()) {

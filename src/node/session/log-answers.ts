@@ -5,7 +5,7 @@ import type {
   LogRefusal,
   LogSessionMessage,
 } from '../../manager/protocol/session-protocol.ts';
-import { logUnavailable } from '../../manager/spec/errors.ts';
+import { logUnavailable } from '../../manager/spec/manager-error.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 
 /** Logs that are sent at one time; a manager asks for no more than this of all nodes together. */

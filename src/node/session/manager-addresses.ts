@@ -3,7 +3,7 @@ import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import type { NodeAssignment } from '../../manager/protocol/session-protocol.ts';
 
 /** Facts that {@link locateManagers} compares the known addresses with. */
-export interface ManagerWhereabouts {
+export interface ManagerLocation {
   /** The nodes as the managers described them last. */
   readonly nodes: readonly Pick<NodeAssignment, 'id' | 'address'>[];
   /** Returns the address that gossip has for a live node. */
@@ -18,7 +18,7 @@ export interface ManagerWhereabouts {
  */
 export function locateManagers(
   managers: readonly string[],
-  { nodes, addressOf }: ManagerWhereabouts,
+  { nodes, addressOf }: ManagerLocation,
 ): readonly string[] {
   const located = managers.flatMap((manager) => {
     const { host, port } = splitHostPort(manager, MANAGER_PORT);

@@ -1,8 +1,8 @@
 import type { Ipv4 } from '../../core/address.ts';
 import type { Ip } from '../../core/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
-import type { MeshService } from '../../routing-mesh/services.ts';
-import type { EndpointView, PlacedVtep, Touched } from './endpoint-view.ts';
+import type { MeshService } from '../../routing-mesh/service-table.ts';
+import type { EndpointIndex, PlacedVtep, Touched } from './endpoint-index.ts';
 import { isSameService, meshService } from './mesh-services.ts';
 import {
   DefinitionReader,
@@ -28,7 +28,7 @@ export type PlaceVteps = (
  * BOUNDED by its view and by what the manager assigns.
  */
 export class DesiredTables {
-  readonly #view: EndpointView;
+  readonly #view: EndpointIndex;
   readonly #place: PlaceVteps;
   readonly #reader = new DefinitionReader();
   #definitions: TableDefinitions = NO_DEFINITIONS;
@@ -46,7 +46,7 @@ export class DesiredTables {
   /** By key of their VIPs. */
   readonly #services = new Map<string, MeshService>();
 
-  constructor(view: EndpointView, place: PlaceVteps) {
+  constructor(view: EndpointIndex, place: PlaceVteps) {
     this.#view = view;
     this.#place = place;
   }

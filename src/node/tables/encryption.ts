@@ -5,10 +5,14 @@ import type { DataPlaneCommand, SecureEvent } from '../../dataplane/commands.ts'
 import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
 import { labelBytes } from '../../noise/crypto.ts';
-import { HANDSHAKE_DROPS, type HandshakeDrop, type SecureEffect } from '../../noise/effects.ts';
 import { SESSION_LANES_MAX } from '../../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS } from '../../noise/replay-window.ts';
 import { type SecureChannelStatus, SecureChannels } from '../../noise/secure-channels.ts';
+import {
+  HANDSHAKE_DROPS,
+  type HandshakeDrop,
+  type SecureEffect,
+} from '../../noise/secure-effects.ts';
 
 /** What {@link Encryption} works with. */
 export interface EncryptionDeps {

@@ -1,5 +1,5 @@
 import { sha256 } from '../../io/system.ts';
-import type { VisibleEntry } from './endpoint-view.ts';
+import type { VisibleEntry } from './endpoint-index.ts';
 
 /** Digits of a digest. */
 const DIGEST_DIGITS = 16;

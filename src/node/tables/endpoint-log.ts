@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
-import type { VisibleEntry } from './endpoint-view.ts';
+import type { VisibleEntry } from './endpoint-index.ts';
 
 /** Changes are gathered for so long before they are written. */
 const WRITE_DELAY_MS = 250;

@@ -1,8 +1,8 @@
 import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
-import type { MeshBackend, MeshService } from '../../routing-mesh/services.ts';
-import type { EndpointRecord } from './endpoint-record.ts';
-import { type Announced, isAfter, isReachable } from './endpoint-view.ts';
-import { flowTakers } from './flow-takers.ts';
+import type { MeshBackend, MeshService } from '../../routing-mesh/service-table.ts';
+import type { EndpointRecord } from './announcements.ts';
+import { eligibleBackends } from './eligible-backends.ts';
+import { type Announced, isAfter, isReachable } from './endpoint-index.ts';
 import type { SetNetwork, VipDefinition } from './table-definitions.ts';
 
 /** An endpoint with its address in the family of a VIP. */
@@ -32,7 +32,7 @@ export function meshService(
     if (taskId !== undefined && !(record.taskId === taskId && one.by.isSelf)) continue;
     candidates.push({ announced: one, address });
   }
-  const takesFlows = flowTakers(candidates.map(({ announced }) => announced));
+  const takesFlows = eligibleBackends(candidates.map(({ announced }) => announced));
   // Every node must build the same Maglev table: same backends, same order.
   const backends = candidates.sort(inOrder).flatMap((candidate): MeshBackend[] => {
     const {

@@ -4,11 +4,11 @@ import type {
   GossipSettings,
 } from '../../manager/protocol/gossip-protocol.ts';
 import type { NodeOptions, StepFailed } from '../node-options.ts';
-import { GossipKeys } from './gossip-keys.ts';
-import { Peers, type PeersDeps } from './peers.ts';
+import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
+import { GossipKeys } from './gossip-keyring.ts';
 
 /** What {@link NodeGossip} works with. */
-export interface NodeGossipDeps extends PeersDeps {
+export interface NodeGossipDeps extends ClusterGossipDeps {
   readonly log: Log;
   /** Told that the manager is to hear of other keys. */
   readonly keysChanged: () => void;
@@ -26,7 +26,7 @@ export type NodeGossipOptions = Pick<
 
 /** How a node gossips: with whom, by which settings, and by which keys. */
 export class NodeGossip {
-  readonly peers: Peers;
+  readonly peers: ClusterGossip;
   /** The keys that this node gossips by. */
   readonly keys: GossipKeys;
   readonly #deps: NodeGossipDeps;
@@ -41,7 +41,7 @@ export class NodeGossip {
     this.#settings = settings;
     this.#isAddressMissing = options.isAddressMissing;
     const memoryFile = `${runDir}/endpoints.jsonl`;
-    this.peers = new Peers(deps, { identity, settings, description, memoryFile });
+    this.peers = new ClusterGossip(deps, { identity, settings, description, memoryFile });
     this.keys = new GossipKeys({
       ...{ file, log: deps.log },
       apply: (keys, modes) => this.peers.setKeys(keys, modes),

@@ -1,18 +1,18 @@
 import type { Log } from '../../core/capabilities.ts';
-import type { KnownAssignments } from '../files/known-assignments.ts';
+import type { AssignmentCache } from '../files/assignment-cache.ts';
+import type { ClusterGossip } from './cluster-gossip.ts';
 import { DesiredTables } from './desired-tables.ts';
 import type { PeerSlots } from './peer-slots.ts';
-import type { Peers } from './peers.ts';
 import { TableSync } from './table-sync.ts';
 import type { TaskPort } from './task-ports.ts';
-import type { Tunnels } from './tunnels.ts';
+import type { UnderlayTransport } from './underlay.ts';
 
 /** What {@link NodeTables} work with. */
 export interface NodeTablesDeps {
   readonly log: Log;
-  readonly tunnels: Pick<Tunnels, 'dataPlane' | 'paths' | 'slots'>;
-  readonly peers: Pick<Peers, 'view' | 'applyTimes'>;
-  readonly known: Pick<KnownAssignments, 'networks' | 'services'>;
+  readonly tunnels: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
+  readonly peers: Pick<ClusterGossip, 'view' | 'applyTimes'>;
+  readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
   /** Ports of this host that lead to one of its tasks. */
   readonly taskPorts: () => readonly TaskPort[];
 }

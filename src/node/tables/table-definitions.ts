@@ -8,7 +8,7 @@ import type {
 } from '../../manager/protocol/session-protocol.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { toVni } from '../../vxlan/vni.ts';
-import { hostPortAddress, hostPortAddress6 } from './host-port-address.ts';
+import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
 import type { TaskPort } from './task-ports.ts';
 
 /** What the manager says that tables follow from. */
@@ -148,8 +148,8 @@ function taskPortVips(port: TaskPort, networks: readonly NetworkAssignment[]): V
   if (ingress === undefined) return [];
   const { gateway, subnet6, gateway6 } = ingress;
   const common = { serviceId, taskId, scope: HOST_SCOPE };
-  const vips = [vipDefinition({ ...common, vip: formatIp(hostPortAddress(port)), gateway })];
-  const vip6 = subnet6 === undefined ? undefined : hostPortAddress6(port, subnet6);
+  const vips = [vipDefinition({ ...common, vip: formatIp(taskPortAddress(port)), gateway })];
+  const vip6 = subnet6 === undefined ? undefined : taskPortAddress6(port, subnet6);
   if (!hasIpv6 || vip6 === undefined || gateway6 === undefined) return vips;
   return [...vips, vipDefinition({ ...common, vip: vip6, gateway: gateway6 })];
 }

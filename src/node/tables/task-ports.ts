@@ -1,6 +1,6 @@
 import type { PortName } from '../../core/service-spec.ts';
 import type { PortAssignment, TaskAssignment } from '../../manager/protocol/session-protocol.ts';
-import type { HostPortName } from './host-port-address.ts';
+import type { TaskPortName } from './task-port-address.ts';
 
 /** A port of this host that leads to one of its tasks (publish mode `host`). */
 export interface TaskPort extends PortAssignment {
@@ -45,7 +45,7 @@ export interface TaskPortsDeps {
 
 /**
  * Which ports of this host lead to which of its tasks. It says so and chooses; that packets follow is the
- * business of {@link HostPort} and of the tables.
+ * business of {@link HostInterface} and of the tables.
  */
 export class TaskPorts {
   readonly #deps: TaskPortsDeps;
@@ -179,7 +179,7 @@ function isAsAsked(port: PortAssignment, asked: PortAssignment): boolean {
   );
 }
 
-function refusal({ protocol, publishedPort }: HostPortName, holder: string): Error {
+function refusal({ protocol, publishedPort }: TaskPortName, holder: string): Error {
   return new Error(
     `Cannot publish port ${publishedPort}/${protocol} of this host: ${holder} has it`,
   );
@@ -191,6 +191,6 @@ function isOpen({ publishedPort }: PortAssignment): boolean {
 }
 
 /** The name of a port of this host, such as `tcp/8080`. */
-export function nameOf({ protocol, publishedPort }: HostPortName): PortName {
+export function nameOf({ protocol, publishedPort }: TaskPortName): PortName {
   return `${protocol}/${publishedPort}`;
 }

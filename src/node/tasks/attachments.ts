@@ -12,7 +12,7 @@ import type {
 } from '../../manager/protocol/session-protocol.ts';
 import type { TaskNetwork } from '../../runtime/task-runtime.ts';
 import { namedTask } from '../common/find-named.ts';
-import type { EndpointState } from '../tables/endpoint-record.ts';
+import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 
 /**
@@ -53,7 +53,7 @@ export interface HostPorts {
 }
 
 /** An end that a task is to have. */
-export interface ExpectedEnd {
+export interface ExpectedAttachment {
   readonly owner: EndpointOwner;
   readonly assigned: AddressAssignment;
 }
@@ -110,7 +110,7 @@ export class Attachments implements TaskNetwork {
    *
    * @returns undefined if no task of this node has it
    */
-  ownerAt(networkId: string, address: Ipv4): ExpectedEnd | undefined {
+  ownerAt(networkId: string, address: Ipv4): ExpectedAttachment | undefined {
     const text = formatIpv4(address);
     for (const task of this.#tasks.values()) {
       const assigned = task.attachments.find(

@@ -1,6 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
-import { type EndpointState, hasWeight } from '../tables/endpoint-record.ts';
-import { type EndpointView, isReachable } from '../tables/endpoint-view.ts';
+import { type EndpointState, hasWeight } from '../tables/announcements.ts';
+import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 /**
  * How long a task whose service has no other that takes flows is kept back for one that is starting. As
@@ -17,7 +17,7 @@ export interface LeavingTask {
 /** What {@link Draining} works with. */
 export interface DrainingDeps {
   readonly log: Log;
-  readonly view: Pick<EndpointView, 'ofService'>;
+  readonly view: Pick<EndpointIndex, 'ofService'>;
   /** Tells all nodes whether a task takes flows. */
   readonly announce: (taskId: string, state: EndpointState, reserve: boolean) => void;
   /**

@@ -15,7 +15,7 @@ import {
   type EndpointState,
   endpointKey,
   writeEndpointRecord,
-} from '../tables/endpoint-record.ts';
+} from '../tables/announcements.ts';
 
 /** What {@link EndpointPorts} works with. */
 export interface EndpointPortsDeps {

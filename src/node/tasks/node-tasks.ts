@@ -1,23 +1,23 @@
 import { parseIpv4 } from '../../core/address.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
-import type { ExpectedEndpoint } from '../../docker/cluster.ts';
+import type { ExpectedEndpoint } from '../../docker/driver-deps.ts';
 import { runCommand } from '../../io/process.ts';
 import type {
   ContentAssignment,
   TaskAssignment,
   TaskStatusReport,
 } from '../../manager/protocol/session-protocol.ts';
-import { ContentStore } from '../../runtime/content-store.ts';
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import { ProcessRuntime } from '../../runtime/process-runtime.ts';
+import { SecretStore } from '../../runtime/secret-store.ts';
 import { TaskExecutor } from '../../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
 import { TaskStore } from '../../runtime/task-store.ts';
-import type { KnownAssignments } from '../files/known-assignments.ts';
+import type { AssignmentCache } from '../files/assignment-cache.ts';
 import { readHostResolvConf } from '../names/host-resolver.ts';
 import type { NodeOptions, StepFailed } from '../node-options.ts';
-import { usedContents } from '../session/assignments.ts';
-import type { Tunnels } from '../tables/tunnels.ts';
+import { usedContents } from '../session/assignment-changes.ts';
+import type { UnderlayTransport } from '../tables/underlay.ts';
 import { Attachments, type HostPorts } from './attachments.ts';
 import type { DrainingDeps } from './draining.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
@@ -28,8 +28,8 @@ import { resolverText } from './task-resolver.ts';
 export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly clock: Clock;
   readonly log: Log;
-  readonly known: KnownAssignments;
-  readonly tunnels: Tunnels;
+  readonly known: AssignmentCache;
+  readonly tunnels: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly hostPorts: HostPorts;
   /** Runs tasks as containers; undefined if no engine is to be used. Whose it is closes it. */
@@ -46,7 +46,7 @@ export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
 export class NodeTasks {
   readonly executor: TaskExecutor;
   readonly #deps: NodeTasksDeps;
-  readonly #contents: ContentStore;
+  readonly #contents: SecretStore;
   readonly #flows: TaskFlows;
   readonly #attachments: Attachments;
   readonly #processes: ProcessRuntime;
@@ -57,7 +57,7 @@ export class NodeTasks {
   ) {
     const { clock, log, docker } = deps;
     this.#deps = deps;
-    this.#contents = new ContentStore({ log, run: runCommand }, `${runDir}/contents`);
+    this.#contents = new SecretStore({ log, run: runCommand }, `${runDir}/contents`);
     this.#attachments = this.#makeAttachments();
     this.#flows = this.#makeFlows();
     this.#processes = new ProcessRuntime(

@@ -2,8 +2,8 @@ import { readFile } from 'node:fs/promises';
 import { isInRanges } from '../../core/port-ranges.ts';
 import { parseListeners } from '../../io/linux/listeners.ts';
 import { pause } from '../common/pause.ts';
-import { type EndpointView, isReachable } from '../tables/endpoint-view.ts';
-import { flowTakers } from '../tables/flow-takers.ts';
+import { eligibleBackends } from '../tables/eligible-backends.ts';
+import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 /** Interval of looks at a starting task. The kernel reports no new listeners. */
 const LOOK_MS = 100;
@@ -58,7 +58,7 @@ function missingPorts(
 
 /** Reads from the view what {@link followReadiness} needs to know of a task and of the others of its service. */
 export function announcedOf(
-  view: Pick<EndpointView, 'ofService'>,
+  view: Pick<EndpointIndex, 'ofService'>,
   task: { readonly id: string; readonly serviceId: string },
   ports: readonly number[],
 ): Pick<FollowOptions, 'served' | 'isActive'> {
@@ -70,14 +70,14 @@ export function announcedOf(
 
 /** Lists those of `ports` that tasks of a service serve, except the one that is waited for. */
 export function servedPorts(
-  view: Pick<EndpointView, 'ofService'>,
+  view: Pick<EndpointIndex, 'ofService'>,
   { id, serviceId }: { readonly id: string; readonly serviceId: string },
   ports: readonly number[],
 ): ReadonlySet<number> {
   const others = [...view.ofService(serviceId)].filter(
     ({ by, record }) => record.taskId !== id && isReachable(by),
   );
-  const serving = others.filter(flowTakers(others));
+  const serving = others.filter(eligibleBackends(others));
   return new Set(
     ports.filter((port) =>
       serving.some(({ record }) => !isInRanges(record.closedPorts ?? [], port)),

@@ -3,7 +3,7 @@ import { portRanges } from '../../core/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
-import type { KnownAssignments } from '../files/known-assignments.ts';
+import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Attachments } from './attachments.ts';
 import { Draining, type DrainingDeps } from './draining.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
@@ -14,7 +14,7 @@ import { announcedOf, followReadiness } from './readiness.ts';
 export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly log: Log;
   readonly dataPlane: Pick<DataPlane, 'status'>;
-  readonly known: Pick<KnownAssignments, 'task' | 'service'>;
+  readonly known: Pick<AssignmentCache, 'task' | 'service'>;
   readonly announceState: Attachments['announceState'];
   /** Announces the published TCP ports on which a task does not listen. */
   readonly closePorts: EndpointPorts['closePorts'];

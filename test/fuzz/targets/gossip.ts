@@ -9,8 +9,8 @@ import {
   encodeEndpointPayload,
 } from '../../../src/gossip/endpoint-encoder.ts';
 import { ENDPOINT_MAGIC, type EndpointMessage } from '../../../src/gossip/endpoint-messages.ts';
-import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../../src/gossip/endpoint-tree.ts';
 import { Gossip } from '../../../src/gossip/gossip.ts';
+import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../../src/gossip/hash-tree.ts';
 import { type Member, newMember } from '../../../src/gossip/member.ts';
 import { decodeMessage, encodeMessage, type Message } from '../../../src/gossip/messages.ts';
 import {
@@ -24,14 +24,14 @@ import {
   decodePacket,
   encodePacket,
   PACKET_DECOMPRESSED_BYTES_MAX,
-} from '../../../src/gossip/packet.ts';
+} from '../../../src/gossip/packet-codec.ts';
 import {
   encodePushPull,
   encodeUserStream,
   type StreamMessage,
   StreamReader,
 } from '../../../src/gossip/push-pull.ts';
-import { readEndpointRecord, readVtepRecord } from '../../../src/node/tables/endpoint-record.ts';
+import { readEndpointRecord, readVtepRecord } from '../../../src/node/tables/announcements.ts';
 import { bytesOf, type FuzzTarget, require, textOf } from '../target.ts';
 
 /** Who sends. */

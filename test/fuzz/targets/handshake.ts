@@ -13,7 +13,7 @@ import {
   MESSAGE_COOKIE_REPLY,
   MESSAGE_INITIATION,
   RESPONSE_BYTES,
-} from '../../../src/noise/messages.ts';
+} from '../../../src/noise/handshake-messages.ts';
 import { seededRandom } from '../../support/gossip-sim.ts';
 import { NoiseSim, type SimNode } from '../../support/noise-sim.ts';
 import { type FuzzTarget, require } from '../target.ts';

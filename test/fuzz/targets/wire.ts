@@ -4,7 +4,7 @@ import { compress } from '../../../src/gossip/compression.ts';
 import { encodeEndpointPayload } from '../../../src/gossip/endpoint-encoder.ts';
 import { lzwCompress, lzwDecompress } from '../../../src/gossip/lzw.ts';
 import { encodeMessage } from '../../../src/gossip/messages.ts';
-import { encodePacket } from '../../../src/gossip/packet.ts';
+import { encodePacket } from '../../../src/gossip/packet-codec.ts';
 import { encodePushPull, StreamReader } from '../../../src/gossip/push-pull.ts';
 import { seal } from '../../../src/gossip/sealing.ts';
 import { Wire } from '../../../src/gossip/wire.ts';

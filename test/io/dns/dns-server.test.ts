@@ -11,7 +11,7 @@ import { parseIp } from '../../../src/core/ip.ts';
 import { StreamFrames, streamFrame } from '../../../src/dns/stream-frames.ts';
 import { DnsServer, type DnsServerOptions } from '../../../src/io/dns/dns-server.ts';
 import { HostResolvers } from '../../../src/io/dns/host-resolvers.ts';
-import { collectGarbage } from '../../../src/io/resting-heap.ts';
+import { collectGarbage } from '../../../src/io/idle-gc.ts';
 import { makeRandom } from '../../dataplane/frames.ts';
 import { endpoint, network, query, said, service, sound } from '../../dns/queries.ts';
 import { eventually } from '../../support/cluster.ts';

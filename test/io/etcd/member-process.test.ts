@@ -7,7 +7,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { EtcdError } from '../../../src/io/etcd/etcd-error.ts';
 import { MemberProcess } from '../../../src/io/etcd/member-process.ts';
-import { clearSpaceAlarm } from '../../../src/io/etcd/space-alarm.ts';
+import { clearSpaceAlarm } from '../../../src/io/etcd/nospace-alarm.ts';
 import { killProcess } from '../../../src/io/process.ts';
 import { EtcdStore } from '../../../src/io/store/etcd.ts';
 import { eventually } from '../../support/cluster.ts';

@@ -1,16 +1,16 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import {
-  CaptureRingReader,
-  CaptureRingWriter,
-  makeCaptureRing,
-} from '../../../src/dataplane/capture-ring.ts';
-import {
   CAPTURES_MAX,
   type CaptureFilter,
   CROSSING_PEER_OUT,
   CROSSING_PORT_IN,
-} from '../../../src/dataplane/capture-taps.ts';
+} from '../../../src/dataplane/capture-hooks.ts';
+import {
+  CaptureRingReader,
+  CaptureRingWriter,
+  makeCaptureRing,
+} from '../../../src/dataplane/capture-ring.ts';
 import {
   type CaptureNames,
   type CaptureRequest,

@@ -4,7 +4,7 @@ import { encodeTags } from '../../../src/gossip/member-tags.ts';
 import { digestReports, endpointReports } from '../../../src/node/diagnostics/endpoint-report.ts';
 import { memberReports } from '../../../src/node/diagnostics/member-report.ts';
 import { endpointDigest } from '../../../src/node/tables/endpoint-digest.ts';
-import type { VisibleEntry } from '../../../src/node/tables/endpoint-view.ts';
+import type { VisibleEntry } from '../../../src/node/tables/endpoint-index.ts';
 
 const entryArbitrary = fc.record({
   node: fc.string({ minLength: 1, maxLength: 4 }),

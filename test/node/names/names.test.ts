@@ -5,8 +5,8 @@ import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { SYSTEM_CLOCK, systemSchedule } from '../../../src/io/system.ts';
 import { Names } from '../../../src/node/names/names.ts';
-import { Zones } from '../../../src/node/names/zones.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { TASK } from '../../support/endpoint-value.ts';
 
 const GATEWAY = '127.83.0.1';
@@ -30,7 +30,7 @@ const QUERY_TIMEOUT_MS = 30_000;
 
 /** Makes the names of the node `self`, and announces a task on `node`. */
 function namesWithTaskOn(t: Test, node: string): Names {
-  const view = new EndpointView('self');
+  const view = new EndpointIndex('self');
   const deps = { clock: SYSTEM_CLOCK, log: SILENT_LOG, view, schedule: systemSchedule };
   const names = new Names(deps, {
     stub: { host: GATEWAY, port: 0 },
@@ -57,7 +57,7 @@ async function resolve(names: Names, name: string): Promise<string[]> {
 }
 
 test('a node without endpoints computes its zones for the first query', async (t) => {
-  const definitions = t.capture(Zones.prototype, 'define', Zones.prototype.define);
+  const definitions = t.capture(ZoneBuilder.prototype, 'define', ZoneBuilder.prototype.define);
   const names = namesWithTaskOn(t, 'other');
   t.equal(definitions().length, 0);
   t.same(await resolve(names, 'tasks.web'), [ADDRESS]);

@@ -8,8 +8,8 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../../../src/manager/protocol/session-protocol.ts';
-import { Zones } from '../../../src/node/names/zones.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { GossipModel, type GossipStep, gossipSteps, tellView } from '../gossip-steps.ts';
 import { type SlowSources, slowNodes, slowZones } from '../slow/zones.ts';
 
@@ -98,7 +98,7 @@ class Applied {
   nodes: readonly ZoneNode[] = [];
 
   /** Checks, too, that what is the same is not made anew. @returns how much was told */
-  take({ networks: changed, removed, nodes }: ReturnType<Zones['changes']>): number {
+  take({ networks: changed, removed, nodes }: ReturnType<ZoneBuilder['changes']>): number {
     for (const network of changed) {
       const before = this.networks.get(network.id);
       for (const service of network.services) {
@@ -118,8 +118,8 @@ test('after each change the zones are those of a rebuild, and what is the same s
   const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
   fc.assert(
     fc.property(steps, (taken) => {
-      const view = new EndpointView(SELF);
-      const zones = new Zones(view);
+      const view = new EndpointIndex(SELF);
+      const zones = new ZoneBuilder(view);
       const gossip = new GossipModel();
       let defined: Sources = { networks: [], services: [] };
       const applied = new Applied();
@@ -153,7 +153,7 @@ const blue: NetworkAssignment = {
 };
 
 test('an address that is none changes nothing', (t) => {
-  const zones = new Zones(new EndpointView(SELF));
+  const zones = new ZoneBuilder(new EndpointIndex(SELF));
   zones.define({ networks: [blue], services: [] });
   t.equal(zones.changes().networks.length, 1);
   t.throws(

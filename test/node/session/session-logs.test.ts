@@ -5,7 +5,7 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
 import { ManagerClient, type ManagerTrust } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
-import { authorityOf } from '../../../src/manager/objects/authority.ts';
+import { authorityOf } from '../../../src/manager/objects/cluster-ca.ts';
 import type {
   AssignmentSet,
   JoinRequest,
@@ -14,9 +14,9 @@ import type {
   LogSessionMessage,
   NodeDescription,
 } from '../../../src/manager/protocol/session-protocol.ts';
-import { isLogUnavailable } from '../../../src/manager/spec/errors.ts';
+import { isLogUnavailable } from '../../../src/manager/spec/manager-error.ts';
 import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
-import { Session } from '../../../src/node/session/session.ts';
+import { SessionClient } from '../../../src/node/session/session-client.ts';
 import { RuntimeError } from '../../../src/runtime/task-runtime.ts';
 import { type LabOptions, ManagerLab, serviceSpec } from '../../support/manager-lab.ts';
 import { currentCertificates } from '../../support/tls-manager.ts';
@@ -78,7 +78,7 @@ function joining(hostname: string): Omit<JoinRequest, 'token' | 'certificateRequ
 /** A node's session with its logs, but nothing that runs. */
 interface TestNode {
   readonly identity: Member;
-  readonly session: Session;
+  readonly session: SessionClient;
   readonly removed: Promise<void>;
   /** What it has by way of logs. */
   readonly logs: Map<string, (options: Parameters<ReadTaskLog>[1]) => AsyncIterable<LogRecord>>;
@@ -162,7 +162,7 @@ class Cluster {
     const logs: TestNode['logs'] = new Map();
     const assigned = Promise.withResolvers<AssignmentSet>();
     const removed = Promise.withResolvers<void>();
-    const session = new Session(
+    const session = new SessionClient(
       {
         trust: () => identity,
         description: () => description(hostname),

@@ -4,7 +4,7 @@ import {
   readVtepRecord,
   VTEP_KEY,
   type VtepRecord,
-} from '../../../src/node/tables/endpoint-record.ts';
+} from '../../../src/node/tables/announcements.ts';
 import type { PlacedEndpoint } from './tables.ts';
 
 /** One entry of the gossip tables as it is visible now. */

@@ -10,8 +10,8 @@ import {
   type EndpointRecord,
   endpointKey,
   type VtepRecord,
-} from '../../../src/node/tables/endpoint-record.ts';
-import type { MeshService } from '../../../src/routing-mesh/services.ts';
+} from '../../../src/node/tables/announcements.ts';
+import type { MeshService } from '../../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../../src/routing-mesh/verdict.ts';
 import { toVni } from '../../../src/vxlan/vni.ts';
 

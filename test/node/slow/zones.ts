@@ -11,8 +11,8 @@ import {
   readEndpointRecord,
   readVtepRecord,
   VTEP_KEY,
-} from '../../../src/node/tables/endpoint-record.ts';
-import type { VisibleEntry } from '../../../src/node/tables/endpoint-view.ts';
+} from '../../../src/node/tables/announcements.ts';
+import type { VisibleEntry } from '../../../src/node/tables/endpoint-index.ts';
 
 /** All that names follow from. */
 export interface SlowSources {

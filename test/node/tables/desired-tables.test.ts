@@ -7,15 +7,15 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../../../src/manager/protocol/session-protocol.ts';
-import { DesiredTables, type PlaceVteps } from '../../../src/node/tables/desired-tables.ts';
 import {
   type EndpointState,
   VTEP_KEY,
   type VtepRecord,
   writeEndpointRecord,
   writeVtepRecord,
-} from '../../../src/node/tables/endpoint-record.ts';
-import { EndpointView, type PlacedEndpoint } from '../../../src/node/tables/endpoint-view.ts';
+} from '../../../src/node/tables/announcements.ts';
+import { DesiredTables, type PlaceVteps } from '../../../src/node/tables/desired-tables.ts';
+import { EndpointIndex, type PlacedEndpoint } from '../../../src/node/tables/endpoint-index.ts';
 import type { TaskPort } from '../../../src/node/tables/task-ports.ts';
 
 const INGRESS: NetworkAssignment = {
@@ -98,7 +98,7 @@ function sources(changes: Partial<TableSources>): TableSources {
 
 /** Tables that are told of one set of sources after the other. */
 class Told {
-  readonly #view = new EndpointView('self');
+  readonly #view = new EndpointIndex('self');
   readonly #tables = new DesiredTables(this.#view, (vteps) => this.#place(vteps));
   #slots: ReadonlyMap<unknown, number> = new Map();
 

@@ -8,8 +8,8 @@ import type { Json } from '../../../src/core/store.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import type { GossipEvent } from '../../../src/gossip/effects.ts';
 import { DesiredTables } from '../../../src/node/tables/desired-tables.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
-import { RememberedEndpoints } from '../../../src/node/tables/remembered-endpoints.ts';
+import { EndpointCache } from '../../../src/node/tables/endpoint-cache.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { TableSync } from '../../../src/node/tables/table-sync.ts';
 import { TASK } from '../../support/endpoint-value.ts';
 import { GossipSim } from '../../support/gossip-sim.ts';
@@ -105,11 +105,11 @@ function expected(sim: GossipSim): string[] {
 
 test('the data plane goes by what gossip shows, however nodes die and return', async (t) => {
   const plane = new Plane();
-  const view = new EndpointView(SELF);
+  const view = new EndpointIndex(SELF);
   const desired = new DesiredTables(view, (vteps) => vteps.map((vtep) => ({ ...vtep, slot: 0 })));
   const sync = new TableSync(plane, SILENT_LOG, () => desired.changes());
   const file = join(t.testdir(), 'endpoints.jsonl');
-  const remembered = new RememberedEndpoints(view, SELF, file, () => {});
+  const remembered = new EndpointCache(view, SELF, file, () => {});
   t.teardown(() => remembered.close());
   const returned: string[] = [];
   const hear = (event: GossipEvent): void => {

@@ -6,7 +6,7 @@ import type { Json } from '../../../src/core/store.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import type { ServiceAssignment } from '../../../src/manager/protocol/session-protocol.ts';
 import { DesiredTables } from '../../../src/node/tables/desired-tables.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import type { TableSources } from '../../../src/node/tables/table-definitions.ts';
 import { GossipModel, type GossipStep, gossipSteps, tellView } from '../gossip-steps.ts';
 import { placedEndpoints, vtepRecords } from '../slow/gossip-view.ts';
@@ -129,7 +129,7 @@ test('after each change the tables are those of a rebuild, and the commands thos
   const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
   fc.assert(
     fc.property(steps, (taken) => {
-      const view = new EndpointView(SELF);
+      const view = new EndpointIndex(SELF);
       const tables = new DesiredTables(view, (vteps) => placed(vteps));
       const gossip = new GossipModel();
       let defined: Definition = { networks: [], services: [] };

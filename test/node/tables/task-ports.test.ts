@@ -10,9 +10,9 @@ import type {
 } from '../../../src/manager/protocol/session-protocol.ts';
 import {
   HOST_PORT_SUBNET,
-  hostPortAddress,
-  hostPortAddress6,
-} from '../../../src/node/tables/host-port-address.ts';
+  taskPortAddress,
+  taskPortAddress6,
+} from '../../../src/node/tables/task-port-address.ts';
 import { TaskPorts } from '../../../src/node/tables/task-ports.ts';
 
 const TASK: TaskAssignment = {
@@ -124,8 +124,8 @@ test('each port has addresses of its own', (t) => {
   fc.assert(
     fc.property(name, name, (a, b) => {
       const isSame = a.protocol === b.protocol && a.publishedPort === b.publishedPort;
-      const [one, other] = [hostPortAddress(a), hostPortAddress(b)];
-      const [one6, other6] = [hostPortAddress6(a, subnet6), hostPortAddress6(b, subnet6)];
+      const [one, other] = [taskPortAddress(a), taskPortAddress(b)];
+      const [one6, other6] = [taskPortAddress6(a, subnet6), taskPortAddress6(b, subnet6)];
       if (one6 === undefined) return false;
       return (
         (one === other) === isSame &&
@@ -136,8 +136,8 @@ test('each port has addresses of its own', (t) => {
     }),
   );
   const web = { protocol: 'tcp', publishedPort: 8080 } as const;
-  t.equal(formatIp(hostPortAddress(web)), '240.86.31.144');
-  t.equal(hostPortAddress6(web, subnet6), 'fd12:3456:789a:1:ffff::1f90');
-  t.equal(hostPortAddress6(web, 'fd12:3456::/96'), undefined, 'no room for it');
+  t.equal(formatIp(taskPortAddress(web)), '240.86.31.144');
+  t.equal(taskPortAddress6(web, subnet6), 'fd12:3456:789a:1:ffff::1f90');
+  t.equal(taskPortAddress6(web, 'fd12:3456::/96'), undefined, 'no room for it');
   t.end();
 });

@@ -8,8 +8,8 @@ import {
   VTEP_KEY,
   writeEndpointRecord,
   writeVtepRecord,
-} from '../../../src/node/tables/endpoint-record.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+} from '../../../src/node/tables/announcements.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { meshService } from '../../../src/node/tables/mesh-services.ts';
 import { Draining } from '../../../src/node/tasks/draining.ts';
 import { toVni } from '../../../src/vxlan/vni.ts';
@@ -36,7 +36,7 @@ const VIP = {
 
 /** Nodes with a task each, named alike, whose announcements travel as `scheduler` says. */
 class World {
-  readonly views = new Map<string, EndpointView>();
+  readonly views = new Map<string, EndpointIndex>();
   readonly draining = new Map<string, Draining>();
   readonly stopped = new Set<string>();
   /** What went wrong. */
@@ -49,7 +49,7 @@ class World {
   constructor(names: readonly string[], scheduler: fc.Scheduler) {
     this.#scheduler = scheduler;
     for (const name of names) {
-      const view = new EndpointView(name);
+      const view = new EndpointIndex(name);
       this.views.set(name, view);
       for (const [index, node] of names.entries()) {
         const vtep = { address: parseIpv4(`192.0.2.${index + 1}`), port: 4789 };

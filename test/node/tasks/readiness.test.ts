@@ -7,8 +7,8 @@ import {
   type EndpointRecord,
   endpointKey,
   writeEndpointRecord,
-} from '../../../src/node/tables/endpoint-record.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+} from '../../../src/node/tables/announcements.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import {
   followReadiness,
   isReady,
@@ -157,7 +157,7 @@ test('isReady() waits for what others serve, and not without end', (t) => {
 });
 
 test('servedPorts() are those on which a task listens that takes flows', (t) => {
-  const view = new EndpointView('self');
+  const view = new EndpointIndex('self');
   const announce = (taskId: string, changes: Partial<EndpointRecord>) => {
     const address = parseIpv4(`10.0.1.${taskId}`);
     const record: EndpointRecord = {

@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
 import type { TaskAssignment } from '../../../src/manager/protocol/session-protocol.ts';
-import { EndpointView } from '../../../src/node/tables/endpoint-view.ts';
+import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
 import { shellTask } from '../../runtime/fixtures.ts';
 
@@ -14,7 +14,7 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
   const service = { id: task.serviceId, name: task.serviceName, vips: [], ports: [] };
   const flows = new TaskFlows({
     log: SILENT_LOG,
-    view: new EndpointView('self'),
+    view: new EndpointIndex('self'),
     known: { task: () => task, service: () => (hasService ? service : undefined) },
     dataPlane: { status: async () => ({}) as DataPlaneStatus },
     announceState: (_, state) => void steps.push(state),

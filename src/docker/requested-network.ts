@@ -1,0 +1,39 @@
+import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
+import { isSame } from './cidr-text.ts';
+import type { RequestedNetwork } from './driver-records.ts';
+
+/**
+ * Why a network of the cluster is not what a network of the engine asks for; undefined if it is. What the
+ * engine's network leaves open may be anything.
+ */
+export function conflictOf(
+  asked: RequestedNetwork,
+  network: NetworkAssignment,
+): string | undefined {
+  const pairs: readonly (readonly [string, string | undefined, string | undefined])[] = [
+    ['subnet', asked.subnet, network.subnet],
+    ['gateway', asked.gateway, network.gateway],
+    ['IPv6 subnet', asked.subnet6, network.subnet6],
+    ['IPv6 gateway', asked.gateway6, network.gateway6],
+  ];
+  for (const [what, wanted, has] of pairs) {
+    if (wanted === undefined || (has !== undefined && isSame(wanted, has))) continue;
+    const given = has === undefined ? `no ${what}` : `the ${what} ${has}`;
+    return `network ${network.name} of the cluster has ${given}, and not ${wanted}: leave it out, or give the same`;
+  }
+  if (asked.ipv6 && network.subnet6 === undefined) {
+    return `network ${network.name} of the cluster has no IPv6: leave --ipv6 out, or make another one`;
+  }
+  if (asked.internal && network.internal !== true) {
+    return `network ${network.name} of the cluster is not internal: leave --internal out, or make another one`;
+  }
+  if (asked.options.encrypted !== undefined && network.encrypted !== true) {
+    return `network ${network.name} of the cluster is not encrypted: leave the option out, or make another one`;
+  }
+  return undefined;
+}
+
+/** What a manager is asked, to make the network if there is none. */
+export function networkRequest(name: string, asked: RequestedNetwork): NetworkRequest {
+  return { name, create: { ...asked, labels: {} } };
+}

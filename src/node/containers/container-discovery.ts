@@ -1,0 +1,263 @@
+import { parseIpv4 } from '../../core/address.ts';
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { parseIp, parseIpv6 } from '../../core/ip.ts';
+import { portRanges } from '../../core/port-ranges.ts';
+import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
+import type { SeenContainer } from '../../docker/label-placement.ts';
+import {
+  clearContainer,
+  type NameRedirect,
+  redirectNames,
+  setUpContainer,
+} from '../../io/linux/container-rules.ts';
+import { IpCommand } from '../../io/linux/ip-command.ts';
+import { canHaveIpv6, configureInterface, type InterfaceConfig } from '../../io/linux/netns.ts';
+import { SavedValue } from '../../io/saved-value.ts';
+import { systemSchedule } from '../../io/system.ts';
+import type {
+  DiscoveredContainer,
+  LabelRefusal,
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../manager/protocol/session-protocol.ts';
+import type { HostEngine } from '../common/host-engine.ts';
+import { type AddressLeases, LABELLED } from '../session/address-leases.ts';
+import type { EndpointIndex } from '../tables/endpoint-index.ts';
+import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
+import { announcedOf, followReadiness } from '../tasks/readiness.ts';
+import type { ContainerNetworks } from './container-networks.ts';
+import type { ContainerResolvers } from './container-resolvers.ts';
+import {
+  DiscoveredEndpoints,
+  type DiscoveredRecord,
+  type DiscoveredStatus,
+} from './discovered-endpoints.ts';
+import {
+  type AddedInterface,
+  DiscoveredInterfaces,
+  type InsideOfContainers,
+  LABEL_DEVICE,
+  type LabelLease,
+  type WantedInterface,
+} from './discovered-interfaces.ts';
+
+/** What {@link ContainerDiscovery} works with. */
+export interface ContainerDiscoveryDeps {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly engine: HostEngine;
+  readonly ports: EndpointPorts;
+  readonly view: Pick<EndpointIndex, 'ofService'>;
+  /** The engine's networks that stand for the cluster's. */
+  readonly networks: Pick<
+    ContainerNetworks,
+    'clusterNetworkOf' | 'enginePath' | 'leases' | 'resolvers'
+  >;
+  /** What the managers said last. */
+  readonly assigned: () => {
+    readonly networks: readonly NetworkAssignment[];
+    readonly services: readonly ServiceAssignment[];
+  };
+  readonly mtuBytes: (network: NetworkAssignment) => number;
+  /** Told that the manager is to hear of other containers. */
+  readonly reported: () => void;
+  readonly signal: AbortSignal;
+}
+
+/** Containers of this host's engine as parts of the services that their labels name: wires what follows and what makes. */
+export class ContainerDiscovery {
+  readonly #deps: ContainerDiscoveryDeps;
+  readonly #file: SavedValue<readonly DiscoveredRecord[]>;
+  readonly #containers: DiscoveredContainers;
+  readonly #endpoints: DiscoveredEndpoints;
+  #records: readonly DiscoveredRecord[] = [];
+  #unfollow = async (): Promise<void> => {};
+
+  /** @param runDir - What is kept there is of no use after a boot. */
+  constructor(deps: ContainerDiscoveryDeps, runDir: string) {
+    const { clock, log, engine, ports } = deps;
+    this.#deps = deps;
+    this.#file = new SavedValue(`${runDir}/labelled-containers.json`, () => this.#records);
+    this.#containers = new DiscoveredContainers({
+      ...{ client: engine.client, clock, log, schedule: systemSchedule },
+      changed: () => this.changed(),
+    });
+    const network = (id: string) => deps.assigned().networks.find((one) => one.id === id);
+    const { networks, mtuBytes } = deps;
+    this.#endpoints = new DiscoveredEndpoints({
+      ...{ log, ports },
+      containers: () => this.#containers.all,
+      surroundings: () => ({
+        ...deps.assigned(),
+        clusterNetworkOf: (id) => networks.clusterNetworkOf(id),
+      }),
+      interfaces: new DiscoveredInterfaces({
+        ...{ log, ports, network, mtuBytes },
+        lease: (wanted) => this.#lease(wanted, network(wanted.networkId)),
+        giveBack: (networkId, address) => networks.leases.giveBack(networkId, address),
+        enginePath: (path) => networks.enginePath(path),
+        inside: insideOf(networks.resolvers),
+      }),
+      listening: (...those) => this.#listening(...those),
+      save: (records) => this.#save(records),
+      reported: deps.reported,
+    });
+  }
+
+  /** Takes over what an earlier agent has made. Services and networks must be known. */
+  async restore(): Promise<void> {
+    // Written by this agent's kind alone, whole, since the last boot.
+    const saved = await this.#file.read().catch(() => undefined);
+    this.#records = (saved ?? []) as readonly DiscoveredRecord[];
+    await this.#endpoints.restore(this.#records);
+    await this.#leases.keepOnly((...at) => this.#endpoints.isUsed(...at), LABELLED);
+  }
+
+  /** Follows the engine from now on. */
+  start(): void {
+    const containers = this.#containers;
+    this.#unfollow = this.#deps.engine.watcher.follow({
+      connected: () => containers.connected(),
+      event: (event) => containers.event(event),
+    });
+  }
+
+  /** The managers have said something else, or the engine's networks have changed. */
+  changed(): void {
+    this.#endpoints.changed();
+  }
+
+  /** What the manager does not do of what labels ask for. */
+  refused(refusals: readonly LabelRefusal[]): void {
+    this.#endpoints.refused(refusals);
+  }
+
+  /** What the manager is told of; undefined while it is not known. */
+  get reports(): readonly DiscoveredContainer[] | undefined {
+    return this.#endpoints.reports;
+  }
+
+  /** All of them, for operators. */
+  get status(): readonly DiscoveredStatus[] {
+    return this.#endpoints.status;
+  }
+
+  /** Lets go: what was made stays, for the next agent. */
+  async close(): Promise<void> {
+    this.#endpoints.close();
+    this.#containers.close();
+    await this.#unfollow();
+    await this.#file.save().catch(() => undefined); // what is being written is written
+  }
+
+  /** Takes all interfaces away: this host is in no cluster any more. */
+  async remove(): Promise<void> {
+    this.#containers.close();
+    await this.#unfollow();
+    await this.#endpoints.removeAll();
+    await this.#file.remove();
+  }
+
+  get #leases(): AddressLeases {
+    return this.#deps.networks.leases;
+  }
+
+  async #lease(
+    { name, service }: WantedInterface,
+    network: NetworkAssignment | undefined,
+  ): Promise<LabelLease> {
+    if (network === undefined) throw new Error('Cannot lease an address: the network is gone');
+    const lease = await this.#leases.take(network, {}, { purpose: LABELLED, service });
+    this.#leases.name(network.id, lease.address, name);
+    return lease;
+  }
+
+  /** Resolves at the first flow; the container's ports are followed until it listens on all of them. */
+  async #listening(
+    { container }: SeenContainer,
+    serviceId: string,
+    targets: readonly number[],
+  ): Promise<void> {
+    const { networks, log, signal, ports, view } = this.#deps;
+    const { id } = container;
+    const { promise: ready, resolve } = Promise.withResolvers<void>();
+    const follow = async () =>
+      await followReadiness(networks.enginePath(`/proc/${container.pid}`), {
+        ports: targets,
+        ...announcedOf(view, { id, serviceId }, targets),
+        report: ({ isReady, closed }) => {
+          ports.closePorts(id, portRanges(closed));
+          if (isReady) resolve();
+        },
+        signal,
+      });
+    follow()
+      .catch((error: unknown) => {
+        log.debug({ container: container.name, error: String(error) }, 'engine is out of reach');
+      })
+      .finally(resolve);
+    await ready;
+  }
+
+  async #save(records: readonly DiscoveredRecord[]): Promise<void> {
+    this.#records = records;
+    try {
+      await this.#file.save();
+    } catch (error) {
+      this.#deps.log.error({ error: String(error) }, 'labelled containers cannot be kept');
+    }
+  }
+}
+
+function insideOf(resolvers: ContainerResolvers): InsideOfContainers {
+  const ip = new IpCommand();
+  /** Finds the queries that are redirected to the gateway; undefined if names are asked elsewhere. */
+  const queriesOf = (made: AddedInterface): NameRedirect['queries'] | undefined => {
+    const { asksNames, hasEngineResolver = false } = made;
+    const upstreams = asksNames === undefined ? undefined : resolvers.upstreams();
+    if (asksNames === undefined || upstreams === undefined) return undefined;
+    if (asksNames.length > 0) return asksNames.map(parseIp);
+    return hasEngineResolver && upstreams.isHostAsked ? 'container' : upstreams.servers;
+  };
+  const addResolver = (made: AddedInterface): void => {
+    const { id: containerId, sandboxKey, address } = made;
+    const isAsked = queriesOf(made) === 'container';
+    resolvers.set(parseIpv4(address), isAsked ? { containerId, sandboxKey } : undefined);
+  };
+  return {
+    canHaveIpv6,
+    addResolver,
+    removeResolver: ({ address }) => resolvers.set(parseIpv4(address), undefined),
+    setUp: async (netnsPath, config, { network, made }) => {
+      await configureInterface(netnsPath, config);
+      const ends = endsOf(config, network);
+      const { name, hasManyQueues = false } = config;
+      await setUpContainer(netnsPath, { name, hasManyQueues, ...ends });
+      addResolver(made);
+      const queries = queriesOf(made);
+      if (queries !== undefined) await redirectNames(netnsPath, { queries, device: name, ...ends });
+    },
+    remove: async (netnsPath, made) => {
+      await ip.batch(netnsPath, [`link delete ${LABEL_DEVICE}`]);
+      await clearContainer(netnsPath, addressesOf(made));
+      if (made.asksNames !== undefined) await redirectNames(netnsPath, undefined);
+    },
+  };
+}
+
+function addressesOf({ address, address6 }: AddedInterface) {
+  return {
+    address: parseIpv4(address),
+    ...(address6 === undefined ? {} : { address6: parseIpv6(address6) }),
+  };
+}
+
+function endsOf({ address, ipv6 }: InterfaceConfig, { gateway, gateway6 }: NetworkAssignment) {
+  return {
+    address,
+    gateway: parseIpv4(gateway),
+    ...(ipv6 === undefined || gateway6 === undefined
+      ? {}
+      : { address6: ipv6.address, gateway6: parseIpv6(gateway6) }),
+  };
+}

@@ -1,0 +1,191 @@
+import { constants } from 'node:os';
+import { setImmediate } from 'node:timers/promises';
+import fc from 'fast-check';
+import { test } from 'tap';
+import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { DiscoveredContainers, LEAVING_MS } from '../../src/docker/discovered-containers.ts';
+import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
+import { engineContainer } from '../support/engine-container.ts';
+import { FakeTime } from '../support/manager-lab.ts';
+
+const LABELS = { 'weft.service': 'web' };
+const { SIGTERM, SIGHUP, SIGWINCH } = constants.signals;
+
+/** An engine that only exists in memory, and who follows it. */
+class World {
+  readonly time = new FakeTime();
+  /** What the engine has. */
+  readonly containers = new Map<string, EngineContainer>();
+  changes = 0;
+  readonly followed = new DiscoveredContainers({
+    client: {
+      containers: async () => [...this.containers.values()].filter(({ isRunning }) => isRunning),
+      container: async (id) => this.containers.get(id),
+    },
+    clock: this.time,
+    log: SILENT_LOG,
+    schedule: this.time.schedule,
+    changed: () => {
+      this.changes += 1;
+    },
+  });
+
+  /** Changes a container as the engine does: first it is so, then it is told. */
+  async tell(action: string, container: EngineContainer, more: object = {}): Promise<void> {
+    if (action === 'destroy') this.containers.delete(container.id);
+    else this.containers.set(container.id, container);
+    const { id, labels } = container;
+    this.followed.event({ type: 'container', action, id, attributes: { ...labels, ...more } });
+    await setImmediate(); // it has been looked at
+  }
+
+  /** `id pid leaving?` of each that runs. */
+  get seen(): string[] {
+    return (this.followed.all ?? [])
+      .filter(({ container }) => container.isRunning)
+      .map(({ container: { id, pid }, isLeaving }) => `${id} ${pid}${isLeaving ? ' leaves' : ''}`)
+      .sort();
+  }
+}
+
+test('those that run are found, and followed from then on', async (t) => {
+  const world = new World();
+  world.containers.set('old', engineContainer({ id: 'old', labels: LABELS }));
+  world.containers.set('plain', engineContainer({ id: 'plain' }));
+  t.equal(world.followed.all, undefined, 'nobody knows yet');
+  await world.followed.connected();
+  t.same(world.seen, ['old 7']);
+  await world.tell('start', engineContainer({ id: 'new', labels: LABELS, pid: 8 }));
+  await world.tell('start', engineContainer({ id: 'other', pid: 9 }));
+  t.same(world.seen, ['new 8', 'old 7'], 'and no others');
+  await world.tell('die', engineContainer({ id: 'old', labels: LABELS, isRunning: false, pid: 0 }));
+  t.same(world.seen, ['new 8']);
+  const sick = engineContainer({ id: 'new', labels: LABELS, pid: 8, health: 'unhealthy' });
+  await world.tell('health_status: unhealthy', sick);
+  t.equal(world.followed.all?.[0]?.container.health, 'unhealthy');
+  await world.tell('rename', { ...sick, name: 'renamed' });
+  t.equal(world.followed.all?.[0]?.container.name, 'renamed');
+});
+
+test('a signal that ends a container takes flows from it at once', async (t) => {
+  const world = new World();
+  const one = engineContainer({ id: 'one', labels: LABELS });
+  const web = engineContainer({ id: 'web', labels: LABELS, stopSignal: SIGWINCH });
+  world.containers.set('one', one);
+  world.containers.set('web', web);
+  await world.followed.connected();
+  await world.tell('kill', one, { signal: String(SIGHUP) });
+  await world.tell('kill', one, { signal: String(SIGWINCH) });
+  t.same(world.seen, ['one 7', 'web 7'], 'programs that read their settings anew go on');
+  const { changes } = world;
+  await world.tell('kill', one, { signal: String(SIGTERM) });
+  await world.tell('kill', web, { signal: String(SIGWINCH) });
+  t.same(world.seen, ['one 7 leaves', 'web 7 leaves'], 'also by the signal of its own');
+  t.equal(world.changes, changes + 2);
+  await world.tell('start', { ...one, pid: 9 });
+  t.same(world.seen, ['one 9', 'web 7 leaves'], 'what is started anew takes them again');
+  await world.time.advance(LEAVING_MS);
+  t.same(world.seen, ['one 9', 'web 7'], 'and who does not heed the signal');
+  world.followed.close();
+});
+
+test('networks that a container is connected to are looked at', async (t) => {
+  const world = new World();
+  world.containers.set('one', engineContainer({ id: 'one', labels: LABELS }));
+  await world.followed.connected();
+  world.containers.set('one', engineContainer({ id: 'one', labels: LABELS, endpoints: [] }));
+  for (const container of ['another', 'one']) {
+    const attributes = { container };
+    world.followed.event({ type: 'network', action: 'disconnect', id: 'n', attributes });
+    await setImmediate();
+  }
+  t.same(world.followed.all?.[0]?.container.endpoints, []);
+});
+
+const steps = fc.array(
+  fc.record({
+    id: fc.constantFrom('a', 'b', 'c'),
+    what: fc.constantFrom('start', 'stop', 'kill', 'pause', 'unpause', 'remove', 'blind'),
+  }),
+  { maxLength: 30 },
+);
+
+test('whatever happens, also while nobody follows, it is known what runs', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(steps, async (all) => {
+      const world = new World();
+      await world.followed.connected();
+      let pid = 10;
+      let isBlind = false;
+      for (const { id, what } of all) {
+        const now =
+          world.containers.get(id) ??
+          engineContainer({ id, labels: LABELS, pid: 0, isRunning: false });
+        const tell = async (action: string, container: EngineContainer, more = {}) => {
+          if (!isBlind) await world.tell(action, container, more);
+          else if (action === 'destroy') world.containers.delete(id);
+          else world.containers.set(id, container);
+        };
+        const ended = { ...now, isRunning: false, isPaused: false, pid: 0 };
+        if (what === 'blind') {
+          if (isBlind) await world.followed.connected();
+          isBlind = !isBlind;
+        } else if (what === 'start' && !now.isRunning) {
+          pid += 1;
+          await tell('start', { ...now, isRunning: true, pid });
+        } else if (what === 'stop' && now.isRunning) {
+          await tell('kill', now, { signal: String(SIGTERM) });
+          await tell('die', ended);
+        } else if (what === 'kill' && now.isRunning) {
+          await tell('kill', now, { signal: String(SIGTERM) });
+        } else if ((what === 'pause' || what === 'unpause') && now.isRunning) {
+          await tell(what, { ...now, isPaused: what === 'pause' });
+        } else if (what === 'remove' && world.containers.has(id)) {
+          if (now.isRunning) await tell('die', ended);
+          await tell('destroy', ended);
+        }
+      }
+      if (isBlind) await world.followed.connected();
+      const truth = [...world.containers.values()]
+        .filter(({ isRunning }) => isRunning)
+        .map((container) => JSON.stringify(container))
+        .sort();
+      const seen = (world.followed.all ?? [])
+        .map(({ container }) => JSON.stringify(container))
+        .sort();
+      t.same(seen, truth);
+      await world.time.advance(LEAVING_MS);
+      t.notOk(world.followed.all?.some(({ isLeaving }) => isLeaving));
+    }),
+  );
+});
+
+test('the end of a container does not wait for a look at another one, and outlives its own', async (t) => {
+  const waiting = new Map<string, (container: EngineContainer | undefined) => void>();
+  const running = (id: string) => engineContainer({ id, labels: LABELS });
+  const followed = new DiscoveredContainers({
+    client: {
+      containers: async () => [running('a'), running('b')],
+      container: async (id) => {
+        if (followed.all === undefined) return running(id);
+        return await new Promise((resolve) => waiting.set(id, resolve));
+      },
+    },
+    clock: new FakeTime(),
+    log: SILENT_LOG,
+    schedule: new FakeTime().schedule,
+    changed: () => {},
+  });
+  const ids = () => followed.all?.map(({ container }) => container.id);
+  const tell = (action: string, id: string) =>
+    followed.event({ type: 'container', action, id, attributes: LABELS });
+  await followed.connected();
+  tell('rename', 'a'); // the engine does not answer
+  tell('rename', 'b');
+  tell('die', 'b');
+  t.same(ids(), ['a']);
+  waiting.get('b')?.(running('b'));
+  waiting.get('a')?.(running('a'));
+  await setImmediate();
+  t.same(ids(), ['a'], 'what was seen before the end is of no use');
+});

@@ -1,0 +1,340 @@
+import { type Test, test } from 'tap';
+import { authorityOf } from '../../src/manager/objects/cluster-ca.ts';
+import { digestOfToken } from '../../src/manager/objects/join-tokens.ts';
+import { API_PREFIX, PEER_HEADER } from '../../src/manager/session/session-api.ts';
+import type { Peer } from '../../src/pki/peer.ts';
+import { FAKE_CERTIFICATES, fakeChain, fakeRoot } from '../support/fake-certificates.ts';
+import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
+import { type Answer, type LabOptions, ManagerLab } from '../support/manager-lab.ts';
+
+const HOUR_MS = 3_600_000;
+const STRANGER: Peer = { kind: 'none' };
+
+async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> {
+  const lab = await ManagerLab.start({ isStateShared: true, ...options });
+  t.teardown(() => lab.stop());
+  return lab;
+}
+
+/** Asks the managers' address as `peer`. @returns status and text */
+async function ask(
+  lab: ManagerLab,
+  peer: Peer,
+  [method, path]: readonly [method: string, path: string],
+  headers: Readonly<Record<string, string>> = {},
+): Promise<readonly [status: number, text: string]> {
+  const { sessionApi } = lab.manager;
+  const response = await sessionApi.request(path, { method, headers }, { peer });
+  if (path.endsWith('/session') && response.status === 200) {
+    await response.body?.cancel();
+    return [200, ''];
+  }
+  return [response.status, await response.text()];
+}
+
+/** Changes what the cluster's spec says of certificates, as the docker CLI does. */
+async function updateCa(lab: ManagerLab, config: object, query = ''): Promise<Answer> {
+  const { Spec, Version } = (await lab.get('/swarm')).body;
+  const spec = { ...Spec, CAConfig: { ...Spec.CAConfig, ...config } };
+  return await lab.post(`/swarm/update?version=${Version.Index}${query}`, spec);
+}
+
+async function setRole(lab: ManagerLab, node: FakeAgent, Role: string): Promise<Answer> {
+  const { Spec, Version } = (await lab.get(`/nodes/${node.id}`)).body;
+  const answer = await lab.post(`/nodes/${node.id}/update?version=${Version.Index}`, {
+    ...Spec,
+    Role,
+  });
+  await lab.time.advance(1_000);
+  return answer;
+}
+
+test('a request to join lets one node in, whoever repeats it', async (t) => {
+  const lab = await startLab(t);
+  const request = { token: lab.manager.joinTokens().worker, certificateRequest: 'request stolen' };
+  const first = await joinRequest(lab, { ...request, hostname: 'alpha' });
+  t.equal(first.status, 200);
+  const repeated = {
+    status: 401,
+    body: { message: /^this request to join has been made before: its key is that of node alpha$/ },
+  };
+  t.match(await joinRequest(lab, request), repeated);
+  const { clusterId, nodeId, role } = first.body;
+  const peer: Peer = { kind: 'node', identity: { clusterId, nodeId, role } };
+  t.same(await ask(lab, peer, ['POST', '/weft/v1/leave']), [204, '']);
+  t.match(await joinRequest(lab, request), repeated, 'also when that node has left');
+  t.equal((await lab.get('/nodes')).body.length, 1);
+  const malformed = await joinRequest(lab, { ...request, certificateRequest: 'nonsense' });
+  t.equal(malformed.status, 400);
+  t.match(malformed.body.message, /^Invalid certificateRequest: malformed certificate request$/);
+});
+
+test('a certificate says who its node is, for as long as the cluster wishes', async (t) => {
+  const lab = await startLab(t);
+  const agent = await FakeAgent.join(lab, 'alpha');
+  const { clusterId, nodeId } = agent.identity;
+  const [own, ...others] = fakeChain(agent.identity.certificate);
+  const { root } = authorityOf(lab.manager.state);
+  const nowMs = lab.time.epochMs();
+  t.match(own, {
+    subject: `${clusterId}/worker/${nodeId}`,
+    issuer: root.publicKey,
+    notBeforeMs: nowMs - 48 * HOUR_MS,
+    notAfterMs: nowMs + 90 * 24 * HOUR_MS,
+  });
+  t.same(others, []);
+  t.equal(agent.identity.trust, root.certificate);
+
+  t.equal((await updateCa(lab, { NodeCertExpiry: 3600e9 })).status, 200);
+  await lab.time.advance(60_000);
+  const renewed = await agent.renew();
+  const [next] = fakeChain(renewed.certificate);
+  t.match(next, {
+    subject: `${clusterId}/worker/${nodeId}`,
+    notAfterMs: lab.time.epochMs() + HOUR_MS,
+  });
+  t.not(next?.publicKey, own?.publicKey, 'its key is another one');
+  t.match((await lab.get('/nodes/alpha')).body.Description.TLSInfo, {
+    TrustRoot: root.certificate,
+    CertIssuerPublicKey: root.publicKey,
+  });
+  const request = { certificateRequest: '' };
+  t.equal((await agent.request('POST', '/weft/v1/certificate', request)).status, 400);
+});
+
+test('a node whose certificate has expired joins again, and stays the node that it is', async (t) => {
+  const lab = await startLab(t);
+  const agent = await FakeAgent.join(lab, 'alpha', 'manager');
+  const { clusterId, nodeId } = agent.identity;
+  const identity = { clusterId, nodeId, role: 'manager' } as const;
+  const expired: Peer = { kind: 'refused', reason: 'the certificate has expired', identity };
+  t.match(
+    await ask(lab, expired, ['GET', '/weft/v1/session']),
+    [403, /the certificate has expired/],
+    'and not 401, by which a node gives up its tasks',
+  );
+  const { worker } = lab.manager.joinTokens();
+  t.equal((await joinRequest(lab, { token: 'SWMTKN-1-x' }, expired)).status, 401, 'not by itself');
+  const again = await joinRequest(lab, { token: worker, hostname: 'alpha' }, expired);
+  t.match(again, { status: 200, body: { nodeId, role: 'manager' } }, 'whatever the token is for');
+  t.equal(fakeChain(again.body.certificate)[0]?.subject, `${clusterId}/manager/${nodeId}`);
+  t.equal((await lab.get('/nodes')).body.length, 1);
+
+  const elsewhere: Peer = { ...expired, identity: { ...identity, clusterId: 'another' } };
+  t.not((await joinRequest(lab, { token: worker }, elsewhere)).body.nodeId, nodeId);
+  await agent.request('POST', '/weft/v1/leave');
+  const anew = await joinRequest(lab, { token: worker }, expired);
+  t.match(anew, { status: 200, body: { role: 'worker' } });
+  t.not(anew.body.nodeId, nodeId, 'who has left is somebody else');
+});
+
+test('the manager that leads certifies its own host, by whatever that can still prove itself', async (t) => {
+  const lab = await startLab(t);
+  const { id } = await FakeAgent.join(lab, 'alpha', 'manager');
+  const node = lab.manager.state.find('nodes', id);
+  if (node === undefined) throw new Error('It has joined');
+  const request = { certificateRequest: 'request of-alpha' };
+  const [own] = fakeChain((await lab.manager.renew(node, request)).certificate);
+  t.match(own?.subject, new RegExp(`/manager/${id}$`));
+  lab.manager.follow();
+  await t.rejects(lab.manager.renew(node, request), {
+    message: 'this manager does not lead the cluster',
+  });
+});
+
+test('what is for managers is refused to everybody else', async (t) => {
+  const invite = async (nodeId: string) => ({ invited: nodeId });
+  const lab = await startLab(t, { deps: { invite } });
+  const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
+  const beta = await FakeAgent.join(lab, 'beta');
+  const routes = [
+    ['POST', '/weft/v1/invitation'],
+    ['GET', `${API_PREFIX}/nodes/beta`],
+    ['DELETE', `${API_PREFIX}/nodes/alpha`],
+  ] as const;
+  const statuses = async (peer: Peer) =>
+    await Promise.all(routes.map(async (route) => (await ask(lab, peer, route))[0]));
+  const { clusterId, nodeId } = alpha.identity;
+  const ofAnother = { clusterId: 'another', nodeId, role: 'manager' } as const;
+  t.same(await statuses(alpha.peer), [200, 200, 400]);
+  t.same(await ask(lab, alpha.peer, routes[0]), [200, JSON.stringify({ invited: alpha.id })]);
+  t.same(await statuses(STRANGER), [401, 401, 401]);
+  t.same(await statuses({ kind: 'node', identity: ofAnother }), [401, 401, 401]);
+  t.same(await statuses(beta.peer), [403, 403, 403]);
+  t.match(await ask(lab, beta.peer, routes[0]), [403, `node ${beta.id} is not a manager`]);
+
+  t.equal((await setRole(lab, beta, 'manager')).status, 200);
+  t.same(await statuses(beta.peer), [403, 403, 403], 'until its certificate says so, too');
+  await beta.renew();
+  t.same(await statuses(beta.peer), [200, 200, 400]);
+  t.equal((await setRole(lab, beta, 'worker')).status, 200);
+  t.same(await statuses(beta.peer), [403, 403, 403], 'whatever its certificate still says');
+  t.equal(clusterId, beta.identity.clusterId);
+});
+
+test('a manager says whose request it hands on; nobody else does', async (t) => {
+  const lab = await startLab(t);
+  const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
+  const beta = await FakeAgent.join(lab, 'beta');
+  const leave = ['POST', '/weft/v1/leave'] as const;
+  const ofAlpha = { [PEER_HEADER]: JSON.stringify(alpha.peer) };
+  const ofBeta = { [PEER_HEADER]: JSON.stringify(beta.peer) };
+  const ofStranger = { [PEER_HEADER]: JSON.stringify(STRANGER) };
+  t.match(await ask(lab, STRANGER, leave, ofAlpha), [401, /it has shown no certificate/]);
+  t.match(await ask(lab, beta.peer, leave, ofAlpha), [403, /is not a manager/]);
+  t.match(await ask(lab, beta.peer, leave, ofBeta), [403, /is not a manager/], 'nor of itself');
+  t.match(await ask(lab, alpha.peer, leave, ofStranger), [401, /it has shown no certificate/]);
+  const invitation = ['POST', '/weft/v1/invitation'] as const;
+  t.match(await ask(lab, alpha.peer, invitation, ofBeta), [403, /is not a manager/]);
+  const stateOf = async ({ id }: FakeAgent) => (await lab.get(`/nodes/${id}`)).body.Status.Message;
+  t.same([await stateOf(alpha), await stateOf(beta)], [undefined, undefined]);
+  t.same(await ask(lab, alpha.peer, leave, ofBeta), [204, '']);
+  t.same([await stateOf(alpha), await stateOf(beta)], [undefined, 'node left the cluster']);
+});
+
+test('another root takes the place of the present one once all members are certified by it', async (t) => {
+  const lab = await startLab(t);
+  const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
+  const beta = await FakeAgent.join(lab, 'beta');
+  const left = await FakeAgent.join(lab, 'left');
+  await left.request('POST', '/weft/v1/leave');
+  const swarm = async () => (await lab.get('/swarm')).body;
+  const before = await swarm();
+  const { root } = authorityOf(lab.manager.state);
+  t.equal((await updateCa(lab, { ForceRotate: 1 })).status, 200);
+  await lab.time.advance(1_000);
+
+  const during = await swarm();
+  const next = authorityOf(lab.manager.state).rotation?.root;
+  t.match(during, {
+    RootRotationInProgress: true,
+    TLSInfo: { TrustRoot: root.certificate, CertIssuerPublicKey: next?.publicKey },
+    JoinTokens: before.JoinTokens,
+  });
+  t.not(next?.publicKey, root.publicKey);
+  const told = { role: 'worker', issuerPublicKey: next?.publicKey, trust: root.certificate };
+  t.same(beta.assignments?.certificate, told);
+  const renewed = await beta.renew();
+  t.equal(renewed.trust, root.certificate);
+  t.match(
+    fakeChain(renewed.certificate),
+    [
+      { subject: /\/worker\//, issuer: next?.publicKey },
+      { subject: 'swarm-ca', publicKey: next?.publicKey, issuer: root.publicKey },
+    ],
+    'who trusts the present root finds the way from it to the next one',
+  );
+  const late = await FakeAgent.join(lab, 'late');
+  t.equal(fakeChain(late.identity.certificate).length, 2);
+  await late.renew();
+  alpha.kill();
+  await lab.time.advance(60_000);
+  t.match(await swarm(), { RootRotationInProgress: true }, 'a node that is down is waited for');
+  await alpha.connect();
+  await alpha.renew();
+  await lab.time.advance(1_000);
+
+  const after = await swarm();
+  t.match(after, {
+    RootRotationInProgress: false,
+    TLSInfo: { TrustRoot: next?.certificate, CertIssuerPublicKey: next?.publicKey },
+  });
+  t.same(beta.assignments?.certificate, { ...told, trust: next?.certificate });
+  t.equal(
+    fakeChain((await beta.renew()).certificate).length,
+    1,
+    'there is no way to find any more',
+  );
+  const { digest } = FAKE_CERTIFICATES.read(next?.certificate ?? '');
+  for (const role of ['Worker', 'Manager']) {
+    t.same(digestOfToken(after.JoinTokens[role]), digest, 'tokens name the new root');
+    const secrets = [before, after].map(({ JoinTokens }) => JoinTokens[role].split('-')[3]);
+    t.equal(secrets[0], secrets[1]);
+  }
+  t.equal((await joinRequest(lab, { token: before.JoinTokens.Worker })).status, 401);
+  t.equal((await joinRequest(lab, { token: after.JoinTokens.Worker })).status, 200);
+  t.equal((await updateCa(lab, { ForceRotate: 1 })).status, 200);
+  t.match(await swarm(), { RootRotationInProgress: false }, 'the counter is where it was');
+});
+
+test('a root may be given, given again, and taken back', async (t) => {
+  const lab = await startLab(t);
+  await FakeAgent.join(lab, 'alpha', 'manager');
+  const { root } = authorityOf(lab.manager.state);
+  const give = async ({ certificate, key }: { certificate: string; key: string }) => {
+    const config = { SigningCACert: certificate, SigningCAKey: key, ForceRotate: 1 };
+    t.equal((await updateCa(lab, config)).status, 200);
+    return authorityOf(lab.manager.state);
+  };
+  const first = fakeRoot('first', lab.time.epochMs());
+  const second = fakeRoot('second', lab.time.epochMs());
+  const changing = await give(first);
+  t.match(changing, { root, rotation: { root: first } });
+  t.same(await give(first), changing, 'nothing begins anew');
+  const other = await give(second);
+  t.match(other, { root, rotation: { root: second } });
+  t.match(fakeChain(other.rotation?.bridge ?? ''), [{ issuer: root.publicKey }]);
+  t.same(await give(root), { root }, 'the present root ends the change');
+  t.same(await give(root), { root });
+  const { Spec } = (await lab.get('/swarm')).body;
+  t.same(Spec.CAConfig, { NodeCertExpiry: 7776e12, ForceRotate: 1 }, 'nobody is shown a key');
+});
+
+test('a root that cannot be one is refused, in the words of Swarm', async (t) => {
+  const lab = await startLab(t);
+  const nowMs = lab.time.epochMs();
+  const { certificate, key } = fakeRoot('given', nowMs);
+  const { root } = authorityOf(lab.manager.state);
+  const YEAR_MS = 365 * 24 * HOUR_MS;
+  const before = (await lab.store.list('')).revision;
+  for (const [SigningCACert, SigningCAKey, reason] of [
+    ['', key, 'if a signing CA key is provided, the signing CA cert must also be provided'],
+    [
+      certificate,
+      '',
+      'there must be at least one valid, reachable external CA corresponding to the desired CA certificate',
+    ],
+    ['nonsense', key, 'no valid root CA certificates found'],
+    [certificate, 'another', 'certificate key mismatch'],
+    [fakeRoot(key, nowMs, YEAR_MS - 1).certificate, key, 'CA certificate expires too soon'],
+    [
+      fakeRoot(root.key, nowMs + 1).certificate,
+      root.key,
+      'Cannot update to a cert with an identical key',
+    ],
+  ] as const) {
+    t.same(await updateCa(lab, { SigningCACert, SigningCAKey, ForceRotate: 1 }), {
+      status: 400,
+      body: { message: `rpc error: code = InvalidArgument desc = ${reason}` },
+    });
+  }
+  t.equal((await lab.store.list('')).revision, before);
+});
+
+test('a change of roots that ends while another one is asked for is no base for that', async (t) => {
+  const made = Promise.withResolvers<void>();
+  const isAsked = Promise.withResolvers<void>();
+  const certificates = {
+    ...FAKE_CERTIFICATES,
+    crossSign: async (...roots: Parameters<typeof FAKE_CERTIFICATES.crossSign>) => {
+      if (roots[0].key === 'slow') {
+        isAsked.resolve();
+        await made.promise;
+      }
+      return await FAKE_CERTIFICATES.crossSign(...roots);
+    },
+  };
+  const lab = await startLab(t, { deps: { certificates } });
+  const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
+  await updateCa(lab, { ForceRotate: 1 });
+  const { certificate: SigningCACert, key: SigningCAKey } = fakeRoot('slow', lab.time.epochMs());
+  const late = updateCa(lab, { SigningCACert, SigningCAKey, ForceRotate: 2 });
+  await isAsked.promise;
+  await alpha.renew();
+  await lab.time.advance(1_000);
+  const authority = authorityOf(lab.manager.state);
+  t.equal(authority.rotation, undefined);
+  made.resolve();
+  t.match(await late, { status: 400, body: { message: /root certificate .* has changed/ } });
+  t.same(authorityOf(lab.manager.state), authority);
+});

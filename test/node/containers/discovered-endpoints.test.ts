@@ -1,0 +1,420 @@
+import fc from 'fast-check';
+import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import type { LabelSurroundings, SeenContainer } from '../../../src/docker/label-placement.ts';
+import type { EngineContainer } from '../../../src/io/docker/engine-objects.ts';
+import type {
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../../src/manager/protocol/session-protocol.ts';
+import {
+  DiscoveredEndpoints,
+  type DiscoveredRecord,
+} from '../../../src/node/containers/discovered-endpoints.ts';
+import type {
+  AddedInterface,
+  WantedInterface,
+} from '../../../src/node/containers/discovered-interfaces.ts';
+import type { EndpointOwner, Membership } from '../../../src/node/tasks/endpoint-ports.ts';
+import { engineContainer, engineEndpoint } from '../../support/engine-container.ts';
+import { settle } from '../../support/manager-lab.ts';
+
+const NETWORKS: readonly NetworkAssignment[] = ['a', 'b'].map((name) => ({
+  id: name,
+  name,
+  vni: 4097,
+  subnet: '10.0.1.0/24',
+  gateway: '10.0.1.1',
+  ingress: false,
+}));
+
+function service(name: string, ...networks: string[]): ServiceAssignment {
+  const names = networks.map((networkId) => ({ networkId, aliases: [] }));
+  return { id: `id-${name}`, name, vips: [], ports: [], names };
+}
+
+/** A node on which all that {@link DiscoveredEndpoints} asks for is noted. */
+class World {
+  containers: Map<string, SeenContainer> | undefined = new Map();
+  services: ServiceAssignment[] = [service('web', 'a', 'b')];
+  readonly memberships = new Map<string, Membership>();
+  /** Interfaces that there are, by container and network, however they came. */
+  readonly interfaces = new Map<string, AddedInterface>();
+  /** Why none can be made now. */
+  failure: string | undefined;
+  /** Whether making waits until {@link release}. */
+  isSlow = false;
+  readonly listening: (() => void)[] = [];
+  readonly described: EndpointOwner[] = [];
+  /** What each interface is found by, by container. */
+  readonly names = new Map<string, readonly string[]>();
+  saved: readonly DiscoveredRecord[] = [];
+  reported = 0;
+  warnings: unknown[] = [];
+  endpoints = this.newAgent();
+  #nextAddress = 2;
+  readonly #waiting: (() => void)[] = [];
+
+  newAgent(): DiscoveredEndpoints {
+    const log = {
+      ...SILENT_LOG,
+      warn: ({ problems }: { readonly problems?: unknown }) => this.warnings.push(problems),
+    };
+    return new DiscoveredEndpoints({
+      log,
+      containers: () => this.containers && [...this.containers.values()],
+      surroundings: (): LabelSurroundings => ({
+        services: this.services,
+        networks: NETWORKS,
+        clusterNetworkOf: (id) => /^weft-(.*)$/.exec(id)?.[1],
+      }),
+      ports: {
+        join: (id, membership) => {
+          if (membership === undefined) this.memberships.delete(id);
+          else this.memberships.set(id, membership);
+        },
+        describe: (owner) => {
+          this.described.push(owner);
+          this.names.set(owner.named.id, owner.names ?? []);
+        },
+        has: (id, networkId) =>
+          this.interfaces.has(`${id} ${networkId}`) || this.#isOn(id, networkId),
+      },
+      interfaces: {
+        make: (wanted) => this.#make(wanted),
+        reopen: async (made) => this.#reopen(made),
+        remove: async (made) => {
+          this.interfaces.delete(`${made.id} ${made.networkId}`);
+        },
+      },
+      listening: () => new Promise((resolve) => this.listening.push(resolve)),
+      save: async (records) => {
+        this.saved = structuredClone(records);
+      },
+      reported: () => {
+        this.reported += 1;
+      },
+    });
+  }
+
+  put(fields: Partial<EngineContainer>, isLeaving = false): void {
+    const container = engineContainer({
+      ...fields,
+      labels: { 'weft.service': 'web', ...fields.labels },
+    });
+    this.containers?.set(container.id, { container, isLeaving });
+    this.endpoints.changed();
+  }
+
+  remove(id: string): void {
+    this.containers?.delete(id);
+    this.endpoints.changed();
+  }
+
+  async release(): Promise<void> {
+    this.isSlow = false;
+    for (const go of this.#waiting.splice(0)) go();
+    await settle();
+  }
+
+  /** `id network sandbox` of each interface. */
+  get made(): string[] {
+    return [...this.interfaces.values()]
+      .map(({ id, networkId, sandboxKey }) => `${id} ${networkId} ${sandboxKey}`)
+      .sort();
+  }
+
+  #isOn(id: string, networkId: string | undefined): boolean {
+    const { endpoints = [] } = this.containers?.get(id)?.container ?? {};
+    return endpoints.some((endpoint) => endpoint.networkId === `weft-${networkId}`);
+  }
+
+  async #make(wanted: WantedInterface): Promise<AddedInterface> {
+    if (this.isSlow) await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    if (this.failure !== undefined) throw new Error(this.failure);
+    const key = `${wanted.id} ${wanted.networkId}`;
+    if (this.interfaces.has(key)) throw new Error('made twice');
+    const made = { ...wanted, address: `10.0.1.${this.#nextAddress}` };
+    this.#nextAddress += 1;
+    this.interfaces.set(key, made);
+    this.names.set(wanted.id, wanted.names);
+    return made;
+  }
+
+  #reopen(made: AddedInterface): void {
+    const known = this.interfaces.get(`${made.id} ${made.networkId}`);
+    if (known?.sandboxKey !== made.sandboxKey) throw new Error('no such namespace');
+  }
+}
+
+function startWorld(t: Test): World {
+  const world = new World();
+  t.teardown(() => world.endpoints.close());
+  return world;
+}
+
+const KEY = '/var/run/docker/netns/c1';
+
+test('a container elsewhere gets an interface, and is told of when it has it', async (t) => {
+  const world = startWorld(t);
+  world.isSlow = true;
+  world.put({ id: 'c1', labels: { 'weft.weight': '3' } });
+  t.same(world.memberships.get('c1'), {
+    serviceId: 'id-web',
+    networkId: 'a',
+    state: 'active',
+    weight: 3,
+  });
+  t.match(world.endpoints.reports, [{ id: 'c1', service: 'web', network: 'a', serves: false }]);
+  await world.release();
+  t.same(world.made, [`c1 a ${KEY}`]);
+  t.match(world.endpoints.reports, [{ serves: true }]);
+  t.match(world.endpoints.status, [
+    { name: 'name-c1', service: 'web', network: 'a', address: '10.0.1.2', state: 'active' },
+  ]);
+  t.ok(world.endpoints.isUsed('a', '10.0.1.2'));
+  world.remove('c1');
+  await settle();
+  t.same([world.made, [...world.memberships], world.endpoints.reports], [[], [], []]);
+  t.same(world.saved, []);
+  t.notOk(world.endpoints.isUsed('a', '10.0.1.2'));
+});
+
+test('one that its engine has put on the network is only described', async (t) => {
+  const world = startWorld(t);
+  world.put({ id: 'c1', endpoints: [engineEndpoint('weft-a')] });
+  await settle();
+  t.same(world.made, []);
+  t.match(world.memberships.get('c1'), { networkId: 'a', state: 'active' });
+  t.match(world.endpoints.reports, [{ serves: true }]);
+  world.put({ id: 'c1', endpoints: [] });
+  await settle();
+  t.same(world.made, [`c1 a ${KEY}`], 'taken off it, it gets one of its own');
+  world.put({ id: 'c1', endpoints: [engineEndpoint('weft-a')] });
+  await settle();
+  t.same(world.made, [], 'and put back it needs none');
+});
+
+test('a new start is a new namespace', async (t) => {
+  const world = startWorld(t);
+  world.put({ id: 'c1' });
+  await settle();
+  world.isSlow = true;
+  world.put({ id: 'c1', pid: 8, sandboxKey: '/netns/2' });
+  await settle();
+  world.put({ id: 'c1', pid: 9, sandboxKey: '/netns/3' });
+  await world.release();
+  t.same(world.made, ['c1 a /netns/3'], 'however fast they come');
+});
+
+test('a container waits for its service, and leaves with it', async (t) => {
+  const world = startWorld(t);
+  world.services = [];
+  world.put({ id: 'c1', labels: { 'weft.network': 'b' } });
+  await settle();
+  t.match(world.endpoints.reports, [{ service: 'web', network: 'b', serves: false }]);
+  t.match(world.endpoints.status, [
+    { state: 'waiting', problems: ['service web does not exist yet'] },
+  ]);
+  t.equal(world.memberships.size, 0);
+  world.services = [service('web', 'b')];
+  world.endpoints.changed();
+  await settle();
+  t.same(world.made, [`c1 b ${KEY}`]);
+  t.match(world.endpoints.status, [{ state: 'active', problems: [] }]);
+  world.services = [];
+  world.endpoints.changed();
+  await settle();
+  t.same(world.made, []);
+});
+
+test('what is in the way is said once, and shown as long as it is so', async (t) => {
+  const world = startWorld(t);
+  world.failure = 'network a is full';
+  world.put({ id: 'c1' });
+  await settle();
+  world.put({ id: 'c1' });
+  await settle();
+  t.same(world.warnings, [['network a is full']]);
+  t.match(world.endpoints.status, [{ problems: ['network a is full'] }]);
+  world.failure = undefined;
+  world.endpoints.changed();
+  await settle();
+  world.endpoints.refused([{ containerId: 'c1', message: 'port 80:80/tcp is not published' }]);
+  world.endpoints.refused([{ containerId: 'c1', message: 'port 80:80/tcp is not published' }]);
+  t.match(world.endpoints.status, [{ problems: ['port 80:80/tcp is not published'] }]);
+  t.same(world.warnings, [['network a is full'], ['port 80:80/tcp is not published']]);
+  world.put({ id: 'c2', labels: { 'weft.weight': '-1' } });
+  t.match(world.endpoints.status[1], { service: undefined, state: 'refused' });
+  t.same(
+    world.endpoints.reports?.map(({ id }) => id),
+    ['c1'],
+    'the manager does not hear of it',
+  );
+});
+
+test('it takes flows once it listens on its TCP ports', async (t) => {
+  const world = startWorld(t);
+  const labels = { 'weft.port': '8080:80,53:53/udp' };
+  world.put({ id: 'c1', labels, health: 'starting' });
+  await settle();
+  t.equal(world.memberships.get('c1')?.state, 'warm');
+  t.equal(world.listening.length, 0, 'health comes first');
+  world.put({ id: 'c1', labels, health: 'healthy' });
+  t.equal(world.memberships.get('c1')?.state, 'warm');
+  t.match(world.endpoints.reports, [{ serves: false }]);
+  world.listening[0]?.();
+  await settle();
+  t.equal(world.memberships.get('c1')?.state, 'active');
+  t.match(world.endpoints.reports, [{ serves: true }]);
+  world.put({ id: 'c1', labels, health: 'unhealthy' });
+  t.equal(world.memberships.get('c1')?.state, 'draining');
+  world.put({ id: 'c1', labels, health: 'healthy' });
+  t.equal(world.memberships.get('c1')?.state, 'active', 'it has listened before');
+  world.put({ id: 'c1', labels, health: 'healthy' }, true);
+  t.equal(world.memberships.get('c1')?.state, 'draining', 'it is to end');
+  world.put({ id: 'c1', labels, pid: 8, sandboxKey: '/netns/2' });
+  t.equal(world.memberships.get('c1')?.state, 'warm', 'another process');
+});
+
+test('the next agent takes over what is still there, before the engine answers', async (t) => {
+  const world = startWorld(t);
+  const labels = { 'weft.port': '80' };
+  world.put({ id: 'c1', labels });
+  world.put({ id: 'c2', labels });
+  world.put({ id: 'c3', endpoints: [engineEndpoint('weft-a')] });
+  await settle();
+  for (const listens of world.listening) listens();
+  await settle();
+  world.endpoints.close();
+  const { containers } = world;
+  world.interfaces.delete('c2 a'); // it has ended meanwhile
+  world.containers = undefined;
+  world.memberships.clear();
+  const next = world.newAgent();
+  world.endpoints = next;
+  await next.restore(world.saved);
+  t.same(
+    [...world.memberships].map(([id, { state }]) => `${id} ${state}`),
+    ['c1 active', 'c2 active', 'c3 active'],
+  );
+  t.equal(next.reports, undefined, 'the manager keeps what it has been told');
+  next.changed();
+  t.same(world.made, [`c1 a ${KEY}`]);
+  world.containers = containers;
+  world.listening.length = 0;
+  containers?.delete('c2');
+  next.changed();
+  await settle();
+  t.same(world.made, [`c1 a ${KEY}`]);
+  t.equal(world.memberships.get('c1')?.state, 'active', 'it listens already');
+  t.same([...world.memberships.keys()].sort(), ['c1', 'c3']);
+  t.equal(world.listening.length, 1, 'though the agent looks which of its ports are closed');
+});
+
+test('a new name is told', async (t) => {
+  const world = startWorld(t);
+  world.put({ id: 'c1', name: 'old', hostname: 'host' });
+  await settle();
+  world.put({ id: 'c1', name: 'new', hostname: 'host' });
+  t.match(world.described, [{ named: { id: 'c1', name: 'new' }, names: ['new', 'c1', 'host'] }]);
+  t.match(world.saved, [{ made: { name: 'new' } }]);
+});
+
+test('a new name is told that came while the interface was made', async (t) => {
+  const world = startWorld(t);
+  world.isSlow = true;
+  world.put({ id: 'c1', name: 'old' });
+  world.put({ id: 'c1', name: 'new' });
+  await world.release();
+  t.same(world.names.get('c1'), ['new', 'c1']);
+  t.match(world.saved, [{ made: { name: 'new' } }]);
+});
+
+test('a node that leaves takes its interfaces along', async (t) => {
+  const world = startWorld(t);
+  world.put({ id: 'c1' });
+  world.put({ id: 'c2', endpoints: [engineEndpoint('weft-a')] });
+  await settle();
+  await world.endpoints.removeAll();
+  t.same([world.made, [...world.memberships], world.saved], [[], [], []]);
+  world.endpoints.changed();
+  await settle();
+  t.same(world.made, []);
+});
+
+const steps = fc.array(
+  fc.record({
+    id: fc.constantFrom('c1', 'c2', 'c3'),
+    what: fc.constantFrom(
+      'start',
+      'stop',
+      'pause',
+      'unhealthy',
+      'rename',
+      'connect',
+      'service',
+      'fail',
+      'slow',
+    ),
+    network: fc.constantFrom('a', 'b'),
+  }),
+  { maxLength: 25 },
+);
+
+test('whatever happens in whatever order, at the end what is there follows from it', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(steps, async (all) => {
+      const world = new World();
+      let pid = 10;
+      for (const { id, what, network } of all) {
+        const now = world.containers?.get(id)?.container;
+        if (what === 'start') {
+          pid += 1;
+          const labels = { 'weft.network': network };
+          world.put({ id, pid, sandboxKey: `/netns/${pid}`, labels });
+        } else if (what === 'stop') world.remove(id);
+        else if (what === 'pause' && now) world.put({ ...now, isPaused: !now.isPaused });
+        else if (what === 'unhealthy' && now) world.put({ ...now, health: 'unhealthy' });
+        else if (what === 'rename' && now) world.put({ ...now, name: `${now.name}x` });
+        else if (what === 'connect' && now) {
+          const isOn = now.endpoints.length > 1;
+          const endpoints = [engineEndpoint('bridge'), engineEndpoint(`weft-${network}`)];
+          world.put({ ...now, endpoints: isOn ? endpoints.slice(0, 1) : endpoints });
+        } else if (what === 'service') {
+          world.services = world.services.length > 0 ? [] : [service('web', 'a', 'b')];
+          world.endpoints.changed();
+        } else if (what === 'fail') world.failure = world.failure ? undefined : 'no room';
+        else if (what === 'slow') world.isSlow = true;
+        if (pid % 2 === 0) await settle();
+      }
+      world.failure = undefined;
+      await world.release();
+      world.endpoints.changed();
+      await settle();
+      const members = [...(world.containers?.values() ?? [])]
+        .map(({ container }) => container)
+        .filter(() => world.services.length > 0);
+      const wanted = members
+        .filter(({ labels, endpoints }) => {
+          const on = `weft-${labels['weft.network']}`;
+          return !endpoints.some(({ networkId }) => networkId === on);
+        })
+        .map(({ id, sandboxKey, labels }) => `${id} ${labels['weft.network']} ${sandboxKey}`);
+      t.same(world.made, wanted.sort());
+      for (const { id } of world.interfaces.values()) {
+        const { name = '' } = world.containers?.get(id)?.container ?? {};
+        t.same(world.names.get(id), [name, id]);
+      }
+      t.same(
+        [...world.memberships].map(([id, { state }]) => `${id} ${state}`).sort(),
+        members
+          .map(({ id, isPaused, health }) => `${id} ${isPaused || health ? 'draining' : 'active'}`)
+          .sort(),
+      );
+      t.same(world.saved.map(({ id }) => id).sort(), members.map(({ id }) => id).sort());
+      world.endpoints.close();
+    }),
+    { numRuns: 200 },
+  );
+});
