@@ -2,7 +2,6 @@ import { formatIpPort } from '../core/ip.ts';
 import { formatPortRange } from '../core/port-ranges.ts';
 import { machineFacts, systemFacts } from '../io/host-facts.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
-import type { DockerObject } from '../manager/api/docker-objects.ts';
 import {
   type HostFacts,
   INACTIVE_SWARM,
@@ -10,6 +9,7 @@ import {
   versionObject,
 } from '../manager/api/system-objects.ts';
 import { API_VERSION, API_VERSION_MIN } from '../manager/api/version-routing.ts';
+import type { DockerObject } from '../manager/http/docker-json.ts';
 import { isFinished } from '../manager/state/task-states.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { namesAddresses } from './diagnostics/name-report.ts';

@@ -4,8 +4,6 @@ import {
   conforms,
   firstRing,
   GOSSIP_KEYS_MAX,
-  type GossipKey,
-  type GossipKeyRing,
   type KeyHolder,
   ringAssignment,
   rotationDueMs,
@@ -17,6 +15,7 @@ import {
   withoutKey,
 } from '../../src/manager/objects/gossip-key-ring.ts';
 import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
+import type { GossipKey, GossipKeyRing } from '../../src/manager/state/records.ts';
 
 function key(id: string): GossipKey {
   return { id, key: `secret-${id}`, createdAtMs: 0 };

@@ -1,4 +1,5 @@
 import type { Hono } from 'hono';
+import type { DockerObject } from '../http/docker-json.ts';
 import { type Filters, parseFilters, passesAny, passesLabels } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
@@ -9,7 +10,7 @@ import { findContent } from '../state/lookup.ts';
 import { recordKey } from '../state/record-keys.ts';
 import type { ContentRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
-import { type DockerObject, objectHeader } from './docker-objects.ts';
+import { objectHeader } from './docker-objects.ts';
 import { checkVersion } from './request-query.ts';
 
 const FILTERS = ['id', 'label', 'name', 'names'];

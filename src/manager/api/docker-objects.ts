@@ -1,5 +1,6 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../../core/address.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION } from '../../core/network-options.ts';
+import { type DockerObject, timestamp } from '../http/docker-json.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import type { NodeDescription } from '../protocol/session-protocol.ts';
 import { type IpamConfig, ipamConfigsOf } from '../spec/network-spec.ts';
@@ -7,14 +8,6 @@ import type { ClusterState } from '../state/cluster-state.ts';
 import { recordKey, type TableName } from '../state/record-keys.ts';
 import type { NetworkAddress, NetworkRecord, NodeRecord } from '../state/records.ts';
 import { endsOn, networkServices, networkStatus } from './network-details.ts';
-
-/** A Docker Engine API object (v1.54), ready for JSON. */
-export type DockerObject = Readonly<Record<string, unknown>>;
-
-/** RFC 3339, as Docker writes times. */
-export function timestamp(epochMs: number): string {
-  return new Date(epochMs).toISOString();
-}
 
 /** What all of Docker's swarm objects begin with; `Index` is what an update must give back. */
 export function objectHeader(

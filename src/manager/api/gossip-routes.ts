@@ -1,7 +1,7 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
+import { timestamp } from '../http/docker-json.ts';
 import { parseBody } from '../http/request-body.ts';
-import type { GossipKey, GossipKeyRing } from '../objects/gossip-key-ring.ts';
 import {
   hasConfirmed,
   holdsKey,
@@ -14,9 +14,8 @@ import {
 } from '../objects/gossip-keys.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
-import type { NodeRecord } from '../state/records.ts';
+import type { GossipKey, GossipKeyRing, NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
-import { timestamp } from './docker-objects.ts';
 import { isFlagSet } from './request-query.ts';
 
 const installSchema = z.strictObject(

@@ -1,5 +1,5 @@
+import type { DockerObject } from '../http/docker-json.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
-import type { DockerObject } from './docker-objects.ts';
 
 /** A record's object as JSON, and the change of the networks that it is of. */
 interface ObjectText {

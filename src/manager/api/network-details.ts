@@ -1,8 +1,8 @@
+import type { DockerObject } from '../http/docker-json.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
 import type { NetworkAddress, NetworkRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
-import type { DockerObject } from './docker-objects.ts';
 
 /** What has addresses on a network: a task, or a container that weft did not start. */
 export interface NetworkMember {

@@ -1,9 +1,10 @@
 import { isGlobal, isJob, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
+import { type DockerObject, timestamp } from '../http/docker-json.ts';
 import type { DiscoveredCount } from '../objects/discovered-counts.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
-import { type DockerObject, objectHeader, timestamp, withPrefixes } from './docker-objects.ts';
+import { objectHeader, withPrefixes } from './docker-objects.ts';
 import { withSpecDefaults } from './service-defaults.ts';
 
 /** What a service object has beside the usual. */

@@ -12,9 +12,10 @@ import {
   updateService,
 } from '../objects/services.ts';
 import { invalid, malformed } from '../spec/manager-error.ts';
-import { hasRuntime, runtimeOf } from '../spec/runtimes.ts';
+import { runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions } from '../spec/unknown-names.ts';
+import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { findService } from '../state/lookup.ts';
 import { recordKey } from '../state/record-keys.ts';

@@ -2,13 +2,14 @@ import type { Hono } from 'hono';
 import { parseBody } from '../http/request-body.ts';
 import { authorityOf } from '../objects/cluster-ca.ts';
 import { wantedAuthority } from '../objects/root-rotation.ts';
-import { clusterObject, updateCluster } from '../objects/swarm.ts';
+import { updateCluster } from '../objects/swarm.ts';
 import { clusterSpecSchema, readClusterSpec } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import { CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
 import type { NodeRole } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { checkVersion, parseFlag } from './request-query.ts';
+import { clusterObject } from './system-objects.ts';
 
 /** `/swarm`, but for what a host does to get into a cluster and out of it. */
 export function swarmRoutes(app: Hono, context: ApiContext): void {

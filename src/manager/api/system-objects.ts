@@ -1,4 +1,10 @@
-import type { DockerObject } from './docker-objects.ts';
+import { type DockerObject, timestamp } from '../http/docker-json.ts';
+import { authorityOf, issuerOf } from '../objects/cluster-ca.ts';
+import { CLUSTER_NAME, NANOSECONDS_PER_MS, RAFT } from '../spec/cluster-spec.ts';
+import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
+import type { ClusterRecord } from '../state/records.ts';
 
 /** What a host is, as `docker info` and `docker version` show it. */
 export interface HostFacts {
@@ -148,4 +154,44 @@ export const INACTIVE_SWARM: DockerObject = {
 function enginePlatform({ platform }: HostFacts): HostFacts['platform'] {
   const names: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' };
   return { os: platform.os, architecture: names[platform.architecture] ?? platform.architecture };
+}
+
+/** Docker's `ClusterInfo`. */
+export function clusterObject(state: ClusterState): DockerObject {
+  const cluster = clusterOf(state);
+  const authority = authorityOf(state);
+  const { subject, publicKey } = issuerOf(authority);
+  return {
+    ID: cluster.id,
+    Version: { Index: state.revisionOf(CLUSTER_KEY) },
+    CreatedAt: timestamp(cluster.createdAtMs),
+    UpdatedAt: timestamp(cluster.updatedAtMs),
+    Spec: clusterSpecObject(cluster),
+    TLSInfo: {
+      TrustRoot: authority.root.certificate,
+      CertIssuerSubject: subject,
+      CertIssuerPublicKey: publicKey,
+    },
+    RootRotationInProgress: authority.rotation !== undefined,
+    DefaultAddrPool: [...cluster.addressPools, ...(cluster.addressPools6 ?? [])],
+    SubnetSize: cluster.subnetPrefix,
+    DataPathPort: cluster.dataPathPort,
+  };
+}
+
+/** Docker's `SwarmSpec`, such that it can be given back as it is. */
+export function clusterSpecObject(cluster: ClusterRecord): Readonly<Record<string, unknown>> {
+  return {
+    Name: CLUSTER_NAME,
+    Labels: cluster.labels ?? {},
+    Orchestration: { TaskHistoryRetentionLimit: cluster.taskHistoryLimit },
+    Raft: RAFT,
+    Dispatcher: { HeartbeatPeriod: heartbeatMsOf(cluster) * NANOSECONDS_PER_MS },
+    CAConfig: {
+      NodeCertExpiry: cluster.certificateLifeMs * NANOSECONDS_PER_MS,
+      ...(cluster.forceRotate ? { ForceRotate: cluster.forceRotate } : {}),
+    },
+    TaskDefaults: {},
+    EncryptionConfig: { AutoLockManagers: cluster.autolock === true },
+  };
 }

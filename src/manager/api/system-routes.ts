@@ -1,12 +1,11 @@
 import type { Hono } from 'hono';
+import type { DockerObject } from '../http/docker-json.ts';
 import { managerAddress, managersOf } from '../objects/managers.ts';
 import { nodeWarnings } from '../objects/node-warnings.ts';
-import { clusterObject } from '../objects/swarm.ts';
 import { isFinished } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
-import type { DockerObject } from './docker-objects.ts';
 import { answerPing } from './ping.ts';
-import { infoObject, versionObject } from './system-objects.ts';
+import { clusterObject, infoObject, versionObject } from './system-objects.ts';
 import { API_VERSION, API_VERSION_MIN } from './version-routing.ts';
 
 /** `/_ping`, `/version` and `/info`. */

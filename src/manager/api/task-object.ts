@@ -1,14 +1,9 @@
+import { type DockerObject, timestamp } from '../http/docker-json.ts';
 import type { PortAssignment } from '../protocol/session-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
-import {
-  type DockerObject,
-  driverOptions,
-  objectHeader,
-  timestamp,
-  withPrefixes,
-} from './docker-objects.ts';
+import { driverOptions, objectHeader, withPrefixes } from './docker-objects.ts';
 
 /** Docker's `Task`. */
 export function taskObject(state: ClusterState, task: TaskRecord): DockerObject {

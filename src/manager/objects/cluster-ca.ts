@@ -4,35 +4,8 @@ import type { CertificateAssignment, CertificateResponse } from '../protocol/ses
 import { ManagerError } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { AUTHORITY_KEY } from '../state/record-keys.ts';
-import type { NodeRole } from '../state/records.ts';
+import type { AuthorityRecord, NodeRole, Rotation, Signer } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-
-/** Who signs the certificates of a cluster's nodes. */
-export interface Signer extends RootAuthority {
-  /** What join tokens know it by: SHA-256 of its certificate. In lower-case hexadecimal. */
-  readonly digest: string;
-  /** DER in base64, both: how Docker's clients compare issuers. */
-  readonly subject: string;
-  readonly publicKey: string;
-}
-
-/** The cluster's certificate authority. Secret: it leaves a manager for other managers alone. */
-export interface AuthorityRecord {
-  /** The one that all nodes trust. */
-  readonly root: Signer;
-  /** Present while the nodes change over to another root. */
-  readonly rotation?: Rotation;
-}
-
-/**
- * The next root, under which certificates are issued already. Until all nodes have such a one they trust the
- * present root, which vouches for the next one by `bridge` (swarmkit `ca/reconciler.go`).
- */
-export interface Rotation {
-  readonly root: Signer;
-  /** The next root's name and key, signed by the present root. PEM. */
-  readonly bridge: string;
-}
 
 /** A wish for a certificate that the manager grants. */
 export interface Grant {

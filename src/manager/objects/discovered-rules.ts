@@ -3,9 +3,6 @@ import { invalid } from '../spec/manager-error.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
-/** The label of services that labels of containers made. */
-export const LABELLED_LABEL = 'weft.labelled';
-
 /**
  * Whether a service goes on to be there for containers alone once its spec is `asked`: with an image, or
  * as one of processes, it is a service like any other.

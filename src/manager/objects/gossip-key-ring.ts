@@ -1,8 +1,5 @@
-import type {
-  GossipKeyMode,
-  GossipKeysAssignment,
-  GossipKeysReport,
-} from '../protocol/gossip-protocol.ts';
+import type { GossipKeysAssignment, GossipKeysReport } from '../protocol/gossip-protocol.ts';
+import type { GossipKey, GossipKeyRing } from '../state/records.ts';
 
 /** Keys of a ring at rest: the one in use, and those that a late packet may be sealed by. */
 export const GOSSIP_KEYS_MAX = 3;
@@ -18,33 +15,6 @@ const SEALS_MAX = 2 ** 32;
  * the profile `local`), and a few probes, acks and comparisons.
  */
 const SEALS_PER_SECOND = 128;
-
-/** A key of the cluster's ring, as it is stored. */
-export interface GossipKey {
-  /** The first 10 hexadecimal digits of the key's SHA-256. */
-  readonly id: string;
-  /** In base64. */
-  readonly key: string;
-  readonly createdAtMs: number;
-}
-
-/**
- * The keys by which the nodes gossip, and how far a change of them has come. All times are
- * milliseconds since the Unix epoch. BOUNDED: {@link GOSSIP_KEYS_MAX} keys, and one that is to go.
- */
-export interface GossipKeyRing {
-  /** Oldest first. */
-  readonly keys: readonly GossipKey[];
-  /** The key that nodes seal by; absent while nothing is sealed. */
-  readonly primaryId?: string;
-  /** When it became that. */
-  readonly primarySinceMs?: number;
-  /** The key that becomes the primary one as soon as every node holds it. */
-  readonly nextId?: string;
-  readonly mode: GossipKeyMode;
-  /** Since when nodes have had to confirm what the ring says now; absent when there is nothing to wait for. */
-  readonly stepSinceMs?: number;
-}
 
 /** A node that should hold the ring's keys. */
 export interface KeyHolder {

@@ -9,13 +9,11 @@ import { invalid, notFound, preconditionFailed } from '../spec/manager-error.ts'
 import type { StateView } from '../state/cluster-state.ts';
 import { toHex } from '../state/ids.ts';
 import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
-import type { ClusterRecord, NodeRecord } from '../state/records.ts';
+import type { ClusterRecord, GossipKey, GossipKeyRing, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import {
   conforms,
   GOSSIP_KEYS_MAX,
-  type GossipKey,
-  type GossipKeyRing,
   type KeyHolder,
   ringAssignment,
   rotationDueMs,

@@ -19,11 +19,11 @@ import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
 import { AUTHORITY_KEY, CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
-import type { ClusterGossip, ClusterRecord } from '../state/records.ts';
+import type { ClusterGossip, ClusterRecord, GossipKey } from '../state/records.ts';
 import { StateWriter } from '../state/state-writer.ts';
 import { addressPoolsOf } from './addresses.ts';
 import { signerOf } from './cluster-ca.ts';
-import { firstRing, type GossipKey } from './gossip-key-ring.ts';
+import { firstRing } from './gossip-key-ring.ts';
 import {
   KEY_ROTATION_MS_DEFAULT,
   KEY_ROTATION_MS_MIN,

@@ -1,8 +1,7 @@
 import type { Random } from '../../core/capabilities.ts';
 import { ManagerError } from '../spec/manager-error.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
-import type { ClusterRecord, NodeRole } from '../state/records.ts';
-import type { AuthorityRecord } from './cluster-ca.ts';
+import type { AuthorityRecord, ClusterRecord, NodeRole } from '../state/records.ts';
 
 /** SHA-256 of some bytes: 32 bytes. */
 export type Sha256 = (data: Uint8Array) => Uint8Array;

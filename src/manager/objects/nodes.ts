@@ -2,7 +2,6 @@ import { isSameFamily } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
-import { orphanTask } from '../orchestration/reaper.ts';
 import type { JoinRequest } from '../protocol/session-protocol.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
@@ -19,6 +18,7 @@ import { claimAddress, releaseAddresses } from './addresses.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
 import { ingressNetworkOf } from './networks.ts';
+import { orphanTask } from './task-lifecycle.ts';
 
 /** Why a node is down, in Swarm's words. */
 export const HEARTBEAT_FAILURE = 'heartbeat failure';

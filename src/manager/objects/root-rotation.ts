@@ -2,7 +2,8 @@ import type { CertificateMaker } from '../../pki/authority.ts';
 import { ROOT_LIFE_MIN_MS } from '../../pki/certificate-life.ts';
 import type { ClusterSpecRequest } from '../spec/cluster-spec.ts';
 import { invalid, preconditionFailed } from '../spec/manager-error.ts';
-import { type AuthorityRecord, rotationTo, type Signer, signerOf } from './cluster-ca.ts';
+import type { AuthorityRecord, Signer } from '../state/records.ts';
+import { rotationTo, signerOf } from './cluster-ca.ts';
 
 /** What a request says of the root certificate. */
 export interface RootCaRequest {

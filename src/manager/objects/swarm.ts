@@ -1,15 +1,13 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
-import { type DockerObject, timestamp } from '../api/docker-objects.ts';
-import { type ClusterSpec, clusterSpecObject } from '../spec/cluster-spec.ts';
+import type { ClusterSpec } from '../spec/cluster-spec.ts';
 import { preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
 import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
-import type { NodeRole } from '../state/records.ts';
+import type { AuthorityRecord, NodeRole } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { type AuthorityRecord, authorityOf, issuerOf } from './cluster-ca.ts';
+import { authorityOf } from './cluster-ca.ts';
 import { newTokenSecrets } from './join-tokens.ts';
 
 /** What an unlock key begins with, and its bytes (swarmkit `manager/encryption/encryption.go`). */
@@ -70,27 +68,4 @@ export function lockManagers(
     const key = toBase64(random.bytes(UNLOCK_KEY_BYTES)).replace(/=+$/, '');
     draft.put(UNLOCK_KEY, `${UNLOCK_KEY_PREFIX}${key}`);
   }
-}
-
-/** Docker's `ClusterInfo`. */
-export function clusterObject(state: ClusterState): DockerObject {
-  const cluster = clusterOf(state);
-  const authority = authorityOf(state);
-  const { subject, publicKey } = issuerOf(authority);
-  return {
-    ID: cluster.id,
-    Version: { Index: state.revisionOf(CLUSTER_KEY) },
-    CreatedAt: timestamp(cluster.createdAtMs),
-    UpdatedAt: timestamp(cluster.updatedAtMs),
-    Spec: clusterSpecObject(cluster),
-    TLSInfo: {
-      TrustRoot: authority.root.certificate,
-      CertIssuerSubject: subject,
-      CertIssuerPublicKey: publicKey,
-    },
-    RootRotationInProgress: authority.rotation !== undefined,
-    DefaultAddrPool: [...cluster.addressPools, ...(cluster.addressPools6 ?? [])],
-    SubnetSize: cluster.subnetPrefix,
-    DataPathPort: cluster.dataPathPort,
-  };
 }

@@ -1,4 +1,4 @@
-import type { ReconcilePass } from '../orchestration/reconcile-pass.ts';
+import type { Random } from '../../core/capabilities.ts';
 import { newId } from '../state/ids.ts';
 import type { DesiredState, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -40,7 +40,7 @@ export function createTask(
   draft: Draft,
   service: ServiceRecord,
   place: TaskPlace,
-  pass: ReconcilePass,
+  pass: { readonly nowMs: number; readonly random: Random },
 ): TaskRecord {
   const { slot, nodeId, startAtMs, replaces, round } = place;
   const waits = replaces !== undefined || (startAtMs !== undefined && startAtMs > pass.nowMs);
@@ -113,4 +113,10 @@ export function finishTask(draft: Draft, task: TaskRecord): void {
 export function deleteTask(draft: Draft, task: TaskRecord): void {
   releaseTaskAddresses(draft, task);
   draft.drop('tasks', task.id);
+}
+
+/** Ends a task whose node will not tell any more how it went. */
+export function orphanTask(draft: Draft, task: TaskRecord, nowMs: number): void {
+  const status = { ...task.status, state: 'orphaned', message: 'node is gone' } as const;
+  finishTask(draft, withStatus(task, status, nowMs));
 }

@@ -1,7 +1,8 @@
 import type { Placement } from '../../core/service-spec.ts';
 import { portName } from '../objects/port-allocation.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
-import { hasRuntime, runtimeOf } from '../spec/runtimes.ts';
+import { runtimeOf } from '../spec/runtimes.ts';
+import { hasRuntime } from '../state/cluster.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { Candidate } from './candidates.ts';
 import { claimGeneric } from './generic-resources.ts';

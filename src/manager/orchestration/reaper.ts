@@ -1,4 +1,4 @@
-import { deleteTask, finishTask } from '../objects/task-lifecycle.ts';
+import { deleteTask, orphanTask } from '../objects/task-lifecycle.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import {
@@ -8,7 +8,6 @@ import {
   newestFirst,
   slotKeyOf,
   takesRoom,
-  withStatus,
 } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import type { ServiceInputs } from './unchanged-services.ts';
@@ -30,12 +29,6 @@ export function orphanTasks(
     if (dueAtMs > pass.nowMs) pass.wakeAt(dueAtMs);
     else for (const task of held) orphanTask(draft, task, pass.nowMs);
   }
-}
-
-/** Ends a task whose node will not tell any more how it went. */
-export function orphanTask(draft: Draft, task: TaskRecord, nowMs: number): void {
-  const status = { ...task.status, state: 'orphaned', message: 'node is gone' } as const;
-  finishTask(draft, withStatus(task, status, nowMs));
 }
 
 /**

@@ -15,11 +15,11 @@ import type {
   ServiceAssignment,
   TaskAssignment,
 } from '../protocol/session-protocol.ts';
-import { hostReachOf } from '../spec/cluster-spec.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import { isEncrypted, isReachedByHosts } from '../spec/network-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { filesOf } from '../spec/task-files.ts';
+import { hostReachOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, type TableName, type Tables } from '../state/record-keys.ts';
 import type {

@@ -8,9 +8,8 @@ import type {
   StatusReport,
   StatusResponse,
 } from '../protocol/session-protocol.ts';
-import { heartbeatMsOf } from '../spec/cluster-spec.ts';
 import { ManagerError, nodeRemoved } from '../spec/manager-error.ts';
-import { clusterOf } from '../state/cluster.ts';
+import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';

@@ -1,5 +1,5 @@
 import type { Clock } from '../../core/capabilities.ts';
-import { timestamp } from '../api/docker-objects.ts';
+import { timestamp } from '../http/docker-json.ts';
 import type { LogRecord } from '../protocol/session-protocol.ts';
 import { isLogUnavailable } from '../spec/manager-error.ts';
 import { taskName } from '../state/lookup.ts';

@@ -1,5 +1,3 @@
-/** A node reports at least this often, unless the cluster says otherwise (swarmkit `dispatcher.go`). */
-export const HEARTBEAT_MS = 5_000;
 /** Missed heartbeats after which a node counts as down. */
 const HEARTBEATS_MISSED_MAX = 3;
 /** When gossip has lost a node too, one heartbeat and this much are enough. */

@@ -1,7 +1,5 @@
 import { z } from 'zod';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
-import { HEARTBEAT_MS } from '../session/node-liveness.ts';
-import type { ClusterRecord } from '../state/records.ts';
 import {
   countSchema,
   flagSchema,
@@ -17,9 +15,9 @@ export const TASK_HISTORY_LIMIT = 5;
 /** Shorter ones would make a busy host look dead; longer ones a dead one alive for days. */
 const HEARTBEAT_MS_MIN = 1_000;
 const HEARTBEAT_MS_MAX = 60 * 60 * 1_000;
-const NANOSECONDS_PER_MS = 1_000_000;
+export const NANOSECONDS_PER_MS = 1_000_000;
 /** The only name that swarmkit allows (`manager/state/store/clusters.go`). */
-const CLUSTER_NAME = 'default';
+export const CLUSTER_NAME = 'default';
 
 /**
  * Label of a cluster that says whether hosts reach what is on its networks: `on`, which is the default, or `off`.
@@ -28,7 +26,7 @@ const CLUSTER_NAME = 'default';
 export const HOST_REACH_LABEL = 'weft.host-reach';
 
 /** Swarm's own settings (swarmkit `api/defaults`, `ca/config.go`): what they are for is not there yet. */
-const RAFT = {
+export const RAFT = {
   SnapshotInterval: 10_000,
   KeepOldSnapshots: 0,
   LogEntriesForSlowFollowers: 500,
@@ -160,29 +158,5 @@ function refuseRaft(asked: NonNullable<ClusterSpecRequest['Raft']>): void {
   }
 }
 
-/** How often nodes of `cluster` report. */
-export function heartbeatMsOf(cluster: Pick<ClusterRecord, 'heartbeatMs'> | undefined): number {
-  return cluster?.heartbeatMs ?? HEARTBEAT_MS;
-}
-
-/** Whether hosts of `cluster` reach what is on its networks, unless a network says otherwise. */
-export function hostReachOf(cluster: Pick<ClusterRecord, 'labels'> | undefined): boolean {
-  return cluster?.labels?.[HOST_REACH_LABEL] !== 'off';
-}
-
-/** Docker's `SwarmSpec`, such that it can be given back as it is. */
-export function clusterSpecObject(cluster: ClusterRecord): Readonly<Record<string, unknown>> {
-  return {
-    Name: CLUSTER_NAME,
-    Labels: cluster.labels ?? {},
-    Orchestration: { TaskHistoryRetentionLimit: cluster.taskHistoryLimit },
-    Raft: RAFT,
-    Dispatcher: { HeartbeatPeriod: heartbeatMsOf(cluster) * NANOSECONDS_PER_MS },
-    CAConfig: {
-      NodeCertExpiry: cluster.certificateLifeMs * NANOSECONDS_PER_MS,
-      ...(cluster.forceRotate ? { ForceRotate: cluster.forceRotate } : {}),
-    },
-    TaskDefaults: {},
-    EncryptionConfig: { AutoLockManagers: cluster.autolock === true },
-  };
-}
+/** A node reports at least this often, unless the cluster says otherwise (swarmkit `dispatcher.go`). */
+export const HEARTBEAT_MS = 5_000;

@@ -1,7 +1,16 @@
 import { ipBits, widthOf } from '../../core/cidr.ts';
 import { type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import type { Placement } from '../../core/service-spec.ts';
-import type { NodeRecord } from '../state/records.ts';
+import type { NodeDescription } from '../protocol/session-protocol.ts';
+
+/** Attributes of a node that constraints can test. */
+export interface NodeAttributes {
+  readonly id: string;
+  readonly role: string;
+  readonly advertiseAddress: string;
+  readonly labels: Readonly<Record<string, string>>;
+  readonly description: NodeDescription;
+}
 
 /** One condition on a node, such as `node.labels.disk==ssd`. */
 export interface Constraint {
@@ -87,7 +96,7 @@ function hasPrefix(attribute: string, prefix: string): boolean {
 const PARSED = new WeakMap<Placement, readonly Constraint[]>();
 
 /** Whether `node` meets the constraints of a placement. */
-export function meetsPlacement(node: NodeRecord, placement: Placement | undefined): boolean {
+export function meetsPlacement(node: NodeAttributes, placement: Placement | undefined): boolean {
   if (placement?.Constraints === undefined) return true;
   let constraints = PARSED.get(placement);
   if (constraints === undefined) {
@@ -98,7 +107,10 @@ export function meetsPlacement(node: NodeRecord, placement: Placement | undefine
 }
 
 /** Whether `node` meets every one of `constraints`; values compare without regard to case. */
-export function meetsConstraints(node: NodeRecord, constraints: readonly Constraint[]): boolean {
+export function meetsConstraints(
+  node: NodeAttributes,
+  constraints: readonly Constraint[],
+): boolean {
   return constraints.every(({ attribute, equal, value }) => {
     if (attribute.toLowerCase() === 'node.ip') return isInBlock(node, value) === equal;
     const actual = attributeOf(node, attribute) ?? '';
@@ -110,7 +122,7 @@ export function meetsConstraints(node: NodeRecord, constraints: readonly Constra
  * The value of an attribute of `node`, such as `node.labels.zone`; undefined if it has none. Label
  * names are case-sensitive, all else is not.
  */
-export function attributeOf(node: NodeRecord, attribute: string): string | undefined {
+export function attributeOf(node: NodeAttributes, attribute: string): string | undefined {
   if (hasPrefix(attribute, 'node.labels.')) return label(node.labels, attribute, 'node.labels.');
   if (hasPrefix(attribute, 'engine.labels.')) {
     return label(node.description.labels ?? {}, attribute, 'engine.labels.');
@@ -156,7 +168,7 @@ function parseBlock(text: string): Block | undefined {
   }
 }
 
-function isInBlock(node: NodeRecord, value: string): boolean {
+function isInBlock(node: NodeAttributes, value: string): boolean {
   const block = parseBlock(value);
   if (block === undefined) return false;
   const address = parseIp(node.advertiseAddress);

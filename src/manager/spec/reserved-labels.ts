@@ -1,10 +1,12 @@
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
-import { LABELLED_LABEL } from '../objects/discovered-rules.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
 import { RUNTIME_LABEL } from './runtimes.ts';
 
 type Labels = Readonly<Record<string, string>>;
+
+/** The label of services that labels of containers made. */
+export const LABELLED_LABEL = 'weft.labelled';
 
 /** Kind of an object that has labels. */
 type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';

@@ -5,12 +5,11 @@ import {
   type ResourceRequirements,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { checkFileTargets } from '../objects/file-references.ts';
-import type { ServiceRecord } from '../state/records.ts';
 import { checkDockerSpec } from './docker-rules.ts';
 import { invalid, ManagerError } from './manager-error.ts';
 import { checkProcessSpec } from './process-rules.ts';
 import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';
+import { checkFileTargets } from './task-files.ts';
 
 /** The least that a task can have (swarmkit `controlapi/service.go`: validateResources). */
 const NANO_CPUS_MIN = 1e6;
@@ -79,7 +78,10 @@ function checkRuntime(spec: ServiceSpec): void {
  *
  * @throws {ManagerError} NOT_SUPPORTED
  */
-export function checkServiceUpdate(service: ServiceRecord, asked: ServiceSpec): void {
+export function checkServiceUpdate(
+  service: { readonly spec: ServiceSpec },
+  asked: ServiceSpec,
+): void {
   if (asked.Name && asked.Name !== service.spec.Name) {
     throw new ManagerError({ code: 'NOT_SUPPORTED' }, 'renaming services is not supported');
   }
@@ -100,8 +102,8 @@ export function usesIngress({ Labels, TaskTemplate, EndpointSpec }: ServiceSpec)
 
 /** Whether tasks made by `before` are not what `after` asks for. */
 export function needsNewTasks(
-  before: Pick<ServiceRecord, 'spec'>,
-  after: Pick<ServiceRecord, 'spec'>,
+  before: { readonly spec: ServiceSpec },
+  after: { readonly spec: ServiceSpec },
 ): boolean {
   return tasksOf(before.spec) !== tasksOf(after.spec);
 }

@@ -1,5 +1,13 @@
-import type { ContainerSpec, FileTarget } from '../../core/container-spec.ts';
+import type {
+  ConfigReference,
+  ContainerSpec,
+  FileTarget,
+  SecretReference,
+} from '../../core/container-spec.ts';
+import type { ServiceSpec } from '../../core/service-spec.ts';
 import type { FileAssignment } from '../protocol/session-protocol.ts';
+import type { ContentKind } from './content-spec.ts';
+import { invalid } from './manager-error.ts';
 
 /** Where secrets are, unless they say otherwise (moby `daemon/container/container.go`). */
 const SECRETS_DIRECTORY = '/run/secrets';
@@ -39,4 +47,61 @@ function placeOf(
     gid: Number(target.GID || 0),
     mode: (target.Mode ?? MODE) & MODE_MASK,
   };
+}
+
+/**
+ * Checks that each secret and config has a target, and no two the same (swarmkit
+ * `controlapi/service.go`: validateSecretRefsSpec, validateConfigRefsSpec).
+ *
+ * @throws {ManagerError} INVALID
+ */
+export function checkFileTargets(spec: ServiceSpec): void {
+  const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;
+  for (const secret of Secrets) checkTarget('secret', secret, secret.SecretName);
+  for (const config of Configs) {
+    if (config.Runtime === undefined) checkTarget('config', config, config.ConfigName);
+  }
+  checkCredentialSpec(spec);
+  const names = new Map<string, string>();
+  for (const { kind, name, path } of filesOf(spec.TaskTemplate.ContainerSpec)) {
+    const other = names.get(path);
+    if (other !== undefined) {
+      throw invalid(
+        `${kind} references '${other}' and '${name}' have a conflicting target: '${path}'`,
+        fieldOf(kind),
+      );
+    }
+    names.set(path, name);
+  }
+}
+
+function checkTarget(
+  kind: ContentKind,
+  { File }: SecretReference | ConfigReference,
+  name: string,
+): void {
+  if (File === undefined) {
+    throw invalid(`malformed ${kind} reference, no target provided for ${name}`, fieldOf(kind));
+  }
+  if (!File.Name) {
+    throw invalid(
+      `malformed file ${kind} reference, invalid target file name provided for ${name}`,
+      fieldOf(kind),
+    );
+  }
+}
+
+function checkCredentialSpec({ TaskTemplate }: ServiceSpec): void {
+  const { Configs = [], Privileges } = TaskTemplate.ContainerSpec;
+  const wanted = Privileges?.CredentialSpec?.Config;
+  if (!wanted) return;
+  if (Configs.some(({ ConfigID, Runtime }) => Runtime !== undefined && ConfigID === wanted)) return;
+  throw invalid(
+    `CredentialSpec references config '${wanted}', but that config isn't in config references with RuntimeTarget`,
+    'TaskTemplate.ContainerSpec.Privileges.CredentialSpec.Config',
+  );
+}
+
+export function fieldOf(kind: ContentKind): string {
+  return `TaskTemplate.ContainerSpec.${kind === 'secret' ? 'Secrets' : 'Configs'}`;
 }

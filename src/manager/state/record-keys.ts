@@ -1,11 +1,11 @@
 import type { AddressSpaceState } from '../../ipam/address-space.ts';
 import type { PoolState } from '../../ipam/pool.ts';
-import type { AuthorityRecord } from '../objects/cluster-ca.ts';
-import type { GossipKeyRing } from '../objects/gossip-key-ring.ts';
 import type {
+  AuthorityRecord,
   ClusterRecord,
   ConfigRecord,
   DiscoveredRecord,
+  GossipKeyRing,
   LeaseRecord,
   NetworkRecord,
   NodeRecord,

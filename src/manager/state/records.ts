@@ -4,7 +4,12 @@ import type {
   ServiceSpec,
   TaskSpec,
 } from '../../core/service-spec.ts';
-import type { GossipKeysReport, GossipSettings } from '../protocol/gossip-protocol.ts';
+import type { RootAuthority } from '../../pki/authority.ts';
+import type {
+  GossipKeyMode,
+  GossipKeysReport,
+  GossipSettings,
+} from '../protocol/gossip-protocol.ts';
 import type { Recovery } from '../protocol/recovery.ts';
 import type {
   DiscoveredContainer,
@@ -321,4 +326,58 @@ export interface TaskRecord extends ObjectRecord {
   readonly upAtMs?: number;
   /** Its failure is among those of its round. */
   readonly isCountedFailure?: true;
+}
+
+/** Who signs the certificates of a cluster's nodes. */
+export interface Signer extends RootAuthority {
+  /** What join tokens know it by: SHA-256 of its certificate. In lower-case hexadecimal. */
+  readonly digest: string;
+  /** DER in base64, both: how Docker's clients compare issuers. */
+  readonly subject: string;
+  readonly publicKey: string;
+}
+
+/** The cluster's certificate authority. Secret: it leaves a manager for other managers alone. */
+export interface AuthorityRecord {
+  /** The one that all nodes trust. */
+  readonly root: Signer;
+  /** Present while the nodes change over to another root. */
+  readonly rotation?: Rotation;
+}
+
+/**
+ * The next root, under which certificates are issued already. Until all nodes have such a one they trust the
+ * present root, which vouches for the next one by `bridge` (swarmkit `ca/reconciler.go`).
+ */
+export interface Rotation {
+  readonly root: Signer;
+  /** The next root's name and key, signed by the present root. PEM. */
+  readonly bridge: string;
+}
+
+/** A key of the cluster's ring, as it is stored. */
+export interface GossipKey {
+  /** The first 10 hexadecimal digits of the key's SHA-256. */
+  readonly id: string;
+  /** In base64. */
+  readonly key: string;
+  readonly createdAtMs: number;
+}
+
+/**
+ * The keys by which the nodes gossip, and how far a change of them has come. All times are
+ * milliseconds since the Unix epoch. BOUNDED: {@link GOSSIP_KEYS_MAX} keys, and one that is to go.
+ */
+export interface GossipKeyRing {
+  /** Oldest first. */
+  readonly keys: readonly GossipKey[];
+  /** The key that nodes seal by; absent while nothing is sealed. */
+  readonly primaryId?: string;
+  /** When it became that. */
+  readonly primarySinceMs?: number;
+  /** The key that becomes the primary one as soon as every node holds it. */
+  readonly nextId?: string;
+  readonly mode: GossipKeyMode;
+  /** Since when nodes have had to confirm what the ring says now; absent when there is nothing to wait for. */
+  readonly stepSinceMs?: number;
 }
