@@ -6,8 +6,8 @@ import type { CertificateMaker } from '../pki/authority.ts';
 import type { Sha256 } from './objects/join-tokens.ts';
 import { inventoryOf } from './objects/lost-changes.ts';
 import { sideFor } from './objects/recover-cluster.ts';
+import type { Schedule } from './orchestration/reconcile-pass.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
-import type { Schedule } from './orchestration/schedule.ts';
 import type {
   CertificateRequest,
   CertificateResponse,

@@ -7,14 +7,14 @@ import type { CertificateMaker } from '../pki/authority.ts';
 import type { LocalNode, PortHolders } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
 import { clusterEvents } from './events/cluster-events.ts';
-import { EventLog } from './events/event-log.ts';
+import { EventLog } from './events/event-stream.ts';
 import { Leader } from './leader.ts';
 import { poolUsage } from './objects/addresses.ts';
 import { authorityOf } from './objects/cluster-ca.ts';
 import { type JoinTokens, joinTokensOf, type Sha256 } from './objects/join-tokens.ts';
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.ts';
-import type { Schedule } from './orchestration/schedule.ts';
+import type { Schedule } from './orchestration/reconcile-pass.ts';
 import type { Recovery } from './protocol/recovery.ts';
 import {
   type CertificateRequest,

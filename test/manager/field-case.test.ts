@@ -1,7 +1,6 @@
 import { test } from 'tap';
 import { z } from 'zod';
-import { withSchemaCase } from '../../src/manager/http/field-case.ts';
-import { parseBody } from '../../src/manager/http/request-body.ts';
+import { parseBody, withSchemaCase } from '../../src/manager/http/request-body.ts';
 import { serviceSpecSchema } from '../../src/manager/spec/service-schema.ts';
 
 const schema = z.strictObject({

@@ -2,8 +2,8 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { readLines } from '../../src/manager/http/json-lines.ts';
 import type { LogSessionMessage } from '../../src/manager/protocol/session-protocol.ts';
+import { Session } from '../../src/manager/session/dispatcher.ts';
 import { LogRelay } from '../../src/manager/session/log-relay.ts';
-import { Session } from '../../src/manager/session/session.ts';
 import type { NodeRecord } from '../../src/manager/state/records.ts';
 import { FakeTime, seededRandom } from '../support/manager-lab.ts';
 

@@ -4,7 +4,7 @@ import { StoreError } from '../../src/core/store-error.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
 import type { SessionMessage, TaskState } from '../../src/manager/protocol/session-protocol.ts';
 import { AssignmentBuilder } from '../../src/manager/session/assignments.ts';
-import { Session } from '../../src/manager/session/session.ts';
+import { Session } from '../../src/manager/session/dispatcher.ts';
 import type { NodeRecord } from '../../src/manager/state/records.ts';
 import type { Peer } from '../../src/pki/peer.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';

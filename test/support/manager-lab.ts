@@ -1,13 +1,12 @@
 import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers/promises';
-import type { Clock, Random } from '../../src/core/capabilities.ts';
-import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { type Clock, type Random, SILENT_LOG } from '../../src/core/capabilities.ts';
 import type { Store } from '../../src/core/store.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
 import type { HostFacts } from '../../src/manager/api/system-objects.ts';
 import { Manager, type ManagerDeps } from '../../src/manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../src/manager/objects/init-cluster.ts';
-import type { CancelSchedule, Schedule } from '../../src/manager/orchestration/schedule.ts';
+import type { CancelSchedule, Schedule } from '../../src/manager/orchestration/reconcile-pass.ts';
 import { FAKE_CERTIFICATES } from './fake-certificates.ts';
 
 /** Wall-clock time at which every laboratory starts. */

@@ -1,11 +1,16 @@
-import { isGlobal, isJob, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
+import {
+  isGlobal,
+  isJob,
+  replicasOf,
+  type ServiceSpec,
+  type UpdateConfig,
+} from '../../core/service-spec.ts';
 import { type DockerObject, timestamp } from '../http/docker-json.ts';
 import type { DiscoveredCount } from '../objects/discovered-counts.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
 import { objectHeader, withPrefixes } from './docker-objects.ts';
-import { withSpecDefaults } from './service-defaults.ts';
 
 /** What a service object has beside the usual. */
 export interface ServiceView {
@@ -100,4 +105,62 @@ function serviceStatus(
 function desiredTasks(spec: ServiceSpec, live: number): number {
   if (isGlobal(spec)) return live;
   return isJob(spec) ? (spec.Mode?.ReplicatedJob?.MaxConcurrent ?? 1) : replicasOf(spec);
+}
+
+const NANOSECONDS_PER_S = 1e9;
+const UPDATE = {
+  Parallelism: 1,
+  FailureAction: 'pause',
+  Monitor: 5 * NANOSECONDS_PER_S,
+  MaxFailureRatio: 0,
+  Order: 'stop-first',
+} as const;
+
+/**
+ * A spec with all that it leaves out, as it is understood (swarmkit `api/defaults/service.go`, moby
+ * `daemon/cluster/convert`). The docker CLI asks for it to show a service.
+ */
+export function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
+  const { TaskTemplate: task } = spec;
+  const { ContainerSpec, Resources = {}, RestartPolicy = {} } = task;
+  return {
+    ...spec,
+    Labels: spec.Labels ?? {},
+    TaskTemplate: {
+      ...task,
+      ContainerSpec: {
+        ...ContainerSpec,
+        StopGracePeriod: ContainerSpec.StopGracePeriod ?? 10 * NANOSECONDS_PER_S,
+        DNSConfig: ContainerSpec.DNSConfig ?? {},
+        Isolation: ContainerSpec.Isolation || 'default',
+      },
+      Resources: {
+        ...Resources,
+        Limits: Resources.Limits ?? {},
+        Reservations: Resources.Reservations ?? {},
+      },
+      RestartPolicy: {
+        ...RestartPolicy,
+        Condition: RestartPolicy.Condition || 'any',
+        Delay: RestartPolicy.Delay ?? 5 * NANOSECONDS_PER_S,
+        MaxAttempts: RestartPolicy.MaxAttempts ?? 0,
+      },
+      Placement: task.Placement ?? {},
+      ForceUpdate: task.ForceUpdate ?? 0,
+      Runtime: task.Runtime || 'container',
+    },
+    UpdateConfig: withUpdateDefaults(spec.UpdateConfig),
+    RollbackConfig: withUpdateDefaults(spec.RollbackConfig),
+    EndpointSpec: { ...spec.EndpointSpec, Mode: spec.EndpointSpec?.Mode || 'vip' },
+  };
+}
+
+function withUpdateDefaults(config: UpdateConfig = {}): UpdateConfig {
+  return {
+    ...UPDATE,
+    ...config,
+    FailureAction: config.FailureAction || UPDATE.FailureAction,
+    Monitor: config.Monitor || UPDATE.Monitor,
+    Order: config.Order || UPDATE.Order,
+  };
 }

@@ -1,8 +1,16 @@
 import type { Context, Hono } from 'hono';
-import { modeOf, type ServiceSpec } from '../../core/service-spec.ts';
+import {
+  isIngressPort,
+  modeOf,
+  type PortConfig,
+  type PortName,
+  type ServiceSpec,
+} from '../../core/service-spec.ts';
 import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
 import { labelledCounts, refuseIfLabelled } from '../objects/discovered-counts.ts';
+import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
+import type { RegistryAuthChange } from '../objects/registry-auths.ts';
 import {
   createService,
   deleteService,
@@ -21,10 +29,8 @@ import { findService } from '../state/lookup.ts';
 import { recordKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
-import { heldPorts } from './held-ports.ts';
 import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
-import { readRegistryAuth } from './registry-auth-header.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 import { serviceObject } from './service-object.ts';
 
@@ -170,4 +176,101 @@ function selectServices(
         passesLabels(filters, 'label', service.spec.Labels ?? {}),
     )
     .sort((a, b) => ((a.spec.Name ?? '') < (b.spec.Name ?? '') ? -1 : 1));
+}
+
+/** Ports of this host that no service can have, because a process of the host has them. */
+export interface HeldPorts {
+  /** Those that the spec asks for by number. */
+  readonly asked: readonly { readonly port: number; readonly holder: string }[];
+  /** Those that must not be chosen for it. */
+  readonly automatic: ReadonlySet<PortName>;
+}
+
+/**
+ * Finds the ports of a spec that are taken on this host, by one read of the socket tables. Ports in host
+ * mode are not looked at: their tasks may run elsewhere.
+ *
+ * @param previous - The service as it is: its own ports are held by weft.
+ */
+export async function heldPorts(
+  context: Pick<ApiContext, 'portHolders' | 'state'>,
+  spec: ServiceSpec,
+  previous: ServiceRecord | undefined,
+): Promise<HeldPorts> {
+  const { portHolders, state } = context;
+  const ingress = (spec.EndpointSpec?.Ports ?? []).filter(isIngressPort);
+  const mine = new Set(previous?.ports.map(portName));
+  const isNew = ingress.some((port) => port.PublishedPort === 0 || !mine.has(portName(port)));
+  if (portHolders === undefined || !isNew) return { asked: [], automatic: new Set() };
+  // Another service's port is refused with that service's name.
+  const published = new Set([...state.all('services')].flatMap(({ ports }) => ports.map(portName)));
+  const asked = ingress
+    .filter((port) => port.PublishedPort !== 0)
+    .map(portName)
+    .filter((name) => !mine.has(name) && !published.has(name));
+  const automatic = automaticPorts(ingress).filter((name) => !published.has(name));
+  const holders = await portHolders([...asked, ...automatic]);
+  return {
+    asked: asked.flatMap((name) => {
+      const holder = holders.get(name);
+      return holder === undefined ? [] : [{ port: numberOf(name), holder }];
+    }),
+    automatic: new Set(automatic.filter((name) => holders.has(name))),
+  };
+}
+
+/** Ports that may be chosen for those of `ports` that have no number. */
+function automaticPorts(ports: readonly PortConfig[]): readonly PortName[] {
+  const protocols = new Set(ports.filter((p) => p.PublishedPort === 0).map((p) => p.Protocol));
+  const count = AUTOMATIC_PORT_MAX - AUTOMATIC_PORT_MIN + 1;
+  return [...protocols].flatMap((protocol) =>
+    Array.from({ length: count }, (_, at): PortName => `${protocol}/${AUTOMATIC_PORT_MIN + at}`),
+  );
+}
+
+function numberOf(name: PortName): number {
+  return Number(name.slice(name.indexOf('/') + 1));
+}
+
+const HEADER = 'X-Registry-Auth';
+/** More than any registry's token takes. */
+const LENGTH_MAX = 32_768;
+/** The alphabet of URLs (RFC 4648 section 5), as the docker CLI writes it, and the usual one. */
+const BASE64 = /^[A-Za-z0-9_+/-]+={0,2}$/;
+
+/**
+ * Reads the credentials that a request has for the registry of an image. Messages do not repeat them.
+ *
+ * @param header - Of `X-Registry-Auth`: JSON in base64.
+ * @param source - Of `registryAuthFrom`: what is used if the request has none.
+ * @throws {ManagerError} MALFORMED
+ */
+export function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
+  if (!['', 'spec', 'previous-spec'].includes(source)) {
+    throw malformed(
+      `unsupported registryAuthFrom value ${source}: expected "spec" or "previous-spec"`,
+      'registryAuthFrom',
+    );
+  }
+  if (header === '') {
+    return { kind: 'kept', from: source === 'previous-spec' ? 'previous' : 'current' };
+  }
+  const fields = fieldsOf(header);
+  if (fields === undefined) {
+    throw malformed(`invalid ${HEADER} header: expected a JSON object in URL-safe base64`, HEADER);
+  }
+  // What a client sends that was told to send credentials, and has none.
+  const isEmpty = Object.values(fields).every((value) => value === '' || value === null);
+  return { kind: 'given', value: isEmpty ? undefined : header };
+}
+
+function fieldsOf(header: string): object | undefined {
+  if (header.length > LENGTH_MAX || !BASE64.test(header)) return undefined;
+  try {
+    const text = atob(header.replaceAll('-', '+').replaceAll('_', '/'));
+    const value: unknown = JSON.parse(text);
+    return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : undefined;
+  } catch {
+    return undefined; // The errors of both quote what they have read.
+  }
 }

@@ -2,7 +2,7 @@ import { isGlobal } from '../../core/service-spec.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
-import type { Planning } from './planning.ts';
+import type { Planning } from './reconcile-pass.ts';
 import { type Slot, slotsOf } from './slots.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 

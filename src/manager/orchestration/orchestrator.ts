@@ -3,7 +3,7 @@ import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { planJob } from './jobs.ts';
-import { nodeOf, type Planning } from './planning.ts';
+import { nodeOf, type Planning } from './reconcile-pass.ts';
 import type { ReplacementReason } from './restart.ts';
 import { rollUpdate } from './rolling-update.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';

@@ -1,4 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
+import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { Draft } from '../state/state-writer.ts';
 
 /** New tasks in one transaction; the rest follows in the next one. */
 const CREATIONS_PER_PASS_MAX = 200;
@@ -53,3 +55,29 @@ export class ReconcilePass {
     return false;
   }
 }
+
+/** What a pass plans with. */
+export interface Planning {
+  readonly draft: Draft;
+  /** All nodes, by id. */
+  readonly nodes: ReadonlyMap<string, NodeRecord>;
+  /** The ids of tasks that must leave their nodes: see evictions.ts. */
+  readonly evicted: ReadonlySet<string>;
+  readonly pass: ReconcilePass;
+}
+
+/** The node that `task` is on; undefined if it has none, or its node is gone. */
+export function nodeOf(plan: Planning, task: TaskRecord): NodeRecord | undefined {
+  return task.nodeId === undefined ? undefined : plan.nodes.get(task.nodeId);
+}
+
+/** Takes back what was scheduled; harmless once it has run. */
+export type CancelSchedule = () => void;
+
+/**
+ * Runs `task` once, at `atMs` or soon after, never before and never within the call itself: timers as
+ * an argument.
+ *
+ * @param atMs - On the monotonic clock (`Clock.nowMs`).
+ */
+export type Schedule = (atMs: number, task: () => void) => CancelSchedule;

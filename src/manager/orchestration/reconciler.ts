@@ -1,24 +1,27 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
+import { IpamError } from '../../ipam/ipam-error.ts';
+import { claimTaskAddresses } from '../objects/addresses.ts';
 import { driveRotation } from '../objects/cluster-ca.ts';
-import { driveLabelledServices } from '../objects/discovered-services.ts';
+import { driveLabelledServices, type LabelNotice } from '../objects/discovered-services.ts';
 import { driveGossipKeys, type KeyProgress } from '../objects/gossip-keys.ts';
 import type { Sha256 } from '../objects/join-tokens.ts';
-import type { LabelNotice } from '../objects/label-refusals.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
-import type { NodeRecord, ServiceRecord } from '../state/records.ts';
+import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft, StateWriter } from '../state/state-writer.ts';
-import { allocateTasks } from './allocator.ts';
+import { isFinished, isLive, withStatus } from '../state/task-states.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
-import type { Planning } from './planning.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
-import { ReconcilePass } from './reconcile-pass.ts';
-import type { CancelSchedule, Schedule } from './schedule.ts';
+import {
+  type CancelSchedule,
+  type Planning,
+  ReconcilePass,
+  type Schedule,
+} from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
-import { openStartGates } from './start-gate.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Changes that come within this time are looked at together (swarmkit scheduler: 50 ms). */
@@ -203,4 +206,81 @@ export class Reconciler {
       else log.info(fields, message);
     }
   }
+}
+
+/**
+ * Gives new tasks their addresses, all of a task's or none, and makes them pending. A task that a
+ * network has no address for stays new and says so; each pass tries again, and there is one whenever
+ * anything is released.
+ */
+export function allocateTasks(draft: Draft, pass: ReconcilePass): void {
+  // By the networks that had none: within a pass addresses become only fewer.
+  const refusals = new Map<string, string>();
+  for (const task of [...draft.all('tasks')]) {
+    if (task.status.state !== 'new' || !isLive(task)) continue;
+    const networks = task.networkIds.join(' ');
+    const refusal = refusals.get(networks);
+    if (refusal !== undefined) {
+      refuse(draft, task, refusal, pass);
+      continue;
+    }
+    try {
+      const attachments = claimTaskAddresses(draft, task);
+      const status = { state: 'pending', message: 'pending task scheduling' } as const;
+      draft.save('tasks', {
+        ...withStatus(task, status, pass.nowMs),
+        attachments,
+        holdsAddresses: true,
+      });
+    } catch (error) {
+      if (!(error instanceof IpamError)) throw error;
+      refusals.set(networks, error.message);
+      refuse(draft, task, error.message, pass);
+    }
+  }
+}
+
+function refuse(draft: Draft, task: TaskRecord, err: string, pass: ReconcilePass): void {
+  if (task.status.err === err) return; // Said already: an endless loop otherwise.
+  const status = { state: 'new', message: 'pending task allocation', err } as const;
+  draft.save('tasks', withStatus(task, status, pass.nowMs));
+}
+
+/** A task waits this long for the one it replaces (swarmkit `restart.go`: old task timeout). */
+export const PREDECESSOR_WAIT_MS = 60_000;
+
+/**
+ * Lets waiting tasks start: when their delay is over, and the task that they replace has ended or
+ * had its time.
+ */
+export function openStartGates(
+  draft: Draft,
+  nodes: ReadonlyMap<string, NodeRecord>,
+  pass: ReconcilePass,
+): void {
+  for (const task of [...draft.all('tasks')]) {
+    if (task.desiredState !== 'ready') continue;
+    const opensAtMs = gateOpensAtMs(draft, task, nodes, pass.nowMs);
+    if (opensAtMs > pass.nowMs) pass.wakeAt(opensAtMs);
+    else {
+      const desiredState = task.jobIteration === undefined ? 'running' : 'complete';
+      draft.save('tasks', { ...task, desiredState, updatedAtMs: pass.nowMs });
+    }
+  }
+}
+
+function gateOpensAtMs(
+  draft: Draft,
+  task: TaskRecord,
+  nodes: ReadonlyMap<string, NodeRecord>,
+  nowMs: number,
+): number {
+  // The clock was set back: when a wait that began then would end nobody knows.
+  if (task.createdAtMs > nowMs) return nowMs;
+  const delayEndsAtMs = task.startAtMs ?? nowMs;
+  const predecessor = task.replaces === undefined ? undefined : draft.find('tasks', task.replaces);
+  if (predecessor === undefined || isFinished(predecessor.status.state)) return delayEndsAtMs;
+  const node = nodes.get(predecessor.nodeId ?? '');
+  if (node === undefined || node.state === 'down') return delayEndsAtMs;
+  return Math.max(delayEndsAtMs, task.createdAtMs + PREDECESSOR_WAIT_MS);
 }

@@ -2,7 +2,7 @@ import { isGlobal } from '../../core/service-spec.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
-import { nodeOf, type Planning } from './planning.ts';
+import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { newUpdate } from './update-failures.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';

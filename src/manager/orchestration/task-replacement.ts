@@ -1,7 +1,7 @@
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isFinished } from '../state/task-states.ts';
-import { nodeOf, type Planning } from './planning.ts';
+import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
 
 /** Why the holder of a slot must give way, if it must; updates are not looked at here. */

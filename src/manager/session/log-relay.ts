@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
 import { readLines } from '../http/json-lines.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/schedule.ts';
+import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import {
   type LogRecord,
   type LogRefusal,

@@ -1,5 +1,13 @@
-import { argvOf, type PortConfig } from '../../core/service-spec.ts';
-import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
+import type { ContainerSpec, HealthConfig, Mount } from '../../core/container-spec.ts';
+import { argvOf, type PortConfig, type TaskSpec } from '../../core/service-spec.ts';
+import type {
+  ContainerAssignment,
+  HealthCheckAssignment,
+  LimitsAssignment,
+  PortAssignment,
+  ResolverAssignment,
+  TaskAssignment,
+} from '../protocol/session-protocol.ts';
 import { millisecondsOf } from '../spec/common-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { parseSignal } from '../spec/signals.ts';
@@ -7,8 +15,6 @@ import { filesOf } from '../spec/task-files.ts';
 import { expandTemplate, expandVariable, type TemplateContext } from '../spec/templates.ts';
 import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
-import { containerAssignment } from './container-assignment.ts';
-import { resolverOf, settingsOf } from './task-settings.ts';
 
 /** What every container engine sends first (Docker's default stop signal and grace). */
 const STOP_SIGNAL = 'SIGTERM';
@@ -72,4 +78,158 @@ export function portAssignment({
   PublishedPort,
 }: PortConfig): PortAssignment {
   return { protocol: Protocol, targetPort: TargetPort, publishedPort: PublishedPort };
+}
+
+/**
+ * How the container of a task is made. Templates are expanded in the fields in which swarmkit does so
+ * (`template/expand.go`); what a task of any runtime has stands in its own assignment.
+ */
+export function containerAssignment(
+  task: TaskRecord,
+  templates: TemplateContext,
+): ContainerAssignment {
+  const { spec, registryAuthId } = task;
+  const container = spec.ContainerSpec;
+  return {
+    image: container.Image ?? '',
+    labels: container.Labels ?? {},
+    ...defined({
+      registryAuthId,
+      command: unlessEmpty(container.Command),
+      args: unlessEmpty(container.Args),
+      stopSignal: parseSignal(container.StopSignal ?? ''),
+      healthCheck: container.HealthCheck,
+      groups: unlessEmpty(container.Groups),
+      tty: container.TTY,
+      openStdin: container.OpenStdin,
+      readOnly: container.ReadOnly,
+      mounts: unlessEmpty(container.Mounts)?.map((mount) => expandMount(mount, templates)),
+      hosts: unlessEmpty(container.Hosts),
+      dns: dnsOf(container),
+      init: container.Init,
+      isolation: container.Isolation || undefined,
+      oomScoreAdj: container.OomScoreAdj,
+      sysctls: container.Sysctls,
+      capabilityAdd: unlessEmpty(container.CapabilityAdd),
+      capabilityDrop: unlessEmpty(container.CapabilityDrop),
+      privileges: container.Privileges,
+      logDriver: logDriverOf(spec),
+      reservedMemoryBytes: spec.Resources?.Reservations?.MemoryBytes || undefined,
+      swapBytes: spec.Resources?.SwapBytes,
+      memorySwappiness: spec.Resources?.MemorySwappiness,
+    }),
+  };
+}
+
+function expandMount(mount: Mount, templates: TemplateContext): Mount {
+  const expand = (text: string): string => expandTemplate(text, templates);
+  const { Source, Target, VolumeOptions: volume } = mount;
+  const driver = volume?.DriverConfig;
+  const DriverConfig = driver && {
+    ...driver,
+    ...defined({ Options: mapValues(driver.Options, expand) }),
+  };
+  const VolumeOptions = volume && {
+    ...volume,
+    ...defined({ Labels: mapValues(volume.Labels, expand), DriverConfig }),
+  };
+  return {
+    ...mount,
+    ...defined({
+      Source: Source === undefined ? undefined : expand(Source),
+      Target: Target === undefined ? undefined : expand(Target),
+      VolumeOptions,
+    }),
+  };
+}
+
+/** Undefined if nothing is said: the engine decides then. */
+function dnsOf({ DNSConfig }: ContainerSpec): ContainerAssignment['dns'] | undefined {
+  const { Nameservers = [], Search = [], Options = [] } = DNSConfig ?? {};
+  if (Nameservers.length + Search.length + Options.length === 0) return undefined;
+  return { nameservers: Nameservers, search: Search, options: Options };
+}
+
+function logDriverOf({ LogDriver }: TaskSpec): ContainerAssignment['logDriver'] | undefined {
+  const { Name: name = '', Options: options = {} } = LogDriver ?? {};
+  return name === '' ? undefined : { name, options };
+}
+
+/** `fields` without those that are undefined. */
+function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
+  const kept = Object.entries(fields).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(kept) as { [K in keyof T]?: Exclude<T[K], undefined> };
+}
+
+function mapValues(
+  texts: Readonly<Record<string, string>> | undefined,
+  map: (text: string) => string,
+): Record<string, string> | undefined {
+  if (texts === undefined) return undefined;
+  return Object.fromEntries(Object.entries(texts).map(([name, text]) => [name, map(text)]));
+}
+
+function unlessEmpty<T>(items: readonly T[] | undefined): readonly T[] | undefined {
+  return items === undefined || items.length === 0 ? undefined : items;
+}
+
+/** What a health check is, unless it says otherwise (moby `daemon/health.go`). */
+const HEALTH_DEFAULTS = {
+  intervalMs: 30_000,
+  timeoutMs: 30_000,
+  startIntervalMs: 5_000,
+  retries: 3,
+} as const;
+/** Runs command lines, as in Docker. */
+const SHELL = ['/bin/sh', '-c'] as const;
+
+/** How a task is checked and limited: what there is of it. */
+export function settingsOf(
+  spec: TaskSpec,
+): Pick<TaskAssignment, 'healthCheck' | 'limits' | 'ulimits'> {
+  const healthCheck = healthCheckOf(spec.ContainerSpec.HealthCheck ?? {});
+  const limits = limitsOf(spec);
+  const ulimits = (spec.ContainerSpec.Ulimits ?? []).map(({ Name, Soft, Hard }) => ({
+    name: Name,
+    soft: Soft,
+    hard: Hard,
+  }));
+  return {
+    ...(healthCheck === undefined ? {} : { healthCheck }),
+    ...(limits === undefined ? {} : { limits }),
+    ...(ulimits.length === 0 ? {} : { ulimits }),
+  };
+}
+
+/** How a task finds names; undefined if its service leaves that open. */
+export function resolverOf({ DNSConfig = {} }: ContainerSpec): ResolverAssignment | undefined {
+  const { Nameservers: nameservers = [], Search: search = [], Options: options = [] } = DNSConfig;
+  if (nameservers.length + search.length + options.length === 0) return undefined;
+  return { nameservers, search, options };
+}
+
+/** Undefined where there is no command to run, and where the image's would be run: a process has none. */
+function healthCheckOf(config: HealthConfig): HealthCheckAssignment | undefined {
+  const [kind, ...command] = config.Test ?? [];
+  if (kind !== 'CMD' && kind !== 'CMD-SHELL') return undefined;
+  const { Interval, Timeout, StartInterval, StartPeriod, Retries } = config;
+  return {
+    argv: kind === 'CMD' ? command : [...SHELL, ...command],
+    intervalMs: millisecondsOf(Interval ?? 0) || HEALTH_DEFAULTS.intervalMs,
+    timeoutMs: millisecondsOf(Timeout ?? 0) || HEALTH_DEFAULTS.timeoutMs,
+    startIntervalMs: millisecondsOf(StartInterval ?? 0) || HEALTH_DEFAULTS.startIntervalMs,
+    startPeriodMs: millisecondsOf(StartPeriod ?? 0),
+    retries: Retries || HEALTH_DEFAULTS.retries,
+  };
+}
+
+/** 0 stands for no limit. */
+function limitsOf({ Resources }: TaskSpec): LimitsAssignment | undefined {
+  const { NanoCPUs = 0, MemoryBytes = 0, Pids = 0 } = Resources?.Limits ?? {};
+  if (NanoCPUs === 0 && MemoryBytes === 0 && Pids === 0) return undefined;
+  return {
+    ...(NanoCPUs === 0 ? {} : { nanoCpus: NanoCPUs }),
+    ...(MemoryBytes === 0 ? {} : { memoryBytes: MemoryBytes }),
+    ...(Pids === 0 ? {} : { pids: Pids }),
+  };
 }

@@ -4,7 +4,7 @@ import { newCertificateRequest } from '../../io/pki/node-key.ts';
 import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
 import { systemSchedule } from '../../io/system.ts';
-import type { Schedule } from '../../manager/orchestration/schedule.ts';
+import type { Schedule } from '../../manager/orchestration/reconcile-pass.ts';
 import type {
   CertificateAssignment,
   CertificateRequest,
