@@ -17,7 +17,7 @@ import {
   type PlacedVtep,
   type VisibleEntry,
 } from '../src/node/tables/endpoint-index.ts';
-import { TableSync } from '../src/node/tables/table-sync.ts';
+import { TableSync } from '../src/node/tables/node-tables.ts';
 import { flowTableBytes } from '../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
 import { makePacketMemory } from '../test/dataplane/frames.ts';

@@ -9,8 +9,8 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import { digestOfToken } from '../manager/objects/join-tokens.ts';
 import type { JoinResponse } from '../manager/protocol/session-protocol.ts';
 import { ManagerError, malformed } from '../manager/spec/manager-error.ts';
-import { AddressWatch } from './address-watch.ts';
 import {
+  AddressWatch,
   type ChosenUnderlay,
   findMemberUnderlay,
   identityAt,
@@ -25,16 +25,14 @@ import type {
   InitState,
   JoinClusterRequest,
 } from './common/swarm-requests.ts';
-import { flowFileProblem } from './files/flow-file.ts';
-import { nextGeneration } from './files/generation.ts';
+import { flowFileProblem, nextGeneration } from './files/flow-file.ts';
 import type { AddressChoice, Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import { NodeFiles } from './files/node-files.ts';
 import { closedInterfaceProblems } from './host-network/closed-interfaces.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
-import type { HostOptions } from './host-options.ts';
+import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
 import { clusterInitOptions, stateSettings } from './init-options.ts';
-import { type HostJoinRequest, newJoinRequest } from './join-request.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import {
   leavingManager,
@@ -42,7 +40,7 @@ import {
   managerOptions,
   promotionText,
 } from './manager/manager-promotion.ts';
-import type { ManagerCondition, StoreReport } from './manager/store-report.ts';
+import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
 import type { Node } from './node.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';

@@ -1,7 +1,8 @@
 import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
 import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
 import type { InitGossip, InitRequest, InitState } from './common/swarm-requests.ts';
-import { ETCD_PREFIX, type StateSettings } from './manager/manager-state.ts';
+import { ETCD_PREFIX } from './manager/cluster-store.ts';
+import type { StateSettings } from './manager/manager-files.ts';
 
 const NANOSECONDS_PER_MS = 1e6;
 

@@ -25,7 +25,7 @@ import {
 import type { Diagnostics } from './diagnostics/diagnostics.ts';
 import { diagnosticsApi } from './diagnostics/diagnostics-api.ts';
 import { promotionText } from './manager/manager-promotion.ts';
-import type { ManagerCondition, StoreReport } from './manager/store-report.ts';
+import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 
 /** What brings a host into a cluster is short. */

@@ -6,9 +6,9 @@ import type {
 } from '../manager/protocol/session-protocol.ts';
 import type { HostEngine } from './common/host-engine.ts';
 import type { AssignmentFile } from './files/assignment-cache.ts';
-import type { GossipKeyFile } from './files/gossip-key-file.ts';
 import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
+import type { GossipKeyFile } from './files/node-files.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { NamesOptions } from './names/names.ts';
 import type { RecoveryWatch } from './session/recovery-watch.ts';

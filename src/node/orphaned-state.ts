@@ -10,9 +10,8 @@ import { ProcessRuntime } from '../runtime/process-runtime.ts';
 import { LocalApiError } from './common/local-api-error.ts';
 import type { NodeFiles } from './files/node-files.ts';
 import type { HostOptions } from './host-options.ts';
-import { ManagerFiles } from './manager/manager-files.ts';
-import { fileState } from './manager/manager-state.ts';
-import { restoreAdvice } from './manager/state-advice.ts';
+import { fileState } from './manager/cluster-store.ts';
+import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
 
 /** Reason why a host is in no cluster, although it has files of one. */
 export interface Obstacle {

@@ -12,7 +12,7 @@ import { API_VERSION, API_VERSION_MIN } from '../manager/api/version-routing.ts'
 import type { DockerObject } from '../manager/http/docker-json.ts';
 import { isFinished } from '../manager/state/task-states.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
-import { namesAddresses } from './diagnostics/name-report.ts';
+import { namesAddresses } from './diagnostics/name-lookup.ts';
 import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import type { Node } from './node.ts';

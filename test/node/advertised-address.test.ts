@@ -8,7 +8,7 @@ import {
   UnderlayFinder,
 } from '../../src/node/advertised-address.ts';
 import type { Identity } from '../../src/node/files/identity.ts';
-import { locateManagers } from '../../src/node/session/manager-addresses.ts';
+import { locateManagers } from '../../src/node/session/manager-requests.ts';
 
 /** Addresses of each interface of a host, and the interface of the default route. */
 interface HostLinks {

@@ -4,7 +4,7 @@ import { ManagerError } from '../../src/manager/spec/manager-error.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import type { Diagnostics } from '../../src/node/diagnostics/diagnostics.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
-import type { StoreReport } from '../../src/node/manager/store-report.ts';
+import type { StoreReport } from '../../src/node/manager/store-maintenance.ts';
 import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
 import type { ApiDocument, Operation } from './openapi.ts';

@@ -23,8 +23,7 @@ import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
 import { ContainerEndpoints } from './container-endpoints.ts';
 import { ContainerResolvers } from './container-resolvers.ts';
-import type { TaskNetworks } from './container-tasks.ts';
-import { EngineTaskNetworks } from './engine-task-networks.ts';
+import { EngineTaskNetworks, type TaskNetworks } from './container-tasks.ts';
 
 /** What {@link ContainerNetworks} works with. */
 export interface ContainerNetworksDeps {

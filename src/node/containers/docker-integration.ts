@@ -1,6 +1,7 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import { invariant } from '../../core/invariant.ts';
 import type { NetworkDriver } from '../../docker/network-driver.ts';
+import type { EngineInfo } from '../../io/docker/engine-objects.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
@@ -21,7 +22,6 @@ import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
 import type { DiscoveredStatus } from './discovered-endpoints.ts';
-import { EngineFacts } from './engine-facts.ts';
 
 /** What {@link DockerIntegration} tells its node. */
 export interface DockerIntegrationEvents {
@@ -203,5 +203,57 @@ export class DockerIntegration {
       },
       { clusterId, nodeId, filesDirectory: `${runDir}/task-files` },
     );
+  }
+}
+
+/** What this node's engine is, for as long as it answers. */
+export class EngineFacts {
+  readonly #onChanged: () => void;
+  readonly #unfollow: () => Promise<void>;
+  #info: EngineInfo | undefined;
+
+  /**
+   * @param deps.onChanged - Called when {@link EngineFacts.describe} says something else than before.
+   * @param deps.onConnected - Called when the engine answers, for the first time or again; must not fail.
+   */
+  constructor(
+    { client, watcher }: HostEngine,
+    deps: { readonly onChanged: () => void; readonly onConnected: () => Promise<void> },
+  ) {
+    this.#onChanged = deps.onChanged;
+    this.#unfollow = watcher.follow({
+      connected: async () => {
+        this.#set(await client.info());
+        await deps.onConnected();
+      },
+      disconnected: () => this.#set(undefined),
+      event: () => {},
+    });
+  }
+
+  /**
+   * Adds to a node's description what its engine is good for, while it answers. Of labels the node's own
+   * win.
+   */
+  describe(node: NodeDescription): NodeDescription {
+    if (this.#info === undefined) return node;
+    const { version, plugins, labels } = this.#info;
+    return {
+      ...node,
+      runtimes: [...(node.runtimes ?? []), 'docker'],
+      labels: { ...labels, ...node.labels },
+      engine: { version, plugins },
+    };
+  }
+
+  /** Says nothing of the engine any more. */
+  async close(): Promise<void> {
+    await this.#unfollow();
+  }
+
+  #set(info: EngineInfo | undefined): void {
+    if (JSON.stringify(info) === JSON.stringify(this.#info)) return;
+    this.#info = info;
+    this.#onChanged();
   }
 }

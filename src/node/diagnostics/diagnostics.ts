@@ -27,10 +27,21 @@ import {
   endpointReports,
 } from './endpoint-report.ts';
 import { type FlowNames, type FlowPage, type FlowRequest, flowPage } from './flow-report.ts';
-import { type MemberReport, memberReports } from './member-report.ts';
-import { type LookupReport, type LookupRequest, lookUp } from './name-lookup.ts';
-import { type NamesReport, namesReport } from './name-report.ts';
-import { type PeerReport, type PlacedPeer, peerName, peerReports } from './peer-report.ts';
+import {
+  type LookupReport,
+  type LookupRequest,
+  lookUp,
+  type NamesReport,
+  namesReport,
+} from './name-lookup.ts';
+import {
+  type MemberReport,
+  memberReports,
+  type PeerReport,
+  type PlacedPeer,
+  peerName,
+  peerReports,
+} from './peer-report.ts';
 
 /** What {@link Diagnostics} looks at. All functions are asked anew each time. */
 export interface DiagnosticsDeps {

@@ -6,7 +6,8 @@ import { reverseName } from '../../dns/reverse-name.ts';
 import type { ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
 import { type Asked, askServer } from '../../io/dns/dns-client.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
-import type { NameListen } from '../names/names.ts';
+import type { HostResolver } from '../names/host-resolver.ts';
+import type { NameListen, Names } from '../names/names.ts';
 
 /** The types of records that can be looked up. */
 export const LOOKUP_TYPES = ['A', 'AAAA', 'PTR', 'SRV', 'CNAME', 'NS', 'SOA', 'TXT'] as const;
@@ -205,4 +206,34 @@ function ownersOf({ networks, nodes }: LookupSources) {
   }
   for (const { hostname, addresses } of nodes) put(addresses, { of: `node ${hostname}` });
   return owners;
+}
+
+/** An address where names are asked for. */
+export interface NamesAddress {
+  /** `address:port`. */
+  readonly address: string;
+  /** The network that asks there; absent: this host. */
+  readonly network?: string;
+  /** Why nobody answers there; absent if somebody does. */
+  readonly failure?: string;
+}
+
+/** Where names are asked for on this host. */
+export interface NamesReport {
+  readonly addresses: readonly NamesAddress[];
+  readonly host: HostResolver;
+}
+
+/** What there is of both. */
+export function namesReport(names: Names, host: HostResolver): NamesReport {
+  return { addresses: namesAddresses(names), host };
+}
+
+/** Where names are asked for: that of the host is the last. */
+export function namesAddresses(names: Names): NamesAddress[] {
+  return names.listening().map(({ address, port, network, failure }) => ({
+    address: formatIpPort(address, port),
+    ...(network === undefined ? {} : { network }),
+    ...(failure === undefined ? {} : { failure }),
+  }));
 }

@@ -1,5 +1,7 @@
 import { statfsSync, statSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
+import { replaceFile } from '../../io/replace-file.ts';
 import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
 
 const MIB = 1024 * 1024;
@@ -27,4 +29,24 @@ export function flowFileProblem(runDirectory: string): string | undefined {
   if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
   const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
   return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Without them the agent ends: make room`;
+}
+
+/**
+ * Chooses the gossip generation of an agent that starts: above all earlier ones, or other nodes would take its messages
+ * for old ones. The clock alone is not enough, because it can be set back. The state directory may be read-only or full,
+ * so the run directory keeps the generation, too.
+ *
+ * @param last - Generation in the node's identity file.
+ */
+export async function nextGeneration(
+  runDirectory: string,
+  last: number,
+  nowMs: number,
+): Promise<number> {
+  const path = `${runDirectory}/generation`;
+  const text = await readFile(path, 'utf8').catch(() => '');
+  const ofBoot = /^\d{1,15}\n$/.test(text) ? Number(text) : 0;
+  const generation = Math.max(nowMs, last + 1, ofBoot + 1);
+  await replaceFile(path, `${generation}\n`).catch(() => {}); // the identity file has it as a rule
+  return generation;
 }

@@ -1,10 +1,20 @@
+import { chmod, readFile, stat } from 'node:fs/promises';
+import { z } from 'zod';
+import { parseBase64 } from '../../core/base64.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { FileError } from '../../io/file-error.ts';
+import { diskFault, FileError } from '../../io/file-error.ts';
+import { removeFile } from '../../io/json-file.ts';
+import { NODE_NOISE_CRYPTO } from '../../io/noise-crypto.ts';
 import { PendingWrites } from '../../io/pending-writes.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
+import { replaceFile } from '../../io/replace-file.ts';
+import { migrateFile, VersionedFile } from '../../io/versioned-file.ts';
+import {
+  GOSSIP_KEY_MODES,
+  type GossipKeysAssignment,
+} from '../../manager/protocol/gossip-protocol.ts';
+import { KEY_BYTES } from '../../noise/crypto.ts';
 import { AssignmentFile } from './assignment-cache.ts';
-import { EncryptionKeyFile } from './encryption-key.ts';
-import { GossipKeyFile } from './gossip-key-file.ts';
 import { type Identity, IdentityFile } from './identity.ts';
 
 /** What a node keeps on its host's disk: who it is, and its keys, each for a purpose of its own. */
@@ -59,5 +69,89 @@ export class NodeFiles {
     await this.certificate.remove();
     await this.encryptionKey.remove();
     await this.gossipKeys.remove();
+  }
+}
+
+/** Only the owner may read or write it. */
+const PRIVATE_MODE = 0o600;
+
+/**
+ * The file in the state directory that holds the private key of this node's encrypted channels, in base64. That is
+ * version 1 of its format; a later version is JSON.
+ */
+export class EncryptionKeyFile {
+  readonly #path: string;
+
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  /**
+   * The key of an earlier agent, or a new one, which is then on disk.
+   *
+   * @returns 32 bytes
+   * @throws {FileError} FILE_DAMAGED or FILE_NEWER if the file holds no key that this weft can read;
+   *   DISK_REFUSES if there is no file, and none can be written
+   */
+  async load(): Promise<Uint8Array> {
+    const text = await readFile(this.#path, 'utf8').catch((error: NodeJS.ErrnoException) => {
+      if (error.code === 'ENOENT') return undefined;
+      throw error;
+    });
+    if (text === undefined) return await this.#make();
+    await this.#makePrivate();
+    if (text.startsWith('{')) migrateFile(this.#path, JSON.parse(text), []);
+    const key = new Uint8Array(Buffer.from(text, 'base64'));
+    if (key.length === KEY_BYTES) return key;
+    const reason = `expected a key of ${KEY_BYTES} bytes in base64, got ${key.length}`;
+    throw new FileError(
+      { code: 'FILE_DAMAGED', path: this.#path, reason },
+      {
+        advice: `remove it (rm ${this.#path}) and start the agent: the node makes itself a new one`,
+      },
+    );
+  }
+
+  async remove(): Promise<void> {
+    await removeFile(this.#path);
+  }
+
+  /** Closes the file to other users. A read-only disk keeps it as it is. */
+  async #makePrivate(): Promise<void> {
+    const { mode } = await stat(this.#path);
+    if ((mode & 0o777) === PRIVATE_MODE) return;
+    await chmod(this.#path, PRIVATE_MODE).catch((error: unknown) => {
+      if (diskFault(error) === undefined) throw error;
+    });
+  }
+
+  async #make(): Promise<Uint8Array> {
+    const { privateKey } = NODE_NOISE_CRYPTO.generateKeyPair();
+    await replaceFile(this.#path, `${Buffer.from(privateKey).toString('base64')}\n`);
+    return privateKey;
+  }
+}
+
+/** AES-128, AES-192 and AES-256. */
+const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
+
+const keySchema = z
+  .string()
+  .refine((text) => GOSSIP_KEY_BYTES.includes(parseBase64(text)?.length ?? 0), {
+    error: 'expected 16, 24 or 32 bytes in base64',
+  });
+const keysSchema: z.ZodType<GossipKeysAssignment> = z.object({
+  mode: z.enum(GOSSIP_KEY_MODES),
+  keys: z.array(z.object({ id: z.string().min(1), key: keySchema })),
+});
+
+/**
+ * The file in the state directory that holds the keys of gossip, so that a node can speak to the
+ * others while no manager answers. Only its owner may read it.
+ */
+export class GossipKeyFile extends VersionedFile<GossipKeysAssignment> {
+  constructor(path: string, pending?: PendingWrites) {
+    const advice = `remove it (rm ${path}) and start the agent: a manager sends the keys again`;
+    super(path, { schema: keysSchema, migrations: [], advice }, pending);
   }
 }

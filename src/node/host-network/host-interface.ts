@@ -21,11 +21,10 @@ import {
 } from '../tables/task-port-address.ts';
 import type { PortConflict, PortHolders, TaskPort } from '../tables/task-ports.ts';
 import { GSO_BYTES_MAX } from '../tasks/attachments.ts';
-import { hostParts } from './host-parts.ts';
+import { hostParts, PortRules } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
 import { HostRoutes } from './host-routes.ts';
-import { PortRules } from './port-rules.ts';
 import { openPortTap } from './port-tap.ts';
 
 /** The host's own interface into the mesh. */

@@ -1,8 +1,9 @@
 import type { Duplex } from 'node:stream';
 import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
-import type { Json } from '../../core/store.ts';
+import type { Json, Store } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
+import type { Leadership, LeadershipState, Term } from '../../io/etcd/leadership.ts';
 import type { MemberStart } from '../../io/etcd/member-flags.ts';
 import type { ManagerTrust } from '../../io/manager-client.ts';
 import {
@@ -13,20 +14,20 @@ import {
 } from '../../io/store/backup.ts';
 import { checkEmpty, checkFinished, copyStore } from '../../io/store/copy.ts';
 import { RotatingBackups } from '../../io/store/rotating-backups.ts';
+import { SealedStore } from '../../io/store/sealed.ts';
+import { SqliteStore } from '../../io/store/sqlite.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
+import { RecordFormats } from '../../manager/state/record-formats.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import type { Peer } from '../../pki/peer.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
-import type { ManagerFiles } from './manager-files.ts';
-import type { ManagerPeer } from './manager-peers.ts';
 import {
-  ETCD_PREFIX,
-  etcdState,
-  fileState,
-  type ManagerState,
+  type EtcdSettings,
+  type ManagerFiles,
+  type ManagerPeer,
   type StateSettings,
   stateSettingsSchema,
-} from './manager-state.ts';
+} from './manager-files.ts';
 
 /** What a node gets that becomes a manager. Secret. */
 const invitationSchema = z.object({
@@ -366,3 +367,119 @@ export class ClusterStore {
     });
   }
 }
+
+/** What the keys of a cluster begin with in etcd. */
+export const ETCD_PREFIX = 'weft/';
+
+/** Who may change the state, as {@link Leadership} has it: the only manager always may. */
+export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
+
+/** The cluster's state as one manager reaches it. */
+export interface ManagerState {
+  /** Whether managers of other hosts can reach it. */
+  readonly isShared: boolean;
+  /** Steps that end a loss of the quorum; absent if weft does not run the store. */
+  readonly quorumAdvice?: string | undefined;
+  /** Its values are in clear here. */
+  readonly store: Store;
+  /** The same as it is kept: sealed. */
+  readonly sealed: Store;
+  /**
+   * The revision that has all that anybody has written until now.
+   *
+   * @throws {StoreError} STORE_NO_QUORUM
+   */
+  head(): Promise<number>;
+  /**
+   * Stands for the leadership: `store` takes writes while this manager has it.
+   *
+   * @param value - What others learn of this manager when it leads.
+   */
+  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
+  close(): Promise<void>;
+}
+
+/** Says that no manager leads, and what an administrator can do. */
+export function noLeader({ quorumAdvice }: ManagerState): string {
+  return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
+}
+
+/** How managers know the one that leads. */
+export interface Leader {
+  readonly nodeId: string;
+  /** `host:port`. */
+  readonly address: string;
+}
+
+/**
+ * The state in a file of this manager.
+ *
+ * @param isNew - Makes the file. Otherwise it must be there.
+ */
+export function fileState(
+  path: string,
+  stateKey: Uint8Array,
+  { log, isNew }: { readonly log: Log; readonly isNew: boolean },
+): ManagerState {
+  const sealed = SqliteStore.open({ path, log, mustExist: !isNew });
+  const store = new SealedStore(sealed, stateKey, new RecordFormats());
+  return {
+    isShared: false,
+    ...{ store, sealed },
+    head: async () => 0, // whoever writes has been told by the same process
+    stand: (_, onChange) => {
+      const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
+      queueMicrotask(() => onChange(state));
+      return { state, takeOver: async () => true, resign: async () => {}, close: async () => {} };
+    },
+    close: () => store.close(),
+  };
+}
+
+/** The state in etcd, on all of whose endpoints the same is. Loaded on demand: most hosts never need it. */
+export async function etcdState(
+  settings: EtcdSettings,
+  stateKey: Uint8Array,
+  options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
+): Promise<ManagerState> {
+  const { log, baseRevision, quorumAdvice } = options;
+  const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
+    import('../../io/etcd/etcd-client.ts'),
+    import('../../io/store/etcd.ts'),
+    import('../../io/etcd/leadership.ts'),
+  ]);
+  const { endpoints, prefix, tls, credentials } = settings;
+  const client = await EtcdClient.open({
+    ...{ endpoints, log },
+    quorumAdvice,
+    ...(tls === undefined ? {} : { tls }),
+    ...(credentials === undefined ? {} : { credentials }),
+  });
+  try {
+    const etcd = await EtcdStore.open({ client, prefix, log, baseRevision });
+    const store = new SealedStore(etcd, stateKey, new RecordFormats());
+    return {
+      isShared: true,
+      quorumAdvice,
+      ...{ store, sealed: etcd },
+      head: () => etcd.head(),
+      stand: (value, onChange) =>
+        new Leadership({
+          ...{ client, prefix, log, value: { ...value } },
+          onChange: (state) => {
+            if (state.kind === 'leading') etcd.fence = state.term;
+            onChange(state);
+          },
+        }),
+      close: async () => {
+        await store.close();
+        client.close();
+      },
+    };
+  } catch (error) {
+    client.close();
+    throw error;
+  }
+}
+
+export type { LeadershipState, Term };

@@ -13,8 +13,8 @@ import {
   PEER_HEADER,
   type SessionBindings,
 } from '../../manager/session/session-api.ts';
+import type { ManagerState } from './cluster-store.ts';
 import type { LeaderElection } from './leader-election.ts';
-import type { ManagerState } from './manager-state.ts';
 
 /** How long a request waits for somebody to lead: longer than it takes to notice a dead leader, and to replace it. */
 const LEADER_TIMEOUT_MS = 15_000;

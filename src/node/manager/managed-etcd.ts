@@ -13,8 +13,7 @@ import { agreeToUpgrade, connectUpgraded } from '../../io/upgrade.ts';
 import { preconditionFailed } from '../../manager/spec/manager-error.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import type { Peer } from '../../pki/peer.ts';
-import type { ManagerFiles } from './manager-files.ts';
-import { type ManagerPeer, ManagerPeers } from './manager-peers.ts';
+import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
 
 /** What a connection between two members of etcd asks for at a manager's address. */
 const PROTOCOL = 'weft-etcd';

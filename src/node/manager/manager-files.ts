@@ -1,10 +1,14 @@
 import { mkdir, readdir, rename, rm } from 'node:fs/promises';
 import { z } from 'zod';
+import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
+import type { EtcdTls } from '../../io/etcd/etcd-endpoint.ts';
+import { FileError } from '../../io/file-error.ts';
+import { SavedValue } from '../../io/saved-value.ts';
+import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
 import { StateKeyFile } from '../../io/store/state-key.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../manager/protocol/recovery.ts';
-import { type StateSettings, stateSettingsSchema } from './manager-state.ts';
 
 /** Files and directories that make up the state; backups are not among them. */
 const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'etcd'] as const;
@@ -147,3 +151,150 @@ export class ManagerFiles {
     }
   }
 }
+
+/** Where etcd that others run keeps the cluster, and what it takes to get in. */
+export interface EtcdSettings {
+  readonly endpoints: readonly string[];
+  /** What the cluster's keys begin with. */
+  readonly prefix: string;
+  readonly tls?: EtcdTls | undefined;
+  readonly credentials?: { readonly user: string; readonly password: string } | undefined;
+}
+
+/** Where a cluster's state is. Secret: it may hold credentials. */
+export type StateSettings =
+  /** In a file of the only manager. */
+  | { readonly kind: 'file' }
+  /** In etcd, whose members weft runs beside the managers. */
+  | { readonly kind: 'members' }
+  /** In etcd that others run. */
+  | ({ readonly kind: 'etcd' } & EtcdSettings);
+
+/** A manager as the others reach it. */
+export interface ManagerPeer {
+  readonly nodeId: string;
+  /** `host:port`. */
+  readonly address: string;
+}
+
+/** Version 1 of the format; a list has no version. */
+const peersSchema = z.array(z.object({ nodeId: z.string(), address: z.string() }));
+
+/**
+ * Who the cluster's managers are, on disk: when all of them start anew, they must find and know each other before
+ * there is a state that could say so.
+ */
+export class ManagerPeers {
+  readonly #file: SavedValue<readonly ManagerPeer[]>;
+  #peers: readonly ManagerPeer[] = [];
+  /** The file holds other managers than {@link ManagerPeers.all}. */
+  #isUnsaved = false;
+
+  private constructor(path: string) {
+    this.#file = new SavedValue(path, () => this.#peers);
+  }
+
+  /** @throws {FileError} if the file is damaged, or of a newer weft */
+  static async read(path: string): Promise<ManagerPeers> {
+    const managers = new ManagerPeers(path);
+    const { data } = peersSchema.safeParse((await managers.#file.read()) ?? []);
+    if (data === undefined) {
+      const reason = 'expected a list of managers, each with nodeId and address';
+      throw new FileError({ code: 'FILE_DAMAGED', path, reason });
+    }
+    managers.#peers = data;
+    return managers;
+  }
+
+  get all(): readonly ManagerPeer[] {
+    return this.#peers;
+  }
+
+  /** `host:port` of a manager; undefined if the node is none. */
+  addressOf(nodeId: string): string | undefined {
+    return this.#peers.find((peer) => peer.nodeId === nodeId)?.address;
+  }
+
+  /** Takes the managers of the cluster. {@link ManagerPeers.save} writes them. */
+  set(peers: readonly ManagerPeer[]): void {
+    if (JSON.stringify(peers) === JSON.stringify(this.#peers)) return;
+    this.#peers = peers;
+    this.#isUnsaved = true;
+  }
+
+  /** Writes the file if it is out of date. @throws {FileError} DISK_REFUSES; call it again then */
+  async save(): Promise<void> {
+    if (!this.#isUnsaved) return;
+    this.#isUnsaved = false;
+    try {
+      await this.#file.save();
+    } catch (error) {
+      this.#isUnsaved = true;
+      throw error;
+    }
+  }
+}
+
+/** Errors of a store after which only a backup helps. */
+const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
+  'STORE_MISSING',
+  'STORE_CORRUPT',
+  'STORE_FOREIGN',
+  'STORE_SEALED',
+  'STORE_UNFINISHED',
+  'STATE_KEY_UNUSABLE',
+]);
+
+/** Says whether a state that fails with `error` is missing or damaged; otherwise the fault may pass. */
+export function isDamage(error: unknown): boolean {
+  if (error instanceof StoreError) return DAMAGES.has(error.detail.code);
+  return error instanceof FileError && error.detail.code === 'FILE_DAMAGED';
+}
+
+/** Names the newest backup of this host's manager, and the command that restores it. */
+export async function restoreAdvice(home: ManagerFiles): Promise<string> {
+  const { kind } = await home.settings().catch(() => ({ kind: 'file' }) as const);
+  const flag = kind === 'members' ? ' --ha' : '';
+  const newest = await home.newestBackup();
+  const others =
+    kind === 'file'
+      ? ''
+      : 'If other managers of the cluster run, use "weft leave --force", and join them again. Otherwise: ';
+  if (newest === undefined) {
+    return `${others}There is no backup in ${home.backupDirectory}. Restore one from elsewhere: "weft init${flag} --restore FILE"`;
+  }
+  const { path, atMs } = newest;
+  const time = `${new Date(atMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
+  const unlock = (await isLocked(path)) ? ' --unlock-key -' : '';
+  return `${others}Restore the newest backup (${time}): "weft init${flag} --restore ${path}${unlock}"`;
+}
+
+async function isLocked(path: string): Promise<boolean> {
+  try {
+    for await (const line of readBackupLines(path)) {
+      return line.kind === 'header' && line.header.stateKey.lock !== 'none';
+    }
+  } catch {
+    // Whoever restores the backup is told what is wrong with it.
+  }
+  return false;
+}
+
+/** Reads {@link StateSettings}. */
+export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('file') }),
+  z.object({ kind: z.literal('members') }),
+  z.object({
+    kind: z.literal('etcd'),
+    endpoints: z.array(z.string()).min(1),
+    prefix: z.string(),
+    tls: z
+      .object({
+        ca: z.string().exactOptional(),
+        cert: z.string().exactOptional(),
+        key: z.string().exactOptional(),
+      })
+      .optional(),
+    credentials: z.object({ user: z.string(), password: z.string() }).optional(),
+  }),
+]);

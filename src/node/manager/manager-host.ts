@@ -22,19 +22,25 @@ import type {
 import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { ManagerError, preconditionFailed } from '../../manager/spec/manager-error.ts';
 import { newId } from '../../manager/state/ids.ts';
-import { ClusterStore } from './cluster-store.ts';
-import { requireNoLeader } from './former-managers.ts';
+import { ClusterStore, type ManagerState, noLeader } from './cluster-store.ts';
+import { PULSE_PATH, pulses, requireNoLeader } from './leader-election.ts';
 import { readBody } from './leader-proxy.ts';
-import { PULSE_PATH, pulses } from './leader-watch.ts';
-import { ManagerFiles } from './manager-files.ts';
-import { ManagerLifecycle } from './manager-lifecycle.ts';
-import type { ManagerPeer } from './manager-peers.ts';
+import {
+  isDamage,
+  ManagerFiles,
+  type ManagerPeer,
+  restoreAdvice,
+  type StateSettings,
+} from './manager-files.ts';
+import { type ManagerHostOptions, ManagerLifecycle, RunningManager } from './manager-lifecycle.ts';
 import { ManagerRecovery } from './manager-recovery.ts';
-import { type ManagerState, noLeader, type StateSettings } from './manager-state.ts';
-import { type ManagerHostOptions, RunningManager } from './running-manager.ts';
-import { isDamage, restoreAdvice } from './state-advice.ts';
-import { backupFacts, StoreMaintenance } from './store-maintenance.ts';
-import { type ManagerCondition, type StoreReport, storeReport } from './store-report.ts';
+import {
+  backupFacts,
+  type ManagerCondition,
+  StoreMaintenance,
+  type StoreReport,
+  storeReport,
+} from './store-maintenance.ts';
 
 /** How long who makes a host a manager waits until it is one. */
 const ENTRY_TIMEOUT_MS = 60_000;

@@ -14,8 +14,8 @@ import type { Identity } from '../files/identity.ts';
 import type { HostOptions } from '../host-options.ts';
 import { isRefusal, type ManagerRequests } from '../session/manager-requests.ts';
 import type { ManagerHost } from './manager-host.ts';
-import type { ManagerHostOptions } from './running-manager.ts';
-import type { ManagerCondition } from './store-report.ts';
+import type { ManagerHostOptions } from './manager-lifecycle.ts';
+import type { ManagerCondition } from './store-maintenance.ts';
 
 /** Timeout for the managers to let a host in. The command line waits longer, so that it gets the reason. */
 const INVITATION_TIMEOUT_MS = 60_000;

@@ -12,8 +12,7 @@ import { undoAdvice } from '../node-recovery.ts';
 import { ManagerRequests } from '../session/manager-requests.ts';
 import type { ClusterStore } from './cluster-store.ts';
 import type { ManagerFiles } from './manager-files.ts';
-import type { ManagerLifecycle } from './manager-lifecycle.ts';
-import type { ManagerHostOptions } from './running-manager.ts';
+import type { ManagerHostOptions, ManagerLifecycle } from './manager-lifecycle.ts';
 import { backupFacts } from './store-maintenance.ts';
 
 const INTERRUPTED =

@@ -1,5 +1,11 @@
+import { formatHostPort } from '../../core/ip.ts';
 import { HttpError } from '../../io/http-client.ts';
-import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
+import {
+  MANAGER_PORT,
+  ManagerClient,
+  type ManagerTrust,
+  splitHostPort,
+} from '../../io/manager-client.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -7,6 +13,7 @@ import type {
   CertificateResponse,
   NetworkAssignment,
   NetworkRequest,
+  NodeAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 
 /** What {@link ManagerRequests} works with. */
@@ -74,4 +81,31 @@ export class ManagerRequests {
 /** Others would say the same. A status of 5xx is of one manager: it knows no leader, or is about to leave. */
 export function isRefusal({ detail }: HttpError): boolean {
   return detail.code === 'STATUS' && detail.status < 500;
+}
+
+/** Facts that {@link locateManagers} compares the known addresses with. */
+export interface ManagerLocation {
+  /** The nodes as the managers described them last. */
+  readonly nodes: readonly Pick<NodeAssignment, 'id' | 'address'>[];
+  /** Returns the address that gossip has for a live node. */
+  readonly addressOf: (nodeId: string) => string | undefined;
+}
+
+/**
+ * Adds the present addresses of managers that have moved since they were last heard of. Gossip hears of a move without
+ * a manager.
+ *
+ * @param managers - `host:port`, the likeliest first.
+ */
+export function locateManagers(
+  managers: readonly string[],
+  { nodes, addressOf }: ManagerLocation,
+): readonly string[] {
+  const located = managers.flatMap((manager) => {
+    const { host, port } = splitHostPort(manager, MANAGER_PORT);
+    const node = nodes.find(({ address }) => address === host);
+    const address = node && addressOf(node.id);
+    return address === undefined ? [manager] : [formatHostPort(address, port), manager];
+  });
+  return [...new Set(located)];
 }

@@ -1,5 +1,6 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { parseIp } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange, GossipEvent } from '../../gossip/effects.ts';
@@ -18,7 +19,6 @@ import type { NodeDescription } from '../../manager/protocol/session-protocol.ts
 import type { Identity } from '../files/identity.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
 import { type EndpointRecord, endpointText, VTEP_KEY, writeVtepRecord } from './announcements.ts';
-import { ApplyTimes } from './apply-times.ts';
 import { EndpointCache } from './endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
 
@@ -327,5 +327,40 @@ export class ClusterGossip {
     const added = value === undefined ? [] : [{ key, value }];
     const removed = value === undefined ? [key] : [];
     this.view.change({ node, added, changed: [], removed });
+  }
+}
+
+/** From what a change takes by itself to what one takes behind a first fill, in seconds. */
+const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
+
+/** How long changes take from when this node hears of them until its data plane has them. */
+export class ApplyTimes {
+  readonly #nowMs: () => number;
+  readonly #seconds = new Histogram(BOUNDS);
+  /** When what is on its way was heard. BOUNDED: taken whenever changes are applied. */
+  #heardMs: number[] = [];
+
+  /** @param nowMs - A clock that never goes back, in milliseconds. */
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs;
+  }
+
+  /** All changes that have been applied, in seconds. */
+  get seconds(): HistogramCounts {
+    return this.#seconds;
+  }
+
+  /** A change is heard of. */
+  heard(): void {
+    this.#heardMs.push(this.#nowMs());
+  }
+
+  /** Applies what was heard until now. What fails is not counted. */
+  async during(apply: () => Promise<void>): Promise<void> {
+    const heardMs = this.#heardMs;
+    this.#heardMs = [];
+    await apply();
+    const nowMs = this.#nowMs();
+    for (const sinceMs of heardMs) this.#seconds.observe((nowMs - sinceMs) / 1000);
   }
 }

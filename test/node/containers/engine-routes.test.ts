@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { isForEngine } from '../../../src/node/containers/engine-routes.ts';
+import { isForEngine } from '../../../src/node/containers/engine-api.ts';
 
 /** All paths of the Docker Engine API 1.54, and those that docker uses beside them. */
 const ENGINE = `

@@ -4,7 +4,7 @@ import type { EngineNetworkRecord } from '../../../src/docker/driver-records.ts'
 import type { EngineNetworkRequest } from '../../../src/io/docker/engine-client.ts';
 import type { EngineNetwork } from '../../../src/io/docker/engine-objects.ts';
 import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
-import { EngineTaskNetworks } from '../../../src/node/containers/engine-task-networks.ts';
+import { EngineTaskNetworks } from '../../../src/node/containers/container-tasks.ts';
 
 const NET: NetworkAssignment = {
   ...{ id: 'n1', name: 'net', vni: 4097, ingress: false },

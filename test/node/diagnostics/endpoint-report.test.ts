@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { encodeTags } from '../../../src/gossip/member-tags.ts';
 import { digestReports, endpointReports } from '../../../src/node/diagnostics/endpoint-report.ts';
-import { memberReports } from '../../../src/node/diagnostics/member-report.ts';
+import { memberReports } from '../../../src/node/diagnostics/peer-report.ts';
 import { endpointDigest } from '../../../src/node/tables/endpoint-digest.ts';
 import type { VisibleEntry } from '../../../src/node/tables/endpoint-index.ts';
 

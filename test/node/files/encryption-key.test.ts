@@ -1,7 +1,7 @@
 import { chmod, readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { EncryptionKeyFile } from '../../../src/node/files/encryption-key.ts';
+import { EncryptionKeyFile } from '../../../src/node/files/node-files.ts';
 
 test('a key is made once, and only its owner may read it', async (t) => {
   const directory = t.testdir();

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { nextGeneration } from '../../../src/node/files/generation.ts';
+import { nextGeneration } from '../../../src/node/files/flow-file.ts';
 
 test('a generation grows, even if the clock was set back and the identity file was not written', async (t) => {
   const runDirectory = join(t.testdir(), 'run');

@@ -4,8 +4,7 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { ManagedEtcd } from '../../../src/node/manager/managed-etcd.ts';
-import { ManagerFiles } from '../../../src/node/manager/manager-files.ts';
-import type { ManagerPeer } from '../../../src/node/manager/manager-peers.ts';
+import { ManagerFiles, type ManagerPeer } from '../../../src/node/manager/manager-files.ts';
 
 const peer = (name: string): ManagerPeer => ({ nodeId: name, address: `${name}:2377` });
 

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { ApplyTimes } from '../../../src/node/tables/apply-times.ts';
+import { ApplyTimes } from '../../../src/node/tables/cluster-gossip.ts';
 
 test('what was heard before it is applied counts once it is, from when it was heard', async (t) => {
   let nowMs = 1_000;

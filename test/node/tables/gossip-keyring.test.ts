@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { GossipKeysAssignment } from '../../../src/manager/protocol/gossip-protocol.ts';
-import { GossipKeyFile } from '../../../src/node/files/gossip-key-file.ts';
-import { GossipKeys } from '../../../src/node/tables/gossip-keyring.ts';
+import { GossipKeyFile } from '../../../src/node/files/node-files.ts';
+import { GossipKeys } from '../../../src/node/tables/node-gossip.ts';
 
 const KEY_A = { id: 'aaaaaaaaaa', key: Buffer.alloc(16, 1).toString('base64') };
 const KEY_B = { id: 'bbbbbbbbbb', key: Buffer.alloc(32, 2).toString('base64') };

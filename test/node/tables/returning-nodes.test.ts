@@ -10,7 +10,7 @@ import type { GossipEvent } from '../../../src/gossip/effects.ts';
 import { DesiredTables } from '../../../src/node/tables/desired-tables.ts';
 import { EndpointCache } from '../../../src/node/tables/endpoint-cache.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
-import { TableSync } from '../../../src/node/tables/table-sync.ts';
+import { TableSync } from '../../../src/node/tables/node-tables.ts';
 import { TASK } from '../../support/endpoint-value.ts';
 import { GossipSim } from '../../support/gossip-sim.ts';
 import { placedEndpoints, vtepRecords } from '../slow/gossip-view.ts';

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
-import { batches, TableSync } from '../../../src/node/tables/table-sync.ts';
+import { batches, TableSync } from '../../../src/node/tables/node-tables.ts';
 
 /** A command that is told from others by its VNI. */
 function removal(vni: number): DataPlaneCommand {

@@ -9,8 +9,8 @@ import {
   writeEndpointRecord,
   writeVtepRecord,
 } from '../../../src/node/tables/announcements.ts';
+import { meshService } from '../../../src/node/tables/desired-tables.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
-import { meshService } from '../../../src/node/tables/mesh-services.ts';
 import { Draining } from '../../../src/node/tasks/draining.ts';
 import { toVni } from '../../../src/vxlan/vni.ts';
 
