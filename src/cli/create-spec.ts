@@ -4,8 +4,7 @@ import { type ContainerFlags, withContainerFlags, withLogDriver } from './contai
 import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
 import { type HealthFlags, withHealth } from './health-flags.ts';
 import { type ResourceFlags, withResources } from './resource-flags.ts';
-import { type RestartFlags, withRestart } from './restart-flags.ts';
-import { type RolloutFlags, withRollout } from './rollout-flags.ts';
+import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
 import { type ModeFlags, toMode } from './service-mode.ts';
 import type { Pair } from './values.ts';
 

@@ -1,8 +1,7 @@
 import type { Endpoint, EndpointDigest } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { listFormat, printRecords, shortId } from './output.ts';
-import { formatTable } from './table.ts';
+import { formatTable, listFormat, printRecords, shortId } from './output.ts';
 import { nonEmpty } from './values.ts';
 
 interface EndpointsOptions {

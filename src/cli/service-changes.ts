@@ -18,8 +18,14 @@ import { definedFields } from './defined-fields.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
 import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './publish-flags.ts';
 import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
-import { addRestartFlags, type RestartFlags, withRestart } from './restart-flags.ts';
-import { addRolloutFlags, type RolloutFlags, withRollout } from './rollout-flags.ts';
+import {
+  addRestartFlags,
+  addRolloutFlags,
+  type RestartFlags,
+  type RolloutFlags,
+  withRestart,
+  withRollout,
+} from './rollout-flags.ts';
 import { withReplicas } from './service-mode.ts';
 import { constraint, integer, label, nonEmpty, type Pair, spread } from './values.ts';
 import { splitWords } from './words.ts';

@@ -18,8 +18,7 @@ import { type NetworkFlag, networkFlag, withNetworks } from './network-flags.ts'
 import { publishedPorts } from './publish-flags.ts';
 import { readRegistryAuth } from './registry-auth.ts';
 import { addGenericResourceFlag, addResourceFlags } from './resource-flags.ts';
-import { addRestartFlags } from './restart-flags.ts';
-import { addRolloutFlags } from './rollout-flags.ts';
+import { addRestartFlags, addRolloutFlags } from './rollout-flags.ts';
 import { SERVICE_MODES } from './service-mode.ts';
 import { waitForService } from './service-progress.ts';
 import type { Terminal } from './terminal.ts';

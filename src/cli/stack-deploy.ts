@@ -5,12 +5,12 @@ import type { StackPlan } from '../stack/stack-plan.ts';
 import { type AgentClient, type ContentKind, isNameTaken } from './agent-client.ts';
 import type { Content, ContentSpec, Network, Service } from './api-types.ts';
 import { isExpected, refused } from './cli-error.ts';
-import { isSameSpec } from './same-spec.ts';
 import {
   checkStack,
   type Found,
   findObjects,
   hasStack,
+  isSameSpec,
   networkDifferences,
   outdatedServices,
 } from './stack-checks.ts';

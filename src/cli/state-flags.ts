@@ -2,8 +2,7 @@ import { type Command, InvalidArgumentError } from 'commander';
 import type { StateRequest } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import { repeatable } from './command.ts';
-import { readPem } from './input-file.ts';
-import { askFor } from './secret-input.ts';
+import { askFor, readPem } from './input-file.ts';
 import type { Terminal } from './terminal.ts';
 import { nonEmpty } from './values.ts';
 

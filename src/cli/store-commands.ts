@@ -2,11 +2,9 @@ import { Option } from 'commander';
 import type { StoreStatus } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { absolutePath } from './input-file.ts';
-import { capitalise, printObjects } from './output.ts';
-import { secretOf } from './secret-input.ts';
+import { absolutePath, secretOf } from './input-file.ts';
+import { capitalise, formatPairs, formatTable, printObjects } from './output.ts';
 import { addStateOptions, type StateOptions, stateRequest } from './state-flags.ts';
-import { formatPairs, formatTable } from './table.ts';
 import { nonEmpty } from './values.ts';
 
 /** What keeps the state, by the word that the API has for it. */

@@ -1,6 +1,6 @@
 import { refused } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { askFor } from './secret-input.ts';
+import { askFor } from './input-file.ts';
 
 /** Fills `unlock`. */
 export function fillUnlock(command: WeftCommand, cli: Cli): void {

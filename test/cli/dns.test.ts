@@ -1,6 +1,6 @@
 // `weft dns`: look-ups, and how to point a host at the agent.
 import { test } from 'tap';
-import { dnsGuide } from '../../src/cli/dns-guide.ts';
+import { dnsGuide } from '../../src/cli/dns-command.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
 
 const ANSWER = {

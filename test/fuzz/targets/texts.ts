@@ -1,7 +1,7 @@
 // What people and their programs write: command lines, requests, and the logs of tasks.
 
-import { LogDemultiplexer, LogFrameError, parseLogLine } from '../../../src/cli/log-frames.ts';
 import { publishedPorts } from '../../../src/cli/publish-flags.ts';
+import { LogDemultiplexer, LogFrameError, parseLogLine } from '../../../src/cli/service-logs.ts';
 import * as values from '../../../src/cli/values.ts';
 import { parseCidr, parseIpv4, parseMac } from '../../../src/core/address.ts';
 import { formatIp, parseIp } from '../../../src/core/ip.ts';
