@@ -2,10 +2,8 @@ import type { Random } from '../core/capabilities.ts';
 import type { AddressData, EndpointEntry, ServiceEntry } from './index-entries.ts';
 import type { Question } from './message-reader.ts';
 import type { NewRecord, RecordContent } from './message-writer.ts';
-import { isName, nameKey } from './name.ts';
+import { isName, nameKey, reverseAddress } from './name.ts';
 import { RCODE, TYPE } from './protocol.ts';
-import { reverseAddress } from './reverse-name.ts';
-import { shuffledSome } from './shuffle.ts';
 import { WEFT_DOMAIN, type ZonePort } from './zone.ts';
 import type { Match, Scope, Zones } from './zones.ts';
 
@@ -213,4 +211,24 @@ export function answerAny(question: Question): LocalAnswer {
   const text = new TextEncoder().encode('RFC8482');
   const bytes = Uint8Array.of(text.length, ...text, 0);
   return answer([record(question.name, TYPE.hinfo, { kind: 'bytes', bytes })]);
+}
+
+/** At most `count` of `items`, each as likely as any other, in any order (Fisher and Yates). */
+export function shuffledSome<Item>(
+  items: readonly Item[],
+  count: number,
+  random: Random,
+): readonly Item[] {
+  if (items.length <= 1) return items.slice(0, count);
+  const rest = [...items];
+  const some: Item[] = [];
+  while (some.length < count && rest.length > 0) {
+    const index = Math.floor(random.next() * rest.length);
+    const picked = rest[index];
+    const last = rest.pop();
+    if (picked === undefined || last === undefined) break;
+    if (index < rest.length) rest[index] = last;
+    some.push(picked);
+  }
+  return some;
 }

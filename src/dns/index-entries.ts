@@ -1,8 +1,7 @@
 import { type Ip, ipWords, isIpv6 } from '../core/ip.ts';
 import { nameKey, nameOf, splitName } from './name.ts';
 import { TYPE } from './protocol.ts';
-import type { ZoneEndpoint } from './zone.ts';
-import type { NumberedEndpoint, ServiceHead } from './zone-change.ts';
+import type { NumberedEndpoint, ServiceHead, ZoneEndpoint } from './zone.ts';
 
 /** An address as its record has it. */
 export interface AddressData {

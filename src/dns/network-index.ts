@@ -3,7 +3,7 @@ import { type Ipv6Cidr, ipCidrContains } from '../core/cidr.ts';
 import { type Ip, isIpv6 } from '../core/ip.ts';
 import { EndpointEntry, ServiceEntry } from './index-entries.ts';
 import { nameOf, parentsOf } from './name.ts';
-import type { NumberedEndpoint, ServiceHead } from './zone-change.ts';
+import type { NumberedEndpoint, ServiceHead } from './zone.ts';
 
 /**
  * Who has a name. Where several have it, services come before their aliases, and those before endpoints.

@@ -1,5 +1,10 @@
-import type { ZoneEndpoint, ZoneNetwork, ZoneService } from './zone.ts';
-import type { NumberedEndpoint, ZoneChange } from './zone-change.ts';
+import type {
+  NumberedEndpoint,
+  ZoneChange,
+  ZoneEndpoint,
+  ZoneNetwork,
+  ZoneService,
+} from './zone.ts';
 
 /** The endpoints of a service, or of none, as they were told last. */
 class EndpointNumbers {

@@ -2,8 +2,7 @@ import { formatIp, type Ip } from '../core/ip.ts';
 import { type AddressData, addressData } from './index-entries.ts';
 import { nameKey, nameOf, parentsOf } from './name.ts';
 import { type Named, NetworkIndex, type Owner } from './network-index.ts';
-import { WEFT_DOMAIN, type ZoneNode } from './zone.ts';
-import type { ZoneChange } from './zone-change.ts';
+import { WEFT_DOMAIN, type ZoneChange, type ZoneNode } from './zone.ts';
 
 /** From where is asked: what a socket is for. */
 export type Scope =

@@ -1,5 +1,5 @@
 import type { UpstreamAddress } from '../../dns/upstreams.ts';
-import type { ZoneChange } from '../../dns/zone-change.ts';
+import type { ZoneChange } from '../../dns/zone.ts';
 import type { Scope } from '../../dns/zones.ts';
 import type { EngineResolver } from './engine-resolvers.ts';
 import type { ResolvConfPaths } from './host-resolvers.ts';

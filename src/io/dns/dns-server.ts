@@ -1,8 +1,7 @@
 import { Worker } from 'node:worker_threads';
 import type { Log } from '../../core/capabilities.ts';
 import { formatIp, type Ip } from '../../core/ip.ts';
-import type { ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
-import type { ZoneChange } from '../../dns/zone-change.ts';
+import type { ZoneChange, ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
 import { ZoneDiffer } from '../../dns/zone-differ.ts';
 import { mallocTrim } from '../linux/ffi.ts';
 import { workerUrl } from '../worker-url.ts';

@@ -1,8 +1,7 @@
 import { formatIp, formatIpPort, type Ip, parseIp } from '../../core/ip.ts';
 import { type RecordView, readRecordData } from '../../dns/message-reader.ts';
-import { nameOf } from '../../dns/name.ts';
+import { nameOf, reverseName } from '../../dns/name.ts';
 import { FLAG, RCODE, rcodeOf, TYPE } from '../../dns/protocol.ts';
-import { reverseName } from '../../dns/reverse-name.ts';
 import type { ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
 import { type Asked, askServer } from '../../io/dns/dns-client.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
