@@ -2,7 +2,7 @@ import { ipOfBits } from '../core/cidr.ts';
 import { formatIp, parseIp } from '../core/ip.ts';
 import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
 import { firstAddressOf, isSame, prefixOf } from './cidr-text.ts';
-import { DriverError } from './driver-error.ts';
+import { DriverError } from './driver-deps.ts';
 import { APART_MAX, POOLS_MAX, type PoolRecord } from './driver-records.ts';
 import type { GivenPool } from './plugin-api.ts';
 import { type IpamData, type RequestPoolRequest, textsOf } from './plugin-requests.ts';

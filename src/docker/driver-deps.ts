@@ -84,3 +84,8 @@ export function deviceOf(endpointId: string): string {
 export function isEndpointDevice(name: string): boolean {
   return /^wt[0-9a-f]{12}$/.test(name);
 }
+
+/** Why the engine's request cannot be granted: it shows the message to whoever asked. */
+export class DriverError extends Error {
+  override readonly name = 'DriverError';
+}

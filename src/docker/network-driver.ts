@@ -5,13 +5,13 @@ import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts'
 import { type AddressPools, NETWORK_OPTION, nameIn } from './address-pools.ts';
 import { addressOf, isSame, pairedAddress, prefixOf } from './cidr-text.ts';
 import {
+  DriverError,
   deviceOf,
   type EndpointDevices,
   type ExpectedEndpoint,
   type LeasedAddress,
   type Leases,
 } from './driver-deps.ts';
-import { DriverError } from './driver-error.ts';
 import {
   ENDPOINTS_MAX,
   type EngineEndpointRecord,

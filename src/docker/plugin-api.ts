@@ -1,6 +1,6 @@
 import type { ZodType } from 'zod';
 import type { Log } from '../core/capabilities.ts';
-import { DriverError } from './driver-error.ts';
+import { DriverError } from './driver-deps.ts';
 import {
   type CreateEndpointRequest,
   type CreateNetworkRequest,

@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import type { Log, Random } from '../../core/capabilities.ts';
-import type { LeasedAddress, Leases } from '../../docker/driver-deps.ts';
-import { DriverError } from '../../docker/driver-error.ts';
+import { DriverError, type LeasedAddress, type Leases } from '../../docker/driver-deps.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { SavedValue } from '../../io/saved-value.ts';
 import type {
