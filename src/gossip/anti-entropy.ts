@@ -1,6 +1,6 @@
 import type { Random } from '../core/capabilities.ts';
 import type { Outbox } from './effects.ts';
-import type { Delta } from './endpoint-delta.ts';
+import { type Delta, isNewer, type RecordVersion } from './endpoint-delta.ts';
 import { encodeEndpointMessage } from './endpoint-encoder.ts';
 import {
   ALL_LEAVES,
@@ -13,7 +13,6 @@ import { encodeDeltas, packDigests, packWindows } from './endpoint-packing.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import { differingSums, leafOf, TREE_FANOUT } from './hash-tree.ts';
 import type { PeerAddress } from './peer-address.ts';
-import { isNewer, type RecordVersion } from './record-version.ts';
 
 /** Packets that answer one digest; what does not fit goes by TCP. */
 const REPAIR_PACKETS_MAX = 8;

@@ -1,7 +1,11 @@
 import type { Json } from '../core/store.ts';
 import { newUtf8Text, utf8Text } from './bytes.ts';
-import type { Delta, DeltaEntry } from './endpoint-delta.ts';
-import { ENDPOINT_KEY_BYTES_MAX, ENDPOINT_VALUE_BYTES_MAX } from './endpoint-limits.ts';
+import type { Delta, DeltaEntry, RecordVersion } from './endpoint-delta.ts';
+import {
+  ENDPOINT_KEY_BYTES_MAX,
+  ENDPOINT_VALUE_BYTES_MAX,
+  isJsonTooDeep,
+} from './endpoint-limits.ts';
 import {
   type DigestWindow,
   ENDPOINT_KIND,
@@ -15,10 +19,8 @@ import {
 } from './endpoint-messages.ts';
 import { FieldReader, NODE_NAME_BYTES_MAX } from './field-reader.ts';
 import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from './hash-tree.ts';
-import { isJsonTooDeep } from './json-depth.ts';
 import { decodeMsgpack, type MsgpackValue } from './msgpack.ts';
 import { CONFIRM_RECORDS_MAX } from './record-confirmation.ts';
-import type { RecordVersion } from './record-version.ts';
 
 /** Why bytes about endpoints were dropped. One counter per value. */
 export type EndpointDrop = 'foreign' | 'malformed';

@@ -1,5 +1,5 @@
 import { ByteWriter } from './bytes.ts';
-import type { Delta, DeltaEntry } from './endpoint-delta.ts';
+import type { Delta, DeltaEntry, RecordVersion } from './endpoint-delta.ts';
 import {
   type DigestWindow,
   ENDPOINT_KIND,
@@ -10,7 +10,6 @@ import {
 } from './endpoint-messages.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 import { type MsgpackInput, writeMsgpack } from './msgpack.ts';
-import type { RecordVersion } from './record-version.ts';
 
 /** Encodes a message as memberlist's `user` message, type byte first. */
 export function encodeEndpointMessage(message: EndpointMessage): Uint8Array {

@@ -1,7 +1,6 @@
-import type { Delta } from './endpoint-delta.ts';
+import type { Delta, RecordVersion } from './endpoint-delta.ts';
 import { TREE_LEAVES } from './hash-tree.ts';
 import type { ConfirmQuestion } from './record-confirmation.ts';
-import type { RecordVersion } from './record-version.ts';
 
 /** First byte of weft's user messages and user state: serf's begin with 0 to 9. */
 export const ENDPOINT_MAGIC = 0x57;

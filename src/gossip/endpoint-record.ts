@@ -1,5 +1,5 @@
+import { fnv1a } from './checksums.ts';
 import type { Delta, DeltaEntry, EntryContent } from './endpoint-delta.ts';
-import { fnv1a } from './fnv1a.ts';
 import { type Fingerprint, leafOf } from './hash-tree.ts';
 
 /** Entries of one record, deletions that are still remembered included. Our own bound. */

@@ -1,13 +1,18 @@
 import { invariant } from '../core/invariant.ts';
 import type { Json } from '../core/store.ts';
 import type { Endpoint, EndpointChange } from './effects.ts';
-import { changeOf, visibilityChange } from './endpoint-change.ts';
-import { type Delta, deltaBytes, type EntryContent } from './endpoint-delta.ts';
+import {
+  type Delta,
+  deltaBytes,
+  type EntryContent,
+  isNewer,
+  type RecordVersion,
+  versionOf,
+} from './endpoint-delta.ts';
 import { checkEndpoint, checkRoom, TABLE_BYTES_MAX } from './endpoint-limits.ts';
 import { type ApplyResult, EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint-record.ts';
 import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
-import { isNewer, type RecordVersion, versionOf } from './record-version.ts';
 
 /** Of the records that may be kept, one in so many may have come before news of its owner. */
 const UNKNOWN_SHARE = 4;
@@ -293,4 +298,56 @@ export class EndpointTable {
     const { share } = this.#parts;
     this.#store.put(share !== undefined && record.isWhole ? share(record) : record, nowMs);
   }
+}
+
+/**
+ * What became different in a visible record by a delta.
+ *
+ * @param touched - The content before the change of each key that may have changed.
+ * @returns undefined if nothing did
+ */
+export function changeOf(
+  record: EndpointRecord,
+  touched: ReadonlyMap<string, EntryContent>,
+  { entries }: Delta,
+): EndpointChange | undefined {
+  const parsed = new Map(entries.map((entry) => [entry.key, entry]));
+  const added: Endpoint[] = [];
+  const changed: Endpoint[] = [];
+  const removed: string[] = [];
+  for (const [key, before] of touched) {
+    const content = record.get(key);
+    if (before === content) continue;
+    if (content === undefined) removed.push(key);
+    else {
+      const { content: text, value } = parsed.get(key) ?? {};
+      const known = text === content && value !== undefined;
+      const endpoint = known ? { key, value } : endpointOf({ key, content });
+      (before === undefined ? added : changed).push(endpoint);
+    }
+  }
+  const count = added.length + changed.length + removed.length;
+  return count === 0 ? undefined : { node: record.node, added, changed, removed };
+}
+
+/** What became different when `record` was shown or hidden; undefined if it has no endpoints. */
+export function visibilityChange(
+  record: EndpointRecord,
+  isVisible: boolean,
+): EndpointChange | undefined {
+  const { node } = record;
+  const entries = [...record.live()];
+  if (entries.length === 0) return undefined;
+  if (isVisible) return { node, added: entries.map(endpointOf), changed: [], removed: [] };
+  return { node, added: [], changed: [], removed: entries.map(({ key }) => key) };
+}
+
+function endpointOf({
+  key,
+  content,
+}: {
+  readonly key: string;
+  readonly content: string;
+}): Endpoint {
+  return { key, value: JSON.parse(content) };
 }

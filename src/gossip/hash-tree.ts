@@ -1,4 +1,4 @@
-import { fnv1a } from './fnv1a.ts';
+import { fnv1a } from './checksums.ts';
 
 /** Branches of the tree, and leaves of a branch: 64 sums of 64 bits fill half a packet. */
 export const TREE_FANOUT = 64;

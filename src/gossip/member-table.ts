@@ -1,4 +1,5 @@
 import type { Random } from '../core/capabilities.ts';
+import type { GossipTuning } from './config.ts';
 import { isLive, type Member } from './member.ts';
 import { NameIndex } from './name-index.ts';
 
@@ -158,5 +159,46 @@ export class MemberTable {
 
   #below(limit: number): number {
     return Math.floor(this.#random.next() * limit);
+  }
+}
+
+/**
+ * Failed members that are not in the member table any more: kept for reconnects, as in serf. BOUNDED by
+ * `membersMax`: the oldest goes.
+ */
+export class FailedMembers {
+  readonly #tuning: Pick<GossipTuning, 'membersMax' | 'reconnectTimeoutMs'>;
+  readonly #members = new Map<string, Member>();
+
+  constructor(tuning: Pick<GossipTuning, 'membersMax' | 'reconnectTimeoutMs'>) {
+    this.#tuning = tuning;
+  }
+
+  get(name: string): Member | undefined {
+    return this.#members.get(name);
+  }
+
+  /** The oldest first. */
+  values(): Iterable<Member> {
+    return this.#members.values();
+  }
+
+  add(member: Member): void {
+    this.#members.set(member.name, member);
+    const [oldest] = this.#members.keys();
+    const isFull = this.#members.size > this.#tuning.membersMax;
+    if (isFull && oldest !== undefined) this.#members.delete(oldest);
+  }
+
+  /** @returns whether there was one of this name */
+  delete(name: string): boolean {
+    return this.#members.delete(name);
+  }
+
+  /** Forgets those that failed too long ago. */
+  expire(nowMs: number): void {
+    for (const [name, { stateChangedMs }] of this.#members) {
+      if (stateChangedMs + this.#tuning.reconnectTimeoutMs < nowMs) this.#members.delete(name);
+    }
   }
 }

@@ -1,4 +1,4 @@
-import { fnv1a } from './fnv1a.ts';
+import { fnv1a } from './checksums.ts';
 
 /** Seed of this index' hash: others of the same names are independent of it. */
 const HASH_SEED = 3;

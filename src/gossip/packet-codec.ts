@@ -1,6 +1,6 @@
 import { ByteWriter } from './bytes.ts';
+import { crc32 } from './checksums.ts';
 import { type CompressionDrop, decompress } from './compression.ts';
-import { crc32 } from './crc32.ts';
 import type { LabelDrop } from './label.ts';
 import { decodeMessage, MESSAGE_TYPE, type Message, type MessageDrop } from './messages.ts';
 import type { SealDrop } from './sealing.ts';

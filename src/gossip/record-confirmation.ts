@@ -1,8 +1,8 @@
 import type { Outbox } from './effects.ts';
+import { isNewer, type RecordVersion } from './endpoint-delta.ts';
 import { encodeEndpointMessage } from './endpoint-encoder.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import type { PeerAddress } from './peer-address.ts';
-import { isNewer, type RecordVersion } from './record-version.ts';
 
 /** How long members may take to confirm. Who is alive and well does within a round of gossip or two. */
 export const CONFIRM_MS_MAX = 5_000;

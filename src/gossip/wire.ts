@@ -2,7 +2,6 @@ import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import { ByteWriter } from './bytes.ts';
 import { compress } from './compression.ts';
-import { Keyring, KeyringError } from './keyring.ts';
 import { checkLabel, labelBytes, labelHeader, withFront } from './label.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 import { writeMsgpack } from './msgpack.ts';
@@ -16,6 +15,8 @@ import {
 import { StreamReader } from './push-pull.ts';
 import {
   type GossipCipher,
+  Keyring,
+  KeyringError,
   NONCE_BYTES,
   open,
   type SealDrop,

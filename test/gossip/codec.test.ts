@@ -3,9 +3,8 @@ import { decode as oracleDecode, encode as oracleEncode } from '@msgpack/msgpack
 import fc from 'fast-check';
 import { test } from 'tap';
 import { utf8Bytes, utf8Text } from '../../src/gossip/bytes.ts';
-import { crc32 } from '../../src/gossip/crc32.ts';
-import type { Member } from '../../src/gossip/member.ts';
-import { newMember } from '../../src/gossip/member.ts';
+import { crc32 } from '../../src/gossip/checksums.ts';
+import { type Member, newMember } from '../../src/gossip/member.ts';
 import {
   decodeMessage,
   encodeMessage,

@@ -1,11 +1,16 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
-import { ENDPOINT_VALUE_BYTES_MAX, RECORD_BYTES_MAX } from '../../src/gossip/endpoint-limits.ts';
+import { isNewer } from '../../src/gossip/endpoint-delta.ts';
+import {
+  ENDPOINT_VALUE_BYTES_MAX,
+  isJsonTooDeep,
+  JSON_DEPTH_MAX,
+  jsonDepth,
+  RECORD_BYTES_MAX,
+} from '../../src/gossip/endpoint-limits.ts';
 import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
 import { differingSums, HashTree, leafOf, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
-import { isJsonTooDeep, JSON_DEPTH_MAX, jsonDepth } from '../../src/gossip/json-depth.ts';
-import { isNewer } from '../../src/gossip/record-version.ts';
 import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
 
 test('records are visible while their owner lives', (t) => {

@@ -2,8 +2,15 @@ import { gcm } from '@noble/ciphers/aes.js';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { Gossip } from '../../src/gossip/gossip.ts';
-import { KEYS_MAX, Keyring, KeyringError } from '../../src/gossip/keyring.ts';
-import { type GossipCipher, open, seal, sealedBytes } from '../../src/gossip/sealing.ts';
+import {
+  type GossipCipher,
+  KEYS_MAX,
+  Keyring,
+  KeyringError,
+  open,
+  seal,
+  sealedBytes,
+} from '../../src/gossip/sealing.ts';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { seededRandom } from '../support/gossip-sim.ts';
 

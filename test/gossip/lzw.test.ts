@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { utf8Bytes } from '../../src/gossip/bytes.ts';
-import { crc32 } from '../../src/gossip/crc32.ts';
+import { crc32 } from '../../src/gossip/checksums.ts';
 import { lzwCompress, lzwDecompress } from '../../src/gossip/lzw.ts';
 
 const go: {

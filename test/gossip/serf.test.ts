@@ -3,7 +3,6 @@ import { decode as oracleDecode, encode as oracleEncode } from '@msgpack/msgpack
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { MemberChange } from '../../src/gossip/effects.ts';
-import { LAMPORT_TIME_MAX, LamportClock } from '../../src/gossip/lamport-clock.ts';
 import type { MemberState } from '../../src/gossip/member.ts';
 import { decodeTags, encodeTags, isWeftMeta } from '../../src/gossip/member-tags.ts';
 import { META_BYTES_MAX } from '../../src/gossip/messages.ts';
@@ -11,14 +10,16 @@ import {
   RECENT_PER_TIME_MAX,
   RECENT_TIMES,
   RecentMessages,
-} from '../../src/gossip/recent-messages.ts';
-import { SerfDelegate } from '../../src/gossip/serf-delegate.ts';
+  SerfDelegate,
+} from '../../src/gossip/serf-delegate.ts';
 import {
   decodeSerfMessage,
   decodeUserState,
   encodeIntent,
   encodeUserState,
   type Intent,
+  LAMPORT_TIME_MAX,
+  LamportClock,
   type SerfState,
   type UserState,
 } from '../../src/gossip/serf-messages.ts';

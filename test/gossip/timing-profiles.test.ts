@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { checkTuning, type GossipTuning, LAN_TUNING } from '../../src/gossip/config.ts';
-import { LOCAL_TUNING, PROFILE_TUNINGS, WAN_TUNING } from '../../src/gossip/timing-profiles.ts';
+import { LOCAL_TUNING, PROFILE_TUNINGS, WAN_TUNING } from '../../src/gossip/gossip-config.ts';
 
 /** The fields that memberlist has, by its names for them. */
 function memberlist(tuning: GossipTuning): Readonly<Record<string, number>> {
