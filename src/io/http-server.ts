@@ -14,9 +14,9 @@ import { formatHostPort } from '../core/ip.ts';
 import type { Peer } from '../pki/peer.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
 import { type DockerProxy, passThrough } from './docker-proxy.ts';
-import { ConnectionPeers } from './pki/connection-peers.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsServerOptions } from './pki/tls-options.ts';
+import { ConnectionPeers } from './pki/tls-peer.ts';
 import { HANDSHAKE_TIMEOUT_MS, UnauthenticatedClients } from './unauthenticated-clients.ts';
 
 /** Timeout of the headers of a request, and interval between two looks for such requests. */

@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { GroupSync } from '../../src/io/store/group-sync.ts';
+import { GroupSync } from '../../src/io/store/sqlite.ts';
 
 test('GroupSync: calls resolve in their order, and all that wait are served', async (t) => {
   const path = join(t.testdir(), 'log');

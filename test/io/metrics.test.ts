@@ -2,8 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { collectDefaultMetrics, Registry } from 'prom-client';
 import { test } from 'tap';
 import { Histogram } from '../../src/core/histogram.ts';
-import { EventLoopLag } from '../../src/io/event-loop-lag.ts';
-import { Metrics } from '../../src/io/metrics.ts';
+import { EventLoopLag, Metrics } from '../../src/io/metrics.ts';
 import { eventually } from '../support/cluster.ts';
 
 /** The lines of one metric. */

@@ -7,7 +7,7 @@ import {
   listField,
   parseRequestHead,
   type RequestHead,
-} from '../../src/io/request-head.ts';
+} from '../../src/io/docker-proxy.ts';
 
 function read(text: string): RequestHead | undefined {
   return parseRequestHead(Buffer.from(text, 'latin1'));

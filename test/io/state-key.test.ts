@@ -3,8 +3,12 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { StoreError } from '../../src/core/store-error.ts';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
-import { createUnlockKey, parseUnlockKey } from '../../src/io/store/unlock-key.ts';
-import { unwrapKey, wrapKey } from '../../src/io/store/wrapped-key.ts';
+import {
+  createUnlockKey,
+  parseUnlockKey,
+  unwrapKey,
+  wrapKey,
+} from '../../src/io/store/wrapped-key.ts';
 import { stoppedAfter } from '../support/stopped-files.ts';
 
 const KEY = Uint8Array.from({ length: 32 }, (_, index) => 200 + index);

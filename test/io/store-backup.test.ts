@@ -26,7 +26,7 @@ import { MemoryStore } from '../../src/io/store/memory.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
 import { SqliteStore } from '../../src/io/store/sqlite.ts';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
-import { createUnlockKey } from '../../src/io/store/unlock-key.ts';
+import { createUnlockKey } from '../../src/io/store/wrapped-key.ts';
 import { stoppedAfter } from '../support/stopped-files.ts';
 
 const STATE_KEY = Uint8Array.from({ length: 32 }, (_, index) => 100 + index);

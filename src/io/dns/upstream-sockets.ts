@@ -5,7 +5,6 @@ import { StreamFrames, streamFrame } from '../../dns/stream-frames.ts';
 import type { UpstreamAddress } from '../../dns/upstreams.ts';
 import { connect as connectSocket } from '../linux/ffi.ts';
 import { socketAddress } from '../linux/udp-socket.ts';
-import { lookupNothing } from './lookup-nothing.ts';
 
 /** Who is told what comes of an exchange, until it is ended. */
 export interface UpstreamDelegate {
@@ -114,4 +113,13 @@ function connected(fd: number, address: string, port: number): Socket {
   const name = socketAddress(parseIp(address), port);
   connectSocket(fd, name, name.length); // in progress, or an error that the first write reports
   return new Socket({ fd });
+}
+
+/** Stands for the look-up of a datagram's destination, which is an address already: it costs a turn of the event loop. */
+export function lookupNothing(
+  address: string,
+  _options: unknown,
+  done: (error: null, address: string, family: number) => void,
+): void {
+  done(null, address, isIPv6(address) ? 6 : 4);
 }

@@ -1,7 +1,15 @@
 import { generateKeyPair, sign } from 'node:crypto';
 import { promisify } from 'node:util';
-import { DER_BIT_STRING, DER_CONTEXT_0, DER_INTEGER, DER_SEQUENCE, encodeDer } from './der.ts';
-import { toPem } from './pem.ts';
+import {
+  DER_BIT_STRING,
+  DER_CONTEXT_0,
+  DER_INTEGER,
+  DER_SEQUENCE,
+  derParts,
+  encodeDer,
+} from './der.ts';
+import { readCertificates, toPem } from './pem.ts';
+import type { TlsIdentity } from './tls-identity.ts';
 
 /** AlgorithmIdentifier of ecdsa-with-SHA256 (RFC 5758 3.2). */
 const ECDSA_WITH_SHA256 = Buffer.from('300a06082a8648ce3d040302', 'hex');
@@ -39,5 +47,33 @@ export async function newCertificateRequest(): Promise<CertificateRequest> {
   return {
     key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
     request: toPem('CERTIFICATE REQUEST', request),
+  };
+}
+
+/** Who has signed a certificate: DER in base64, both (Docker `TLSInfo`). */
+export interface Issuer {
+  readonly subject: string;
+  readonly publicKey: string;
+}
+
+/**
+ * Who has signed a host's own certificate.
+ *
+ * @throws {Error} if none of the certificates that it holds has
+ */
+export function issuerOf({
+  certificate,
+  trust,
+}: Pick<TlsIdentity, 'certificate' | 'trust'>): Issuer {
+  const [own, ...others] = readCertificates(`${certificate}\n${trust}`);
+  const issuer = others.find(({ publicKey }) => own?.verify(publicKey) === true);
+  if (own === undefined || issuer === undefined) {
+    throw new Error('Cannot tell who has signed the certificate: its issuer is missing');
+  }
+  const [statement = own.raw] = derParts(own.raw);
+  const [, , , subject = statement] = derParts(statement); // TBSCertificate (RFC 5280 4.1)
+  return {
+    subject: Buffer.from(subject).toString('base64'),
+    publicKey: issuer.publicKey.export({ type: 'spki', format: 'der' }).toString('base64'),
   };
 }

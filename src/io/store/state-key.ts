@@ -4,8 +4,13 @@ import { z } from 'zod';
 import { StoreError } from '../../core/store-error.ts';
 import { removeUnfinished, replaceFile } from '../replace-file.ts';
 import { XAES_KEY_BYTES } from '../xaes-gcm.ts';
-import { parseUnlockKey } from './unlock-key.ts';
-import { unwrapKey, type WrappedKey, wrapKey, wrappedKeySchema } from './wrapped-key.ts';
+import {
+  parseUnlockKey,
+  unwrapKey,
+  type WrappedKey,
+  wrapKey,
+  wrappedKeySchema,
+} from './wrapped-key.ts';
 
 /** What a manager has of its state key after a start. */
 export type StateKey =

@@ -4,6 +4,7 @@ import { parseIp, parseIpv6 } from '../../core/ip.ts';
 import { portRanges } from '../../core/port-ranges.ts';
 import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
 import type { SeenContainer } from '../../docker/label-placement.ts';
+import { SavedValue } from '../../io/json-file.ts';
 import {
   clearContainer,
   type NameRedirect,
@@ -12,7 +13,6 @@ import {
 } from '../../io/linux/container-rules.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { canHaveIpv6, configureInterface, type InterfaceConfig } from '../../io/linux/netns.ts';
-import { SavedValue } from '../../io/saved-value.ts';
 import { systemSchedule } from '../../io/system.ts';
 import type {
   DiscoveredContainer,

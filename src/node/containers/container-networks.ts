@@ -8,8 +8,8 @@ import { EngineNames } from '../../docker/engine-names.ts';
 import { NetworkDriver } from '../../docker/network-driver.ts';
 import { NetworkResolver } from '../../docker/network-resolver.ts';
 import { enginePid, pathInEngine } from '../../io/docker/engine-process.ts';
+import { SavedValue } from '../../io/json-file.ts';
 import { canHaveIpv6 } from '../../io/linux/netns.ts';
-import { SavedValue } from '../../io/saved-value.ts';
 import type {
   AddressRequest,
   AddressResponse,

@@ -1,6 +1,5 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
-import { issuerOf } from '../../io/pki/issuer.ts';
-import { newCertificateRequest } from '../../io/pki/node-key.ts';
+import { issuerOf, newCertificateRequest } from '../../io/pki/node-key.ts';
 import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
 import { systemSchedule } from '../../io/system.ts';

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import type { EtcdTls } from '../../io/etcd/etcd-endpoint.ts';
 import { FileError } from '../../io/file-error.ts';
-import { SavedValue } from '../../io/saved-value.ts';
+import { SavedValue } from '../../io/json-file.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
 import { StateKeyFile } from '../../io/store/state-key.ts';

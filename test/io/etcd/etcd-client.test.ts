@@ -7,9 +7,13 @@ import { load } from '@grpc/proto-loader';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { StoreError } from '../../../src/core/store-error.ts';
-import { EtcdClient, type EtcdClientOptions } from '../../../src/io/etcd/etcd-client.ts';
+import {
+  describeOutage,
+  type EndpointState,
+  EtcdClient,
+  type EtcdClientOptions,
+} from '../../../src/io/etcd/etcd-client.ts';
 import { EtcdError, judgeFailure } from '../../../src/io/etcd/etcd-error.ts';
-import { describeOutage, type EndpointState } from '../../../src/io/etcd/etcd-outage.ts';
 import type { EtcdStatus } from '../../../src/io/etcd/etcd-protocol.ts';
 import type { TlsIdentity } from '../../../src/io/pki/tls-identity.ts';
 import { identityFrom, MAKER } from '../../support/certificates.ts';
