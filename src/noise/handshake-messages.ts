@@ -1,6 +1,5 @@
 import { TAG_BYTES } from './crypto.ts';
 import { INITIATION_OVERHEAD_BYTES, RESPONSE_OVERHEAD_BYTES } from './handshake.ts';
-import { TAI64N_BYTES } from './tai64n.ts';
 
 // WireGuard's message shapes (whitepaper section 5.4): type u8, 3 reserved bytes, indexes as
 // little-endian u32. The MACs are truncated HMAC-SHA256, see cookie.ts.
@@ -9,6 +8,9 @@ import { TAI64N_BYTES } from './tai64n.ts';
 //   2 response    | sender | receiver | Noise message 2 | mac1 | mac2 |                  92 bytes
 //   3 cookie      | receiver | nonce 24 | encrypted cookie 32 |                          64 bytes
 //   4 data        | receiver | counter u64 big-endian | ciphertext | tag |        32 bytes and more
+
+/** Size of a TAI64N label. */
+export const TAI64N_BYTES = 12;
 
 /** First byte of each message; the data plane tells messages from VXLAN, which begins with 8, by it. */
 export const MESSAGE_INITIATION = 1;
@@ -133,4 +135,34 @@ function readIndex(bytes: Uint8Array, offset: number): number {
 
 function writeIndex(bytes: Uint8Array, offset: number, index: number): void {
   new DataView(bytes.buffer, bytes.byteOffset).setUint32(offset, index, true);
+}
+
+/** 2^62, the label of TAI second 0, plus the 10 s that TAI was ahead of UTC in 1970. */
+const EPOCH_HIGH = 0x4000_0000;
+const EPOCH_LOW = 10;
+
+/**
+ * The external TAI64N label of a time: seconds and nanoseconds, highest byte first, so that later labels
+ * are greater byte by byte (https://cr.yp.to/libtai/tai64.html). Leap seconds are not counted, as in
+ * WireGuard: the label orders a sender's own initiations and is compared with nothing else.
+ *
+ * @param epochMs - Milliseconds since the Unix epoch; a fraction becomes nanoseconds.
+ */
+export function tai64n(epochMs: number): Uint8Array {
+  const label = new Uint8Array(TAI64N_BYTES);
+  const view = new DataView(label.buffer);
+  const seconds = Math.floor(epochMs / 1_000);
+  view.setUint32(0, EPOCH_HIGH + Math.floor((seconds + EPOCH_LOW) / 2 ** 32));
+  view.setUint32(4, (seconds + EPOCH_LOW) >>> 0);
+  view.setUint32(8, Math.floor((epochMs - seconds * 1_000) * 1_000_000));
+  return label;
+}
+
+/** Whether label `a` is later than label `b`. */
+export function isLater(a: Uint8Array, b: Uint8Array): boolean {
+  for (let index = 0; index < TAI64N_BYTES; index += 1) {
+    const difference = (a[index] ?? 0) - (b[index] ?? 0);
+    if (difference !== 0) return difference > 0;
+  }
+  return false;
 }

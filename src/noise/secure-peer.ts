@@ -18,7 +18,7 @@ import {
   type ResponderHandshake,
   type TransportKeys,
 } from './handshake.ts';
-import { encodeInitiation, encodeResponse } from './handshake-messages.ts';
+import { encodeInitiation, encodeResponse, isLater, TAI64N_BYTES } from './handshake-messages.ts';
 import { type Keypair, Keypairs } from './keypairs.ts';
 import {
   type Endpoint,
@@ -26,7 +26,6 @@ import {
   isSameEndpoint,
   type SecureEffect,
 } from './secure-effects.ts';
-import { isLater, TAI64N_BYTES } from './tai64n.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;
 const LONG_AGO = Number.NEGATIVE_INFINITY;

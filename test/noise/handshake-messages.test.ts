@@ -9,9 +9,10 @@ import {
   encodeInitiation,
   encodeResponse,
   INITIATION_BYTES,
+  isLater,
   RESPONSE_BYTES,
+  tai64n,
 } from '../../src/noise/handshake-messages.ts';
-import { isLater, tai64n } from '../../src/noise/tai64n.ts';
 
 test('messages have the sizes of WireGuard', (t) => {
   t.same([INITIATION_BYTES, RESPONSE_BYTES, COOKIE_REPLY_BYTES], [148, 92, 64]);

@@ -2,11 +2,11 @@ import { readFileSync } from 'node:fs';
 import { test } from 'tap';
 import { NODE_NOISE_CRYPTO as crypto } from '../../src/io/noise-crypto.ts';
 import {
+  aesGcmNonce,
   type HandshakeIdentity,
   InitiatorHandshake,
   ResponderHandshake,
 } from '../../src/noise/handshake.ts';
-import { aesGcmNonce } from '../../src/noise/symmetric-state.ts';
 
 interface Vector {
   readonly source: string;
