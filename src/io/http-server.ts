@@ -11,7 +11,7 @@ import { dirname } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { getRequestListener, type HttpBindings } from '@hono/node-server';
 import { formatHostPort } from '../core/ip.ts';
-import type { Peer } from '../pki/peer.ts';
+import type { Peer } from '../pki/node-identity.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
 import { type DockerProxy, passThrough } from './docker-proxy.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';

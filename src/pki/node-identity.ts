@@ -43,3 +43,11 @@ export function identityOf({ O, OU, CN }: SubjectAttributes): NodeIdentity | und
 function isName(value: unknown): value is string {
   return typeof value === 'string' && value !== '';
 }
+
+/** Who is at the other end of a connection, as far as it has proven that. */
+export type Peer =
+  /** It has shown no certificate. */
+  | { readonly kind: 'none' }
+  | { readonly kind: 'node'; readonly identity: NodeIdentity }
+  /** It has shown one that does not count: `identity` is whose it was, if our authority did sign it. */
+  | { readonly kind: 'refused'; readonly reason: string; readonly identity?: NodeIdentity };

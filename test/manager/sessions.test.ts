@@ -6,7 +6,7 @@ import type { SessionMessage, TaskState } from '../../src/manager/protocol/sessi
 import { AssignmentBuilder } from '../../src/manager/session/assignments.ts';
 import { Session } from '../../src/manager/session/dispatcher.ts';
 import type { NodeRecord } from '../../src/manager/state/records.ts';
-import type { Peer } from '../../src/pki/peer.ts';
+import type { Peer } from '../../src/pki/node-identity.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
 import { type LabOptions, ManagerLab, serviceSpec, settle } from '../support/manager-lab.ts';
 

@@ -11,7 +11,7 @@ import type {
   TaskState,
   TaskStatusReport,
 } from '../../src/manager/protocol/session-protocol.ts';
-import type { Peer } from '../../src/pki/peer.ts';
+import type { Peer } from '../../src/pki/node-identity.ts';
 import { fakeChain } from './fake-certificates.ts';
 import { type Answer, type ManagerLab, settle } from './manager-lab.ts';
 

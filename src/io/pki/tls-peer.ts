@@ -1,7 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
-import { identityOf } from '../../pki/node-identity.ts';
-import type { Peer } from '../../pki/peer.ts';
+import { identityOf, type Peer } from '../../pki/node-identity.ts';
 import { readCertificates } from './pem.ts';
 
 /** A node's certificate is followed by a bridge between two roots at most; no more is looked at. */

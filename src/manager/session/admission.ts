@@ -1,8 +1,7 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { validityFrom } from '../../pki/certificate-life.ts';
-import type { NodeIdentity } from '../../pki/node-identity.ts';
-import type { Peer } from '../../pki/peer.ts';
+import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
 import { authorityOf, certify } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';

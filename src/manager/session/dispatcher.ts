@@ -1,4 +1,4 @@
-import type { Peer } from '../../pki/peer.ts';
+import type { Peer } from '../../pki/node-identity.ts';
 import { HEARTBEAT_FAILURE, releaseNode, setNodeState } from '../objects/nodes.ts';
 import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import type {

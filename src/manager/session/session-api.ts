@@ -3,7 +3,7 @@ import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
-import type { Peer } from '../../pki/peer.ts';
+import type { Peer } from '../../pki/node-identity.ts';
 import { answerErrors, limitBody } from '../http/http-errors.ts';
 import { parseBody } from '../http/request-body.ts';
 import type { Inventory } from '../objects/lost-changes.ts';

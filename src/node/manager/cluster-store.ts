@@ -19,7 +19,7 @@ import { SqliteStore } from '../../io/store/sqlite.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import { RecordFormats } from '../../manager/state/record-formats.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
-import type { Peer } from '../../pki/peer.ts';
+import type { Peer } from '../../pki/node-identity.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
 import {
   type EtcdSettings,

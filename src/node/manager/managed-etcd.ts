@@ -12,7 +12,7 @@ import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { agreeToUpgrade, connectUpgraded } from '../../io/upgrade.ts';
 import { preconditionFailed } from '../../manager/spec/manager-error.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
-import type { Peer } from '../../pki/peer.ts';
+import type { Peer } from '../../pki/node-identity.ts';
 import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
 
 /** What a connection between two members of etcd asks for at a manager's address. */
