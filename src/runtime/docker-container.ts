@@ -10,7 +10,7 @@ import type {
   ContainerAssignment,
   TaskAssignment,
 } from '../manager/protocol/session-protocol.ts';
-import { qualifiedImage } from './docker-image.ts';
+import { qualifiedImage } from './docker-images.ts';
 
 /** Of a container that runs a task: the task's id. */
 export const TASK_LABEL = 'weft.task';

@@ -1,5 +1,7 @@
-import { readFile, stat } from 'node:fs/promises';
+import type { FSWatcher } from 'node:fs';
+import { readFile, readlink, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../core/capabilities.ts';
 import { isRunning, type ProcessIdentity } from '../io/process.ts';
 import {
@@ -9,7 +11,7 @@ import {
   parseProcessFile,
   parseSupervisor,
 } from './supervisor.ts';
-import type { TaskExit } from './task-runtime.ts';
+import { RuntimeError, type TaskExit } from './task-runtime.ts';
 
 /** How often a process is looked at whose supervisor may have died without a word. */
 const LIVENESS_INTERVAL_MS = 1_000;
@@ -91,4 +93,99 @@ export class ExitWatch {
     this.#isClosed = true;
     clearInterval(this.#timer);
   }
+}
+
+/** Maximum time that children of an ended task may go on writing before they are killed. */
+const OUTPUT_GRACE_MS = 200;
+/** Timeout for the last output of a task to reach its files. A disk may hang. */
+const OUTPUT_TIMEOUT_MS = 10_000;
+
+/** Interval at which a supervisor is checked that is about to end. */
+const OUTPUT_POLL_INTERVAL_MS = 5;
+
+/**
+ * Waits until all that an ended task wrote is in its output files: its supervisor ends then.
+ *
+ * @param directory - The state directory of the task.
+ * @param killAll - Kills what is left of the task: a child may have its output open.
+ * @returns false if that takes too long
+ */
+export async function awaitLastOutput(
+  directory: string,
+  killAll: () => Promise<void>,
+): Promise<boolean> {
+  const supervisor = parseSupervisor(
+    await readFile(join(directory, PROCESS_FILE), 'utf8').catch(() => ''),
+  );
+  if (supervisor === undefined || (await awaitEnd(supervisor, OUTPUT_GRACE_MS))) return true;
+  await killAll();
+  return await awaitEnd(supervisor, OUTPUT_TIMEOUT_MS);
+}
+
+/** Waits until a process has ended. @returns false if it takes longer */
+async function awaitEnd(identity: ProcessIdentity, timeoutMs: number): Promise<boolean> {
+  for (let waitedMs = 0; await isRunning(identity); waitedMs += OUTPUT_POLL_INTERVAL_MS) {
+    if (waitedMs >= timeoutMs) return false;
+    await delay(OUTPUT_POLL_INTERVAL_MS);
+  }
+  return true;
+}
+
+/** How soon to look for what a directory watch ought to have told. */
+const LOOK_AGAIN_MS = 1_000;
+
+/** Interval at which a process is checked that needs milliseconds for what is expected of it. */
+const START_POLL_INTERVAL_MS = 5;
+
+/**
+ * Waits for a supervisor to name the process that it started.
+ *
+ * @param directory - The task's state directory, which `watcher` watches.
+ * @param ended - Resolves when the supervisor has ended.
+ * @throws {RuntimeError} if it ends without a word
+ */
+export async function awaitProcess(
+  directory: string,
+  watcher: FSWatcher,
+  ended: Promise<void>,
+): Promise<ProcessIdentity> {
+  let hasEnded = false;
+  void ended.then(() => {
+    hasEnded = true;
+  });
+  for (;;) {
+    // The promise first: the file may appear between a look and the wait.
+    const change = new Promise<void>((resolve) => watcher.once('change', () => resolve()));
+    const wasEnded = hasEnded;
+    const identity = await readProcessFile(directory);
+    if (identity !== undefined) return identity;
+    if (wasEnded) {
+      throw new RuntimeError({ code: 'START_FAILED', reason: 'its supervisor ended at once' });
+    }
+    // Should the watch miss it.
+    const lookAgain = delay(LOOK_AGAIN_MS);
+    await Promise.race([change, ended, lookAgain]);
+  }
+}
+
+/**
+ * Waits until the first process of a task has entered its namespaces. Until then `/proc/PID/net` shows
+ * the connections of the host.
+ *
+ * @param kinds - Names below `/proc/PID/ns`.
+ * @returns false if the process has ended
+ */
+export async function awaitEntry(
+  identity: ProcessIdentity,
+  kinds: readonly ('net' | 'mnt')[],
+): Promise<boolean> {
+  for (const kind of kinds) {
+    const host = await readlink(`/proc/self/ns/${kind}`);
+    // BOUNDED by the programs that lead there (confinedLaunch): the process enters, or it ends. No event tells.
+    while ((await readlink(`/proc/${identity.pid}/ns/${kind}`).catch(() => host)) === host) {
+      if (!(await isRunning(identity))) return false;
+      await delay(START_POLL_INTERVAL_MS);
+    }
+  }
+  return await isRunning(identity);
 }

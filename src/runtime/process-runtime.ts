@@ -13,23 +13,27 @@ import {
   signalProcess,
 } from '../io/process.ts';
 import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
-import { ExitWatch, readExit, readProcessFile } from './exit-watch.ts';
-import { HealthState } from './health-state.ts';
-import { HealthWatch } from './health-watch.ts';
-import { awaitLastOutput } from './last-output.ts';
-import { awaitEntry, awaitProcess } from './start-watch.ts';
+import {
+  awaitEntry,
+  awaitLastOutput,
+  awaitProcess,
+  ExitWatch,
+  readExit,
+  readProcessFile,
+} from './exit-watch.ts';
+import { HealthState, HealthWatch } from './health-watch.ts';
 import { PROBE_SUFFIX, PROCESS_FILE } from './supervisor.ts';
 import {
   type Confinement,
   Confiner,
   closeConfinement,
+  killTask,
   type ReadContent,
   type ResolverText,
 } from './task-confinement.ts';
 import { resolveTaskEnvironment } from './task-environment.ts';
 import { TaskLauncher } from './task-launcher.ts';
 import { DEFAULT_LOG_LIMITS, type LogLimits, TaskLog } from './task-log.ts';
-import { killTask } from './task-processes.ts';
 import {
   type AdoptedTask,
   type FoundProcess,

@@ -1,12 +1,13 @@
 import { closeSync, existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join, normalize, resolve } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { ControlGroups, ControllerError } from '../io/linux/control-groups.ts';
+import { processesInNetns } from '../io/linux/netns.ts';
 import { PrivateFileError, type SecretFile } from '../io/linux/secret-mounts.ts';
 import { SecretMountsOpener } from '../io/linux/secret-mounts-opener.ts';
-import { CommandError, type RunCommand } from '../io/process.ts';
+import { CommandError, killProcess, type RunCommand } from '../io/process.ts';
 import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
-import { killTask } from './task-processes.ts';
 import { RuntimeError } from './task-runtime.ts';
 
 /** The resources that prlimit(1) knows, which are Docker's names of ulimits. */
@@ -204,4 +205,36 @@ export function isOwnFile(task: TaskAssignment, command: string, directory: stri
 /** Lets go of a namespace that is held by a descriptor. */
 export function closeConfinement(confinement: Confinement | undefined): void {
   if (confinement?.mountNamespace !== undefined) closeSync(confinement.mountNamespace);
+}
+
+/** A killed process is gone within a scheduler tick; one in uninterruptible sleep may never be. */
+const KILL_ROUNDS_MAX = 50;
+const KILL_ROUND_MS = 20;
+
+/** Where a task's processes are found, whatever session or process group they moved to. */
+export interface TaskPlace {
+  /** Name of its network namespace. */
+  readonly netns: string;
+  /** Name of its control group, which need not exist. */
+  readonly group: string;
+}
+
+/**
+ * Kills whatever lives in the task's namespace or group. They may leave one of them, and then are found
+ * in the other.
+ *
+ * @returns whether none is left
+ */
+export async function killTask(place: TaskPlace, groups: ControlGroups): Promise<boolean> {
+  await groups.freezeNumber(place.group);
+  for (let round = 0; round < KILL_ROUNDS_MAX; round += 1) {
+    const [inNetns, inGroup] = await Promise.all([
+      processesInNetns(place.netns),
+      groups.processes(place.group),
+    ]);
+    if (inNetns.length === 0 && inGroup.length === 0) return true;
+    for (const pid of new Set([...inNetns, ...inGroup])) killProcess(pid);
+    await delay(KILL_ROUND_MS);
+  }
+  return false;
 }

@@ -1,6 +1,6 @@
-import { closeSync, fchownSync } from 'node:fs';
-import { open } from 'node:fs/promises';
-import { join } from 'node:path';
+import { closeSync, fchownSync, type Stats } from 'node:fs';
+import { open, realpath, stat } from 'node:fs/promises';
+import { dirname, join, resolve } from 'node:path';
 import { type CommandRun, runBounded } from '../io/bounded-command.ts';
 import { netnsPath } from '../io/linux/netns.ts';
 import { makePipe, type Pipe } from '../io/linux/pipe.ts';
@@ -11,10 +11,11 @@ import {
   spawnDetached,
 } from '../io/process.ts';
 import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
-import { CHECK_OUTPUT_BYTES_MAX } from './health-state.ts';
-import { awaitEntry } from './start-watch.ts';
+import { awaitEntry } from './exit-watch.ts';
+import { CHECK_OUTPUT_BYTES_MAX } from './health-watch.ts';
 import {
   type ConfinedCommand,
+  type Credentials,
   confinedLaunch,
   INHERITED_MOUNT_NAMESPACE,
   type SupervisorTools,
@@ -27,7 +28,6 @@ import {
   resolveTaskEnvironment,
   type TaskEnvironment,
 } from './task-environment.ts';
-import { needsRoot } from './working-directory.ts';
 
 /** The working directory of programs that run as root: one that no task controls. */
 const ROOT_DIRECTORY = '/';
@@ -176,4 +176,36 @@ async function entersAsRoot({ directory, credentials }: TaskEnvironment): Promis
 /** Makes an empty file for root alone, unless there is one. */
 async function createFile(path: string): Promise<void> {
   await (await open(path, 'a', 0o600)).close();
+}
+
+// Permission bits of one class of users (chmod(2)).
+const WRITE = 2;
+const SEARCH = 1;
+const STICKY = 0o1000;
+
+/**
+ * Checks whether root has to enter a working directory for a user who may not: a service may have one below
+ * the home of another user. Root must not do that where the user can decide where the path leads.
+ *
+ * @returns false if the user can enter the directory, or can replace a part of its path
+ */
+export async function needsRoot(directory: string, user: Credentials): Promise<boolean> {
+  const path = resolve(directory);
+  if (user.uid === 0 || (await realpath(path)) !== path) return false;
+  let below = await stat(path);
+  let isClosed = !may(user, below, SEARCH);
+  for (let at = path; at !== '/'; at = dirname(at)) {
+    const above = await stat(dirname(at));
+    const keepsEntries = (above.mode & STICKY) !== 0 && below.uid !== user.uid;
+    if (above.uid === user.uid || (may(user, above, WRITE) && !keepsEntries)) return false;
+    isClosed ||= !may(user, above, SEARCH);
+    below = above;
+  }
+  return isClosed;
+}
+
+function may({ uid, gid, groups }: Credentials, stats: Stats, bit: number): boolean {
+  if (stats.uid === uid) return (stats.mode & (bit << 6)) !== 0;
+  const isMember = stats.gid === gid || groups.includes(stats.gid);
+  return (stats.mode & (isMember ? bit << 3 : bit)) !== 0;
 }

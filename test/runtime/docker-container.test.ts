@@ -4,7 +4,7 @@ import {
   containerRequest,
   taskEndpoints,
 } from '../../src/runtime/docker-container.ts';
-import { imageName, isFixedImage, qualifiedImage } from '../../src/runtime/docker-image.ts';
+import { imageName, isFixedImage, qualifiedImage } from '../../src/runtime/docker-images.ts';
 import { dockerTask, OWNER } from './docker-fixtures.ts';
 
 const PLACE: ContainerPlace = {

@@ -4,8 +4,11 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { runBounded } from '../../src/io/bounded-command.ts';
 import type { HealthCheckAssignment } from '../../src/manager/protocol/session-protocol.ts';
-import { CHECK_OUTPUT_BYTES_MAX, HealthState } from '../../src/runtime/health-state.ts';
-import { HealthWatch } from '../../src/runtime/health-watch.ts';
+import {
+  CHECK_OUTPUT_BYTES_MAX,
+  HealthState,
+  HealthWatch,
+} from '../../src/runtime/health-watch.ts';
 import { SYSTEM_CLOCK } from './fixtures.ts';
 
 function check(overrides: Partial<HealthCheckAssignment> = {}): HealthCheckAssignment {
