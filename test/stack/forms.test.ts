@@ -1,9 +1,9 @@
 import { test } from 'tap';
 import { parseComposeDurationNs, parseNanoCpus, parseSizeBytes } from '../../src/core/units.ts';
 import { directoryOf, normalizePath, resolvePath, shownPath } from '../../src/stack/file-path.ts';
+import { parseShortVolume } from '../../src/stack/list-forms.ts';
 import { parseShortPort } from '../../src/stack/port-form.ts';
 import { shellWords } from '../../src/stack/shell-words.ts';
-import { parseShortVolume } from '../../src/stack/volume-form.ts';
 
 test('ports in their short form', (t) => {
   const ports = (text: string) => {
