@@ -6,7 +6,7 @@ import type { DataPlaneCommand } from '../../src/dataplane/commands.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
 import { SYSTEM_RANDOM } from '../../src/io/system.ts';
-import { toVni } from '../../src/vxlan/vni.ts';
+import { toVni } from '../../src/vxlan/header.ts';
 
 const LOOPBACK = parseIpv4('127.0.0.1');
 const NETWORK: DataPlaneCommand = {

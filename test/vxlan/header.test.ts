@@ -3,11 +3,12 @@ import { test } from 'tap';
 import {
   NOT_VXLAN,
   readVxlanVni,
+  toVni,
+  VNI_MAX,
   VXLAN_HEADER_BYTES,
   VXLAN_PORT,
   writeVxlanHeader,
 } from '../../src/vxlan/header.ts';
-import { toVni, VNI_MAX } from '../../src/vxlan/vni.ts';
 
 function viewOf(hex: string): DataView {
   return new DataView(Uint8Array.from(Buffer.from(hex.replaceAll(' ', ''), 'hex')).buffer);

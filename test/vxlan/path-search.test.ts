@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { nextProbeBytes } from '../../src/vxlan/path-search.ts';
+import { nextProbeBytes } from '../../src/vxlan/path-mtu.ts';
 
 /** Runs the search on a path that carries `pathBytes`; returns what it found and the sizes it tried. */
 function search(pathBytes: number, maxBytes: number): { found: number; tried: number[] } {

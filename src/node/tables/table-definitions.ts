@@ -7,7 +7,7 @@ import type {
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
-import { toVni } from '../../vxlan/vni.ts';
+import { toVni } from '../../vxlan/header.ts';
 import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
 import type { TaskPort } from './task-ports.ts';
 

@@ -13,7 +13,7 @@ import {
 } from '../../../src/node/tables/announcements.ts';
 import type { MeshService } from '../../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../../src/routing-mesh/verdict.ts';
-import { toVni } from '../../../src/vxlan/vni.ts';
+import { toVni } from '../../../src/vxlan/header.ts';
 
 /** An endpoint and where it is; without a VTEP it is this node's own. */
 export interface PlacedEndpoint {

@@ -12,7 +12,7 @@ import {
 import { meshService } from '../../../src/node/tables/desired-tables.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { Draining } from '../../../src/node/tasks/draining.ts';
-import { toVni } from '../../../src/vxlan/vni.ts';
+import { toVni } from '../../../src/vxlan/header.ts';
 
 const APP = { vni: toVni(4097), address: parseIpv4('10.0.1.2'), gateway: parseIpv4('10.0.1.1') };
 const NETWORKS = new Map([
