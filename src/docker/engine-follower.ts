@@ -2,7 +2,7 @@ import type { Log } from '../core/capabilities.ts';
 import type { EngineClient } from '../io/docker/engine-client.ts';
 import type { EngineContainer, EngineEvent, NetworkEndpoint } from '../io/docker/engine-objects.ts';
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
-import type { SavedValue } from '../io/json-file.ts';
+import type { SavedValue } from '../io/versioned-file.ts';
 import type { AddressPools } from './address-pools.ts';
 import type { EndpointDevices, Leases } from './driver-deps.ts';
 import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';

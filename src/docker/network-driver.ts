@@ -1,6 +1,6 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../core/address.ts';
 import type { Log } from '../core/capabilities.ts';
-import type { SavedValue } from '../io/json-file.ts';
+import type { SavedValue } from '../io/versioned-file.ts';
 import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
 import { type AddressPools, NETWORK_OPTION, nameIn } from './address-pools.ts';
 import { addressOf, isSame, pairedAddress, prefixOf } from './cidr-text.ts';

@@ -1,6 +1,5 @@
 import type { Delta, RecordVersion } from './endpoint-delta.ts';
 import { TREE_LEAVES } from './hash-tree.ts';
-import type { ConfirmQuestion } from './record-confirmation.ts';
 
 /** First byte of weft's user messages and user state: serf's begin with 0 to 9. */
 export const ENDPOINT_MAGIC = 0x57;
@@ -79,3 +78,11 @@ export type EndpointMessage =
   | PullAnswer
   | ({ readonly kind: 'confirm' } & ConfirmQuestion)
   | { readonly kind: 'confirmed'; readonly id: number; readonly by: string };
+
+/** A question: say when you act by these versions of records, or newer ones. */
+export interface ConfirmQuestion {
+  /** Chosen by who asks; the answer has it. */
+  readonly id: number;
+  /** At most {@link CONFIRM_RECORDS_MAX}. */
+  readonly versions: readonly RecordVersion[];
+}

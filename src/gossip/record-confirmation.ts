@@ -1,6 +1,7 @@
 import type { Outbox } from './effects.ts';
 import { isNewer, type RecordVersion } from './endpoint-delta.ts';
 import { encodeEndpointMessage } from './endpoint-encoder.ts';
+import type { ConfirmQuestion } from './endpoint-messages.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import type { PeerAddress } from './peer-address.ts';
 
@@ -13,14 +14,6 @@ const ASK_INTERVAL_MS = 100;
 /** Questions under way, and questions of others that wait for a record. Our own bounds. */
 const WAITS_MAX = 256;
 const QUESTIONS_MAX = 1_024;
-
-/** A question: say when you act by these versions of records, or newer ones. */
-export interface ConfirmQuestion {
-  /** Chosen by who asks; the answer has it. */
-  readonly id: number;
-  /** At most {@link CONFIRM_RECORDS_MAX}. */
-  readonly versions: readonly RecordVersion[];
-}
 
 /** What {@link RecordConfirmation} needs of its surroundings. */
 export interface RecordConfirmationParts {

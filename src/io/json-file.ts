@@ -4,7 +4,7 @@ import { dirname } from 'node:path';
 import { promisify } from 'node:util';
 import { FileError, toFileError } from './file-error.ts';
 import { makeDirectory, unfinishedPath } from './replace-file.ts';
-import { migrateFile, withVersion } from './versioned-file.ts';
+import { withVersion } from './versioned-file.ts';
 
 /** Flags of a new file whose writes return once the data is on the disk (open(2)). */
 const DURABLE = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_SYNC;
@@ -62,46 +62,6 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
 /** Removes a file, if it is there. */
 export async function removeFile(path: string): Promise<void> {
   await rm(path, { force: true });
-}
-
-/**
- * A value that is kept in a JSON file. Changes that come while it is written share the next write: each waits
- * for one that holds it, and none for more than two. The format of the file has version 1.
- */
-export class SavedValue<Value> {
-  readonly #path: string;
-  #writing: Promise<void> = Promise.resolve();
-  #next: Promise<void> | undefined;
-  readonly #value: () => Value;
-
-  /** @param value - What is to be kept, when it is written. */
-  constructor(path: string, value: () => Value) {
-    this.#path = path;
-    this.#value = value;
-  }
-
-  /** Reads the value that was saved last; undefined if there is none. @throws {FileError} FILE_DAMAGED or FILE_NEWER */
-  async read(): Promise<unknown> {
-    return migrateFile(this.#path, await readJsonFile(this.#path), []).value;
-  }
-
-  /** Resolves when the value as it is now is on the disk. @throws {Error} if it cannot be written */
-  save(): Promise<void> {
-    this.#next ??= this.#writing
-      .catch(() => {}) // whoever waited for it has been told
-      .then(async () => {
-        this.#next = undefined;
-        await writeJsonFile(this.#path, versioned(this.#value()));
-      });
-    this.#writing = this.#next;
-    return this.#next;
-  }
-
-  /** Removes the file, after what is being written. */
-  async remove(): Promise<void> {
-    await this.#writing.catch(() => {});
-    await removeFile(this.#path);
-  }
 }
 
 /** A list has no room for a version: version 1 is what has none. */

@@ -4,7 +4,7 @@ import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../io/system.ts';
 import type { AssignmentSet, ReportedManagerState } from '../manager/protocol/session-protocol.ts';
-import type { HostEngine } from './common/host-engine.ts';
+import type { HostEngine } from './common/shared-deps.ts';
 import type { Identity } from './files/identity.ts';
 import { NodeCertificate } from './files/node-certificate.ts';
 import type { NodeFiles } from './files/node-files.ts';

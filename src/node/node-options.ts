@@ -4,7 +4,7 @@ import type {
   NodeDescription,
   ReportedManagerState,
 } from '../manager/protocol/session-protocol.ts';
-import type { HostEngine } from './common/host-engine.ts';
+import type { HostEngine } from './common/shared-deps.ts';
 import type { AssignmentFile } from './files/assignment-cache.ts';
 import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
@@ -65,6 +65,3 @@ export interface NodeOptions {
   /** Absent: this node answers for no names. */
   readonly names?: NamesOptions;
 }
-
-/** Says that a step has failed that the others do not depend on; silent once the node is closed. */
-export type StepFailed = (error: unknown, what: string) => void;

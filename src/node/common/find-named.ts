@@ -61,3 +61,10 @@ function list(names: readonly string[]): string {
   if (hidden > 0) return `${shown.join(', ')} or one of ${hidden} more`;
   return [shown.slice(0, -1).join(', '), shown.at(-1)].filter(Boolean).join(' or ');
 }
+
+/** A port of the switch, under the id and name (`web.1`) of its task. */
+export interface NamedPort extends Named {
+  readonly portId: number;
+  readonly networkId: string;
+  readonly address: string;
+}

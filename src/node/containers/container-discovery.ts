@@ -4,7 +4,6 @@ import { parseIp, parseIpv6 } from '../../core/ip.ts';
 import { portRanges } from '../../core/port-ranges.ts';
 import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
 import type { SeenContainer } from '../../docker/label-placement.ts';
-import { SavedValue } from '../../io/json-file.ts';
 import {
   clearContainer,
   type NameRedirect,
@@ -14,13 +13,14 @@ import {
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { canHaveIpv6, configureInterface, type InterfaceConfig } from '../../io/linux/netns.ts';
 import { systemSchedule } from '../../io/system.ts';
+import { SavedValue } from '../../io/versioned-file.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
   NetworkAssignment,
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
-import type { HostEngine } from '../common/host-engine.ts';
+import type { HostEngine } from '../common/shared-deps.ts';
 import { type AddressLeases, LABELLED } from '../session/address-leases.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';

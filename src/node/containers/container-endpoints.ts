@@ -10,8 +10,8 @@ import { IpCommand } from '../../io/linux/ip-command.ts';
 import { LinkEvents } from '../../io/linux/link-events.ts';
 import { openTapNamespace, releaseTap, tapName } from '../../io/linux/tap.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
+import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointState } from '../tables/announcements.ts';
-import { GSO_BYTES_MAX } from '../tasks/attachments.ts';
 import type {
   EndpointOwner,
   EndpointPlace,

@@ -8,15 +8,15 @@ import { EngineNames } from '../../docker/engine-names.ts';
 import { NetworkDriver } from '../../docker/network-driver.ts';
 import { NetworkResolver } from '../../docker/network-resolver.ts';
 import { enginePid, pathInEngine } from '../../io/docker/engine-process.ts';
-import { SavedValue } from '../../io/json-file.ts';
 import { canHaveIpv6 } from '../../io/linux/netns.ts';
+import { SavedValue } from '../../io/versioned-file.ts';
 import type {
   AddressRequest,
   AddressResponse,
   NetworkAssignment,
   NetworkRequest,
 } from '../../manager/protocol/session-protocol.ts';
-import type { HostEngine } from '../common/host-engine.ts';
+import type { HostEngine } from '../common/shared-deps.ts';
 import type { Names } from '../names/names.ts';
 import { AddressLeases } from '../session/address-leases.ts';
 import type { EndpointState } from '../tables/announcements.ts';

@@ -11,7 +11,7 @@ import type { NetworkAssignment } from '../../manager/protocol/session-protocol.
 import { DockerFiles } from '../../runtime/docker-files.ts';
 import { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import type { ReadContent } from '../../runtime/task-confinement.ts';
-import type { HostEngine } from '../common/host-engine.ts';
+import type { HostEngine } from '../common/shared-deps.ts';
 
 /** Makes this node's engine know networks of the cluster, for tasks of this node. */
 export interface TaskNetworks {

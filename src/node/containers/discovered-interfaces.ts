@@ -4,7 +4,7 @@ import { parseIpv6Cidr } from '../../core/cidr.ts';
 import { parseIpv6 } from '../../core/ip.ts';
 import type { InterfaceConfig } from '../../io/linux/netns.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { GSO_BYTES_MAX } from '../tasks/attachments.ts';
+import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointOwner, EndpointPlace, EndpointPorts } from '../tasks/endpoint-ports.ts';
 
 /**

@@ -9,7 +9,7 @@ import type {
   NodeDescription,
 } from '../../manager/protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
-import type { HostEngine } from '../common/host-engine.ts';
+import type { HostEngine } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Names } from '../names/names.ts';
 import type { NodeOptions } from '../node-options.ts';

@@ -1,7 +1,7 @@
 import { CAPTURES_MAX, type CaptureFilter, isPeerCrossing } from '../../dataplane/capture-hooks.ts';
 import { SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
-import { findNamed, type Named } from '../common/find-named.ts';
+import { findNamed, type Named, type NamedPort } from '../common/find-named.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 
 /** What an operator wants to see. */
@@ -18,13 +18,6 @@ export interface CaptureRequest {
   readonly count?: number | undefined;
   /** Milliseconds after which it ends. */
   readonly durationMs?: number | undefined;
-}
-
-/** A port of the switch, under the id and name (`web.1`) of its task. */
-export interface NamedPort extends Named {
-  readonly portId: number;
-  readonly networkId: string;
-  readonly address: string;
 }
 
 /** Another node. Its address is an alias. */

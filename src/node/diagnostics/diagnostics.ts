@@ -7,7 +7,7 @@ import { packageVersion } from '../../io/package-version.ts';
 import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
 import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
 import { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
-import { namedTask } from '../common/find-named.ts';
+import { type NamedPort, namedTask } from '../common/find-named.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { hostResolver } from '../names/host-resolver.ts';
 import type { Names } from '../names/names.ts';
@@ -16,7 +16,7 @@ import type { PeerSlots } from '../tables/peer-slots.ts';
 import { taskPortVips } from '../tables/task-port-address.ts';
 import type { TaskPort } from '../tables/task-ports.ts';
 import type { DrainingDeps } from '../tasks/draining.ts';
-import type { CaptureNames, NamedPort } from './capture-target.ts';
+import type { CaptureNames } from './capture-target.ts';
 import { Captures } from './captures.ts';
 import {
   announcingNodes,

@@ -20,12 +20,11 @@ import {
   taskPortAddress6,
 } from '../tables/task-port-address.ts';
 import type { PortConflict, PortHolders, TaskPort } from '../tables/task-ports.ts';
-import { GSO_BYTES_MAX } from '../tasks/attachments.ts';
 import { hostParts, PortRules } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
 import { HostRoutes } from './host-routes.ts';
-import { openPortTap } from './port-tap.ts';
+import { GSO_BYTES_MAX, openPortTap } from './port-tap.ts';
 
 /** The host's own interface into the mesh. */
 export const HOST_DEVICE = 'weft0';

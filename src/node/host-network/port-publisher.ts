@@ -5,11 +5,10 @@ import type {
   PortAssignment,
   TaskAssignment,
 } from '../../manager/protocol/session-protocol.ts';
+import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
-import type { StepFailed } from '../node-options.ts';
 import type { NodeTables } from '../tables/node-tables.ts';
 import { type PortConflict, type TaskPort, TaskPorts } from '../tables/task-ports.ts';
-import type { HostPorts } from '../tasks/attachments.ts';
 import {
   HOST_DEVICE,
   HostInterface,
@@ -210,4 +209,16 @@ function ipv6Ingress(
 ): Pick<HostInterfaceOptions, 'ipv6'> {
   if (subnet6 === undefined || address === undefined) return {};
   return { ipv6: { address, subnet: subnet6 } };
+}
+
+/** Makes ports of this host lead to its tasks. */
+export interface HostPorts {
+  /**
+   * Gives a task the ports that it asks for. Repeatable.
+   *
+   * @param kept - What an earlier agent gave it.
+   * @throws {Error} if something else has one of them; the task has none then
+   */
+  claim(task: TaskAssignment, kept: readonly PortAssignment[]): Promise<readonly PortAssignment[]>;
+  release(taskId: string): Promise<void>;
 }

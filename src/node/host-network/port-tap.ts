@@ -30,3 +30,9 @@ export async function openPortTap(
   }
   return opened;
 }
+
+/**
+ * Largest superframe that a task's interface hands over, in bytes: with the headers of its segments
+ * it still fits one 64 KiB datagram.
+ */
+export const GSO_BYTES_MAX = 60_000;

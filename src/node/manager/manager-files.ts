@@ -3,11 +3,10 @@ import { z } from 'zod';
 import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import type { EtcdTls } from '../../io/etcd/etcd-endpoint.ts';
 import { FileError } from '../../io/file-error.ts';
-import { SavedValue } from '../../io/json-file.ts';
 import { readBackupLines } from '../../io/store/backup-format.ts';
 import { parseBackupName } from '../../io/store/rotating-backups.ts';
 import { StateKeyFile } from '../../io/store/state-key.ts';
-import { VersionedFile } from '../../io/versioned-file.ts';
+import { SavedValue, VersionedFile } from '../../io/versioned-file.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../manager/protocol/recovery.ts';
 
 /** Files and directories that make up the state; backups are not among them. */

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Log, Random } from '../../core/capabilities.ts';
 import { DriverError, type LeasedAddress, type Leases } from '../../docker/driver-deps.ts';
 import { HttpError } from '../../io/http-client.ts';
-import { SavedValue } from '../../io/json-file.ts';
+import { SavedValue } from '../../io/versioned-file.ts';
 import type {
   AddressRequest,
   AddressResponse,

@@ -5,8 +5,9 @@ import type {
   GossipKeysReport,
   GossipSettings,
 } from '../../manager/protocol/gossip-protocol.ts';
+import type { StepFailed } from '../common/shared-deps.ts';
 import type { GossipKeyFile } from '../files/node-files.ts';
-import type { NodeOptions, StepFailed } from '../node-options.ts';
+import type { NodeOptions } from '../node-options.ts';
 import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
 
 /** What {@link NodeGossip} works with. */

@@ -12,14 +12,11 @@ import type {
 } from '../../manager/protocol/session-protocol.ts';
 import type { TaskNetwork } from '../../runtime/task-runtime.ts';
 import { namedTask } from '../common/find-named.ts';
+import type { HostPorts } from '../host-network/port-publisher.ts';
+import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 
-/**
- * Largest superframe that a task's interface hands over, in bytes: with the headers of its segments
- * it still fits one 64 KiB datagram.
- */
-export const GSO_BYTES_MAX = 60_000;
 /** The routing tables of a task's further interfaces, in its own namespace: this and the interface's number. */
 const SOURCE_TABLES = 4789;
 
@@ -38,18 +35,6 @@ export interface AttachmentsDeps {
   readonly hostPorts: HostPorts;
   /** Whether the task runs already, as after a restart of the agent. */
   readonly isRunning: (taskId: string) => boolean;
-}
-
-/** Makes ports of this host lead to its tasks. */
-export interface HostPorts {
-  /**
-   * Gives a task the ports that it asks for. Repeatable.
-   *
-   * @param kept - What an earlier agent gave it.
-   * @throws {Error} if something else has one of them; the task has none then
-   */
-  claim(task: TaskAssignment, kept: readonly PortAssignment[]): Promise<readonly PortAssignment[]>;
-  release(taskId: string): Promise<void>;
 }
 
 /** An end that a task is to have. */

@@ -7,8 +7,7 @@ import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { closeTap } from '../../io/linux/tap.ts';
 import type { OpenedTap, TapOpener } from '../../io/linux/tap-opener.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import type { Named } from '../common/find-named.ts';
-import type { NamedPort } from '../diagnostics/capture-target.ts';
+import type { Named, NamedPort } from '../common/find-named.ts';
 import { openPortTap } from '../host-network/port-tap.ts';
 import {
   type EndpointRecord,

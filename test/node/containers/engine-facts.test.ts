@@ -2,7 +2,7 @@ import { test } from 'tap';
 import type { EngineInfo } from '../../../src/io/docker/engine-objects.ts';
 import type { EngineListener } from '../../../src/io/docker/engine-watcher.ts';
 import type { NodeDescription } from '../../../src/manager/protocol/session-protocol.ts';
-import type { HostEngine } from '../../../src/node/common/host-engine.ts';
+import type { HostEngine } from '../../../src/node/common/shared-deps.ts';
 import { EngineFacts } from '../../../src/node/containers/docker-integration.ts';
 
 const NODE: NodeDescription = {

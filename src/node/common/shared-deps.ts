@@ -6,3 +6,6 @@ export interface HostEngine {
   readonly client: EngineClient;
   readonly watcher: EngineWatcher;
 }
+
+/** Says that a step has failed that the others do not depend on; silent once the node is closed. */
+export type StepFailed = (error: unknown, what: string) => void;
