@@ -49,7 +49,10 @@ const rest = atRest(sim, ENDPOINTS);
 const knowMs = allKnow(isLarge ? 3 : 20);
 const churnBytes = churn();
 const figures: SimFigures = {
-  ...{ size, knowMs, churnBytes, memory },
+  size,
+  knowMs,
+  churnBytes,
+  memory,
   rest: { ...rest, membersOnlyBytes: membersOnly.bytes, membersOnlyCpuUs: membersOnly.cpuUs },
   ...(isLarge
     ? {}
@@ -131,7 +134,9 @@ function falsePositives(tuning: Partial<GossipTuning>): number {
   const isSlow = (name: string): boolean => Number(name.slice(1)) < Math.max(1, size * SLOW);
   let failed = 0;
   const cluster = new GossipSim({
-    ...{ seed: SEED, tuning, compression: false },
+    seed: SEED,
+    tuning,
+    compression: false,
     onEvent: (_node, event) => {
       const isFailure = event.kind === 'member' && event.change === 'failed';
       if (isFailure && !isSlow(event.member.name)) failed++;

@@ -198,9 +198,13 @@ async function joined(fresh: NodeProcess, serving: NodeProcess, perNode: number)
   const port = await serving.ask<number>({ kind: 'offer', bytes });
   const copyMs = await fresh.ask<number>({ kind: 'copy', port, bytes });
   return {
-    ...{ megabytes: full - empty, syncMs, copyMs },
-    ...{ cpuMs: own.cpuMs, servingCpuMs: its.cpuMs },
-    ...{ blockMs: own.blockMs, servingBlockMs: its.blockMs },
+    megabytes: full - empty,
+    syncMs,
+    copyMs,
+    cpuMs: own.cpuMs,
+    servingCpuMs: its.cpuMs,
+    blockMs: own.blockMs,
+    servingBlockMs: its.blockMs,
   };
 }
 

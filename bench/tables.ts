@@ -224,7 +224,11 @@ function packetThreadMegabytes(): number {
   });
   const { arena, counters, taps } = makePacketMemory();
   const tables = new Tables({
-    ...{ decide, mesh, peers, secure: secureSessions(arena, counters, peers), taps },
+    decide,
+    mesh,
+    peers,
+    secure: secureSessions(arena, counters, peers),
+    taps,
     listener: { added: () => {}, removed: () => {} },
     probes: { send: () => {} },
     place: { index: 0, count: 1 },

@@ -98,7 +98,8 @@ export class HostAgent {
   #serveSocket(path: string, server: HttpServer): void {
     this.#servers.push(server);
     this.#reconciler.add({
-      ...{ name: path, intervalMs: SOCKET_INTERVAL_MS },
+      name: path,
+      intervalMs: SOCKET_INTERVAL_MS,
       differences: async () =>
         (await server.isFileMissing()) ? [{ what: 'socket', detail: `${path} is missing` }] : [],
       restore: () => server.restoreFile(),

@@ -2,7 +2,7 @@ import { Option } from 'commander';
 import type { NameAnswer, NamesReport } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { formatTable } from './output.ts';
+import { formatTable } from './table.ts';
 import { nonEmpty, parseHostAndPort } from './values.ts';
 
 const TYPES = ['A', 'AAAA', 'PTR', 'SRV', 'CNAME', 'NS', 'SOA', 'TXT'];

@@ -1,7 +1,8 @@
 import type { Endpoint, EndpointDigest } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { formatTable, listFormat, printRecords, shortId } from './output.ts';
+import { listFormat, printRecords, shortId } from './output.ts';
+import { formatTable } from './table.ts';
 import { nonEmpty } from './values.ts';
 
 interface EndpointsOptions {

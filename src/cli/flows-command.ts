@@ -1,7 +1,8 @@
 import { shortDuration } from '../core/durations.ts';
 import type { Flow } from './api-types.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { formatTable, listFormat, printRecords, shortId } from './output.ts';
+import { listFormat, printRecords, shortId } from './output.ts';
+import { formatTable } from './table.ts';
 import { integer, nonEmpty } from './values.ts';
 
 /** Flows that are shown unless more are asked for. */

@@ -5,7 +5,7 @@ import { GoTemplate, type TemplateOptions } from '../core/go-template/template.t
 import type { Json } from '../core/store.ts';
 import { readApiDocument } from '../io/api-document.ts';
 import { usageError } from './cli-error.ts';
-import { formatTable } from './output.ts';
+import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Flags of `--format` for commands without `--filter`, as in Docker. */

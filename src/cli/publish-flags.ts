@@ -166,7 +166,9 @@ export function formatPorts(ports: readonly PortConfig[], mode: 'ingress' | 'hos
     .filter((port) => (port.PublishMode ?? 'ingress') === mode)
     .map(
       ({ Protocol: protocol = 'tcp', PublishedPort: published = 0, TargetPort: target = 0 }) => ({
-        ...{ protocol, published, target },
+        protocol,
+        published,
+        target,
       }),
     )
     .sort((a, b) => a.protocol.localeCompare(b.protocol) || a.published - b.published);

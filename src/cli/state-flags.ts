@@ -77,8 +77,11 @@ function checkState(options: StateOptions): void {
     );
   }
   const details = {
-    ...{ '--etcd-prefix': etcdPrefix, '--etcd-cacert': etcdCacert, '--etcd-cert': etcdCert },
-    ...{ '--etcd-key': etcdKey, '--etcd-user': etcdUser },
+    '--etcd-prefix': etcdPrefix,
+    '--etcd-cacert': etcdCacert,
+    '--etcd-cert': etcdCert,
+    '--etcd-key': etcdKey,
+    '--etcd-user': etcdUser,
   };
   const [detail] = Object.entries(details).find(([, value]) => value !== undefined) ?? [];
   if (detail !== undefined && etcd.length === 0) {

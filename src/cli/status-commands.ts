@@ -4,8 +4,9 @@ import type { AgentStatus, ManagerCondition, SystemVersion } from './api-types.t
 import { isExpected } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { formatOption, SHORT_FORMAT } from './format-flag.ts';
-import { formatPairs, formatTable, printObjects, shortId } from './output.ts';
+import { printObjects, shortId } from './output.ts';
 import { closedPortsText } from './port-progress.ts';
+import { formatPairs, formatTable } from './table.ts';
 
 interface FormatOptions {
   /** `json` or a template. */

@@ -3,8 +3,9 @@ import type { StoreStatus } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { absolutePath, secretOf } from './input-file.ts';
-import { capitalise, formatPairs, formatTable, printObjects } from './output.ts';
+import { capitalise, printObjects } from './output.ts';
 import { addStateOptions, type StateOptions, stateRequest } from './state-flags.ts';
+import { formatPairs, formatTable } from './table.ts';
 import { nonEmpty } from './values.ts';
 
 /** What keeps the state, by the word that the API has for it. */

@@ -234,9 +234,16 @@ export class Forwarder<Token> {
     this.#deps.count('forwarded');
     this.#clients.set(client, ofClient + 1);
     const asked: Asked<Token> = {
-      ...{ key, query, client, startMs: nowMs, upstreams },
-      ...{ waiting: [waiting], exchanges: [], attempts: 0 },
-      ...{ nextAttemptMs: Number.POSITIVE_INFINITY, refusal: undefined },
+      key,
+      query,
+      client,
+      startMs: nowMs,
+      upstreams,
+      waiting: [waiting],
+      exchanges: [],
+      attempts: 0,
+      nextAttemptMs: Number.POSITIVE_INFINITY,
+      refusal: undefined,
     };
     this.#asked.set(key, asked);
     this.#attempt(asked, nowMs);

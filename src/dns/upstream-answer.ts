@@ -73,7 +73,10 @@ function toAnswer(bytes: Uint8Array, message: Message, question: Question): Upst
     rcode: rcodeOf(header.flags) | extended,
     isTruncated: (header.flags & FLAG.truncated) !== 0,
     ttlSeconds: ttlOf(bytes, message, question),
-    ...{ records, questionsEnd, answers: answers.length, authorities: authorities.length },
+    records,
+    questionsEnd,
+    answers: answers.length,
+    authorities: authorities.length,
   };
 }
 

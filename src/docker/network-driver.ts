@@ -215,7 +215,12 @@ export class NetworkDriver implements EngineNetworkDriver {
     );
     const expected = this.#deps.expected(network.id, address);
     book.addEndpoint({
-      ...{ id, networkId, clusterId: network.id, address, mac, device: deviceOf(id) },
+      id,
+      networkId,
+      clusterId: network.id,
+      address,
+      mac,
+      device: deviceOf(id),
       ...(address6 === undefined ? {} : { address6 }),
       ...(expected === undefined ? {} : { owner: expected.owner }),
       names: [],

@@ -99,7 +99,9 @@ export class Gossip {
     });
     this.#sync = new EndpointSync({
       ...userShared,
-      ...{ table: this.table, queue, epochMs },
+      table: this.table,
+      queue,
+      epochMs,
       hasten: (now) => this.#swim.hasten(now),
       send: (to, messages) => this.#swim.sender.sendUser(to, messages),
       tellOf: (to, node) => this.#swim.tellOf(to, node),

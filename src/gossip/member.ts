@@ -43,8 +43,15 @@ export function viewMember(member: Member): MemberView {
 export function newMember(alive: Omit<Alive, 'kind'>): Member {
   const { node: name, address, port, incarnation, meta, versions } = alive;
   return {
-    ...{ name, address, port, incarnation, meta, versions },
-    ...{ state: 'alive', stateChangedMs: 0, suspicion: undefined },
+    name,
+    address,
+    port,
+    incarnation,
+    meta,
+    versions,
+    state: 'alive',
+    stateChangedMs: 0,
+    suspicion: undefined,
   };
 }
 

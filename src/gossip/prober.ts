@@ -188,8 +188,12 @@ export class Prober {
       const nackWanted = understands(helper, NACK_VERSION);
       if (nackWanted) probe.nacksExpected++;
       const request: IndirectPing = {
-        ...{ kind: 'indirectPing', sequence, nackWanted, source: this.#source },
-        ...{ node: target.name, target: { address: target.address, port: target.port } },
+        kind: 'indirectPing',
+        sequence,
+        nackWanted,
+        source: this.#source,
+        node: target.name,
+        target: { address: target.address, port: target.port },
       };
       const to = { address: helper.address, port: helper.port };
       return { kind: 'send', to, node: helper.name, messages: [request] };

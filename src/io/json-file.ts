@@ -4,7 +4,6 @@ import { dirname } from 'node:path';
 import { promisify } from 'node:util';
 import { FileError, toFileError } from './file-error.ts';
 import { makeDirectory, unfinishedPath } from './replace-file.ts';
-import { withVersion } from './versioned-file.ts';
 
 /** Flags of a new file whose writes return once the data is on the disk (open(2)). */
 const DURABLE = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_SYNC;
@@ -62,11 +61,4 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
 /** Removes a file, if it is there. */
 export async function removeFile(path: string): Promise<void> {
   await rm(path, { force: true });
-}
-
-/** A list has no room for a version: version 1 is what has none. */
-function versioned(value: unknown): unknown {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
-    ? withVersion(value)
-    : value;
 }

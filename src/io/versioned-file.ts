@@ -1,7 +1,7 @@
 import type { z } from 'zod';
 import { latestVersion, type Migration, migrate, NewerFormatError } from '../core/migration.ts';
 import { FileError } from './file-error.ts';
-import { readJsonFile, removeFile, versioned, writeJsonFile } from './json-file.ts';
+import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';
 import type { PendingWrites } from './pending-writes.ts';
 
 /** Property of a JSON file that holds the version of its format. */
@@ -171,4 +171,11 @@ export class SavedValue<Value> {
     await this.#writing.catch(() => {});
     await removeFile(this.#path);
   }
+}
+
+/** A list has no room for a version: version 1 is what has none. */
+function versioned(value: unknown): unknown {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
+    ? withVersion(value)
+    : value;
 }

@@ -93,7 +93,10 @@ export class Manager {
     this.#writer = new StateWriter(deps.store, this.#state);
     this.api = managerApi({
       ...deps,
-      ...{ state: this.#state, writer: this.#writer, events: this.#events, local },
+      state: this.#state,
+      writer: this.#writer,
+      events: this.#events,
+      local,
       joinTokens: () => this.joinTokens(),
       portHolders: deps.portHolders,
       hostRoutes: deps.hostRoutes,
@@ -120,7 +123,9 @@ export class Manager {
     this.#leader?.stop();
     this.#leader = new Leader({
       ...this.#deps,
-      ...{ state: this.#state, writer: this.#writer, hostRoutes: this.#deps.hostRoutes },
+      state: this.#state,
+      writer: this.#writer,
+      hostRoutes: this.#deps.hostRoutes,
       isStateShared: () => this.#local.isStateShared(),
       invite: this.#deps.invite ?? inviteNobody,
       managers: () => managerAddresses(this.#state, this.#local.leaderId()),

@@ -96,7 +96,8 @@ export class UnderlayFinder {
     const missing: Underlay = { device, address, mtuBytes, isMissing: true };
     if (wanted !== undefined && isIpAddress(wanted)) return missing;
     const replacement = await replaceUnderlay(this.#ip, {
-      ...{ address, ignoredDevice: HOST_DEVICE },
+      address,
+      ignoredDevice: HOST_DEVICE,
       device: wanted ?? device,
       anyDevice: wanted === undefined && (device === '' || missingMs >= OTHER_DEVICE_MS),
       ignoredAddresses: missingMs < RETURN_MS ? this.#others : new Set(),
@@ -130,7 +131,9 @@ export function identityAt(
     generation,
     advertiseAddress: address,
     addressChoice: {
-      ...{ ...given, device, mtuBytes },
+      ...given,
+      device,
+      mtuBytes,
       ...(movedAtMs === undefined ? {} : { movedAtMs }),
     },
     listenAddress: renewed(listenAddress),

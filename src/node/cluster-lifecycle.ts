@@ -208,7 +208,8 @@ export class ClusterLifecycle {
     const { underlay, identity } = member;
     const finder = new UnderlayFinder(this.#ip, identity);
     this.#addressWatch = new AddressWatch({
-      ...{ underlay, log: this.#deps.log },
+      underlay,
+      log: this.#deps.log,
       locate: (missingMs) => finder.locate(missingMs),
       onMissing: (isMissing) => member.node?.addressMissing(isMissing),
       onMoved: (found) => {
@@ -227,7 +228,9 @@ export class ClusterLifecycle {
     this.#member = undefined;
     await member.close();
     await this.#resume({
-      ...{ identity, tls: certificate.identity, underlay },
+      identity,
+      tls: certificate.identity,
+      underlay,
       ...(wanted === undefined ? {} : { wanted }),
       ...(flag === undefined ? {} : { flag }),
     });
@@ -294,7 +297,8 @@ export class ClusterLifecycle {
       const { key, ...joining } = await this.#joinRequest(addresses);
       const availability = request.Availability || 'active';
       const joined = await requestJoin(request.RemoteAddrs, digest, {
-        ...{ ...joining, availability },
+        ...joining,
+        availability,
         token: request.JoinToken,
       });
       try {
@@ -448,7 +452,9 @@ export class ClusterLifecycle {
     const tls = { certificate, trust, key };
     await this.#home.certificate.write(tls);
     const identity = {
-      ...{ ...joined, listenAddress, managers: [...managers] },
+      ...joined,
+      listenAddress,
+      managers: [...managers],
       advertiseAddress: underlay.address,
       addressChoice: this.#addressChoice(underlay, wanted),
       gossipPort: this.#options.gossipPort,
@@ -466,7 +472,8 @@ export class ClusterLifecycle {
   #addressChoice({ device, mtuBytes }: Underlay, wanted: string | undefined): AddressChoice {
     const { advertiseAddress: flag } = this.#options;
     return {
-      ...{ device, mtuBytes },
+      device,
+      mtuBytes,
       ...(wanted === undefined ? {} : { wanted }),
       ...(flag === undefined ? {} : { flag }),
     };
@@ -477,7 +484,8 @@ export class ClusterLifecycle {
     this.#threads = undefined;
     const member = await ClusterMember.start(
       {
-        ...{ ...this.#deps, home: this.#home },
+        ...this.#deps,
+        home: this.#home,
         exclusively: (change) => this.#exclusively(change),
         onRemoved: () => {
           this.#exclusively(() => this.#forget()).catch(this.#deps.onFailure);

@@ -84,7 +84,10 @@ export class ClusterMember {
     this.underlay = underlay;
     this.certificate = new NodeCertificate(
       {
-        ...{ clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, log, file: home.certificate },
+        clock: SYSTEM_CLOCK,
+        random: SYSTEM_RANDOM,
+        log,
+        file: home.certificate,
         renew: async (request) =>
           (await this.#manager?.renewCertificate(request)) ??
           (await this.requests.renewCertificate(request)),
@@ -253,8 +256,14 @@ export class ClusterMember {
     const encryptionKey = await home.encryptionKey.load();
     this.#node = await Node.start(
       {
-        ...{ clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, log, engine, onFailure, onRemoved },
-        ...{ reconciler, certificate: this.certificate },
+        clock: SYSTEM_CLOCK,
+        random: SYSTEM_RANDOM,
+        log,
+        engine,
+        onFailure,
+        onRemoved,
+        reconciler,
+        certificate: this.certificate,
         recoveries: this.recovery.watch,
         managerState: () => {
           const { standing } = this;
@@ -264,7 +273,11 @@ export class ClusterMember {
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },
       {
-        ...{ identity: this.#identity, encryptionKey, packetThreads, netnsPrefix, udpSegmentation },
+        identity: this.#identity,
+        encryptionKey,
+        packetThreads,
+        netnsPrefix,
+        udpSegmentation,
         description: describeHost(this.#options, encryptionKey),
         gossipKeyFile: home.gossipKeys,
         assignmentFile: home.assignments,

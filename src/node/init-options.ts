@@ -40,7 +40,9 @@ export function stateSettings(State: InitState = {}): StateSettings {
     ...(Key === undefined ? {} : { key: Key }),
   };
   return {
-    ...{ kind: 'etcd', endpoints: Endpoints, prefix: Prefix || ETCD_PREFIX },
+    kind: 'etcd',
+    endpoints: Endpoints,
+    prefix: Prefix || ETCD_PREFIX,
     ...(Object.keys(tls).length === 0 ? {} : { tls }),
     ...(User === undefined ? {} : { credentials: { user: User, password: Password } }),
   };

@@ -91,13 +91,18 @@ export class Node {
     this.#opener = new TapOpener(keeper);
     this.#gossip = this.#makeGossip(settings);
     this.#tables = new NodeTables({
-      ...{ log, tunnels, known, peers: this.peers },
+      log,
+      tunnels,
+      known,
+      peers: this.peers,
       taskPorts: () => this.publishedPorts.ofTasks,
     });
     this.names = this.#makeNames();
     this.publishedPorts = this.#makePublishedPorts();
     this.#ports = new EndpointPorts({
-      ...{ dataPlane: tunnels.dataPlane, opener: this.#opener, log },
+      dataPlane: tunnels.dataPlane,
+      opener: this.#opener,
+      log,
       announce: (key, value) => this.peers.announce(key, value),
       nextPortId: () => this.#nextPortId++,
     });
@@ -288,7 +293,10 @@ export class Node {
     const { clock, random, log, onPeerFailed, recoveries } = this.#deps;
     return new NodeGossip(
       {
-        ...{ clock, random, log, onFailed: onPeerFailed },
+        clock,
+        random,
+        log,
+        onFailed: onPeerFailed,
         onSide: (nodeId, announced) => recoveries.hear(nodeId, announced),
         onChanged: () => this.#viewChanged(),
         onMoved: () => this.#session.managersMoved(),
@@ -311,8 +319,12 @@ export class Node {
     const { identity, names, runDir } = this.#options;
     return new PortPublisher(
       {
-        ...{ dataPlane: this.dataPlane, opener: this.#opener, log: this.#deps.log },
-        ...{ known: this.#known, tables: this.#tables, signal: this.#stopped.signal },
+        dataPlane: this.dataPlane,
+        opener: this.#opener,
+        log: this.#deps.log,
+        known: this.#known,
+        tables: this.#tables,
+        signal: this.#stopped.signal,
         reconciler: this.#deps.reconciler,
         nextPortId: () => this.#nextPortId++,
         portHolders: (ports) => this.portHolders(ports),
@@ -334,8 +346,15 @@ export class Node {
     if (engine === undefined) return undefined;
     return new DockerIntegration(
       {
-        ...{ clock, random, log, engine, known: this.#known, tunnels: this.#tunnels },
-        ...{ ports: this.#ports, view: this.peers.view, signal: this.#stopped.signal },
+        clock,
+        random,
+        log,
+        engine,
+        known: this.#known,
+        tunnels: this.#tunnels,
+        ports: this.#ports,
+        view: this.peers.view,
+        signal: this.#stopped.signal,
         requests: new ManagerRequests({
           trust: () => this.#deps.certificate.identity,
           managers: () => this.likelyManagers,
@@ -356,8 +375,13 @@ export class Node {
     const { clock, log } = this.#deps;
     return new NodeTasks(
       {
-        ...{ clock, log, known: this.#known, tunnels: this.#tunnels, ports: this.#ports },
-        ...{ view: this.peers.view, signal: this.#stopped.signal },
+        clock,
+        log,
+        known: this.#known,
+        tunnels: this.#tunnels,
+        ports: this.#ports,
+        view: this.peers.view,
+        signal: this.#stopped.signal,
         hostPorts: this.publishedPorts,
         docker: this.engineSide?.docker,
         servesNames: this.names !== undefined,
@@ -374,7 +398,8 @@ export class Node {
     const { log, onRemoved, certificate, recoveries } = this.#deps;
     return new SessionClient(
       {
-        ...{ trust: () => certificate.identity, log },
+        trust: () => certificate.identity,
+        log,
         description: () => {
           const described = { ...description, tls: certificate.description };
           return this.engineSide?.describe(described) ?? described;
@@ -408,7 +433,10 @@ export class Node {
   #makeInsight(): Diagnostics {
     const { dataPlane, names, peers, publishedPorts } = this;
     return new Diagnostics({
-      ...{ clock: this.#deps.clock, dataPlane, names, view: peers.view },
+      clock: this.#deps.clock,
+      dataPlane,
+      names,
+      view: peers.view,
       flowFile: flowFileIn(this.#options.runDir),
       slots: this.#tables.slots,
       assignments: () => this.assignments,

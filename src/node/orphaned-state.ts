@@ -123,7 +123,9 @@ export class OrphanedState {
         const { revision } = await state.store.list('');
         const schedule = { keep: BACKUPS_KEPT, intervalMs: 0 };
         await new RotatingBackups(this.#manager.backupDirectory, schedule).run(revision, {
-          ...{ store: state.sealed, stateKey: key.key, nowMs: SYSTEM_CLOCK.epochMs() },
+          store: state.sealed,
+          stateKey: key.key,
+          nowMs: SYSTEM_CLOCK.epochMs(),
           clusterId: cluster.id,
           ...(secret === undefined ? {} : { secret }),
         });

@@ -12,14 +12,22 @@ const ANSWER = {
   isOwn: true,
   records: [
     {
-      ...{ name: 'web', type: 'A', ttlSeconds: 5, data: '10.0.1.2' },
-      ...{ network: 'backend', of: 'service web' },
+      name: 'web',
+      type: 'A',
+      ttlSeconds: 5,
+      data: '10.0.1.2',
+      network: 'backend',
+      of: 'service web',
     },
   ],
 };
 const OTHER = {
-  ...{ server: '127.0.0.89:53', name: 'example.com', type: 'AAAA', result: 'NXDOMAIN' },
-  ...{ isOwn: false, records: [] },
+  server: '127.0.0.89:53',
+  name: 'example.com',
+  type: 'AAAA',
+  result: 'NXDOMAIN',
+  isOwn: false,
+  records: [],
 };
 
 test('a look-up shows what is answered, and what has it', async (t) => {

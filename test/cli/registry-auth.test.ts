@@ -28,7 +28,9 @@ test('--with-registry-auth passes on what `docker login` left', async (t) => {
     [
       'registry.example.com:5000/app',
       {
-        ...{ username: 'ann', password: 'secret', serveraddress: 'registry.example.com:5000' },
+        username: 'ann',
+        password: 'secret',
+        serveraddress: 'registry.example.com:5000',
         identitytoken: 'token',
       },
     ],

@@ -187,7 +187,10 @@ test('`service update` changes parts of policies and lists', async (t) => {
 
 test('published ports: what is added replaces the same published port, what is removed its target', (t) => {
   const port = (PublishedPort: number, TargetPort: number, Protocol = 'tcp', mode = 'ingress') => ({
-    ...{ Protocol, TargetPort, PublishedPort, PublishMode: mode },
+    Protocol,
+    TargetPort,
+    PublishedPort,
+    PublishMode: mode,
   });
   const ports = [
     port(80, 80),

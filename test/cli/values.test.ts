@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { formatPairs, formatTable } from '../../src/cli/output.ts';
 import { publishedPorts } from '../../src/cli/publish-flags.ts';
+import { formatPairs, formatTable } from '../../src/cli/table.ts';
 import { parseHostAndPort } from '../../src/cli/values.ts';
 import { splitWords } from '../../src/cli/words.ts';
 import { humanDuration } from '../../src/core/durations.ts';

@@ -170,8 +170,27 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   const drops = () =>
     Object.fromEntries(Object.entries(counters.drops()).filter(([, count]) => count > 0));
   return {
-    ...{ arena, underlay, counters, time, events, sending, receiving, control, egress, back },
-    ...{ there, here, install, connect, send, wire, inject, receive, drops, peers, world },
+    arena,
+    underlay,
+    counters,
+    time,
+    events,
+    sending,
+    receiving,
+    control,
+    egress,
+    back,
+    there,
+    here,
+    install,
+    connect,
+    send,
+    wire,
+    inject,
+    receive,
+    drops,
+    peers,
+    world,
   };
 }
 

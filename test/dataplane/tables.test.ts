@@ -44,7 +44,13 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
   const { arena, counters, taps } = makePacketMemory();
   const secure = secureSessions(arena, counters, peers);
   const tables = new Tables({
-    ...{ decide, mesh, peers, secure, listener, probes, taps },
+    decide,
+    mesh,
+    peers,
+    secure,
+    listener,
+    probes,
+    taps,
     place: thread,
     underlay: { segmentation, gro: true },
   });
@@ -320,8 +326,12 @@ test('tables: VTEPs, services and gauges', (t) => {
     offloads: {
       segmentation: true,
       gro: true,
-      ...{ peers: 2, refusedPeers: 0, segmentError: 0 },
-      ...{ ports: 1, portsWithoutTcp: 0, portsWithoutUdp: 0 },
+      peers: 2,
+      refusedPeers: 0,
+      segmentError: 0,
+      ports: 1,
+      portsWithoutTcp: 0,
+      portsWithoutUdp: 0,
     },
   });
   t.strictSame(mesh.backendStatus(BLUE, vip), [{ ...backends[0], newFlows: 1 }]);

@@ -11,8 +11,16 @@ import type {
 function network(id: string, name: string, driver: string): EngineNetwork {
   const ipam = { driver: 'default', options: {}, subnets: [] };
   return {
-    ...{ id, name, driver, scope: 'local', internal: false, ipv6: false },
-    ...{ options: {}, labels: {}, ipam, endpoints: [] },
+    id,
+    name,
+    driver,
+    scope: 'local',
+    internal: false,
+    ipv6: false,
+    options: {},
+    labels: {},
+    ipam,
+    endpoints: [],
   };
 }
 
@@ -34,9 +42,20 @@ function container(
     return { networkName, networkId, endpointId: `${id}-${networkId}`, ...addresses, aliases };
   });
   return {
-    ...{ id, name, labels: {}, state: 'running', endpoints, hostname: id },
-    ...{ isRunning: true, isPaused: false, pid: 1, health: undefined, networkMode: 'n' },
-    ...{ stopSignal: 15, sandboxKey: '/run/x', dns: [] },
+    id,
+    name,
+    labels: {},
+    state: 'running',
+    endpoints,
+    hostname: id,
+    isRunning: true,
+    isPaused: false,
+    pid: 1,
+    health: undefined,
+    networkMode: 'n',
+    stopSignal: 15,
+    sandboxKey: '/run/x',
+    dns: [],
   };
 }
 

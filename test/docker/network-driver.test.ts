@@ -21,8 +21,15 @@ import { SavedValue } from '../../src/io/versioned-file.ts';
 import type { NetworkAssignment } from '../../src/manager/protocol/session-protocol.ts';
 
 const NET: NetworkAssignment = {
-  ...{ id: 'k1', name: 'net', vni: 4097, ingress: false, attachable: true },
-  ...{ subnet: '10.0.1.0/24', gateway: '10.0.1.1', subnet6: 'fd00:1::/64', gateway6: 'fd00:1::1' },
+  id: 'k1',
+  name: 'net',
+  vni: 4097,
+  ingress: false,
+  attachable: true,
+  subnet: '10.0.1.0/24',
+  gateway: '10.0.1.1',
+  subnet6: 'fd00:1::/64',
+  gateway6: 'fd00:1::1',
 };
 
 /** A driver whose cluster, engine and host are lists. */
@@ -74,7 +81,8 @@ class World {
     const parts = { log: SILENT_LOG, book: this.book, pools: this.pools, resolver, saved };
     const both = { leases: this.#leases(), ends: this.#ends() };
     this.driver = new NetworkDriver({
-      ...{ ...parts, ...both },
+      ...parts,
+      ...both,
       expected: (networkId, address) =>
         networkId === 'k1' && address === '10.0.1.77'
           ? {
@@ -187,8 +195,15 @@ class World {
 
 function engineNetwork(id: string, name: string, more: Partial<EngineNetwork> = {}): EngineNetwork {
   return {
-    ...{ id, name, driver: 'weft', scope: 'local', internal: false, ipv6: false },
-    ...{ options: {}, labels: {}, endpoints: [] },
+    id,
+    name,
+    driver: 'weft',
+    scope: 'local',
+    internal: false,
+    ipv6: false,
+    options: {},
+    labels: {},
+    endpoints: [],
     ipam: { driver: 'weft', options: {}, subnets: [] },
     ...more,
   };
@@ -204,7 +219,9 @@ test('a network without a name is a placeholder, and the engine tells its name l
   t.match(await world.run('n1', pool, EID), 'the engine does not tell the name', 'not yet');
   world.engineNetworks.set('n1', engineNetwork('n1', 'fresh'));
   await world.follower.event({
-    ...{ type: 'network', action: 'create', id: 'n1' },
+    type: 'network',
+    action: 'create',
+    id: 'n1',
     attributes: { name: 'fresh', type: 'weft' },
   });
   t.same(world.requested, ['fresh'], 'it is made in the cluster');

@@ -40,7 +40,9 @@ test('containers find names of the cluster, of the engine and of others', {
   const musl = `${lab.folder}/musl`;
   execFileSync('musl-gcc', ['-static', '-o', musl, MUSL_SOURCE]);
   const cluster = await startEngineCluster(lab, 1, {
-    ...{ nameserver: STUB, images: [TOOLS_IMAGE], liveRestore: true },
+    nameserver: STUB,
+    images: [TOOLS_IMAGE],
+    liveRestore: true,
     agentFlags: { 'advertise-addr': 'eth0', 'dns-upstream': STUB },
   });
   t.teardown(() => stopEngines(cluster.hosts));

@@ -35,7 +35,10 @@ async function serve(lab: Lab, here: Side, there: Side): Promise<void> {
     lab.ip(['link set lo up'], netnsOf(lab, address));
   }
   const tables: HostTables = {
-    ...{ vtep: here.host.address, vni: 4097, subnet: '10.9.0.0/24', gateway: '10.9.0.1' },
+    vtep: here.host.address,
+    vni: 4097,
+    subnet: '10.9.0.0/24',
+    gateway: '10.9.0.1',
     ports: here.tasks.map((address) => ({ netns: netnsOf(lab, address), address })),
     peers: [there.host.address],
     endpoints: there.tasks.map((address) => ({ address, vtep: there.host.address })),
@@ -73,8 +76,13 @@ async function underFlood(
   { target, perMs, servers = [LOCAL_SERVER, REMOTE_SERVER] }: Flood,
 ): Promise<void> {
   const storm: Storm = {
-    ...{ kind: 'flood', seed: 1, count: Number.MAX_SAFE_INTEGER },
-    ...{ device: 'eth0', from: FLOODER, to: target, ...(perMs && { perMs }) },
+    kind: 'flood',
+    seed: 1,
+    count: Number.MAX_SAFE_INTEGER,
+    device: 'eth0',
+    from: FLOODER,
+    to: target,
+    ...(perMs && { perMs }),
   };
   const script = new URL('../support/packet-storm.ts', import.meta.url).pathname;
   const command = [process.execPath, script, JSON.stringify(storm)];

@@ -165,8 +165,11 @@ test('certificates, tokens and locks of a cluster', {
         resources: { nanoCpus: 1e9, memoryBytes: 1e9 },
         agentVersion: '0.1.0',
       },
-      ...{ advertiseAddress: '172.30.0.250', gossipPort: 7946, managerPort: PORT },
-      ...{ availability: 'drain', certificateRequest },
+      advertiseAddress: '172.30.0.250',
+      gossipPort: 7946,
+      managerPort: PORT,
+      availability: 'drain',
+      certificateRequest,
     };
     const join = { host, trust: { trust: authority.root.certificate }, method: 'POST', body };
     t.match(await client.ask({ ...join, path: '/weft/v1/join' }), { status: 200 });

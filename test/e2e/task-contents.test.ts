@@ -17,15 +17,24 @@ function taskOf(folder: string, id: string, more: Partial<TaskAssignment> = {}):
   const secret = { contentId: 'password', name: 'password', uid: 0, gid: 0, mode: 0o400 };
   return {
     id,
-    ...{ serviceId: 'service', serviceName: 'web', slot: 1, name: `web.1.${id}` },
-    ...{ desiredState: 'running', runtime: 'process', env: [] },
+    serviceId: 'service',
+    serviceName: 'web',
+    slot: 1,
+    name: `web.1.${id}`,
+    desiredState: 'running',
+    runtime: 'process',
+    env: [],
     argv: ['sh', '-c', `cat /run/secrets/password >${folder}/${id}-read; exec sleep 1000`],
-    ...{ stopSignal: 'SIGKILL', stopGraceMs: 1_000 },
+    stopSignal: 'SIGKILL',
+    stopGraceMs: 1_000,
     attachments: [{ networkId: 'network', address: '10.77.0.5' }],
     healthCheck: {
       argv: ['sh', '-c', `[ -e ${folder}/ok ] || { echo "no ok"; exit 1; }`],
-      ...{ intervalMs: 50, timeoutMs: 30_000, retries: 3 },
-      ...{ startPeriodMs: 600_000, startIntervalMs: 50 },
+      intervalMs: 50,
+      timeoutMs: 30_000,
+      retries: 3,
+      startPeriodMs: 600_000,
+      startIntervalMs: 50,
     },
     limits: { memoryBytes: 64 * 1024 * 1024 },
     files: [{ kind: 'secret', path: '/run/secrets/password', ...secret }],
@@ -40,7 +49,9 @@ function setOf(
 ): Omit<AssignmentSet, 'certificate'> {
   const subnet = { subnet: '10.77.0.0/24', gateway: '10.77.0.1' };
   return {
-    ...{ clusterId: 'cluster', nodeId: 'node', ingressAddress: '' },
+    clusterId: 'cluster',
+    nodeId: 'node',
+    ingressAddress: '',
     networks: [{ id: 'network', name: 'app', vni: 4_097, ...subnet, ingress: false }],
     services: [{ id: 'service', name: 'web', vips: [], ports: [] }],
     tasks,

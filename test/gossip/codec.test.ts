@@ -140,8 +140,12 @@ const serf: { packets: Record<string, string> } = JSON.parse(
 test('decodePacket() reads what serf sends, and encodePacket() gives the same bytes back', (t) => {
   const aliveB: Message = {
     kind: 'alive',
-    ...{ incarnation: 1, node: 'b', address: '127.0.0.1', port: 17957 },
-    ...{ meta: hex('ff81a4726f6c65a3776562'), versions: hex('010502020505') },
+    incarnation: 1,
+    node: 'b',
+    address: '127.0.0.1',
+    port: 17957,
+    meta: hex('ff81a4726f6c65a3776562'),
+    versions: hex('010502020505'),
   };
   const aliveA: Message = { ...aliveB, node: 'a', port: 17956, meta: hex('ff80') };
   const join: Message = { kind: 'user', payload: hex('0182a54c54696d6501a44e6f6465a162') };
@@ -233,22 +237,26 @@ const message: fc.Arbitrary<Message> = fc
     fc.record({ kind: fc.constant('ping' as const), sequence: uint32, node: text, source }),
     fc.record({
       kind: fc.constant('indirectPing' as const),
-      ...{
-        sequence: uint32,
-        target: fc.record(peer),
-        node: text,
-        nackWanted: fc.boolean(),
-        source,
-      },
+      sequence: uint32,
+      target: fc.record(peer),
+      node: text,
+      nackWanted: fc.boolean(),
+      source,
     }),
     fc.record({ kind: fc.constantFrom('ack' as const, 'nack' as const), sequence: uint32 }),
     fc.record({
       kind: fc.constantFrom('suspect' as const, 'dead' as const),
-      ...{ incarnation: uint32, node: name, from: text },
+      incarnation: uint32,
+      node: name,
+      from: text,
     }),
     fc.record({
       kind: fc.constant('alive' as const),
-      ...{ incarnation: uint32, node: name, ...peer, meta: bytesOf(512), versions: bytesOf(6) },
+      incarnation: uint32,
+      node: name,
+      ...peer,
+      meta: bytesOf(512),
+      versions: bytesOf(6),
     }),
     fc.record({ kind: fc.constant('user' as const), payload: bytesOf(300) }),
   )

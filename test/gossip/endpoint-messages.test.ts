@@ -67,7 +67,12 @@ test('a leaf that does not fit in a packet is left to a stream', (t) => {
 });
 
 const DELTA = {
-  ...{ node: 'a', generation: 1, since: 0, version: 2, atMs: 7, full: false },
+  node: 'a',
+  generation: 1,
+  since: 0,
+  version: 2,
+  atMs: 7,
+  full: false,
   entries: [
     { key: 'k', version: 1, content: content(1) },
     { key: 'gone', version: 2, content: undefined },

@@ -46,8 +46,13 @@ class Node {
       return { from: name, to: to.address };
     };
     this.sync = new EndpointSync({
-      ...{ tuning: LAN_TUNING, random: seededRandom(generation), table: this.table },
-      ...{ outbox: this.outbox, queue: this.queue, epochMs: () => 0, hasten: () => {} },
+      tuning: LAN_TUNING,
+      random: seededRandom(generation),
+      table: this.table,
+      outbox: this.outbox,
+      queue: this.queue,
+      epochMs: () => 0,
+      hasten: () => {},
       send: (to, messages) => {
         for (const bytes of messages) {
           if (bytes.length > LAN_TUNING.packetBytesMax) throw new Error('Larger than a packet');

@@ -23,7 +23,11 @@ function newSync(name: string) {
   const told: string[] = [];
   let largest = 0;
   const sync = new EndpointSync({
-    ...{ tuning: LAN_TUNING, random: seededRandom(1), table, outbox: new Outbox(), queue },
+    tuning: LAN_TUNING,
+    random: seededRandom(1),
+    table,
+    outbox: new Outbox(),
+    queue,
     epochMs: () => 1_000,
     hasten: () => {},
     send: (_to, messages) => {

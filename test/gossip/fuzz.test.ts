@@ -16,7 +16,10 @@ function validMessages(): Message[] {
   const target = { address: '10.0.0.3', port: 7946 };
   const alive: Alive = {
     kind: 'alive',
-    ...{ incarnation: 2, node: 'n3', ...target, meta: Uint8Array.of(1, 2, 3) },
+    incarnation: 2,
+    node: 'n3',
+    ...target,
+    meta: Uint8Array.of(1, 2, 3),
     versions: Uint8Array.of(1, 5, 2, 2, 5, 5),
   };
   return [

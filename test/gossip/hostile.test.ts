@@ -30,7 +30,11 @@ function newSync(name: string, known: readonly PeerAddress[] = [PEER]) {
   const sent: Uint8Array[] = [];
   const asked: Uint8Array[] = [];
   const sync = new EndpointSync({
-    ...{ tuning: LAN_TUNING, random: seededRandom(1), table, outbox, queue },
+    tuning: LAN_TUNING,
+    random: seededRandom(1),
+    table,
+    outbox,
+    queue,
     epochMs: () => 0,
     hasten: () => {},
     send: (_to, messages) => sent.push(...messages),
@@ -79,7 +83,12 @@ test('a delta that has a key twice changes what is visible as it reports', (t) =
   const table = newTable('self');
   table.setOwner('n', 'live', 0);
   const delta: Delta = {
-    ...{ node: 'n', generation: 1, since: 0, version: 1, atMs: 0, full: false },
+    node: 'n',
+    generation: 1,
+    since: 0,
+    version: 1,
+    atMs: 0,
+    full: false,
     entries: [{ key: 'k', version: 1, content: '"old"' }],
   };
   table.apply(delta, 0);
@@ -93,7 +102,12 @@ test('news that fits in no packet is taken, and not queued for ever', (t) => {
   const { sync, queue, table } = newSync('self');
   table.setOwner('n', 'live', 0);
   const delta: Delta = {
-    ...{ node: 'n', generation: 1, since: 0, version: 1, atMs: 0, full: false },
+    node: 'n',
+    generation: 1,
+    since: 0,
+    version: 1,
+    atMs: 0,
+    full: false,
     entries: [{ key: 'k', version: 1, content: JSON.stringify('x'.repeat(10_000)) }],
   };
   sync.receive(encodeEndpointPayload({ kind: 'delta', delta }), PEER, 0);

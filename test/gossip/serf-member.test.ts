@@ -23,7 +23,11 @@ const WEFT: PeerAddress = { address: '10.0.0.2', port: 7946 };
 const SERF: PeerAddress = { address: '10.0.0.3', port: 7946 };
 const SERF_META = Uint8Array.of(0xff, ...oracleEncode({ role: 'web' }));
 const QUIET: SerfState = {
-  ...{ time: 1, eventTime: 1, queryTime: 1, left: [], statusTimes: new Map() },
+  time: 1,
+  eventTime: 1,
+  queryTime: 1,
+  left: [],
+  statusTimes: new Map(),
 };
 
 function pushed(node: string, peer: PeerAddress, meta: Uint8Array): PushPullNode {

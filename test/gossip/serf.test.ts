@@ -103,10 +103,16 @@ test('messages of serf are read, and intents are written as serf does', (t) => {
   t.same(encodeIntent(join), hex(messages.join));
   t.same(encodeIntent(leave), hex(messages.leave));
   t.same(decodeSerfMessage(hex(messages.event)), {
-    ...{ kind: 'event', time: 1, name: text('deploy'), payload: text('v1') },
+    kind: 'event',
+    time: 1,
+    name: text('deploy'),
+    payload: text('v1'),
   });
   t.same(decodeSerfMessage(hex(messages.query)), {
-    ...{ kind: 'query', time: 1, id: 0x3cbaa059, broadcast: true },
+    kind: 'query',
+    time: 1,
+    id: 0x3cbaa059,
+    broadcast: true,
   });
   t.equal(decodeSerfMessage(hex(messages.queryResponse)), 'ignored');
   t.equal(decodeSerfMessage(hex(messages.relay)), 'ignored');
@@ -149,7 +155,11 @@ test('what is no message of serf is malformed', (t) => {
 test('the state of serf is read, and written as serf does', (t) => {
   const read = (name: string) => decodeUserState(hex(vectors.states[name]));
   const fresh: SerfState = {
-    ...{ time: 1, eventTime: 1, queryTime: 1, left: [], statusTimes: new Map([['b', 0]]) },
+    time: 1,
+    eventTime: 1,
+    queryTime: 1,
+    left: [],
+    statusTimes: new Map([['b', 0]]),
   };
   t.same(read('fresh'), { serf: fresh, weft: undefined });
   const times = [
@@ -192,7 +202,9 @@ const time = fc.oneof(fc.nat({ max: 3 }), fc.maxSafeNat(), fc.constant(LAMPORT_T
 test('any user state is read as it was written, by another decoder, too', (t) => {
   const states: fc.Arbitrary<UserState> = fc.record({
     serf: fc.record({
-      ...{ time, eventTime: time, queryTime: time },
+      time,
+      eventTime: time,
+      queryTime: time,
       left: fc.array(nodeName, { maxLength: 4 }),
       statusTimes: fc
         .array(fc.tuple(nodeName, time), { maxLength: 20 })

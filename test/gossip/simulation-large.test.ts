@@ -9,14 +9,24 @@ const ENDPOINTS = 100;
 
 test(`${NODES} nodes with ${ENDPOINTS} endpoints each are equal again after all that can go wrong`, (t) => {
   const sim = new GossipSim({
-    ...{ seed: SEED, loss: 0.05, duplication: 0.02, delayMs: [0.2, 80], compression: false },
+    seed: SEED,
+    loss: 0.05,
+    duplication: 0.02,
+    delayMs: [0.2, 80],
+    compression: false,
     onEvent: () => {},
   });
   sim.addKnown(NODES, ENDPOINTS);
   t.ok(sim.converged(), 'they begin knowing each other');
   const chaos = new GossipChaos(sim, {
-    ...{ durationMs: 4_000, changes: 25, restarts: 0.5, stalls: 1, blocks: 0.5, clockJumps: 2 },
-    ...{ cutOff: 3, deaf: 1 },
+    durationMs: 4_000,
+    changes: 25,
+    restarts: 0.5,
+    stalls: 1,
+    blocks: 0.5,
+    clockJumps: 2,
+    cutOff: 3,
+    deaf: 1,
   });
   chaos.run();
   const healMs = sim.runUntil(() => sim.converged(), 180_000);

@@ -213,12 +213,22 @@ for (const [index, nodes] of [3, 8, 20].entries()) {
   test(`${nodes} nodes are equal again after all that can go wrong`, (t) => {
     const seed = SEED + 80 + index;
     const sim = new GossipSim({
-      ...{ seed, loss: 0.1, duplication: 0.05, delayMs: [0.2, 150], compression: false },
+      seed,
+      loss: 0.1,
+      duplication: 0.05,
+      delayMs: [0.2, 150],
+      compression: false,
     });
     sim.addKnown(nodes, 5);
     const chaos = new GossipChaos(sim, {
-      ...{ durationMs: 60_000, changes: 5, restarts: 0.2, stalls: 0.3, blocks: 0.3 },
-      ...{ clockJumps: 0.2, cutOff: Math.ceil(nodes / 3), deaf: 1 },
+      durationMs: 60_000,
+      changes: 5,
+      restarts: 0.2,
+      stalls: 0.3,
+      blocks: 0.3,
+      clockJumps: 0.2,
+      cutOff: Math.ceil(nodes / 3),
+      deaf: 1,
     });
     chaos.run();
     const healMs = sim.runUntil(() => sim.converged(), 120_000);

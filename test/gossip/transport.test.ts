@@ -334,7 +334,11 @@ test('a state exchange with nodes that speak no common version is not merged', (
   const config = { name: 'a', address: HOST, port: 1, generation: 1 };
   const gossip = new Gossip({ random: seededRandom(1) }, config, 0);
   const stranger = {
-    ...{ node: 'z', address: '10.0.0.9', port: 7_946, meta: new Uint8Array(), incarnation: 1 },
+    node: 'z',
+    address: '10.0.0.9',
+    port: 7_946,
+    meta: new Uint8Array(),
+    incarnation: 1,
     state: 'alive' as const,
   };
   for (const [versions, counter] of [

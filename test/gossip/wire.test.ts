@@ -532,8 +532,13 @@ test('packets keep to their size with the longest label and keys, and rumours st
   const meta = encodeTags(new Map([['x', 'y'.repeat(495)]]));
   t.equal(meta.length, META_BYTES_MAX);
   const alive = (name: string): Message => ({
-    ...{ kind: 'alive', node: name, address: '10.0.0.2', port: 7_946, incarnation: 1 },
-    ...{ meta, versions: Uint8Array.of(1, 5, 2, 2, 5, 5) },
+    kind: 'alive',
+    node: name,
+    address: '10.0.0.2',
+    port: 7_946,
+    incarnation: 1,
+    meta,
+    versions: Uint8Array.of(1, 5, 2, 2, 5, 5),
   });
   for (let index = 0; index < 30; index++) {
     const name = index === 0 ? 'b' : `${index}-${'n'.repeat(index * 8)}`;

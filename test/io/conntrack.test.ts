@@ -21,12 +21,16 @@ function flow(to: string, port: number, target = to, targetPort = port): Tracked
   const client = { address: parseIp(CLIENT), port: 40_000 };
   return {
     original: {
-      ...{ source: client.address, sourcePort: client.port },
-      ...{ destination: parseIp(to), destinationPort: port },
+      source: client.address,
+      sourcePort: client.port,
+      destination: parseIp(to),
+      destinationPort: port,
     },
     reply: {
-      ...{ source: parseIp(target), sourcePort: targetPort },
-      ...{ destination: client.address, destinationPort: client.port },
+      source: parseIp(target),
+      sourcePort: targetPort,
+      destination: client.address,
+      destinationPort: client.port,
     },
   };
 }

@@ -19,8 +19,13 @@ async function serve(t: Test, server: Server, futile: Promise<void>): Promise<Fo
   });
   const { port } = server.address() as AddressInfo;
   return {
-    ...{ host: '127.0.0.1', port, path: '/', headers: {}, futile },
-    ...{ options: tlsClientOptions(identity), connectTimeoutMs: 60_000 },
+    host: '127.0.0.1',
+    port,
+    path: '/',
+    headers: {},
+    futile,
+    options: tlsClientOptions(identity),
+    connectTimeoutMs: 60_000,
   };
 }
 

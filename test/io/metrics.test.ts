@@ -35,7 +35,10 @@ test('what has no value at the moment is left out, and is not 0', async (t) => {
   const metrics = new Metrics();
   let value: number | undefined;
   metrics.add({
-    ...{ name: 'weft_test_seconds', kind: 'gauge', help: 'Of a test.', labels: [] },
+    name: 'weft_test_seconds',
+    kind: 'gauge',
+    help: 'Of a test.',
+    labels: [],
     read: () => (value === undefined ? [] : [{ labels: {}, value }]),
   });
   const head = ['# HELP weft_test_seconds Of a test.', '# TYPE weft_test_seconds gauge'];

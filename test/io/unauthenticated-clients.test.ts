@@ -21,7 +21,9 @@ async function serve(t: Test) {
   const clientOf = (options: Parameters<typeof tlsClientOptions>[0]) =>
     new HttpClient(
       {
-        ...{ kind: 'tls', port: server.port, host: '127.0.0.1' },
+        kind: 'tls',
+        port: server.port,
+        host: '127.0.0.1',
         options: () => tlsClientOptions(options),
       },
       { peerName: 'the manager' },

@@ -17,9 +17,14 @@ interface HostLinks {
 
 function ipOf(links: HostLinks, defaultDevice = ''): IpCommand {
   const shown = Object.entries(links).map(([ifname, addresses]) => ({
-    ...{ ifname, mtu: 1400, flags: ['UP'] },
+    ifname,
+    mtu: 1400,
+    flags: ['UP'],
     addr_info: addresses.map((local) => ({
-      ...{ family: local.includes(':') ? 'inet6' : 'inet', local, prefixlen: 24, scope: 'global' },
+      family: local.includes(':') ? 'inet6' : 'inet',
+      local,
+      prefixlen: 24,
+      scope: 'global',
     })),
   }));
   return new IpCommand(async (command) => {
@@ -158,8 +163,14 @@ test('while the agent runs, only a new address takes the place of a lost one at 
 
 test('a member that has moved says since when, and its other addresses follow', (t) => {
   const identity: Identity = {
-    ...{ clusterId: 'c', nodeId: 'n', role: 'manager', dataPathPort: 4789, gossipPort: 7946 },
-    ...{ advertiseAddress: OLD, listenAddress: `${OLD}:2400`, generation: 50 },
+    clusterId: 'c',
+    nodeId: 'n',
+    role: 'manager',
+    dataPathPort: 4789,
+    gossipPort: 7946,
+    advertiseAddress: OLD,
+    listenAddress: `${OLD}:2400`,
+    generation: 50,
     managers: [`${OLD}:2400`, 'manager.example.com:2377'],
   };
   const at = (address: string) => ({ underlay: { ...ETH0, address } });
@@ -170,7 +181,9 @@ test('a member that has moved says since when, and its other addresses follow', 
   });
   const moved = identityAt(identity, at('192.0.2.2'), 60);
   t.match(moved, {
-    ...{ advertiseAddress: '192.0.2.2', listenAddress: '192.0.2.2:2400', generation: 60 },
+    advertiseAddress: '192.0.2.2',
+    listenAddress: '192.0.2.2:2400',
+    generation: 60,
     managers: ['192.0.2.2:2400', 'manager.example.com:2377'],
     addressChoice: { movedAtMs: 60 },
   });

@@ -37,8 +37,13 @@ async function sameObjects(
   const recorded = read(readFileSync(join(folder, 'objects.json'), 'utf8')) as Objects;
   const { nodeId } = readJson(join(folder, 'state/node.json'));
   const deps = {
-    ...{ store, clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, schedule: systemSchedule, sha256 },
-    ...{ log: SILENT_LOG, certificates: FAKE_CERTIFICATES },
+    store,
+    clock: SYSTEM_CLOCK,
+    random: SYSTEM_RANDOM,
+    schedule: systemSchedule,
+    sha256,
+    log: SILENT_LOG,
+    certificates: FAKE_CERTIFICATES,
   };
   const manager = new Manager(deps, {
     version: '0.1.0',
@@ -70,8 +75,12 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
   };
   const runDirectory = mkdtempSync(join(tmpdir(), 'weft-')); // the path of a socket is short
   const options = {
-    ...{ runDirectory, log: SILENT_LOG },
-    ...{ trust: unused, onLost: unused, invitation: unused, addressOf: () => undefined },
+    runDirectory,
+    log: SILENT_LOG,
+    trust: unused,
+    onLost: unused,
+    invitation: unused,
+    addressOf: () => undefined,
   };
   const source = new ClusterStore(home, options, String(nodeId));
   if (unlockKey !== undefined) {

@@ -49,7 +49,9 @@ class Clients {
     ] as const) {
       const address = parseIp(backend);
       this.mesh.setService({
-        ...{ scope: SCOPE, vip: parseIp(vip), gateway: parseIp(gateway) },
+        scope: SCOPE,
+        vip: parseIp(vip),
+        gateway: parseIp(gateway),
         backends: [{ id: backend, address, scope: SCOPE, weight: 1, state: 'active' }],
       });
     }
@@ -145,8 +147,12 @@ test('connections that were never closed are forgotten in the end', (t) => {
 test('a fragmented datagram is followed, and then forgotten', (t) => {
   const clients = new Clients();
   const datagram = (identification: number, rest: Partial<PacketSpec>): PacketSpec => ({
-    ...{ from: '10.1.1.1:5000', to: `${VIP}:80`, protocol: PROTO_UDP, identification },
-    ...{ payload: new Uint8Array(64), ...rest },
+    from: '10.1.1.1:5000',
+    to: `${VIP}:80`,
+    protocol: PROTO_UDP,
+    identification,
+    payload: new Uint8Array(64),
+    ...rest,
   });
   const fates = (): Record<string, number> => {
     const count: Record<string, number> = {};

@@ -266,7 +266,11 @@ test('health checks run beside the task: its network, files, user, directory and
     echo unlike the task; exit 1`;
   const healthCheck = {
     argv: ['sh', '-c', script],
-    ...{ intervalMs: 20, timeoutMs: 30_000, retries: 1, startPeriodMs: 0, startIntervalMs: 20 },
+    intervalMs: 20,
+    timeoutMs: 30_000,
+    retries: 1,
+    startPeriodMs: 0,
+    startIntervalMs: 20,
   };
   const task = shellTask('echo ready; while :; do sleep 1; done', {
     healthCheck,

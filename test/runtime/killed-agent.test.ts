@@ -31,19 +31,20 @@ function wholeTask({ directory }: Scratch): TaskAssignment {
   return shellTask(`cat /run/secrets/password >>${directory}/starts; exec sleep 1000`, {
     files: [
       {
-        ...{ kind: 'secret', contentId: 'password', name: 'password', ...owner },
+        kind: 'secret',
+        contentId: 'password',
+        name: 'password',
+        ...owner,
         path: '/run/secrets/password',
       },
     ],
     healthCheck: {
       argv: ['sh', '-c', `[ -e /run/secrets/password ] && [ -s ${directory}/starts ]`],
-      ...{
-        intervalMs: 50,
-        timeoutMs: 30_000,
-        retries: 3,
-        startPeriodMs: 60_000,
-        startIntervalMs: 50,
-      },
+      intervalMs: 50,
+      timeoutMs: 30_000,
+      retries: 3,
+      startPeriodMs: 60_000,
+      startIntervalMs: 50,
     },
     limits: { memoryBytes: 64 * 1024 * 1024, pids: 30 },
     ulimits: [{ name: 'nofile', soft: 100, hard: 100 }],

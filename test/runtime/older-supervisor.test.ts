@@ -60,8 +60,10 @@ test('a task with a supervisor of an older agent is adopted, and nothing of its 
     script,
   ];
   await spawnDetached(['/bin/sh', '-c', SCRIPT, 'weft-supervisor', state, ...command], {
-    ...{ directory: '/', env: { PATH: '/usr/bin:/bin' } },
-    ...{ stdout: stdout.fd, stderr: stderr.fd },
+    directory: '/',
+    env: { PATH: '/usr/bin:/bin' },
+    stdout: stdout.fd,
+    stderr: stderr.fd,
   });
   await Promise.all([stdout.close(), stderr.close()]);
   const processFile = () => readFile(join(state, 'process'), 'utf8').catch(() => '');

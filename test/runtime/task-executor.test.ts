@@ -267,7 +267,11 @@ test('a task that is to stop before it started never starts', async (t) => {
 
 const CHECK = {
   argv: ['true'],
-  ...{ intervalMs: 1, timeoutMs: 1, retries: 1, startPeriodMs: 0, startIntervalMs: 1 },
+  intervalMs: 1,
+  timeoutMs: 1,
+  retries: 1,
+  startPeriodMs: 0,
+  startIntervalMs: 1,
 };
 
 /** What a check says that gives a task up. */

@@ -178,8 +178,13 @@ test('a task gets its variables as they are, and no command line shows them', as
   t.equal(seen.size, variables.length + 8, 'and gets eight of weft, with the end of the list');
 
   const { argv: line } = confinedLaunch(await findSupervisorTools(), {
-    ...{ netnsPath: '/run/netns/x', mountNamespace: undefined, groupFiles: [], directory: '/' },
-    ...{ resourceLimits: [], credentials: undefined, argv: ['/bin/true'] },
+    netnsPath: '/run/netns/x',
+    mountNamespace: undefined,
+    groupFiles: [],
+    directory: '/',
+    resourceLimits: [],
+    credentials: undefined,
+    argv: ['/bin/true'],
     env: { 'spring.password': 'hunter2', PASSWORD: 'hunter2' },
   });
   t.notMatch(line.join(' '), /hunter2|password/i);
@@ -213,7 +218,8 @@ test('a working directory that its user cannot enter is entered by root, unless 
     [join(own, 'link'), 125, /cannot change directory to .*link': Permission denied/],
   ] as const) {
     const task = shellTask(`pwd; until [ -e ${own}/go ]; do sleep 0.02; done`, {
-      ...{ user: 'nobody', directory },
+      user: 'nobody',
+      directory,
       healthCheck: {
         argv: ['sh', '-c', `[ "$(/bin/pwd)" = ${directory} ]`],
         ...check,

@@ -72,7 +72,11 @@ const MEMBER = {
 };
 
 const NAME_ANSWER = {
-  ...{ server: '10.0.1.1:53', from: 'app', name: 'web', type: 'A', result: 'NOERROR' },
+  server: '10.0.1.1:53',
+  from: 'app',
+  name: 'web',
+  type: 'A',
+  result: 'NOERROR',
   isOwn: true,
   records: [{ name: 'web', type: 'A', ttlSeconds: 5, data: '10.0.1.2', network: 'app' }],
 };
@@ -100,8 +104,12 @@ const STORE: StoreReport = {
   manager: { state: 'waiting', reason: 'no manager leads' },
   managers: [
     {
-      ...{ id: 'node1', hostname: 'alpha', address: '192.0.2.1:2377' },
-      ...{ isLeader: false, reachability: 'unknown', state: 'unknown' },
+      id: 'node1',
+      hostname: 'alpha',
+      address: '192.0.2.1:2377',
+      isLeader: false,
+      reachability: 'unknown',
+      state: 'unknown',
     },
   ],
 };

@@ -166,7 +166,8 @@ export class EtcdHosts {
 
   async roster(host: EtcdHost): Promise<MemberList> {
     return new MemberList({
-      ...{ client: await this.client(host), log: SILENT_LOG },
+      client: await this.client(host),
+      log: SILENT_LOG,
       noteHealth: (isHealthy) => host.tunnels?.noteHealth(isHealthy),
     });
   }

@@ -68,7 +68,10 @@ async function main(config: GossipNodeConfig): Promise<void> {
   say({ kind: 'ready' });
   const state = (): GossipNodeState => ({
     members: gossip.members().map((member) => ({
-      ...{ name: member.name, address: member.address, port: member.port, state: member.state },
+      name: member.name,
+      address: member.address,
+      port: member.port,
+      state: member.state,
       tags: Object.fromEntries(decodeTags(member.meta)),
     })),
     summary: gossip.table.summary(),

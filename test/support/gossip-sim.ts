@@ -267,8 +267,16 @@ export class GossipSim {
     const deps = { random: this.random, epochMs: () => this.nowMs, sharing: this.#sharing };
     const gossip = new Gossip(deps, config, this.nowMs + offset);
     const node: SimNode = known ?? {
-      ...{ name, gossip, running: true, events: [], packets: 0, bytes: 0 },
-      ...{ clockOffsetMs: 0, stalledUntilMs: 0, blockedUntilMs: 0, tickAtMs: 0 },
+      name,
+      gossip,
+      running: true,
+      events: [],
+      packets: 0,
+      bytes: 0,
+      clockOffsetMs: 0,
+      stalledUntilMs: 0,
+      blockedUntilMs: 0,
+      tickAtMs: 0,
     };
     node.gossip = gossip;
     node.running = true;

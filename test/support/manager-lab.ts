@@ -123,7 +123,10 @@ export class ManagerLab {
     const lab = new ManagerLab(options);
     const clock = lab.time;
     await initCluster(lab.store, {
-      ...{ clock, random: lab.random, sha256, certificates: FAKE_CERTIFICATES },
+      clock,
+      random: lab.random,
+      sha256,
+      certificates: FAKE_CERTIFICATES,
       ...options.cluster,
     });
     await lab.manager.start();

@@ -90,8 +90,11 @@ export class MixedCluster {
   /** Starts a node of ours, and waits until it runs. */
   async weft(name: string, number: number, joins: readonly MixedMember[]): Promise<WeftNode> {
     const config: GossipNodeConfig = {
-      ...{ name, address: this.address(number), port: PORT },
-      ...{ compression: this.#options.compressed, key: this.#options.key },
+      name,
+      address: this.address(number),
+      port: PORT,
+      compression: this.#options.compressed,
+      key: this.#options.key,
       tags: { hostname: `host-${name}`, version: '1.2.3' },
     };
     const script = new URL('./gossip-node.ts', import.meta.url).pathname;

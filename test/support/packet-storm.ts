@@ -104,7 +104,10 @@ function hostileGossip(random: Random): () => Uint8Array {
   ];
   const alive = encodeMessage({
     kind: 'alive',
-    ...{ incarnation: 2, node: 'nobody', ...peer, meta: Uint8Array.of(1) },
+    incarnation: 2,
+    node: 'nobody',
+    ...peer,
+    meta: Uint8Array.of(1),
     versions: Uint8Array.of(1, 5, 2, 2, 5, 5),
   });
   const sound = [

@@ -49,8 +49,11 @@ export class SecuredEtcd {
     const url = `https://${host.address}:${PORT}`;
     const options = {
       'data-dir': `${lab.folder}/etcd-data`,
-      ...{ 'listen-client-urls': url, 'advertise-client-urls': url },
-      ...{ 'trusted-ca-file': files.ca, 'cert-file': path('server.pem'), 'key-file': files.key },
+      'listen-client-urls': url,
+      'advertise-client-urls': url,
+      'trusted-ca-file': files.ca,
+      'cert-file': path('server.pem'),
+      'key-file': files.key,
     };
     const flags = Object.entries(options).map(([option, value]) => `--${option}=${value}`);
     const command = ['etcd', ...flags, '--client-cert-auth', ...args];

@@ -121,11 +121,24 @@ function compare(a: unknown, b: unknown): number {
 }
 
 const HTML: Readonly<Record<string, string>> = {
-  ...{ '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&#34;', "'": '&#39;', '\0': '\ufffd' },
+  '&': '&amp;',
+  '<': '&lt;',
+  '>': '&gt;',
+  '"': '&#34;',
+  "'": '&#39;',
+  '\0': '\ufffd',
 };
 const SCRIPT: Readonly<Record<string, string>> = {
-  ...{ '\\': '\\\\', "'": "\\'", '"': '\\"', '<': '\\u003C', '>': '\\u003E', '&': '\\u0026' },
-  ...{ '=': '\\u003D', '\n': '\\u000A', '\r': '\\u000D', '\t': '\\u0009' },
+  '\\': '\\\\',
+  "'": "\\'",
+  '"': '\\"',
+  '<': '\\u003C',
+  '>': '\\u003E',
+  '&': '\\u0026',
+  '=': '\\u003D',
+  '\n': '\\u000A',
+  '\r': '\\u000D',
+  '\t': '\\u0009',
 };
 
 function replaceAll(text: string, replacements: Readonly<Record<string, string>>): string {

@@ -100,7 +100,10 @@ export class DnsListener {
     /** Where the answer goes if it comes later, when others have the place. */
     let later: Uint8Array | undefined;
     this.#delegate.message(bytes, {
-      ...{ transport: 'udp', scope: this.scope, address, port: batch.port(place) },
+      transport: 'udp',
+      scope: this.scope,
+      address,
+      port: batch.port(place),
       reply: (answer) => {
         isAnswered = true;
         if (answer === undefined) return;

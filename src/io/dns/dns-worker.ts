@@ -16,7 +16,9 @@ const random: Random = {
 
 const data = workerData as DnsWorkerData;
 const service = new DnsService({
-  ...{ clock, random, resolvConfPaths: data.resolvConfPaths },
+  clock,
+  random,
+  resolvConfPaths: data.resolvConfPaths,
   counters: new DnsCounters(data.counters),
   tell: (event: DnsEvent) => parentPort?.postMessage(event),
 });

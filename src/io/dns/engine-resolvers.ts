@@ -88,8 +88,13 @@ export class EngineResolvers implements UpstreamDelegate {
     }
     this.#waiting.set(client, waiting + 1);
     const question: Question = {
-      ...{ client, netnsPath: resolver.netnsPath, query, done },
-      ...{ queryId: randomInt(0x1_0000), transport: 'udp', exchange: 0 },
+      client,
+      netnsPath: resolver.netnsPath,
+      query,
+      done,
+      queryId: randomInt(0x1_0000),
+      transport: 'udp',
+      exchange: 0,
       timeout: setTimeout(() => this.#finish(question, undefined), ANSWER_TIMEOUT_MS),
     };
     this.#send(question);

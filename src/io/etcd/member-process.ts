@@ -93,8 +93,10 @@ export class MemberProcess {
     const nowhere = await open('/dev/null', 'w');
     try {
       const { ended } = await spawnDetached([...launch, etcd.path, ...args], {
-        ...{ directory, env: { PATH: SYSTEM_PATH } },
-        ...{ stdout: nowhere.fd, stderr: nowhere.fd },
+        directory,
+        env: { PATH: SYSTEM_PATH },
+        stdout: nowhere.fd,
+        stderr: nowhere.fd,
       });
       return { ended };
     } finally {

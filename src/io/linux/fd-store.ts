@@ -201,7 +201,10 @@ async function startKeeper(queue: FdQueue, directory: string): Promise<number> {
     const { pid } = await spawnDetached([SHELL, ...keeperArguments(directory)], {
       directory: '/',
       env: {},
-      ...{ stdin, stdout, stderr: stdout, more: [queue.inlet, queue.outlet] },
+      stdin,
+      stdout,
+      stderr: stdout,
+      more: [queue.inlet, queue.outlet],
     });
     return check(pid, 'spawn', 'keep descriptors for the next agent');
   } finally {

@@ -150,7 +150,12 @@ export async function readRoutingState(device?: string): Promise<RoutingState> {
 
 /** The state of a host without any interface. */
 export const NOTHING: RoutingState = {
-  ...{ links: [], addresses: [], routes: [], rules: [], neighbours: [], loopbacks6: [] },
+  links: [],
+  addresses: [],
+  routes: [],
+  rules: [],
+  neighbours: [],
+  loopbacks6: [],
 };
 
 /**

@@ -66,7 +66,10 @@ export class Admission {
     const gossip = gossipSettingsOf(state, cluster);
     const gossipKeys = gossipKeysOf(state);
     return {
-      ...{ clusterId: cluster.id, role, ...certificate, gossip },
+      clusterId: cluster.id,
+      role,
+      ...certificate,
+      gossip,
       dataPathPort: cluster.dataPathPort,
       ...(gossipKeys === undefined ? {} : { gossipKeys }),
     };

@@ -207,7 +207,15 @@ export function networkAssignment(
   const encryption = isEncrypted(spec) ? { encrypted: true } : {};
   const hostReach = isReachedByHosts(spec, hostReachOf(cluster));
   return {
-    ...{ id, name, vni, subnet, gateway, ...ipv6, ingress, ...encryption, hostReach },
+    id,
+    name,
+    vni,
+    subnet,
+    gateway,
+    ...ipv6,
+    ingress,
+    ...encryption,
+    hostReach,
     ...(spec.Internal === true ? { internal: true } : {}),
     ...(spec.Attachable === true ? { attachable: true } : {}),
     ...(isRemoved === true ? { removed: true } : {}),

@@ -94,7 +94,9 @@ function wishOf({ name, create }: NetworkRequest): NetworkCreate | undefined {
   if (create === undefined) return undefined;
   const { subnet, gateway, ipRange, ipv6, subnet6, gateway6, internal, options, labels } = create;
   const ipv4Config = {
-    ...{ Subnet: subnet, Gateway: gateway, IPRange: ipRange },
+    Subnet: subnet,
+    Gateway: gateway,
+    IPRange: ipRange,
     ...apartNames(create.apart),
   };
   const ipv6Config = { Subnet: subnet6, Gateway: gateway6, ...apartNames(create.apart6) };

@@ -79,20 +79,27 @@ export class ContainerDiscovery {
     this.#deps = deps;
     this.#file = new SavedValue(`${runDir}/labelled-containers.json`, () => this.#records);
     this.#containers = new DiscoveredContainers({
-      ...{ client: engine.client, clock, log, schedule: systemSchedule },
+      client: engine.client,
+      clock,
+      log,
+      schedule: systemSchedule,
       changed: () => this.changed(),
     });
     const network = (id: string) => deps.assigned().networks.find((one) => one.id === id);
     const { networks, mtuBytes } = deps;
     this.#endpoints = new DiscoveredEndpoints({
-      ...{ log, ports },
+      log,
+      ports,
       containers: () => this.#containers.all,
       surroundings: () => ({
         ...deps.assigned(),
         clusterNetworkOf: (id) => networks.clusterNetworkOf(id),
       }),
       interfaces: new DiscoveredInterfaces({
-        ...{ log, ports, network, mtuBytes },
+        log,
+        ports,
+        network,
+        mtuBytes,
         lease: (wanted) => this.#lease(wanted, network(wanted.networkId)),
         giveBack: (networkId, address) => networks.leases.giveBack(networkId, address),
         enginePath: (path) => networks.enginePath(path),

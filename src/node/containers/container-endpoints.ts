@@ -172,8 +172,14 @@ export class ContainerEndpoints implements EndpointDevices {
 
   #note(record: EngineEndpointRecord, network: NetworkAssignment, port: OpenedPort): End {
     const end: End = {
-      ...{ record, network, port, ownerId: ownerOf(record).named.id, servers: undefined },
-      ...{ work: Promise.resolve(), isSetUp: false, closed: new AbortController() },
+      record,
+      network,
+      port,
+      ownerId: ownerOf(record).named.id,
+      servers: undefined,
+      work: Promise.resolve(),
+      isSetUp: false,
+      closed: new AbortController(),
       redirected: undefined,
     };
     this.#ends.set(record.id, end);

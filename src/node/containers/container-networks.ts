@@ -75,17 +75,25 @@ export class ContainerNetworks {
     const { log, random, engine, ports, expected } = deps;
     const find = (id: string) => deps.networks().find((network) => network.id === id);
     this.#leases = new AddressLeases({
-      ...{ log, random, file: leasesFileIn(stateDir), request: deps.addresses, network: find },
+      log,
+      random,
+      file: leasesFileIn(stateDir),
+      request: deps.addresses,
+      network: find,
       recoveryId: deps.recoveryId,
     });
     this.resolvers = this.#makeResolvers(records);
     this.#engineNames = new EngineNames({
-      ...{ log, client: engine.client },
+      log,
+      client: engine.client,
       wanted: () => this.resolvers.containers,
       changed: (names) => this.resolvers.setEngineNames(names),
     });
     this.#ends = new ContainerEndpoints({
-      ...{ log, ports, mtuBytes: deps.mtuBytes, taskState: deps.taskState },
+      log,
+      ports,
+      mtuBytes: deps.mtuBytes,
+      taskState: deps.taskState,
       enginePath: (path) => this.enginePath(path),
       resolvers: this.resolvers,
     });

@@ -136,7 +136,10 @@ export class EngineTaskNetworks implements TaskNetworks {
     }
     const options = { [NETWORK_OPTION]: network.name };
     await this.#deps.client.createNetwork({
-      ...{ name, driver: DRIVER_NAME, attachable: true, options },
+      name,
+      driver: DRIVER_NAME,
+      attachable: true,
+      options,
       ipam: { driver: DRIVER_NAME, options, config },
       internal: network.internal ?? false,
       ipv6: subnet6 !== undefined,

@@ -375,7 +375,12 @@ export function wantedOf({ seen, placement }: DiscoveredEntry): WantedInterface 
   // The engine's default bridge has no DNS server.
   const hasEngineResolver = seen.container.endpoints.some((one) => one.networkName !== 'bridge');
   return {
-    ...{ id, name, names, sandboxKey, networkId, service: report.service },
+    id,
+    name,
+    names,
+    sandboxKey,
+    networkId,
+    service: report.service,
     ...(placement.hasNames ? {} : { asksNames: dns, hasEngineResolver }),
   };
 }

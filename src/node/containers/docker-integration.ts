@@ -117,7 +117,12 @@ export class DockerIntegration {
     const mtuBytes = (network: NetworkAssignment) => tunnels.mtuBytesOn(network);
     const networks = await ContainerNetworks.recall(
       {
-        ...{ log, random, engine, ports, mtuBytes, names },
+        log,
+        random,
+        engine,
+        ports,
+        mtuBytes,
+        names,
         networks: () => known.networks,
         recoveryId: () => known.current?.recovery?.id,
         addresses: (request) => requests.addresses(request),
@@ -130,7 +135,14 @@ export class DockerIntegration {
     this.#networks = networks;
     this.#labels = new ContainerDiscovery(
       {
-        ...{ clock, log, engine, networks, ports, view, signal, mtuBytes },
+        clock,
+        log,
+        engine,
+        networks,
+        ports,
+        view,
+        signal,
+        mtuBytes,
         assigned: () => ({ networks: known.networks, services: known.services }),
         reported: events.labelled,
       },
@@ -190,7 +202,9 @@ export class DockerIntegration {
     const { clusterId, nodeId } = identity;
     return dockerRuntime(
       {
-        ...{ clock, log, engine },
+        clock,
+        log,
+        engine,
         networks: {
           ensure: async (network) => {
             invariant(this.#networks !== undefined, 'networks are recalled before tasks');

@@ -147,7 +147,8 @@ function report(found: {
   return {
     server: formatIpPort(server.address, server.port),
     ...(server.network === undefined ? {} : { from: server.network }),
-    ...{ name, type },
+    name,
+    type,
     result: RESULTS.get(rcode) ?? `RCODE${rcode}`,
     isOwn: (header.flags & FLAG.authoritative) !== 0,
     records: records.map((one) => recordOf(asked.bytes, one, owners)),

@@ -23,8 +23,11 @@ const COUNTED: readonly Counted[] = [
     help: 'Questions for names, by the type of record.',
     label: 'type',
     of: {
-      ...{ A: 'asked_a', AAAA: 'asked_aaaa', PTR: 'asked_ptr' },
-      ...{ SRV: 'asked_srv', other: 'asked_other' },
+      A: 'asked_a',
+      AAAA: 'asked_aaaa',
+      PTR: 'asked_ptr',
+      SRV: 'asked_srv',
+      other: 'asked_other',
     },
   },
   {
@@ -32,9 +35,13 @@ const COUNTED: readonly Counted[] = [
     help: 'Answers to questions for names, by their result.',
     label: 'result',
     of: {
-      ...{ NOERROR: 'answered_noerror', FORMERR: 'answered_formerr' },
-      ...{ SERVFAIL: 'answered_servfail', NXDOMAIN: 'answered_nxdomain' },
-      ...{ NOTIMP: 'answered_notimp', REFUSED: 'answered_refused', other: 'answered_other' },
+      NOERROR: 'answered_noerror',
+      FORMERR: 'answered_formerr',
+      SERVFAIL: 'answered_servfail',
+      NXDOMAIN: 'answered_nxdomain',
+      NOTIMP: 'answered_notimp',
+      REFUSED: 'answered_refused',
+      other: 'answered_other',
     },
   },
   {
@@ -42,8 +49,10 @@ const COUNTED: readonly Counted[] = [
     help: 'Messages and connections of DNS that got no answer, by reason.',
     label: 'reason',
     of: {
-      ...{ short: 'dropped_short', response: 'dropped_response' },
-      ...{ reflection: 'dropped_reflection', unsent: 'dropped_unsent' },
+      short: 'dropped_short',
+      response: 'dropped_response',
+      reflection: 'dropped_reflection',
+      unsent: 'dropped_unsent',
       connections: 'connections_refused',
     },
   },
@@ -58,8 +67,10 @@ const COUNTED: readonly Counted[] = [
     help: 'Questions to other servers that had no good answer, by what was wrong.',
     label: 'reason',
     of: {
-      ...{ timeout: 'upstream_timeouts', failure: 'upstream_failures' },
-      ...{ mismatch: 'upstream_mismatched', loop: 'upstream_loops' },
+      timeout: 'upstream_timeouts',
+      failure: 'upstream_failures',
+      mismatch: 'upstream_mismatched',
+      loop: 'upstream_loops',
     },
   },
   {

@@ -93,7 +93,10 @@ export class HostInterface {
     const own6 = options.ipv6 && { address6: parseIpv6(options.ipv6.address) };
     const stub = options.stub && { address: parseIp(options.stub.host), port: options.stub.port };
     const uplink = {
-      ...{ device: HOST_DEVICE, address: parseIpv4(options.address), ...own6, tunnelPort },
+      device: HOST_DEVICE,
+      address: parseIpv4(options.address),
+      ...own6,
+      tunnelPort,
       ...(stub && { stub }),
     };
     const targets6 = host.ipv6 === undefined ? [] : [host.ipv6.subnet];
@@ -130,7 +133,9 @@ export class HostInterface {
   /** The parts of this host's state that published ports and networks need, once they are set up. */
   parts(): readonly HostPart[] {
     return hostParts({
-      ...{ device: HOST_DEVICE, routes: this.#routes, table: this.#table },
+      device: HOST_DEVICE,
+      routes: this.#routes,
+      table: this.#table,
       dockerUser: this.#dockerUser,
       renew: () => this.#renew(),
       exclusively: (step) => this.#exclusively(step),
@@ -289,8 +294,11 @@ async function attach(deps: HostInterfaceDeps, options: HostInterfaceOptions): P
 function hostInterface(options: HostInterfaceOptions): InterfaceSettings {
   const { address, subnet, ipv6, mtuBytes, encryptedMtuBytes } = options;
   return {
-    ...{ device: HOST_DEVICE, address: parseIpv4(address), subnet: parseCidr(subnet) },
-    ...{ mtuBytes, encryptedMtuBytes },
+    device: HOST_DEVICE,
+    address: parseIpv4(address),
+    subnet: parseCidr(subnet),
+    mtuBytes,
+    encryptedMtuBytes,
     ...(ipv6 && {
       ipv6: { address: parseIpv6(ipv6.address), subnet: parseIpv6Cidr(ipv6.subnet) },
     }),

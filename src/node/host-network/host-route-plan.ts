@@ -123,7 +123,9 @@ export function planHostRoutes(
   const wanted = { gateways, routes, rules };
   return {
     ...planDifferences(wanted, host, state),
-    ...{ wanted, conflicts, gateways: [...gateways] },
+    wanted,
+    conflicts,
+    gateways: [...gateways],
   };
 }
 

@@ -59,7 +59,9 @@ export class PortPublisher implements HostPorts {
     this.#deps = deps;
     this.#options = options;
     this.#taskPorts = new TaskPorts({
-      ...{ portHolders, listeningPorts, portRange: dynamicPortRange },
+      portHolders,
+      listeningPorts,
+      portRange: dynamicPortRange,
       published: () => known.services.flatMap(({ ports }) => ports),
     });
     this.#retrying = setInterval(() => this.#retry(), RETRY_MS);

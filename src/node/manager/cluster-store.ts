@@ -425,7 +425,8 @@ export function fileState(
   const store = new SealedStore(sealed, stateKey, new RecordFormats());
   return {
     isShared: false,
-    ...{ store, sealed },
+    store,
+    sealed,
     head: async () => 0, // whoever writes has been told by the same process
     stand: (_, onChange) => {
       const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
@@ -450,7 +451,8 @@ export async function etcdState(
   ]);
   const { endpoints, prefix, tls, credentials } = settings;
   const client = await EtcdClient.open({
-    ...{ endpoints, log },
+    endpoints,
+    log,
     quorumAdvice,
     ...(tls === undefined ? {} : { tls }),
     ...(credentials === undefined ? {} : { credentials }),
@@ -461,11 +463,15 @@ export async function etcdState(
     return {
       isShared: true,
       quorumAdvice,
-      ...{ store, sealed: etcd },
+      store,
+      sealed: etcd,
       head: () => etcd.head(),
       stand: (value, onChange) =>
         new Leadership({
-          ...{ client, prefix, log, value: { ...value } },
+          client,
+          prefix,
+          log,
+          value: { ...value },
           onChange: (state) => {
             if (state.kind === 'leading') etcd.fence = state.term;
             onChange(state);

@@ -126,8 +126,11 @@ export class LeaderProxy {
         if (manager.isLeading) return withBody(request, body);
         const target = {
           ...splitHostPort(address, MANAGER_PORT),
-          ...{ path, headers, options: tlsClientOptions(trust()) },
-          ...{ connectTimeoutMs: CONNECT_TIMEOUT_MS, futile: terms.change },
+          path,
+          headers,
+          options: tlsClientOptions(trust()),
+          connectTimeoutMs: CONNECT_TIMEOUT_MS,
+          futile: terms.change,
           pool: path === STATUS_PATH ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
@@ -165,8 +168,11 @@ export class LeaderProxy {
     if (manager.isLeading || terms.leader === undefined) return undefined;
     const target = {
       ...splitHostPort(terms.leader.address, MANAGER_PORT),
-      ...{ path, headers: {}, options: tlsClientOptions(trust()) },
-      ...{ connectTimeoutMs: CONNECT_TIMEOUT_MS, futile: terms.change },
+      path,
+      headers: {},
+      options: tlsClientOptions(trust()),
+      connectTimeoutMs: CONNECT_TIMEOUT_MS,
+      futile: terms.change,
     };
     const answer = await forward(request, target, null).catch(() => undefined);
     return answer?.status === 503 ? undefined : answer;

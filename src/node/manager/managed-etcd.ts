@@ -62,7 +62,9 @@ export class ManagedEtcd {
     this.#name = known.name;
     this.#peers = known.peers;
     this.#tunnels = new tunnels({
-      ...{ socketDirectory: this.#socketDirectory, name: known.name, log: options.log },
+      socketDirectory: this.#socketDirectory,
+      name: known.name,
+      log: options.log,
       connect: (peer) => this.#connect(peer),
     });
   }
@@ -250,7 +252,8 @@ export class ManagedEtcd {
   async #roster(): Promise<MemberList> {
     const { MemberList: Roster } = await import('../../io/etcd/member-list.ts');
     return new Roster({
-      ...{ client: await this.#openClient(), log: this.#options.log },
+      client: await this.#openClient(),
+      log: this.#options.log,
       noteHealth: (isHealthy) => this.#tunnels.noteHealth(isHealthy),
     });
   }

@@ -92,14 +92,18 @@ export class ManagerHost {
     this.#source = new ClusterStore(
       this.#home,
       {
-        ...{ log, runDirectory, trust, addressOf },
+        log,
+        runDirectory,
+        trust,
+        addressOf,
         invitation: () => invitation(this.#state.retirement),
         onLost: (error) => void this.#state.restart(error),
       },
       nodeId,
     );
     this.#state = new ManagerLifecycle({
-      ...{ source: this.#source, log },
+      source: this.#source,
+      log,
       start: (state) => this.#start(state),
       onStarted: () => this.#stand(),
       adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#home) : undefined),

@@ -331,8 +331,13 @@ export class RunningManager {
     this.#events = events;
     this.manager = new Manager(
       {
-        ...{ store: state.store, log, sha256, portHolders },
-        ...{ clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, schedule: systemSchedule },
+        store: state.store,
+        log,
+        sha256,
+        portHolders,
+        clock: SYSTEM_CLOCK,
+        random: SYSTEM_RANDOM,
+        schedule: systemSchedule,
         certificates,
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {

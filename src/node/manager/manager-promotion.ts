@@ -43,7 +43,10 @@ export function managerOptions(
     return present;
   };
   return {
-    ...{ log, hostname, stateDirectory, runDirectory },
+    log,
+    hostname,
+    stateDirectory,
+    runDirectory,
     listen: listenOn(listenAddress, underlay),
     advertiseAddress: underlay.address,
     nodeId: () => member()?.identity.nodeId,

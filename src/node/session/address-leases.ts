@@ -380,7 +380,9 @@ export class AddressLeases implements Leases {
         continue;
       const { address, address6 } = outcome;
       this.#put({
-        ...{ leaseId, networkId, address },
+        leaseId,
+        networkId,
+        address,
         ...(address6 === undefined ? {} : { address6 }),
         ...(holder === undefined ? {} : { holder: known?.holder ?? holder }),
         ...(known?.purpose === undefined ? {} : { purpose: known.purpose }),
@@ -413,7 +415,8 @@ export class AddressLeases implements Leases {
 function claimOf(claim: LeaseClaim & { readonly holder?: string }): LeaseClaim {
   const { leaseId, networkId, address, address6, holder, service } = claim;
   return {
-    ...{ leaseId, networkId },
+    leaseId,
+    networkId,
     ...(address === undefined ? {} : { address }),
     ...(address6 === undefined ? {} : { address6 }),
     ...(holder === undefined ? {} : { container: holder }),

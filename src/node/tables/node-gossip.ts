@@ -46,7 +46,8 @@ export class NodeGossip {
     const memoryFile = `${runDir}/endpoints.jsonl`;
     this.peers = new ClusterGossip(deps, { identity, settings, description, memoryFile });
     this.keys = new GossipKeys({
-      ...{ file, log: deps.log },
+      file,
+      log: deps.log,
       apply: (keys, modes) => this.peers.setKeys(keys, modes),
     });
   }

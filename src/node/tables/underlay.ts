@@ -103,8 +103,13 @@ export class UnderlayTransport {
     const dataPlane = await DataPlane.start(
       random,
       {
-        ...{ vtepAddress, held: true, flowFile, linkMtuBytes, udpSegmentation },
-        ...{ onFailure, onPortGone },
+        vtepAddress,
+        held: true,
+        flowFile,
+        linkMtuBytes,
+        udpSegmentation,
+        onFailure,
+        onPortGone,
         sockets: underlaySockets(keeper, vtepAddress, identity.dataPathPort, packetThreads),
         onNoticeRefused: (error) =>
           deps.log.error({ error }, 'the data plane refused table entries'),

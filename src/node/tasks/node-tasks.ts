@@ -64,14 +64,17 @@ export class NodeTasks {
     this.#flows = this.#makeFlows();
     this.#processes = new ProcessRuntime(
       {
-        ...{ clock, log },
+        clock,
+        log,
         content: (id) => this.content(id),
         resolver: (task) => this.#resolverText(task),
       },
       { stateDirectory: `${stateDir}/tasks`, netnsPrefix },
     );
     this.executor = new TaskExecutor({
-      ...{ clock, log, network: this.#attachments },
+      clock,
+      log,
+      network: this.#attachments,
       store: new TaskStore({ log }, `${stateDir}/assigned-tasks`),
       runtimes: { process: this.#processes, ...(docker && { docker }) },
       report: (status) => this.#changed(status),
@@ -147,7 +150,8 @@ export class NodeTasks {
   #makeAttachments(): Attachments {
     const { ports, hostPorts, known, tunnels, failed } = this.#deps;
     return new Attachments({
-      ...{ ports, hostPorts },
+      ports,
+      hostPorts,
       network: (id) => known.network(id),
       mtuBytes: (network) => tunnels.mtuBytesOn(network),
       drain: (task) => this.#flows.end(task),
@@ -159,7 +163,12 @@ export class NodeTasks {
   #makeFlows(): TaskFlows {
     const { log, known, tunnels, view, settled, signal, ports } = this.#deps;
     return new TaskFlows({
-      ...{ log, known, dataPlane: tunnels.dataPlane, view, settled, signal },
+      log,
+      known,
+      dataPlane: tunnels.dataPlane,
+      view,
+      settled,
+      signal,
       announceState: (...state) => this.#attachments.announceState(...state),
       closePorts: (...closed) => ports.closePorts(...closed),
       processDirectory: (taskId) => this.executor.processDirectory(taskId),

@@ -121,7 +121,10 @@ export async function followReadiness(
     const isPartly = ports.some((port) => others.has(port) && listening.has(port));
     partlySinceMs = isPartly ? (partlySinceMs ?? nowMs) : undefined;
     const state = {
-      ...{ ports, listening, served: others, waitedMs: nowMs - beganMs },
+      ports,
+      listening,
+      served: others,
+      waitedMs: nowMs - beganMs,
       partlyMs: partlySinceMs === undefined ? 0 : nowMs - partlySinceMs,
     };
     const closed = ports.filter((port) => !listening.has(port));

@@ -29,7 +29,10 @@ function meshOver(memory: Uint8Array): Mesh {
     vip: parseIpv4(VIP),
     gateway: parseIpv4('10.1.0.1'),
     backends: ['10.1.0.12', '10.1.0.13'].map((address) => ({
-      ...{ id: address, address: parseIpv4(address), scope: SCOPE, weight: 1 },
+      id: address,
+      address: parseIpv4(address),
+      scope: SCOPE,
+      weight: 1,
       state: 'active' as const,
     })),
   });

@@ -46,7 +46,10 @@ export const MESSAGES: readonly Message[] = [
   { kind: 'dead', incarnation: 3, node: 'n3', from: 'n2' },
   {
     kind: 'alive',
-    ...{ incarnation: 2, node: 'n3', ...PEER, meta: Uint8Array.of(1, 2, 3) },
+    incarnation: 2,
+    node: 'n3',
+    ...PEER,
+    meta: Uint8Array.of(1, 2, 3),
     versions: Uint8Array.of(1, 5, 2, 2, 5, 5),
   },
   { kind: 'user', payload: encodeEndpointPayload({ kind: 'summary', summary: 'a summary' }) },
@@ -144,14 +147,20 @@ export const msgpack: FuzzTarget = {
 
 const VTEP = '{"address":"10.0.0.2","port":4789}';
 const DELTA = {
-  ...{ node: 'n2', generation: 7, since: 0, version: 2, atMs: 1e12, full: false },
+  node: 'n2',
+  generation: 7,
+  since: 0,
+  version: 2,
+  atMs: 1e12,
+  full: false,
   entries: [
     { key: 'vtep', version: 1, content: VTEP },
     { key: 'gone', version: 2, content: undefined },
   ],
 };
 const WINDOW = {
-  ...{ first: 0, last: TREE_LEAVES },
+  first: 0,
+  last: TREE_LEAVES,
   versions: [{ node: 'n2', generation: 7, version: 9, isLive: true }],
 };
 const SUMS = new Uint8Array(TREE_FANOUT * SUM_BYTES);
@@ -169,7 +178,10 @@ const ENDPOINT_MESSAGES: readonly EndpointMessage[] = [
 
 /** A member of the other node, as a push/pull has it. */
 const N2: Member = newMember({
-  ...{ node: 'n2', incarnation: 2, ...PEER, meta: new Uint8Array() },
+  node: 'n2',
+  incarnation: 2,
+  ...PEER,
+  meta: new Uint8Array(),
   versions: Uint8Array.of(1, 5, 2, 2, 5, 5),
 });
 

@@ -88,7 +88,10 @@ export const sealedPacket: FuzzTarget = {
       wire.sealPacket(encoded, true),
       wire.sealPacket(encoded.slice(0, 1), false),
       seal(encodePacket(encoded, true), bytesOf('x'), {
-        ...{ cipher: FIXED_CIPHER, key: FIXED_KEY, nonce: new Uint8Array(12), version: 0 },
+        cipher: FIXED_CIPHER,
+        key: FIXED_KEY,
+        nonce: new Uint8Array(12),
+        version: 0,
       }),
       ...packet.seeds().map((bytes) => Uint8Array.of(1, ...bytes)),
       Uint8Array.of(0, ...encodePacket(encoded, true), 3, 3, 3),
@@ -121,9 +124,14 @@ export const stream: FuzzTarget = {
   dictionary: [...DICTIONARY, Uint8Array.of(244, 1, 0x78), Uint8Array.of(10, 0, 0, 0, 40)],
   seeds() {
     const members = [1, 2].map((index) => ({
-      ...{ name: `n${index}`, ...PEER, incarnation: index, meta: Uint8Array.of(index) },
-      ...{ versions: Uint8Array.of(1, 5, 2, 2, 5, 5), state: 'alive' as const },
-      ...{ stateChangedMs: 0, suspicion: undefined },
+      name: `n${index}`,
+      ...PEER,
+      incarnation: index,
+      meta: Uint8Array.of(index),
+      versions: Uint8Array.of(1, 5, 2, 2, 5, 5),
+      state: 'alive' as const,
+      stateChangedMs: 0,
+      suspicion: undefined,
     }));
     const own = encodeEndpointPayload({ kind: 'summary', summary: '0123456789abcdef' });
     const state = encodePushPull(members, own, true);

@@ -7,8 +7,12 @@ import type { NetworkAssignment } from '../../../src/manager/protocol/session-pr
 import { EngineTaskNetworks } from '../../../src/node/containers/container-tasks.ts';
 
 const NET: NetworkAssignment = {
-  ...{ id: 'n1', name: 'net', vni: 4097, ingress: false },
-  ...{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+  id: 'n1',
+  name: 'net',
+  vni: 4097,
+  ingress: false,
+  subnet: '10.0.1.0/24',
+  gateway: '10.0.1.1',
 };
 const DUAL: NetworkAssignment = { ...NET, subnet6: 'fd00:1::/64', gateway6: 'fd00:1::1' };
 
@@ -53,7 +57,9 @@ class World {
     this.requests.push(request);
     const id = this.#add(request.name, request.driver, request.labels);
     this.records.set(id, {
-      ...{ id, name: NET.name, clusterId: NET.id },
+      id,
+      name: NET.name,
+      clusterId: NET.id,
       asked: { ipv6: request.ipv6, internal: request.internal, options: {} },
     });
     return id;
@@ -76,7 +82,10 @@ test('a network is made with the addresses of the cluster’s, once, and goes wi
   ]);
   t.match(world.requests, [
     {
-      ...{ name: 'net', driver: 'weft', ipv6: true, internal: false },
+      name: 'net',
+      driver: 'weft',
+      ipv6: true,
+      internal: false,
       ipam: {
         driver: 'weft',
         options: { 'weft.network': 'net' },

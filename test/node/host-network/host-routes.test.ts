@@ -23,7 +23,12 @@ const HOST = {
   encryptedMtuBytes: 1418,
 };
 const NOTHING: RoutingState = {
-  ...{ links: [], addresses: [], routes: [], rules: [], neighbours: [], loopbacks6: [] },
+  links: [],
+  addresses: [],
+  routes: [],
+  rules: [],
+  neighbours: [],
+  loopbacks6: [],
 };
 const HOP6 = 'fe80::57:45ff:fe46:5401';
 
@@ -193,7 +198,9 @@ test('HostRoutes takes nothing from the host', async (t) => {
   const conflicts = [
     { network: 'net1', subnet: '10.0.1.0/24', holder: 'eth0', hasNames: false },
     {
-      ...{ network: 'net3', subnet: '10.0.3.0/24', hasNames: true },
+      network: 'net3',
+      subnet: '10.0.3.0/24',
+      hasNames: true,
       holder: '10.0.2.0/23 via 192.168.5.3 dev eth0',
     },
   ];

@@ -15,7 +15,9 @@ test('managers that come at the same time are all found, also after a restart', 
   const members = await ManagedEtcd.open(
     home,
     {
-      ...{ runDirectory: directory, log: SILENT_LOG, addressOf: () => undefined },
+      runDirectory: directory,
+      log: SILENT_LOG,
+      addressOf: () => undefined,
       trust: () => t.fail('no manager is to be reached'),
       onLost: () => t.fail('no member runs'),
     } as never,

@@ -52,8 +52,12 @@ const networks = fc
   .map(([ids, isDual, isRenamed]) =>
     ids.map(
       (id, index): NetworkAssignment => ({
-        ...{ id, name: isRenamed ? `${id}.new` : id, vni: 4096 + index, ingress: id === 'ingress' },
-        ...{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+        id,
+        name: isRenamed ? `${id}.new` : id,
+        vni: 4096 + index,
+        ingress: id === 'ingress',
+        subnet: '10.0.1.0/24',
+        gateway: '10.0.1.1',
         ...(isDual && { subnet6: 'fd00:1::/64', gateway6: 'fd00:1::1' }),
       }),
     ),
@@ -69,9 +73,11 @@ const services = fc
   .map(([ids, vipsOn, namesOn, aliases, address6]) =>
     ids.map(
       (id): ServiceAssignment => ({
-        ...{ id, name: id.toUpperCase() },
+        id,
+        name: id.toUpperCase(),
         vips: vipsOn.map((networkId) => ({
-          ...{ networkId, address: '10.0.1.100' },
+          networkId,
+          address: '10.0.1.100',
           ...(address6 && { address6 }),
         })),
         ...(namesOn.length > 0 && {
@@ -148,7 +154,11 @@ test('after each change the zones are those of a rebuild, and what is the same s
 });
 
 const blue: NetworkAssignment = {
-  ...{ id: 'blue', name: 'blue', vni: 4096, subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+  id: 'blue',
+  name: 'blue',
+  vni: 4096,
+  subnet: '10.0.1.0/24',
+  gateway: '10.0.1.1',
   ingress: false,
 };
 

@@ -14,8 +14,13 @@ import { AddressLeases, LABELLED, SPARES } from '../../../src/node/session/addre
 import { seededRandom } from '../../support/manager-lab.ts';
 
 const NET: NetworkAssignment = {
-  ...{ id: 'n1', name: 'net', vni: 4097, ingress: false, attachable: true },
-  ...{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+  id: 'n1',
+  name: 'net',
+  vni: 4097,
+  ingress: false,
+  attachable: true,
+  subnet: '10.0.1.0/24',
+  gateway: '10.0.1.1',
 };
 const DUAL: NetworkAssignment = { ...NET, id: 'n2', name: 'dual', subnet6: 'fd00:2::/64' };
 const FOR_TASKS: NetworkAssignment = { ...NET, id: 'n3', name: 'tasks', attachable: false };

@@ -71,7 +71,9 @@ function joining(hostname: string): Omit<JoinRequest, 'token' | 'certificateRequ
   return {
     description: description(hostname),
     advertiseAddress: '192.0.2.7',
-    ...{ gossipPort: 7946, managerPort: 2377, availability: 'active' },
+    gossipPort: 7946,
+    managerPort: 2377,
+    availability: 'active',
   };
 }
 
@@ -107,7 +109,8 @@ class Cluster {
     });
     const { key, request } = await newCertificateRequest();
     const own = await lab.manager.join({
-      ...{ ...joining('manager'), certificateRequest: request },
+      ...joining('manager'),
+      certificateRequest: request,
       token: lab.manager.joinTokens().manager,
     });
     const server = await serveTls(
@@ -140,7 +143,8 @@ class Cluster {
   async join(hostname: string): Promise<Member> {
     const { key, request } = await newCertificateRequest();
     const joined = await this.client().join({
-      ...{ ...joining(hostname), certificateRequest: request },
+      ...joining(hostname),
+      certificateRequest: request,
       token: this.lab.manager.joinTokens().worker,
     });
     return { ...joined, key };

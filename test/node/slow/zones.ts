@@ -76,7 +76,9 @@ function slowNetwork(
 ): ZoneNetwork {
   const { id, name, subnet, subnet6, ingress } = network;
   const identity = {
-    ...{ id, name, subnet: parseCidr(subnet) },
+    id,
+    name,
+    subnet: parseCidr(subnet),
     ...(subnet6 === undefined ? {} : { subnet6: parseIpv6Cidr(subnet6) }),
   };
   if (ingress) return { ...identity, services: [], endpoints: [] };

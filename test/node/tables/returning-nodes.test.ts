@@ -27,7 +27,11 @@ const AWAY_MS = [500, 5_000, 20_000, 30_000, 60_000];
 const MANAGER = {
   networks: [
     {
-      ...{ id: 'blue', name: 'blue', vni: 4096, subnet: '10.0.1.0/24', gateway: '10.0.1.1' },
+      id: 'blue',
+      name: 'blue',
+      vni: 4096,
+      subnet: '10.0.1.0/24',
+      gateway: '10.0.1.1',
       ingress: false,
     },
   ],
@@ -120,7 +124,9 @@ test('the data plane goes by what gossip shows, however nodes die and return', a
     void sync.sync();
   };
   const sim = new GossipSim({
-    ...{ seed: SEED, loss: 0.05, compression: false },
+    seed: SEED,
+    loss: 0.05,
+    compression: false,
     onEvent: ({ name }, event) => name === SELF && hear(event),
   });
   desired.define({ ...MANAGER, taskPorts: [] });

@@ -58,8 +58,14 @@ const networks = fc
   )
   .map(([ids, vnis, gateway, isDual, encrypted, hostReach]) =>
     ids.map((id, index) => ({
-      ...{ id, name: id, vni: vnis[index] ?? 0, subnet: '10.0.1.0/24', gateway },
-      ...{ ingress: id === 'ingress', ...(isDual && DUAL), ...(encrypted && { encrypted }) },
+      id,
+      name: id,
+      vni: vnis[index] ?? 0,
+      subnet: '10.0.1.0/24',
+      gateway,
+      ingress: id === 'ingress',
+      ...(isDual && DUAL),
+      ...(encrypted && { encrypted }),
       ...(hostReach && { hostReach }),
     })),
   );
@@ -80,7 +86,9 @@ const services = fc
           )
           .map(
             ([address, address6, ingressVip, ingressVip6]): ServiceAssignment => ({
-              ...{ id, name: id, ports: [] },
+              id,
+              name: id,
+              ports: [],
               vips: on.map((networkId) => ({ networkId, address, ...(address6 && { address6 }) })),
               ...(ingressVip && { ingressVip }),
               ...(ingressVip6 && { ingressVip6 }),

@@ -110,8 +110,14 @@ class World {
     this.#heard.set(key, version);
     const address = parseIpv4(`10.0.1.${10 + [...this.views.keys()].indexOf(node)}`);
     const value = writeEndpointRecord({
-      ...{ networkId: 'app', address, mac: 0x0242_0a00_0105, serviceId: 'web', taskId: node },
-      ...{ state, primary: true, ...(reserve ? { reserve } : {}) },
+      networkId: 'app',
+      address,
+      mac: 0x0242_0a00_0105,
+      serviceId: 'web',
+      taskId: node,
+      state,
+      primary: true,
+      ...(reserve ? { reserve } : {}),
     });
     this.views.get(name)?.change({ node, added: [{ key: 'e', value }], changed: [], removed: [] });
     this.draining.get(name)?.viewChanged();

@@ -161,14 +161,14 @@ test('servedPorts() are those on which a task listens that takes flows', (t) => 
   const announce = (taskId: string, changes: Partial<EndpointRecord>) => {
     const address = parseIpv4(`10.0.1.${taskId}`);
     const record: EndpointRecord = {
-      ...{
-        networkId: 'app',
-        address,
-        mac: parseMac('02:42:0a:00:01:02'),
-        serviceId: 'web',
-        taskId,
-      },
-      ...{ state: 'active', primary: true, ...changes },
+      networkId: 'app',
+      address,
+      mac: parseMac('02:42:0a:00:01:02'),
+      serviceId: 'web',
+      taskId,
+      state: 'active',
+      primary: true,
+      ...changes,
     };
     const key = endpointKey('app', taskId);
     const added = [{ key, value: writeEndpointRecord(record) }];

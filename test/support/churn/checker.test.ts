@@ -27,8 +27,18 @@ const bridged: ContainerFact = {
 
 function endpoint(taskId: string, address: string, node: string, more = {}): EndpointReport {
   return {
-    ...{ network: NET, networkId: 'n1', address, mac: MAC, node, nodeId: node, service: 'web' },
-    ...{ serviceId: 's1', task: taskId, taskId, state: 'active', ...more },
+    network: NET,
+    networkId: 'n1',
+    address,
+    mac: MAC,
+    node,
+    nodeId: node,
+    service: 'web',
+    serviceId: 's1',
+    task: taskId,
+    taskId,
+    state: 'active',
+    ...more,
   };
 }
 
@@ -56,7 +66,12 @@ function hostOf(name: string, more: Partial<HostFact>): HostFact {
   ]);
   answers.set('bridged', ['10.0.0.6']);
   return {
-    ...{ name, containers: [], namespaces: new Map(), namespace: EMPTY, ports: 0, endpoints },
+    name,
+    containers: [],
+    namespaces: new Map(),
+    namespace: EMPTY,
+    ports: 0,
+    endpoints,
     names: new Map([[NET, answers]]),
     ...more,
   };

@@ -41,7 +41,11 @@ function endsOf(host: HostFact, container: ContainerFact): TrueEnd[] {
     const { network, address, address6, mac, aliases } = end;
     const names = [...new Set([container.name, ...aliases].map((name) => name.toLowerCase()))];
     return {
-      ...{ ...common, network, address, mac, names },
+      ...common,
+      network,
+      address,
+      mac,
+      names,
       ...(address6 === '' ? {} : { address6 }),
       ...(service !== undefined && network === joined ? { service } : {}),
     };
