@@ -47,62 +47,8 @@ const BOTH_ENGINES = [
 const KERNELS = 'test/e2e/kernels.test.ts';
 /** Timeout of that test, in seconds. */
 const KERNELS_SECONDS = 3_600;
-/** Unit tests that make network namespaces or run tasks in them: `npm test` has them, `ok` does not. */
-const NEEDS_ROOT = [
-  'test/io/conntrack.test.ts',
-  'test/io/linux-network.test.ts',
-  'test/runtime/confinement.test.ts',
-  'test/runtime/full-disk.test.ts',
-  'test/runtime/killed-agent.test.ts',
-  'test/runtime/older-supervisor.test.ts',
-  'test/runtime/process-runtime.test.ts',
-  'test/runtime/task-executor.test.ts',
-  'test/runtime/task-privileges.test.ts',
-];
-/** Unit tests of more than two seconds: all of them together take longer than a developer waits. */
-const SLOW = [
-  'test/dataplane/capture.test.ts',
-  'test/dataplane/hot-path.test.ts',
-  'test/dataplane/port-writer.test.ts',
-  'test/dns/forwarder.test.ts',
-  'test/dns/zone-model.test.ts',
-  'test/fuzz/corpus.test.ts',
-  'test/gossip/endpoint-model.test.ts',
-  'test/gossip/record-confirmation.test.ts',
-  'test/gossip/simulation-large.test.ts',
-  'test/gossip/simulation.test.ts',
-  'test/gossip/wire.test.ts',
-  'test/io/datagram-fallback.test.ts',
-  'test/io/dns/dns-server.test.ts',
-  'test/io/etcd/etcd-client.test.ts',
-  'test/io/etcd/etcd-failures.test.ts',
-  'test/io/etcd/leadership.test.ts',
-  'test/io/etcd/etcd-member.test.ts',
-  'test/io/etcd/member-process.test.ts',
-  'test/io/etcd/peer-tunnels.test.ts',
-  'test/io/docker-proxy.test.ts',
-  'test/io/store-etcd.test.ts',
-  'test/io/unauthenticated-clients.test.ts',
-  'test/io/pki/certificate-thread.test.ts',
-  'test/io/pki/certificates.test.ts',
-  'test/manager/openapi.test.ts',
-  'test/manager/orchestration.test.ts',
-  'test/manager/unchanged-services.test.ts',
-  'test/manager/update-model.test.ts',
-  'test/manager/wrong-input.test.ts',
-  'test/node/recorded-states.test.ts',
-  'test/node/tasks/readiness.test.ts',
-  'test/node/session/recovery-model.test.ts',
-  'test/node/tables/table-model.test.ts',
-  'test/noise/secure-channels.test.ts',
-  'test/routing-mesh/flow-table-reader.test.ts',
-  'test/routing-mesh/hot-path.test.ts',
-  'test/routing-mesh/leaks.test.ts',
-  'test/routing-mesh/mesh.test.ts',
-  'test/routing-mesh/shared-table.test.ts',
-];
 const isAlone = (file) => ALONE.includes(file) || file === KERNELS;
-const isQuick = (file) => !isSystemTest(file) && ![...NEEDS_ROOT, ...SLOW].includes(file);
+const isQuick = (file) => !isSystemTest(file) && !file.endsWith('.slow.test.ts');
 
 const TASKS = {
   demo: (args) => {
