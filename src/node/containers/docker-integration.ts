@@ -11,8 +11,8 @@ import type {
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import type { HostEngine } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
+import type { Identity } from '../files/identity.ts';
 import type { Names } from '../names/names.ts';
-import type { NodeOptions } from '../node-options.ts';
 import type { ManagerRequests } from '../session/manager-requests.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
 import type { UnderlayTransport } from '../tables/underlay.ts';
@@ -53,6 +53,14 @@ export interface DockerIntegrationDeps {
   readonly signal: AbortSignal;
 }
 
+export interface DockerIntegrationOptions {
+  readonly identity: Identity;
+  /** Directory for state that survives a reboot. */
+  readonly stateDir: string;
+  /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
+  readonly runDir: string;
+}
+
 /** How long a node that leaves waits for its engine, to end its containers. */
 const LEAVE_MS = 30_000;
 
@@ -64,16 +72,13 @@ export class DockerIntegration {
   /** Runs this node's tasks that are to be containers. */
   readonly docker: DockerRuntime;
   readonly #deps: DockerIntegrationDeps;
-  readonly #options: Pick<NodeOptions, 'identity' | 'stateDir' | 'runDir'>;
+  readonly #options: DockerIntegrationOptions;
   readonly #facts: EngineFacts;
   /** Both undefined until they are recalled. */
   #networks: ContainerNetworks | undefined;
   #labels: ContainerDiscovery | undefined;
 
-  constructor(
-    deps: DockerIntegrationDeps,
-    options: Pick<NodeOptions, 'identity' | 'stateDir' | 'runDir'>,
-  ) {
+  constructor(deps: DockerIntegrationDeps, options: DockerIntegrationOptions) {
     const { engine, events } = deps;
     this.#deps = deps;
     this.#options = options;

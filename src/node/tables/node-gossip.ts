@@ -5,9 +5,10 @@ import type {
   GossipKeysReport,
   GossipSettings,
 } from '../../manager/protocol/gossip-protocol.ts';
+import type { NodeDescription } from '../../manager/protocol/session-protocol.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
+import type { Identity } from '../files/identity.ts';
 import type { GossipKeyFile } from '../files/node-files.ts';
-import type { NodeOptions } from '../node-options.ts';
 import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
 
 /** What {@link NodeGossip} works with. */
@@ -19,13 +20,18 @@ export interface NodeGossipDeps extends ClusterGossipDeps {
 }
 
 /** How it is set up. */
-export type NodeGossipOptions = Pick<
-  NodeOptions,
-  'identity' | 'description' | 'gossipKeyFile' | 'runDir' | 'isAddressMissing'
-> & {
+export interface NodeGossipOptions {
+  readonly identity: Identity;
+  readonly description: NodeDescription;
+  /** File that stores the gossip keys. It already holds the keys from the join response. */
+  readonly gossipKeyFile: GossipKeyFile;
+  /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
+  readonly runDir: string;
+  /** True if no interface has the advertised address. The node then does not gossip. */
+  readonly isAddressMissing: boolean;
   /** By which this node gossips until it is started anew. */
   readonly settings: GossipSettings;
-};
+}
 
 /** How a node gossips: with whom, by which settings, and by which keys. */
 export class NodeGossip {

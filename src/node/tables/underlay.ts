@@ -9,7 +9,7 @@ import { systemSchedule } from '../../io/system.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { innerMtuBytes } from '../../vxlan/overhead.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
-import type { NodeOptions } from '../node-options.ts';
+import type { Identity } from '../files/identity.ts';
 import { Encryption } from './encryption.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
@@ -29,18 +29,20 @@ export interface UnderlayTransportDeps {
 }
 
 /** How they are set up. */
-export type UnderlayTransportOptions = Pick<
-  NodeOptions,
-  | 'identity'
-  | 'encryptionKey'
-  | 'underlayMtuBytes'
-  | 'isAddressMissing'
-  | 'packetThreads'
-  | 'udpSegmentation'
-> & {
+export interface UnderlayTransportOptions {
+  readonly identity: Identity;
+  /** Private key of this node's encrypted channels. */
+  readonly encryptionKey: Uint8Array;
+  /** MTU of the interface that has the advertised address, in bytes. */
+  readonly underlayMtuBytes: number;
+  /** True if no interface has the advertised address. */
+  readonly isAddressMissing: boolean;
+  readonly packetThreads: number;
+  /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
+  readonly udpSegmentation: boolean;
   /** Where the flow table lives. */
   readonly flowFile: string;
-};
+}
 
 /** A node's packets and their ways to other nodes: its data plane, the paths, and what is sealed on them. */
 export class UnderlayTransport {

@@ -17,7 +17,6 @@ import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
 import { readHostResolvConf } from '../names/host-resolver.ts';
-import type { NodeOptions } from '../node-options.ts';
 import { usedContents } from '../session/assignment-changes.ts';
 import type { UnderlayTransport } from '../tables/underlay.ts';
 import { Attachments } from './attachments.ts';
@@ -44,6 +43,15 @@ export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly signal: AbortSignal;
 }
 
+export interface NodeTasksOptions {
+  /** Directory for state that survives a reboot. */
+  readonly stateDir: string;
+  /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
+  readonly runDir: string;
+  /** Prefix of the names of the tasks' network namespaces. */
+  readonly netnsPrefix: string;
+}
+
 /** The tasks of a node: what they run as, what they are told, their ends on networks, and their flows. */
 export class NodeTasks {
   readonly executor: TaskExecutor;
@@ -53,10 +61,7 @@ export class NodeTasks {
   readonly #attachments: Attachments;
   readonly #processes: ProcessRuntime;
 
-  constructor(
-    deps: NodeTasksDeps,
-    { stateDir, runDir, netnsPrefix }: Pick<NodeOptions, 'stateDir' | 'runDir' | 'netnsPrefix'>,
-  ) {
+  constructor(deps: NodeTasksDeps, { stateDir, runDir, netnsPrefix }: NodeTasksOptions) {
     const { clock, log, docker } = deps;
     this.#deps = deps;
     this.#contents = new SecretStore({ log, run: runCommand }, `${runDir}/contents`);
