@@ -1,33 +1,38 @@
+import type {
+  ContentKind,
+  ContentSpec,
+  NetworkCreateRequest,
+  SwarmJoinRequest,
+  SwarmSpec,
+} from '../core/docker-api.ts';
 import type { HttpAddress, HttpRequestOptions } from '../io/http-client.ts';
 import { HttpClient, HttpError } from '../io/http-client.ts';
 import type {
   AgentStatus,
-  Content,
-  ContentSpec,
   Endpoint,
   EndpointDigest,
   FlowPage,
   GossipKeys,
   GossipMember,
+  InitRequest,
   NameAnswer,
   NamesReport,
+  StateRequest,
+  StoreStatus,
+} from './api-types.ts';
+import { refused, usageError } from './cli-error.ts';
+import type {
+  Content,
   Network,
-  NetworkCreateRequest,
   Node,
   NodeSpec,
   Service,
   ServiceSpec,
-  StateRequest,
-  StoreStatus,
   Swarm,
-  SwarmInitRequest,
-  SwarmJoinRequest,
-  SwarmSpec,
   SystemInfo,
   SystemVersion,
   Task,
-} from './api-types.ts';
-import { refused, usageError } from './cli-error.ts';
+} from './docker-types.ts';
 import type { Filters } from './filters.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
@@ -36,9 +41,6 @@ import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 const START_PATIENCE_MS = 60_000;
 /** Timeout of `init` and `join`. The agent's own timeouts end earlier, so that its reason arrives. */
 const ENTRY_TIMEOUT_MS = 240_000;
-
-/** The families of what tasks find in files. */
-export type ContentKind = 'secret' | 'config';
 
 /** What an update of the cluster can replace, as the API has it. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
@@ -193,7 +195,7 @@ export class AgentClient {
   }
 
   /** @returns the id of this node */
-  async initSwarm(request: SwarmInitRequest): Promise<string> {
+  async initSwarm(request: InitRequest): Promise<string> {
     return String(
       await this.#http.json('POST', '/swarm/init', { body: request, timeoutMs: ENTRY_TIMEOUT_MS }),
     );

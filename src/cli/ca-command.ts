@@ -1,7 +1,8 @@
+import type { SwarmSpec } from '../core/docker-api.ts';
 import type { AgentClient } from './agent-client.ts';
-import type { Node, Swarm, SwarmSpec } from './api-types.ts';
 import { refused, usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
+import type { Node, Swarm } from './docker-types.ts';
 import { readPem } from './input-file.ts';
 import type { Terminal } from './terminal.ts';
 import { nonEmpty } from './values.ts';

@@ -1,6 +1,6 @@
 import { Argument, Option } from 'commander';
+import type { NodeAvailability, SwarmJoinRequest } from '../core/docker-api.ts';
 import { formatHostPort } from '../core/ip.ts';
-import type { SwarmJoinRequest } from './api-types.ts';
 import { refused, usageError } from './cli-error.ts';
 import { type ClusterSettings, certExpiry, hostReach, withSettings } from './cluster-settings.ts';
 import type { Cli, WeftCommand } from './command.ts';
@@ -14,7 +14,7 @@ interface JoinOptions {
   readonly token: string;
   readonly advertiseAddr?: string;
   readonly listenAddr?: string;
-  readonly availability?: string;
+  readonly availability?: NodeAvailability;
 }
 
 /** Fills `update`. */

@@ -1,5 +1,5 @@
 import { Option } from 'commander';
-import type { SwarmSpec } from './api-types.ts';
+import type { SwarmSpec } from '../core/docker-api.ts';
 import { duration } from './values.ts';
 
 /** The label of a cluster that says whether hosts reach its networks. */

@@ -1,8 +1,8 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import type { ContainerSpec, TaskSpec } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import { addSwitch, repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
+import type { ContainerSpec, TaskSpec } from './docker-types.ts';
 import { duration, label, nonEmpty, type Pair, type Parse } from './values.ts';
 import { splitWords } from './words.ts';
 

@@ -1,9 +1,9 @@
 import { resolve } from 'node:path';
 import { type Command, InvalidArgumentError } from 'commander';
 import type { Mount, Ulimit } from '../core/container-spec.ts';
-import type { ContainerSpec } from './api-types.ts';
 import { repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
+import type { ContainerSpec } from './docker-types.ts';
 import { mountFlag } from './mount-flag.ts';
 import { ipAddress, label, nonEmpty, type Pair, type Parse, pair } from './values.ts';
 
@@ -17,7 +17,7 @@ interface Lists {
   readonly dnsSearch: string;
   readonly dnsOption: string;
   readonly sysctl: Pair;
-  readonly ulimit: Ulimit;
+  readonly ulimit: Partial<Ulimit>;
 }
 type ListName = keyof Lists;
 
@@ -171,7 +171,7 @@ export function withContainerLists(
     Groups: changed(container.Groups, flags, 'group', isItself),
     Hosts: changedHosts(container.Hosts, flags),
     Sysctls: changedRecord(container.Sysctls, flags, 'sysctl'),
-    Ulimits: changed(container.Ulimits, flags, 'ulimit', ({ Name }) => Name),
+    Ulimits: changed(container.Ulimits, flags, 'ulimit', ({ Name = '' }) => Name),
   });
   const names = definedFields({
     Nameservers: changed(dns.Nameservers, flags, 'dns', isItself),

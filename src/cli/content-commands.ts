@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import { toBase64 } from '../core/base64.ts';
+import type { ContentKind } from '../core/docker-api.ts';
 import { humanDuration } from '../core/durations.ts';
-import type { ContentKind } from './agent-client.ts';
-import type { Content } from './api-types.ts';
 import { refused } from './cli-error.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import type { Content } from './docker-types.ts';
 import { filter, toFilters } from './filters.ts';
 import { readInputFile } from './input-file.ts';
 import {

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Service, Task } from './api-types.ts';
+import type { Service, Task } from './docker-types.ts';
 import { compareNames } from './output.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 

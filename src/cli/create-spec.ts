@@ -1,7 +1,7 @@
-import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import { type ContainerFlags, withContainerFlags, withLogDriver } from './container-flags.ts';
 import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
+import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './docker-types.ts';
 import { type HealthFlags, withHealth } from './health-flags.ts';
 import { type ResourceFlags, withResources } from './resource-flags.ts';
 import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
@@ -29,7 +29,7 @@ export interface CreateFlags
   /** Labels to spread over. */
   readonly placementPref: readonly string[];
   readonly runtime?: 'process' | 'docker';
-  readonly endpointMode?: string;
+  readonly endpointMode?: 'vip' | 'dnsrr';
 }
 
 /** What comes from elsewhere than the flags. */

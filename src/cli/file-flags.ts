@@ -1,7 +1,9 @@
 import { InvalidArgumentError } from 'commander';
-import type { AgentClient, ContentKind } from './agent-client.ts';
-import type { ContainerSpec, FileReference } from './api-types.ts';
+import type { FileTarget } from '../core/container-spec.ts';
+import type { ContentKind } from '../core/docker-api.ts';
+import type { AgentClient } from './agent-client.ts';
 import { refused } from './cli-error.ts';
+import type { ContainerSpec } from './docker-types.ts';
 import { shortId } from './output.ts';
 import { nonEmpty } from './values.ts';
 
@@ -105,7 +107,7 @@ function isNamed(references: readonly string[], id = '', name = ''): boolean {
 interface Reference {
   readonly id: string;
   readonly name: string;
-  readonly File: FileReference;
+  readonly File: FileTarget;
 }
 
 async function referencesTo(

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import type { HealthConfig } from '../core/container-spec.ts';
-import type { ContainerSpec } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import { definedFields } from './defined-fields.ts';
+import type { ContainerSpec } from './docker-types.ts';
 import { duration, integer } from './values.ts';
 
 /** How a task's health is checked, parsed. Durations are in nanoseconds. */

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import type { SwarmInitRequest } from './api-types.ts';
+import type { InitRequest } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import { advertiseAddr, joinCommand, listenAddr } from './cluster-commands.ts';
 import { type ClusterSettings, certExpiry, hostReach, withSettings } from './cluster-settings.ts';
@@ -127,7 +127,7 @@ function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: I
   }
 }
 
-async function initRequest({ terminal }: Cli, options: InitOptions): Promise<SwarmInitRequest> {
+async function initRequest({ terminal }: Cli, options: InitOptions): Promise<InitRequest> {
   const spec = withSettings({}, options);
   const gossip = gossipRequest(options);
   const state = await stateRequest(terminal, options);
@@ -158,7 +158,7 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Swa
 }
 
 /** What was said about gossip; nothing if nothing was. */
-function gossipRequest(options: InitOptions): Pick<SwarmInitRequest, 'Gossip'> {
+function gossipRequest(options: InitOptions): Pick<InitRequest, 'Gossip'> {
   const { gossipEncryption, gossipProfile, gossipCompression, gossipLabel: label } = options;
   const { gossipKeyRotation: rotation } = options;
   const key =

@@ -1,9 +1,10 @@
 import type { Command } from 'commander';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../core/cidr.ts';
+import type { IpamConfig, NetworkCreateRequest } from '../core/docker-api.ts';
 import { parseIp } from '../core/ip.ts';
-import type { IpamConfig, Network, NetworkCreateRequest } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import type { Network } from './docker-types.ts';
 import { filter, toFilters } from './filters.ts';
 import {
   addInspectOptions,

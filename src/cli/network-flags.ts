@@ -1,8 +1,8 @@
 import { InvalidArgumentError } from 'commander';
 import type { AgentClient } from './agent-client.ts';
-import type { TaskSpec } from './api-types.ts';
 import { refused } from './cli-error.ts';
 import { csvFields, keyAndValue } from './csv-fields.ts';
+import type { TaskSpec } from './docker-types.ts';
 import { nonEmpty, type Pair, pair } from './values.ts';
 
 /** A network to attach to: its name or id, and the names by which others find the service there. */

@@ -1,9 +1,10 @@
 import { type Command, Option } from 'commander';
+import type { NodeAvailability } from '../core/docker-api.ts';
 import { HttpError } from '../io/http-client.ts';
 import type { AgentClient } from './agent-client.ts';
-import type { Node, NodeSpec } from './api-types.ts';
 import { refused } from './cli-error.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import type { Node, NodeSpec } from './docker-types.ts';
 import { filter, toFilters } from './filters.ts';
 import {
   addInspectOptions,
@@ -31,7 +32,7 @@ const NODE_COLUMNS: readonly Column[] = [
 ];
 
 interface UpdateOptions {
-  readonly availability?: string;
+  readonly availability?: NodeAvailability;
   readonly labelAdd: readonly Pair[];
   readonly labelRm: readonly string[];
 }

@@ -1,5 +1,6 @@
 import { type AgentClient, isNotFound, isUnavailable } from './agent-client.ts';
-import type { Endpoint, Service } from './api-types.ts';
+import type { Endpoint } from './api-types.ts';
+import type { Service } from './docker-types.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 
 /** Pause between two looks at the endpoints, in milliseconds. */

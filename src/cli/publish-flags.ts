@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from 'commander';
-import type { PortConfig } from './api-types.ts';
+import type { PortConfig } from './docker-types.ts';
 import { PORT_MAX } from './values.ts';
 
 const SHORT_FORM = /^(?:(\d+)(?:-(\d+))?:)?(\d+)(?:-(\d+))?(?:\/(\w+))?$/;

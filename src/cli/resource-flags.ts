@@ -1,9 +1,8 @@
 import { type Command, InvalidArgumentError } from 'commander';
-import type { GenericResourceSpec, ResourceRequirements } from '../core/service-spec.ts';
-import type { TaskSpec } from './api-types.ts';
 import { refused } from './cli-error.ts';
 import { repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
+import type { GenericResourceSpec, ResourceRequirements, TaskSpec } from './docker-types.ts';
 import { bytes, cpus, integer, nonEmpty, type Parse } from './values.ts';
 
 type Limits = Required<NonNullable<ResourceRequirements['Limits']>>;

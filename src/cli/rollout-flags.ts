@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
-import type { RestartPolicy, ServiceSpec, TaskSpec, UpdateConfig } from './api-types.ts';
+import type { RestartPolicy, UpdateConfig } from '../core/service-spec.ts';
 import { definedFields, type Undefinable } from './defined-fields.ts';
+import type { ServiceSpec, TaskSpec } from './docker-types.ts';
 import { duration, integer, ratio } from './values.ts';
 
 /** An update, and the way back from one. */
@@ -10,7 +11,7 @@ type Way = 'update' | 'rollback';
 export type RolloutFlags = {
   readonly [Name in `${Way}${'Parallelism' | 'Delay' | 'Monitor' | 'MaxFailureRatio'}`]?: number;
 } & {
-  readonly [Name in `${Way}${'Order' | 'FailureAction'}`]?: string;
+  readonly [Name in 'Order' | 'FailureAction' as `${Way}${Name}`]?: Required<UpdateConfig>[Name];
 };
 
 /**
@@ -99,7 +100,7 @@ function policyOf(
 
 /** When a task that ended is started again, parsed. Durations are in nanoseconds. */
 export interface RestartFlags {
-  readonly restartCondition?: string;
+  readonly restartCondition?: Required<RestartPolicy>['Condition'];
   readonly restartDelay?: number;
   readonly restartMaxAttempts?: number;
   readonly restartWindow?: number;

@@ -1,5 +1,4 @@
 import { type Command, Option } from 'commander';
-import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './api-types.ts';
 import { refused } from './cli-error.ts';
 import { repeatable } from './command.ts';
 import {
@@ -15,6 +14,7 @@ import {
 } from './container-lists.ts';
 import { type SpecSurroundings, toEnvironment } from './create-spec.ts';
 import { definedFields } from './defined-fields.ts';
+import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './docker-types.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
 import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './publish-flags.ts';
 import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
@@ -51,7 +51,7 @@ export interface ChangeFlags
   readonly placementPrefAdd: readonly string[];
   readonly placementPrefRm: readonly string[];
   readonly replicasMaxPerNode?: number;
-  readonly endpointMode?: string;
+  readonly endpointMode?: 'vip' | 'dnsrr';
   readonly publishAdd: readonly (readonly PortConfig[])[];
   readonly publishRm: readonly PortRemoval[];
   readonly force?: boolean;

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
-import type { Service, ServiceStatus, Task } from './api-types.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import type { Service, ServiceStatus, Task } from './docker-types.ts';
 import { filter, toFilters } from './filters.ts';
 import {
   addInspectOptions,

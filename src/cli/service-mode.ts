@@ -1,5 +1,5 @@
-import type { ServiceSpec } from './api-types.ts';
 import { refused, usageError } from './cli-error.ts';
+import type { ServiceSpec } from './docker-types.ts';
 
 /** The modes of a service, as flags and tables name them. */
 export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;

@@ -1,7 +1,7 @@
 import type { AgentClient } from './agent-client.ts';
-import type { Service } from './api-types.ts';
 import { refused } from './cli-error.ts';
 import { assessConvergence, type Convergence, type SlotProgress } from './convergence.ts';
+import type { Service } from './docker-types.ts';
 import { waitForPorts } from './port-progress.ts';
 import { isJob } from './service-mode.ts';
 import type { Terminal } from './terminal.ts';

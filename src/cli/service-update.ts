@@ -1,5 +1,4 @@
 import type { Command } from 'commander';
-import type { ServiceSpec } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import {
   addImageFlags,
@@ -10,6 +9,7 @@ import {
   repeatable,
   type WaitFlags,
 } from './command.ts';
+import type { ServiceSpec } from './docker-types.ts';
 import { type FileFlag, fileFlag, withFiles } from './file-flags.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from './network-flags.ts';
 import { readRegistryAuth } from './registry-auth.ts';

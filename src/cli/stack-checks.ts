@@ -4,8 +4,8 @@ import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { compareTexts, type Problem, StackError } from '../stack/stack-error.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
 import type { AgentClient } from './agent-client.ts';
-import type { Content, Network, Service } from './api-types.ts';
 import { refused } from './cli-error.ts';
+import type { Content, Network, Service } from './docker-types.ts';
 
 /** What is in the cluster, by name. */
 export interface Found {

@@ -1,10 +1,11 @@
 import { toBase64 } from '../core/base64.ts';
+import type { ContentKind, ContentSpec } from '../core/docker-api.ts';
 import { bindReferences, type DataSpec, type ServiceSpec } from '../stack/api-objects.ts';
 import { IMAGE_LABEL } from '../stack/namespace.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
-import { type AgentClient, type ContentKind, isNameTaken } from './agent-client.ts';
-import type { Content, ContentSpec, Network, Service } from './api-types.ts';
+import { type AgentClient, isNameTaken } from './agent-client.ts';
 import { isExpected, refused } from './cli-error.ts';
+import type { Content, Network, Service } from './docker-types.ts';
 import {
   checkStack,
   type Found,

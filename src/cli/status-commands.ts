@@ -1,8 +1,9 @@
 import { packageVersion } from '../io/package-version.ts';
 import { isUnavailable } from './agent-client.ts';
-import type { AgentStatus, ManagerCondition, SystemVersion } from './api-types.ts';
+import type { AgentStatus, ManagerCondition } from './api-types.ts';
 import { isExpected } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
+import type { SystemVersion } from './docker-types.ts';
 import { formatOption, SHORT_FORMAT } from './format-flag.ts';
 import { printObjects, shortId } from './output.ts';
 import { closedPortsText } from './port-progress.ts';

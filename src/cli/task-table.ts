@@ -1,6 +1,6 @@
 import { humanDuration } from '../core/durations.ts';
 import type { AgentClient } from './agent-client.ts';
-import type { Service, Task } from './api-types.ts';
+import type { Service, Task } from './docker-types.ts';
 import { type Column, capitalise, compareNames, type Row, shortId } from './output.ts';
 import { closedPortsText } from './port-progress.ts';
 import { formatPorts } from './publish-flags.ts';

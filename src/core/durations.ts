@@ -1,3 +1,5 @@
+/** Nanoseconds in a millisecond. The Docker API counts durations in nanoseconds. */
+export const NANOSECONDS_PER_MS = 1_000_000;
 const SECONDS_PER_HOUR = 3_600;
 
 /**

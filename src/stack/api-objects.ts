@@ -1,95 +1,64 @@
 /**
- * What a stack is made of, in the shapes of the Docker Engine API (v1.54). References to networks,
- * secrets and configs go by name; {@link bindReferences} puts ids to them.
+ * Objects of a stack, derived from the Docker Engine API's types. A stack refers to networks, secrets
+ * and configs by name. {@link bindReferences} adds their IDs.
  */
 
-import type { ContainerSpec as ApiContainerSpec } from '../core/container-spec.ts';
-import type {
-  ServiceSpec as ApiServiceSpec,
-  TaskSpec as ApiTaskSpec,
-  NetworkAttachment,
-  ServiceMode,
-} from '../core/service-spec.ts';
+import type * as Container from '../core/container-spec.ts';
+import type { ContentSpec, Ipam, NetworkCreateRequest } from '../core/docker-api.ts';
+import type * as Spec from '../core/service-spec.ts';
 
-export type Labels = Readonly<Record<string, string>>;
+/** `T` with `Fields` required. */
+type WithRequired<T, Fields extends keyof T> = T & Required<Pick<T, Fields>>;
 
-/** `POST /networks/create`. */
-export interface NetworkRequest {
-  readonly Name: string;
-  readonly Driver: string;
-  readonly EnableIPv6: boolean;
-  readonly Internal: boolean;
-  readonly Attachable: boolean;
-  readonly Ingress: boolean;
-  readonly IPAM: {
-    readonly Driver: string;
-    readonly Config: readonly {
-      readonly Subnet?: string;
-      readonly IPRange?: string;
-      readonly Gateway?: string;
-      readonly AuxiliaryAddresses?: Labels;
-    }[];
-  };
-  readonly Options: Labels;
-  readonly Labels: Labels;
+/** `T` with `Fields` optional. */
+type WithOptional<T, Fields extends keyof T> = Omit<T, Fields> & Partial<Pick<T, Fields>>;
+
+/** Network that a stack creates. */
+export interface NetworkRequest
+  extends WithRequired<
+    NetworkCreateRequest,
+    'Driver' | 'EnableIPv6' | 'Internal' | 'Attachable' | 'Ingress' | 'Options' | 'Labels'
+  > {
+  readonly IPAM: Required<Ipam>;
 }
 
-/** A secret or a config, to be created. */
-export interface DataSpec {
-  readonly Name: string;
-  readonly Labels: Labels;
+/** Secret or config that a stack creates. */
+export interface DataSpec extends Omit<ContentSpec, 'Data'> {
   readonly Data: Uint8Array;
 }
 
-export interface Port {
-  readonly Name?: string;
-  readonly Protocol: 'tcp' | 'udp';
-  readonly TargetPort: number;
-  /** Absent where the cluster is to choose one. */
-  readonly PublishedPort?: number;
-  readonly PublishMode: 'ingress' | 'host';
-}
+/** Published port. Without `PublishedPort`, the manager chooses the port. */
+export type Port = WithOptional<Spec.PortConfig, 'PublishedPort'>;
 
-export interface FileTarget {
-  readonly Name: string;
-  readonly UID: string;
-  readonly GID: string;
-  readonly Mode: number;
-}
+export type FileTarget = Required<Container.FileTarget>;
 
-export interface SecretReference {
-  readonly SecretID?: string;
-  readonly SecretName: string;
+export interface SecretReference extends WithOptional<Container.SecretReference, 'SecretID'> {
   readonly File: FileTarget;
 }
 
-export interface ConfigReference {
-  readonly ConfigID?: string;
-  readonly ConfigName: string;
+export interface ConfigReference extends WithOptional<Container.ConfigReference, 'ConfigID'> {
   readonly File: FileTarget;
 }
 
-/** What a container is; references to its files go by name. */
-export interface ContainerSpec extends Omit<ApiContainerSpec, 'Secrets' | 'Configs' | 'Isolation'> {
-  /** As the file has it: the manager knows which there are. */
-  readonly Isolation?: string;
+/** Container spec that refers to secrets and configs by name. */
+export interface ContainerSpec extends Omit<Container.ContainerSpec, 'Secrets' | 'Configs'> {
   readonly Secrets?: readonly SecretReference[];
   readonly Configs?: readonly ConfigReference[];
 }
 
-/** A task; its networks go by name. */
-export interface TaskSpec extends Omit<ApiTaskSpec, 'ContainerSpec' | 'Networks'> {
+/** Task spec that refers to networks by name. */
+export interface TaskSpec extends WithRequired<Omit<Spec.TaskSpec, 'ContainerSpec'>, 'Networks'> {
   readonly ContainerSpec: ContainerSpec;
-  readonly Networks: readonly NetworkAttachment[];
 }
 
-/** A service of a stack. */
-export interface ServiceSpec extends Omit<ApiServiceSpec, 'TaskTemplate' | 'EndpointSpec'> {
-  readonly Name: string;
-  readonly Labels: Labels;
+/** Service of a stack. */
+export interface ServiceSpec
+  extends WithRequired<
+    Omit<Spec.ServiceSpec, 'TaskTemplate' | 'EndpointSpec'>,
+    'Name' | 'Labels' | 'Mode'
+  > {
   readonly TaskTemplate: TaskSpec;
-  readonly Mode: ServiceMode;
-  readonly EndpointSpec: { readonly Mode?: string; readonly Ports: readonly Port[] };
+  readonly EndpointSpec: Omit<Spec.EndpointSpec, 'Ports'> & { readonly Ports: readonly Port[] };
 }
 
 /** Ids by name. */

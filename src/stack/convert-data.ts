@@ -1,3 +1,4 @@
+import type { ContentKind } from '../core/docker-api.ts';
 import type { ConfigReference, DataSpec, FileTarget, SecretReference } from './api-objects.ts';
 import { fileMode } from './convert-mounts.ts';
 import type { Lookup } from './interpolation.ts';
@@ -6,10 +7,11 @@ import type { Section } from './section.ts';
 import type { SourceFiles } from './source-files.ts';
 import type { Place, TreePath } from './tree.ts';
 
-export type DataKind = 'secret' | 'config';
-
 /** Bytes that are one too many (swarmkit `api/validation/secrets.go`, `manager/controlapi/config.go`). */
-const BYTES_LIMIT: Readonly<Record<DataKind, number>> = { secret: 500 * 1024, config: 1000 * 1024 };
+const BYTES_LIMIT: Readonly<Record<ContentKind, number>> = {
+  secret: 500 * 1024,
+  config: 1000 * 1024,
+};
 const FILE_MODE_DEFAULT = 0o444;
 
 /** Something that a stack uses and does not create: where the file says so. */
@@ -40,7 +42,7 @@ export interface DataSources {
  * @throws {StackError} if a file cannot be read
  */
 export async function readDefinitions(
-  kind: DataKind,
+  kind: ContentKind,
   sections: readonly (readonly [string, Section])[],
   sources: DataSources,
 ): Promise<Definitions> {
@@ -79,7 +81,7 @@ function refuseContent(section: Section): void {
 
 /** @returns undefined if there is none, which has been reported */
 async function contentOf(
-  kind: DataKind,
+  kind: ContentKind,
   section: Section,
   sources: DataSources,
 ): Promise<Uint8Array | undefined> {

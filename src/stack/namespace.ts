@@ -1,4 +1,4 @@
-import type { Labels } from './api-objects.ts';
+import type { Labels } from '../core/docker-api.ts';
 
 /** Whose an object is: the name of its stack (docker/cli `compose/convert`). */
 export const NAMESPACE_LABEL = 'com.docker.stack.namespace';

@@ -1,11 +1,13 @@
 import { test } from 'tap';
-import type { Service, Task } from '../../src/cli/api-types.ts';
+import type { Service, Task } from '../../src/cli/docker-types.ts';
 import {
   changePorts,
   formatPorts,
   publishedPorts,
   removedPorts,
 } from '../../src/cli/publish-flags.ts';
+import type { TaskState } from '../../src/core/docker-api.ts';
+import type { PortConfig } from '../../src/core/service-spec.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';
@@ -186,7 +188,12 @@ test('`service update` changes parts of policies and lists', async (t) => {
 });
 
 test('published ports: what is added replaces the same published port, what is removed its target', (t) => {
-  const port = (PublishedPort: number, TargetPort: number, Protocol = 'tcp', mode = 'ingress') => ({
+  const port = (
+    PublishedPort: number,
+    TargetPort: number,
+    Protocol: PortConfig['Protocol'] = 'tcp',
+    mode: PortConfig['PublishMode'] = 'ingress',
+  ): PortConfig => ({
     Protocol,
     TargetPort,
     PublishedPort,
@@ -314,7 +321,7 @@ test('a job has converged when its tasks of this run have completed', async (t) 
     Spec: { Name: 'job', TaskTemplate: {}, Mode: { ReplicatedJob: { TotalCompletions: 2 } } },
     JobStatus: { JobIteration: { Index: 5 } },
   };
-  const task = (slot: number, state: string, run: number): Task => ({
+  const task = (slot: number, state: TaskState, run: number): Task => ({
     ID: `task-${slot}-${run}`,
     ServiceID: ID,
     Slot: slot,

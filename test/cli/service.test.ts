@@ -1,5 +1,6 @@
 import { test } from 'tap';
-import type { Service, Task } from '../../src/cli/api-types.ts';
+import type { Service, Task } from '../../src/cli/docker-types.ts';
+import type { TaskState } from '../../src/core/docker-api.ts';
 import { lines, Refusal, startFakeAgent, weft } from './fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';
@@ -24,8 +25,8 @@ function service(replicas: number, version = 1): Service {
 interface TaskSketch {
   readonly slot?: number;
   readonly node?: string;
-  readonly state: string;
-  readonly desired?: string;
+  readonly state: TaskState;
+  readonly desired?: TaskState;
   readonly err?: string;
   readonly version?: number;
   /** Larger is later. */
@@ -249,7 +250,7 @@ test('progress is redrawn on a terminal, and hidden with --quiet', async (t) => 
 });
 
 test('`service create` waits until published ports answer on all nodes', async (t) => {
-  const published = {
+  const published: Service = {
     ...service(1),
     Endpoint: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080 }] },
   };
@@ -317,7 +318,7 @@ for (const [what, polls, outcome] of [
   [
     'a failed task that is replaced in time',
     [
-      ...Array.from({ length: 7 }, () => [{ slot: 1, state: 'failed', err: 'exit 7' }]),
+      ...Array.from({ length: 7 }, () => [{ slot: 1, state: 'failed', err: 'exit 7' }] as const),
       [
         { slot: 1, state: 'failed', desired: 'shutdown', err: 'exit 7' },
         { slot: 1, state: 'running', at: 1 },
@@ -350,13 +351,13 @@ for (const [what, polls, outcome] of [
 }
 
 test('a service whose tasks end at each start ends the wait after five minutes', async (t) => {
-  const attempt = (at: number, state: string, err?: string): readonly TaskSketch[] => [
+  const attempt = (at: number, state: TaskState, err?: string): readonly TaskSketch[] => [
     { slot: 1, state, desired: 'shutdown', at, ...(err === undefined ? {} : { err }) },
     { slot: 1, state: 'ready', desired: 'ready', at: at + 1 },
   ];
   const running = (at: number): readonly TaskSketch[] => [{ slot: 1, state: 'running', at }];
   // A look each 250 ms: a task fails every 5 s, and only the last one is remembered.
-  const looks = (state: string, err?: string) =>
+  const looks = (state: TaskState, err?: string) =>
     Array.from({ length: 1_400 }, (_, look) => {
       const at = Math.floor(look / 20);
       return look % 20 < 2 ? running(at) : attempt(at, state, err);

@@ -1,9 +1,9 @@
 import type { Hono } from 'hono';
-import type { DockerObject } from '../http/docker-json.ts';
+import type { Content, ContentKind } from '../../core/docker-api.ts';
 import { type Filters, parseFilters, passesAny, passesLabels } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
-import { CONTENT_TABLES, type ContentKind, contentRequestSchema } from '../spec/content-spec.ts';
+import { CONTENT_TABLES, contentRequestSchema } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findContent } from '../state/lookup.ts';
@@ -77,11 +77,7 @@ function selectContents(contents: Iterable<ContentRecord>, filters: Filters): Co
 }
 
 /** Docker's `Secret`, or `Config`. */
-function contentObject(
-  state: ClusterState,
-  kind: ContentKind,
-  content: ContentRecord,
-): DockerObject {
+function contentObject(state: ClusterState, kind: ContentKind, content: ContentRecord): Content {
   const { Name, Labels, Data } = content.spec;
   return {
     ...objectHeader(state, CONTENT_TABLES[kind], content),

@@ -1,10 +1,27 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../../core/address.ts';
+import type {
+  DriverOptions,
+  EnginePlugin,
+  IpamConfig,
+  ManagerStatus,
+  Network,
+  NetworkContainer,
+  NetworkPeer,
+  NetworkService,
+  NetworkStatus,
+  NetworkSummary,
+  NetworkTask,
+  Node,
+  NodeResources,
+  ObjectHeader,
+  TlsInfo,
+} from '../../core/docker-api.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION } from '../../core/network-options.ts';
-import { type DockerObject, timestamp } from '../http/docker-json.ts';
+import { timestamp } from '../http/docker-json.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import type { NodeDescription } from '../protocol/session-protocol.ts';
-import { type IpamConfig, ipamConfigsOf } from '../spec/network-spec.ts';
+import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
 import { recordKey, type TableName } from '../state/record-keys.ts';
@@ -21,7 +38,7 @@ export function objectHeader(
   state: ClusterState,
   table: TableName,
   record: { readonly id: string; readonly createdAtMs: number; readonly updatedAtMs: number },
-): DockerObject {
+): ObjectHeader {
   return {
     ID: record.id,
     Version: { Index: state.revisionOf(recordKey(table, record.id)) },
@@ -35,7 +52,7 @@ export function nodeObject(
   state: ClusterState,
   node: NodeRecord,
   leaderId: string | undefined,
-): DockerObject {
+): Node {
   const { description } = node;
   return {
     ...objectHeader(state, 'nodes', node),
@@ -73,7 +90,7 @@ export function nodeObject(
   };
 }
 
-function managerStatusObject(node: NodeRecord, leaderId: string | undefined): DockerObject {
+function managerStatusObject(node: NodeRecord, leaderId: string | undefined): ManagerStatus {
   const status = managerStatusOf(node, leaderId);
   return {
     ...(status === 'leading' && { Leader: true }),
@@ -83,7 +100,7 @@ function managerStatusObject(node: NodeRecord, leaderId: string | undefined): Do
   };
 }
 
-function tlsInfo({ tls }: NodeDescription): DockerObject {
+function tlsInfo({ tls }: NodeDescription): Partial<TlsInfo> {
   if (tls === undefined) return {};
   const { trustRoot, issuerSubject, issuerPublicKey } = tls;
   return {
@@ -94,7 +111,7 @@ function tlsInfo({ tls }: NodeDescription): DockerObject {
 }
 
 /** A node without an engine has what weft itself does. */
-function enginePlugins({ engine }: NodeDescription): readonly DockerObject[] {
+function enginePlugins({ engine }: NodeDescription): readonly EnginePlugin[] {
   if (engine !== undefined)
     return engine.plugins.map(({ type, name }) => ({ Type: type, Name: name }));
   return [
@@ -103,7 +120,9 @@ function enginePlugins({ engine }: NodeDescription): readonly DockerObject[] {
   ];
 }
 
-function genericResources({ genericResources: all = [] }: NodeDescription): DockerObject {
+function genericResources({
+  genericResources: all = [],
+}: NodeDescription): Pick<NodeResources, 'GenericResources'> {
   if (all.length === 0) return {};
   const GenericResources = all.map((resource) =>
     'count' in resource
@@ -122,7 +141,7 @@ function messageOf(node: NodeRecord): string {
   return [node.message, ...conflicts].filter((text) => text !== '').join('; ');
 }
 
-function ipamOf(network: NetworkRecord): DockerObject {
+function ipamOf(network: NetworkRecord): NetworkSummary['IPAM'] {
   const { subnet, gateway, subnet6, gateway6, spec } = network;
   const { ipv4, ipv6 } = ipamConfigsOf(spec);
   const Config = [ipamConfig(subnet, gateway, ipv4)];
@@ -134,17 +153,17 @@ function ipamConfig(
   Subnet: string,
   Gateway: string | undefined,
   asked: IpamConfig = {},
-): DockerObject {
+): IpamConfig {
   return {
     Subnet,
     ...(asked.IPRange ? { IPRange: asked.IPRange } : {}),
-    Gateway,
+    ...(Gateway === undefined ? {} : { Gateway }),
     ...(asked.AuxiliaryAddresses ? { AuxiliaryAddresses: asked.AuxiliaryAddresses } : {}),
   };
 }
 
 /** Docker's `NetworkSummary`. */
-export function networkSummary(network: NetworkRecord): DockerObject {
+export function networkSummary(network: NetworkRecord): NetworkSummary {
   return {
     Name: network.name,
     Id: network.id,
@@ -174,9 +193,9 @@ export function networkObject(
   state: ClusterState,
   network: NetworkRecord,
   verbose: boolean,
-): DockerObject {
-  const Containers: Record<string, DockerObject> = {};
-  const peers = new Map<string, DockerObject>();
+): Network {
+  const Containers: Record<string, NetworkContainer> = {};
+  const peers = new Map<string, NetworkPeer>();
   for (const { id, name, nodeId, addresses } of endsOn(state, network)) {
     const [IPv4Address, IPv6Address = ''] = withPrefixes(network, addresses);
     const node = state.find('nodes', nodeId);
@@ -202,16 +221,15 @@ export function networkObject(
 export function withPrefixes(
   network: NetworkRecord | undefined,
   { address, address6 }: NetworkAddress,
-): string[] {
+): [string, ...string[]] {
   const withPrefix = (text: string, subnet: string | undefined): string =>
     subnet === undefined ? text : text + subnet.slice(subnet.indexOf('/'));
-  const addresses = [withPrefix(address, network?.subnet)];
-  if (address6 !== undefined) addresses.push(withPrefix(address6, network?.subnet6));
-  return addresses;
+  const ipv4 = withPrefix(address, network?.subnet);
+  return address6 === undefined ? [ipv4] : [ipv4, withPrefix(address6, network?.subnet6)];
 }
 
 /** The options that an overlay has in the end: those it was made with, and its VNI. */
-export function driverOptions({ spec, vni }: NetworkRecord): Readonly<Record<string, string>> {
+export function driverOptions({ spec, vni }: NetworkRecord): DriverOptions {
   const encrypted = spec.Options?.[ENCRYPTED_OPTION];
   const hostReach = spec.Options?.[HOST_REACH_OPTION];
   return {
@@ -245,8 +263,11 @@ export function* endsOn(view: StateView, network: NetworkRecord): Iterable<Netwo
 }
 
 /** Docker's `Services` of a network that is inspected verbosely: by name, with their tasks. */
-export function networkServices(view: StateView, network: NetworkRecord): DockerObject {
-  const services: Record<string, DockerObject> = {};
+export function networkServices(
+  view: StateView,
+  network: NetworkRecord,
+): Record<string, NetworkService> {
+  const services: Record<string, NetworkService> = {};
   for (const service of view.all('services')) {
     const isOn = service.networkIds.includes(network.id);
     const vip = service.vips.find(({ networkId }) => networkId === network.id);
@@ -268,7 +289,7 @@ function* tasksOn(
   view: StateView,
   network: NetworkRecord,
   service: ServiceRecord,
-): Iterable<DockerObject> {
+): Iterable<NetworkTask> {
   for (const task of view.tasksOfService(service.id)) {
     const address = addressOn(network, task);
     const host = view.find('nodes', task.nodeId ?? '')?.advertiseAddress;
@@ -288,7 +309,7 @@ function addressOn(network: NetworkRecord, task: TaskRecord): string | undefined
 }
 
 /** Docker's `NetworkStatus`: how many addresses there are left. */
-export function networkStatus(view: StateView, network: NetworkRecord): DockerObject {
+export function networkStatus(view: StateView, network: NetworkRecord): NetworkStatus {
   const usage = poolUsage(view, network.id);
   if (usage === undefined) return { IPAM: { Subnets: {} } };
   const IPsInUse = usage.used;

@@ -1,4 +1,4 @@
-import type { DockerObject } from '../http/docker-json.ts';
+import type { ObjectHeader } from '../../core/docker-api.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
 /** A record's object as JSON, and the change of the networks that it is of. */
@@ -15,11 +15,11 @@ interface ObjectText {
  */
 export class JsonCache<R extends object> {
   readonly #state: ClusterState;
-  readonly #objectOf: (state: ClusterState, record: R) => DockerObject;
+  readonly #objectOf: (state: ClusterState, record: R) => ObjectHeader;
   readonly #texts = new WeakMap<R, ObjectText>();
 
   /** @param objectOf - Makes the object of a record of the state. */
-  constructor(state: ClusterState, objectOf: (state: ClusterState, record: R) => DockerObject) {
+  constructor(state: ClusterState, objectOf: (state: ClusterState, record: R) => ObjectHeader) {
     this.#state = state;
     this.#objectOf = objectOf;
   }

@@ -1,4 +1,5 @@
 import type { Hono } from 'hono';
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { parseDurationNs } from '../../core/units.ts';
 import { parseTime } from '../events/event-query.ts';
 import {
@@ -94,7 +95,6 @@ function selectNetworks(state: ClusterState, query: string | undefined): Network
 }
 
 const PRUNE_FILTERS = ['label', 'label!', 'until'];
-const NANOSECONDS_PER_MS = 1_000_000;
 
 /**
  * Reads the `filters` of a request to prune (moby `daemon/prune.go`).

@@ -1,3 +1,9 @@
+import type {
+  Service,
+  ServiceEndpoint,
+  ServiceStatus,
+  UpdateStatus,
+} from '../../core/docker-api.ts';
 import {
   isGlobal,
   isJob,
@@ -5,7 +11,7 @@ import {
   type ServiceSpec,
   type UpdateConfig,
 } from '../../core/service-spec.ts';
-import { type DockerObject, timestamp } from '../http/docker-json.ts';
+import { timestamp } from '../http/docker-json.ts';
 import type { DiscoveredCount } from '../objects/discovered-counts.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
@@ -25,7 +31,7 @@ export function serviceObject(
   state: ClusterState,
   service: ServiceRecord,
   { withStatus, withDefaults = false }: ServiceView = {},
-): DockerObject {
+): Service {
   const { spec, previous, update, job } = service;
   return {
     ...objectHeader(state, 'services', service),
@@ -48,7 +54,7 @@ export function serviceObject(
 }
 
 /** Empty if there is nothing that a service could be reached by (swarmkit `allocator/network.go`). */
-function endpoint(state: ClusterState, { spec, ports, vips }: ServiceRecord): DockerObject {
+function endpoint(state: ClusterState, { spec, ports, vips }: ServiceRecord): ServiceEndpoint {
   if (ports.length + vips.length === 0) return { Spec: {} };
   const Mode = spec.EndpointSpec?.Mode === 'dnsrr' ? 'dnsrr' : 'vip';
   return {
@@ -67,7 +73,7 @@ function withLabels(spec: ServiceSpec): ServiceSpec {
   return { ...spec, Labels: spec.Labels ?? {} };
 }
 
-function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateRecord): DockerObject {
+function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateRecord): UpdateStatus {
   return {
     State: state,
     StartedAt: timestamp(startedAtMs),
@@ -85,7 +91,7 @@ function serviceStatus(
   state: ClusterState,
   service: ServiceRecord,
   labelled: DiscoveredCount = { all: 0, serving: 0 },
-): DockerObject {
+): ServiceStatus {
   const { spec, job } = service;
   const tasks = [...state.tasksOfService(service.id)].filter(
     (task) => task.jobIteration === job?.iteration,

@@ -1,4 +1,5 @@
 import type { Hono } from 'hono';
+import type { Swarm } from '../../core/docker-api.ts';
 import { parseBody } from '../http/request-body.ts';
 import { authorityOf } from '../objects/cluster-ca.ts';
 import { wantedAuthority } from '../objects/root-rotation.ts';
@@ -17,7 +18,8 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
 
   app.get('/swarm', (c) => {
     const { worker, manager } = context.joinTokens();
-    return c.json({ ...clusterObject(state), JoinTokens: { Worker: worker, Manager: manager } });
+    const JoinTokens = { Worker: worker, Manager: manager };
+    return c.json({ ...clusterObject(state), JoinTokens } satisfies Swarm);
   });
 
   app.post('/swarm/update', async (c) => {

@@ -1,6 +1,14 @@
-import { type DockerObject, timestamp } from '../http/docker-json.ts';
+import type {
+  ClusterInfo,
+  SwarmInfo,
+  SwarmSpec,
+  SystemInfo,
+  SystemVersion,
+} from '../../core/docker-api.ts';
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { timestamp } from '../http/docker-json.ts';
 import { authorityOf, issuerOf } from '../objects/cluster-ca.ts';
-import { CLUSTER_NAME, NANOSECONDS_PER_MS, RAFT } from '../spec/cluster-spec.ts';
+import { CLUSTER_NAME, RAFT } from '../spec/cluster-spec.ts';
 import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
@@ -36,8 +44,7 @@ export interface InfoState {
   readonly id: string;
   /** Tasks on this host, in all and by what became of them. */
   readonly tasks: { readonly all: number; readonly running: number; readonly ended: number };
-  /** Docker's `SwarmInfo`. */
-  readonly swarm: DockerObject;
+  readonly swarm: SwarmInfo;
   /** Clients that follow events. */
   readonly eventListeners: number;
   /** Milliseconds since the Unix epoch. */
@@ -45,7 +52,7 @@ export interface InfoState {
 }
 
 /** Docker's `SystemVersion` of a host without an engine. */
-export function versionObject(host: HostFacts, versions: ServedVersions): DockerObject {
+export function versionObject(host: HostFacts, versions: ServedVersions): SystemVersion {
   const { architecture, os } = enginePlatform(host);
   const { weft: Version, api: ApiVersion, apiMin: MinAPIVersion } = versions;
   const details = {
@@ -70,7 +77,7 @@ export function versionObject(host: HostFacts, versions: ServedVersions): Docker
  * Docker's `SystemInfo` of a host without an engine: containers are tasks, and what is about images,
  * registries and storage says that there are none.
  */
-export function infoObject(host: HostFacts, state: InfoState): DockerObject {
+export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
   const { tasks } = state;
   return {
     ID: state.id,
@@ -141,7 +148,7 @@ const LIMITS = {
 } as const;
 
 /** Docker's `SwarmInfo` of a host that is in no cluster. */
-export const INACTIVE_SWARM: DockerObject = {
+export const INACTIVE_SWARM: SwarmInfo = {
   NodeID: '',
   NodeAddr: '',
   LocalNodeState: 'inactive',
@@ -157,7 +164,7 @@ function enginePlatform({ platform }: HostFacts): HostFacts['platform'] {
 }
 
 /** Docker's `ClusterInfo`. */
-export function clusterObject(state: ClusterState): DockerObject {
+export function clusterObject(state: ClusterState): ClusterInfo {
   const cluster = clusterOf(state);
   const authority = authorityOf(state);
   const { subject, publicKey } = issuerOf(authority);
@@ -180,7 +187,7 @@ export function clusterObject(state: ClusterState): DockerObject {
 }
 
 /** Docker's `SwarmSpec`, such that it can be given back as it is. */
-export function clusterSpecObject(cluster: ClusterRecord): Readonly<Record<string, unknown>> {
+function clusterSpecObject(cluster: ClusterRecord): SwarmSpec {
   return {
     Name: CLUSTER_NAME,
     Labels: cluster.labels ?? {},

@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import type { DockerObject } from '../http/docker-json.ts';
+import type { SwarmInfo, SystemInfo, SystemVersion } from '../../core/docker-api.ts';
 import { managerAddress, managersOf } from '../objects/managers.ts';
 import { nodeWarnings } from '../objects/node-warnings.ts';
 import { isFinished } from '../state/task-states.ts';
@@ -15,12 +15,12 @@ export function systemRoutes(app: Hono, context: ApiContext): void {
   app.get('/info', (c) => c.json(infoOf(context)));
 }
 
-function versionOf({ local }: ApiContext): DockerObject {
+function versionOf({ local }: ApiContext): SystemVersion {
   const versions = { weft: local.version, api: API_VERSION, apiMin: API_VERSION_MIN };
   return versionObject(local.host, versions);
 }
 
-function infoOf(context: ApiContext): DockerObject {
+function infoOf(context: ApiContext): SystemInfo {
   const { state, local, clock } = context;
   const tasks = [...state.tasksOfNode(local.nodeId() ?? '')];
   return infoObject(local.host, {
@@ -38,7 +38,7 @@ function infoOf(context: ApiContext): DockerObject {
 }
 
 /** Docker's `SwarmInfo`. */
-function swarmInfo({ state, local }: ApiContext): DockerObject {
+function swarmInfo({ state, local }: ApiContext): SwarmInfo {
   const nodes = [...state.all('nodes')];
   const managers = managersOf(state);
   const node = state.find('nodes', local.nodeId() ?? '');

@@ -1,5 +1,7 @@
 import type { Hono } from 'hono';
-import { type DockerObject, timestamp } from '../http/docker-json.ts';
+import type { Task, TaskNetwork, TaskStatus } from '../../core/docker-api.ts';
+import type { PortConfig } from '../../core/service-spec.ts';
+import { timestamp } from '../http/docker-json.ts';
 import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
 import { isOutdated } from '../orchestration/slots.ts';
 import { type PortAssignment, TASK_STATES } from '../protocol/session-protocol.ts';
@@ -77,7 +79,7 @@ function upToDate(state: ClusterState): (task: TaskRecord) => boolean {
 }
 
 /** Docker's `Task`. */
-export function taskObject(state: ClusterState, task: TaskRecord): DockerObject {
+export function taskObject(state: ClusterState, task: TaskRecord): Task {
   const { genericResources: resources, jobIteration } = task;
   return {
     ...objectHeader(state, 'tasks', task),
@@ -101,7 +103,7 @@ export function taskObject(state: ClusterState, task: TaskRecord): DockerObject 
   };
 }
 
-function taskStatus(task: TaskRecord): DockerObject {
+function taskStatus(task: TaskRecord): TaskStatus {
   const { state, message, err, timestampMs, pid, exitCode, containerId, ports = [] } = task.status;
   return {
     Timestamp: timestamp(timestampMs),
@@ -117,7 +119,7 @@ function taskStatus(task: TaskRecord): DockerObject {
   };
 }
 
-function hostPortConfig({ protocol, targetPort, publishedPort }: PortAssignment): DockerObject {
+function hostPortConfig({ protocol, targetPort, publishedPort }: PortAssignment): PortConfig {
   return {
     Protocol: protocol,
     TargetPort: targetPort,
@@ -126,7 +128,7 @@ function hostPortConfig({ protocol, targetPort, publishedPort }: PortAssignment)
   };
 }
 
-function attachedNetwork(state: ClusterState, networkId: string): DockerObject {
+function attachedNetwork(state: ClusterState, networkId: string): TaskNetwork {
   const network = state.find('networks', networkId);
   if (network === undefined) return { ID: networkId };
   const { subnet, gateway, subnet6, gateway6 } = network;

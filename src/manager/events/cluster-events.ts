@@ -1,3 +1,4 @@
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';
 import type { ContentRecord, NetworkRecord, NodeRecord, ServiceRecord } from '../state/records.ts';
@@ -22,8 +23,6 @@ export interface ClusterEvent {
 
 /** A value before and after, by the name that it has in events. */
 type Change = readonly [name: string, before: string | undefined, after: string | undefined];
-
-const NANOSECONDS_PER_MS = 1_000_000;
 
 /**
  * What a transaction means to people (moby `daemon/events.go`). What changes of a record without

@@ -1,3 +1,4 @@
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { type Filters, parseFilters, passes, passesLabels } from '../http/query-filters.ts';
 import { malformed } from '../spec/manager-error.ts';
 import type { ClusterEvent, EventKind } from './cluster-events.ts';
@@ -25,7 +26,6 @@ const OBJECT_FILTERS: readonly (EventKind | 'daemon' | 'container' | 'plugin' | 
 const FILTERS = [...OBJECT_FILTERS, 'event', 'image', 'label', 'scope', 'type'];
 
 const NANOSECONDS_PER_SECOND = 1_000_000_000;
-const NANOSECONDS_PER_MS = 1_000_000;
 /** Seconds, and a fraction of up to nine digits. */
 const UNIX_TIME = /^(\d{1,11})(?:\.(\d{1,9}))?$/;
 /** RFC 3339 section 5.6. */

@@ -1,11 +1,11 @@
 import type { Clock } from '../../core/capabilities.ts';
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import type { ClusterEvent } from './cluster-events.ts';
 import { type EventQuery, isAskedFor } from './event-query.ts';
 
 /** Events that wait for a slow reader (moby `daemon/events/events.go`); its stream breaks then. */
 const WAITING_EVENTS_MAX = 1_024;
-const NANOSECONDS_PER_MS = 1_000_000;
 
 /** What an {@link EventStream} works with. */
 export interface EventStreamDeps {

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import type { SwarmSpec } from '../../core/docker-api.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
   countSchema,
@@ -15,7 +16,6 @@ export const TASK_HISTORY_LIMIT = 5;
 /** Shorter ones would make a busy host look dead; longer ones a dead one alive for days. */
 const HEARTBEAT_MS_MIN = 1_000;
 const HEARTBEAT_MS_MAX = 60 * 60 * 1_000;
-export const NANOSECONDS_PER_MS = 1_000_000;
 /** The only name that swarmkit allows (`manager/state/store/clusters.go`). */
 export const CLUSTER_NAME = 'default';
 
@@ -48,22 +48,8 @@ export interface ClusterSpec {
   readonly autolock: boolean;
 }
 
-/** A request to set it (Docker `SwarmSpec`); what it leaves out, or 0, stands for the default. */
-export interface ClusterSpecRequest {
-  readonly Name?: string;
-  readonly Labels?: Readonly<Record<string, string>>;
-  readonly Orchestration?: { readonly TaskHistoryRetentionLimit?: number };
-  readonly Raft?: Readonly<Partial<Record<keyof typeof RAFT, number>>>;
-  readonly Dispatcher?: { readonly HeartbeatPeriod?: number };
-  readonly CAConfig?: {
-    readonly NodeCertExpiry?: number;
-    readonly ExternalCAs?: readonly unknown[];
-    readonly SigningCACert?: string;
-    readonly SigningCAKey?: string;
-    readonly ForceRotate?: number;
-  };
-  readonly EncryptionConfig?: { readonly AutoLockManagers?: boolean };
-}
+/** Fields of `SwarmSpec` that a request can set. An absent field or 0 selects the default. */
+export type ClusterSpecRequest = Omit<SwarmSpec, 'TaskDefaults'>;
 
 const count = countSchema.exactOptional();
 const text = z.string('expected a string').exactOptional();

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { refusedAs } from './engine-messages.ts';
 
 /** User metadata. */
@@ -72,8 +73,6 @@ export const nanosecondsSchema: z.ZodNumber = z
   .number('expected a duration in nanoseconds')
   .int('expected a whole number of nanoseconds')
   .min(0, 'expected a duration of 0 or more nanoseconds');
-
-const NANOSECONDS_PER_MS = 1_000_000;
 
 /** Milliseconds of a Go duration, rounded up so that a short wait does not become none. */
 export function millisecondsOf(nanoseconds: number): number {

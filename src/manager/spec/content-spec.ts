@@ -1,10 +1,10 @@
 import { z } from 'zod';
 import { base64Bytes } from '../../core/base64.ts';
+import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { labelsSchema } from './common-spec.ts';
 import { invalid } from './manager-error.ts';
 
-/** What a service's tasks find in files: nobody else sees a secret, everybody a config. */
-export type ContentKind = 'secret' | 'config';
+export type { ContentKind, ContentSpec };
 
 /** Where the contents of each kind are kept. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;
@@ -17,18 +17,8 @@ const SIZE_BYTES: Readonly<Record<ContentKind, number>> = {
 const NAME_LENGTH_MAX = 64;
 const NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?$/;
 
-/** A secret or config as it is kept (Docker `SecretSpec`, `ConfigSpec`). */
-export interface ContentSpec {
-  readonly Name: string;
-  readonly Labels: Readonly<Record<string, string>>;
-  /** In base64 with padding. */
-  readonly Data: string;
-}
-
 /** A request to make or change one, of which only the shape is known to be right. */
-export interface ContentRequest {
-  readonly Name?: string;
-  readonly Labels?: Readonly<Record<string, string>>;
+export interface ContentRequest extends Partial<Omit<ContentSpec, 'Data'>> {
   readonly Data?: unknown;
 }
 

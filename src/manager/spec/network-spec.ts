@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import type { Ipam, IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
@@ -13,36 +14,20 @@ import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-sp
 import { refusedAs } from './engine-messages.ts';
 
 /** The body of `POST /networks/create` (Docker `NetworkCreateRequest`), as far as it is honoured. */
-export interface NetworkCreate {
-  readonly Name: string;
+export interface NetworkCreate extends NetworkCreateRequest {
   readonly Driver?: 'overlay' | 'weft' | '';
   readonly Scope?: 'swarm' | '';
-  readonly CheckDuplicate?: boolean;
   readonly EnableIPv4?: true;
-  /** A dual-stack network: its endpoints have an address of each family. */
-  readonly EnableIPv6?: boolean;
-  readonly Internal?: boolean;
-  readonly Attachable?: boolean;
-  readonly Ingress?: boolean;
-  readonly ConfigOnly?: boolean;
-  readonly ConfigFrom?: { readonly Network?: string };
-  readonly IPAM?: { readonly Driver?: 'default' | ''; readonly Config?: readonly IpamConfig[] };
+  readonly IPAM?: Ipam & { readonly Driver?: 'default' | '' };
   readonly Options?: {
     readonly [VNI_OPTION]?: string;
     readonly [ENCRYPTED_OPTION]?: '' | 'true';
     readonly [MTU_OPTION]?: string;
     readonly [HOST_REACH_OPTION]?: 'true' | 'false';
   };
-  readonly Labels?: Readonly<Record<string, string>>;
 }
 
-/** A network's subnet and what is set apart in it; all are texts, for IPAM to read. */
-export interface IpamConfig {
-  readonly Subnet?: string;
-  readonly Gateway?: string;
-  readonly IPRange?: string;
-  readonly AuxiliaryAddresses?: Readonly<Record<string, string>>;
-}
+export type { IpamConfig };
 
 /**
  * The configurations of a network's two families. One without a subnet is of IPv4.

@@ -1,9 +1,8 @@
+import type { Labels } from '../../core/docker-api.ts';
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
 import { RUNTIME_LABEL } from './runtimes.ts';
-
-type Labels = Readonly<Record<string, string>>;
 
 /** The label of services that labels of containers made. */
 export const LABELLED_LABEL = 'weft.labelled';
