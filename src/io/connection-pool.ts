@@ -1,4 +1,3 @@
-import type { ClientRequest } from 'node:http';
 import type { Agent } from 'node:https';
 import type { ConnectionOptions } from 'node:tls';
 
@@ -9,7 +8,7 @@ const IDLE_CONNECTIONS_MAX = 4;
 
 /**
  * Persistent TLS connections for idempotent requests. A server can close a connection while a request is under way,
- * so callers repeat a request after {@link isStaleConnection}. Idle connections do not keep the process alive.
+ * so `sendRequest` retries such a request. Idle connections do not keep the process alive.
  */
 export class ConnectionPool {
   #current: { readonly agent: Agent; readonly options: ConnectionOptions } | undefined;
@@ -37,14 +36,6 @@ export class ConnectionPool {
     agent.maxFreeSockets = 0;
     for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
   }
-}
-
-/** Tells whether a request has failed because the server had closed its persistent connection (RFC 9112 9.3.1). */
-export function isStaleConnection(
-  request: ClientRequest,
-  { code }: NodeJS.ErrnoException,
-): boolean {
-  return request.reusedSocket && (code === 'ECONNRESET' || code === 'EPIPE');
 }
 
 function newAgent(): Agent {

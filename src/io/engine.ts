@@ -1,9 +1,10 @@
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { stat } from 'node:fs/promises';
-import { request as httpRequest, type IncomingMessage } from 'node:http';
+import type { IncomingMessage } from 'node:http';
 import { createConnection, type Socket } from 'node:net';
 import { Readable } from 'node:stream';
+import { jsonHeaders, sendRequest } from './http-request.ts';
 
 /** Why the engine cannot be asked. */
 export type EngineErrorDetail =
@@ -85,13 +86,13 @@ export class Engine {
    */
   async connect(): Promise<Socket> {
     const path = this.socketPath;
-    if (path === undefined || (await this.#isOurs(path))) throw this.#missing();
+    if (path === undefined || (await this.#isOwnSocket(path))) throw this.#missing();
     const socket = createConnection({ path, allowHalfOpen: true });
     try {
       await once(socket, 'connect');
       return socket;
     } catch (error) {
-      throw this.#failure(error);
+      throw this.failure(error);
     }
   }
 
@@ -102,35 +103,25 @@ export class Engine {
    * @throws the signal's reason if that is aborted
    */
   async fetch({ method, target, body, timeoutMs, signal }: EngineRequest): Promise<Response> {
-    const socket = await this.connect();
-    const request = httpRequest({
-      createConnection: () => socket,
+    const response = await sendRequest({
+      server: { kind: 'connected', socket: await this.connect() },
       method,
       path: target,
       headers: {
         host: 'docker',
         via: `1.1 ${this.via}`,
         connection: 'close',
-        ...(body === undefined
-          ? {}
-          : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(body) }),
+        ...jsonHeaders(body),
       },
-      ...(signal === undefined ? {} : { signal }),
+      body,
+      signal,
+      responseTimeoutMs: timeoutMs,
+      mapError: (error) => (signal?.aborted === true ? signal.reason : this.failure(error)),
     });
-    request.on('error', () => undefined); // of a body that breaks off; the body says so itself
-    const timer =
-      timeoutMs === undefined
-        ? undefined
-        : setTimeout(() => request.destroy(new Error(`silent for ${timeoutMs} ms`)), timeoutMs);
     try {
-      request.end(body);
-      const [answer] = (await once(request, 'response')) as [IncomingMessage];
-      return toResponse(answer);
+      return toResponse(response);
     } catch (error) {
-      signal?.throwIfAborted();
-      throw this.#failure(error);
-    } finally {
-      clearTimeout(timer);
+      throw this.failure(error); // `Response` rejects a status outside 200 to 599.
     }
   }
 
@@ -144,16 +135,17 @@ export class Engine {
     );
   }
 
+  /** Converts a socket error to NO_ENGINE if the socket does not exist, and to ENGINE_AWAY otherwise. */
+  failure(error: unknown): EngineError {
+    return (error as NodeJS.ErrnoException).code === 'ENOENT' ? this.#missing() : this.away(error);
+  }
+
   #missing(): EngineError {
     return new EngineError({ code: 'NO_ENGINE' }, this.absence);
   }
 
-  #failure(error: unknown): EngineError {
-    return (error as NodeJS.ErrnoException).code === 'ENOENT' ? this.#missing() : this.away(error);
-  }
-
   /** Whether a path leads to the agent's own socket, by links or under another name. */
-  async #isOurs(path: string): Promise<boolean> {
+  async #isOwnSocket(path: string): Promise<boolean> {
     if (path === this.#ownSocketPath) return true;
     const [theirs, own] = await Promise.all(
       [path, this.#ownSocketPath].map((file) => stat(file).catch(() => undefined)),
@@ -172,16 +164,16 @@ function reasonOf(error: Error): string {
 }
 
 /** The answer as `fetch` gives it; leaving its body closes the connection. */
-function toResponse(answer: IncomingMessage): Response {
-  const status = answer.statusCode ?? 502;
+function toResponse(response: IncomingMessage): Response {
+  const status = response.statusCode ?? 502;
   const headers = new Headers();
-  for (let at = 0; at < answer.rawHeaders.length; at += 2) {
-    const [name = '', value = ''] = answer.rawHeaders.slice(at, at + 2);
+  for (let at = 0; at < response.rawHeaders.length; at += 2) {
+    const [name = '', value = ''] = response.rawHeaders.slice(at, at + 2);
     if (!HOP_BY_HOP.includes(name.toLowerCase())) headers.append(name, value);
   }
   if (STATUS_WITHOUT_BODY.includes(status)) {
-    answer.resume();
+    response.resume();
     return new Response(null, { status, headers });
   }
-  return new Response(Readable.toWeb(answer) as ReadableStream<Uint8Array>, { status, headers });
+  return new Response(Readable.toWeb(response) as ReadableStream<Uint8Array>, { status, headers });
 }

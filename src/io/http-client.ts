@@ -1,20 +1,10 @@
-import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
+import type { ClientRequest, IncomingMessage } from 'node:http';
 import { pipeline } from 'node:stream/promises';
-import type { ConnectionOptions } from 'node:tls';
 import { formatHostPort } from '../core/ip.ts';
-import { type ConnectionPool, isStaleConnection } from './connection-pool.ts';
+import type { ConnectionPool } from './connection-pool.ts';
+import { type HttpAddress, IdleTimeoutError, jsonHeaders, sendRequest } from './http-request.ts';
 
-/** Where an HTTP server listens. */
-export type HttpAddress =
-  | { readonly kind: 'unix'; readonly path: string }
-  | { readonly kind: 'tcp'; readonly host: string; readonly port: number }
-  /** `options` say whom to believe, and what to show; read for each request. */
-  | {
-      readonly kind: 'tls';
-      readonly host: string;
-      readonly port: number;
-      readonly options: () => ConnectionOptions;
-    };
+export type { HttpAddress };
 
 /** Why a request got no usable answer. */
 export type HttpErrorDetail =
@@ -130,7 +120,7 @@ export class HttpClient {
    * @throws {HttpError} if the server is unreachable, refuses, or answers with something else
    */
   async json(method: string, path: string, options: HttpRequestOptions = {}): Promise<unknown> {
-    const response = await this.#sendAgain(method, path, options, false);
+    const response = await this.#sendWithRetries(method, path, options, false);
     const text = await this.#readText(response, REPLY_BYTES_MAX, options.signal);
     if (text.trim() === '') return undefined;
     try {
@@ -151,7 +141,7 @@ export class HttpClient {
     path: string,
     options: HttpRequestOptions = {},
   ): Promise<AsyncIterable<Uint8Array>> {
-    const response = await this.#sendAgain(method, path, options, true);
+    const response = await this.#sendWithRetries(method, path, options, true);
     return this.#chunks(response, options.signal);
   }
 
@@ -168,16 +158,16 @@ export class HttpClient {
   }
 
   /** Repeats a request while the server says that it cannot do it yet. */
-  async #sendAgain(
+  async #sendWithRetries(
     method: string,
     path: string,
     options: HttpRequestOptions,
-    streaming: boolean,
+    isStreaming: boolean,
   ): Promise<IncomingMessage> {
     const deadlineMs = performance.now() + (this.#options.patienceMs ?? 0);
     for (;;) {
       try {
-        return await this.#send(method, path, options, streaming);
+        return await this.#send(method, path, options, isStreaming);
       } catch (error) {
         const retryAfterMs = await this.#retryAfterMs(error);
         if (retryAfterMs === undefined || performance.now() + retryAfterMs > deadlineMs)
@@ -196,62 +186,32 @@ export class HttpClient {
     return isAbsent && (await this.#options.isStarting?.()) === true ? START_RETRY_MS : undefined;
   }
 
-  #send(
+  async #send(
     method: string,
     path: string,
     options: HttpRequestOptions,
-    streaming: boolean,
+    isStreaming: boolean,
   ): Promise<IncomingMessage> {
-    const body = options.body === undefined ? undefined : JSON.stringify(options.body);
-    const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
-    const tls = this.#address.kind === 'tls' ? this.#address.options() : undefined;
-    const requestOptions: RequestOptions = {
-      ...(this.#address.kind === 'unix'
-        ? { socketPath: this.#address.path, host: 'localhost' }
-        : { host: this.#address.host, port: this.#address.port }),
-      ...tls,
-      method,
-      path: path + formatQuery(options.query ?? {}),
-      headers: {
-        ...this.#options.headers,
-        ...options.headers,
-        ...(body === undefined
-          ? {}
-          : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(body) }),
-      },
-      agent: (tls && options.pool?.agentFor(tls)) ?? false,
-      timeout: timeoutMs,
-      ...(options.signal === undefined ? {} : { signal: options.signal }),
-    };
-    return new Promise((fulfil, reject) => {
-      // Not by an import, which takes each of the module's exports, WebSocket among them: that loads all of undici,
-      // and a command takes half as long again.
-      const request =
-        this.#address.kind === 'tls'
-          ? process.getBuiltinModule('node:https').request(requestOptions)
-          : process.getBuiltinModule('node:http').request(requestOptions);
-      let response: IncomingMessage | undefined;
-      request.once('error', (error) => {
-        if (options.signal?.aborted === true) reject(options.signal.reason);
-        else if (response === undefined && isStaleConnection(request, error)) {
-          fulfil(this.#send(method, path, { ...options, pool: undefined }, streaming));
-        } else reject(this.#unreachable(error));
-      });
-      if (tls !== undefined) limitConnect(request, CONNECT_TIMEOUT_MS, options);
-      request.once('timeout', () => {
-        // Whoever waits is told why: for the headers by the request, for the body by the response.
-        response?.destroy(this.#timedOut(timeoutMs));
-        request.destroy(this.#timedOut(timeoutMs));
-      });
-      request.once('response', (head) => {
-        response = head;
-        if (streaming) request.setTimeout(0);
-        if (isSuccess(response.statusCode)) fulfil(response);
-        else this.#refusal(response, options.signal).then(reject, reject);
-      });
-      if (options.bodyStream === undefined) request.end(body);
-      else void sendStream(request, options.bodyStream, reject);
+    const { bodyStream, signal } = options;
+    const json = options.body === undefined ? undefined : JSON.stringify(options.body);
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      sendRequest({
+        server: this.#address,
+        method,
+        path: path + formatQuery(options.query ?? {}),
+        headers: { ...this.#options.headers, ...options.headers, ...jsonHeaders(json) },
+        body: bodyStream ? (request) => void sendStream(request, bodyStream, reject) : json,
+        pool: options.pool,
+        signal,
+        connectTimeoutMs: CONNECT_TIMEOUT_MS,
+        handshakeTimeoutMs: options.handshakeTimeoutMs,
+        idleTimeoutMs: options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT,
+        isStreaming,
+        mapError: (error) => (signal?.aborted === true ? signal.reason : this.#unreachable(error)),
+      }).then(resolve, reject);
     });
+    if (!isSuccess(response.statusCode)) throw await this.#refusal(response, signal);
+    return response;
   }
 
   /** Reads what the server says about its refusal: Docker's `{"message"}`, or plain text. */
@@ -260,7 +220,7 @@ export class HttpClient {
     const text = await this.#readText(response, REFUSAL_BYTES_MAX, signal);
     const message =
       messageOf(text) ??
-      (text.trim() || `${capitalise(this.#options.peerName)} answered with HTTP status ${status}`);
+      (text.trim() || `${capitalize(this.#options.peerName)} answered with HTTP status ${status}`);
     const retryAfterMs = 1_000 * Number(response.headers['retry-after']);
     const retry = status === 503 && retryAfterMs > 0 ? { retryAfterMs } : {};
     return new HttpError({ code: 'STATUS', status, ...retry }, message);
@@ -293,6 +253,7 @@ export class HttpClient {
 
   #unreachable(error: unknown): HttpError {
     if (error instanceof HttpError) return error;
+    if (error instanceof IdleTimeoutError) return this.#timedOut(error.timeoutMs);
     const systemCode = (error as NodeJS.ErrnoException).code ?? 'UNKNOWN';
     return new HttpError(
       { code: 'UNREACHABLE', systemCode },
@@ -348,40 +309,6 @@ async function sendStream(
   await pipeline(watched(), request).catch(() => {}); // whoever cares has been told
 }
 
-/**
- * Gives a request up whose connection is not there in time.
- *
- * @param options - `futile` resolves when there is no use any more in waiting for one.
- */
-export function limitConnect(
-  request: ClientRequest,
-  timeoutMs: number,
-  {
-    futile,
-    handshakeTimeoutMs,
-  }: { readonly futile?: Promise<void>; readonly handshakeTimeoutMs?: number },
-): void {
-  if (request.reusedSocket) return;
-  let isWaiting = true;
-  const giveUp = (): void => {
-    if (!isWaiting) return;
-    request.destroy(Object.assign(new Error('connect ETIMEDOUT'), { code: 'ETIMEDOUT' }));
-  };
-  let timer = setTimeout(giveUp, timeoutMs);
-  void futile?.then(giveUp);
-  const done = (): void => {
-    isWaiting = false;
-    clearTimeout(timer);
-  };
-  const connected = (): void => {
-    if (handshakeTimeoutMs === undefined) return;
-    clearTimeout(timer);
-    timer = setTimeout(giveUp, handshakeTimeoutMs);
-  };
-  request.once('socket', (socket) => socket.once('connect', connected).once('secureConnect', done));
-  request.once('close', done);
-}
-
 function isSuccess(status: number | undefined): boolean {
   return status !== undefined && status >= 200 && status < 300;
 }
@@ -403,6 +330,6 @@ function messageOf(text: string): string | undefined {
   }
 }
 
-function capitalise(text: string): string {
+function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }

@@ -1,7 +1,8 @@
-import type { IncomingMessage } from 'node:http';
-import { request } from 'node:https';
 import type { Duplex } from 'node:stream';
 import type { ConnectionOptions } from 'node:tls';
+import { sendRequest } from './http-request.ts';
+
+const SWITCHING_PROTOCOLS = 101;
 
 /** Where a connection is to become one of another protocol (RFC 9110 7.8). */
 export interface UpgradeTarget {
@@ -17,23 +18,18 @@ export interface UpgradeTarget {
  *
  * @throws {Error} if there is no such server, or it refuses
  */
-export function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
+export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   const { host, port, options, path, protocol } = target;
-  return new Promise((resolve, reject) => {
-    const headers = { connection: 'Upgrade', upgrade: protocol };
-    const outgoing = request({ ...options, host, port, path, headers, agent: false });
-    outgoing.once('upgrade', (_, socket, head) => {
-      socket.on('error', () => {}); // it closes then, which is what its owner heeds
-      if (head.length > 0) socket.unshift(head);
-      resolve(socket);
-    });
-    outgoing.once('response', (answer: IncomingMessage) => {
-      answer.resume();
-      reject(new Error(`Cannot speak ${protocol}: the server answers ${answer.statusCode}`));
-    });
-    outgoing.once('error', reject);
-    outgoing.end();
+  const response = await sendRequest({
+    server: { kind: 'tls', host, port, options: () => options },
+    method: 'GET',
+    path,
+    headers: { connection: 'Upgrade', upgrade: protocol },
   });
+  const { statusCode, headers, socket } = response;
+  if (statusCode === SWITCHING_PROTOCOLS && headers.upgrade !== undefined) return socket;
+  response.resume();
+  throw new Error(`Cannot speak ${protocol}: the server answers ${statusCode}`);
 }
 
 /** Agrees to {@link connectUpgraded}: the connection is the caller's from now on. */
