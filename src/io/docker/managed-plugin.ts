@@ -3,10 +3,10 @@ import { copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { Engine } from '../engine.ts';
-import { HttpClient } from '../http-client.ts';
+import { Engine, EngineError } from '../engine.ts';
+import { HttpError, reasonOf } from '../http-client.ts';
 import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
-import { negotiateApiVersion } from './api-version.ts';
+import { callEngine, dial, EngineRefusal, negotiateApiVersion } from './dockerode.ts';
 
 const run = promisify(execFile);
 
@@ -74,17 +74,40 @@ export async function createPlugin(
       encoding: 'buffer',
       maxBuffer: ARCHIVE_BYTES_MAX,
     });
-    const address = { kind: 'unix', path: engineSocketPath } as const;
-    const apiVersion = await negotiateApiVersion(new Engine(engineSocketPath, ''));
-    const path = `/v${apiVersion}/plugins/create`;
-    await new HttpClient(address, { peerName: 'the engine' }).json('POST', path, {
-      query: { name },
-      headers: { 'content-type': 'application/x-tar' },
-      bodyStream: chunksOf(stdout),
-    });
+    await uploadPlugin(new Engine(engineSocketPath, ''), name, stdout);
   } finally {
     await rm(folder, { recursive: true, force: true });
   }
+}
+
+/** Sends a plugin's tar archive to the engine. `docker.createPlugin()` cannot send an archive. */
+async function uploadPlugin(engine: Engine, name: string, archive: Buffer): Promise<void> {
+  const apiVersion = await negotiateApiVersion(engine);
+  try {
+    await callEngine(engine, { apiVersion }, (docker) =>
+      dial(docker, {
+        method: 'POST',
+        path: '/plugins/create?',
+        options: { name },
+        headers: { 'Content-Type': 'application/x-tar' },
+        file: archive,
+        statusCodes: { 200: true, 201: true, 204: true },
+      }),
+    );
+  } catch (error) {
+    throw toHttpError(error, engine);
+  }
+}
+
+/** Converts a failed upload to the error type that the CLI reports to the user. */
+function toHttpError(error: unknown, { socketPath }: Engine): unknown {
+  if (error instanceof EngineRefusal) {
+    return new HttpError({ code: 'STATUS', status: error.status }, error.message);
+  }
+  if (!(error instanceof EngineError)) return error;
+  const systemCode = (error.cause as NodeJS.ErrnoException | undefined)?.code ?? 'ENOENT';
+  const message = `Cannot reach the engine at ${socketPath}: ${reasonOf(systemCode)}`;
+  return new HttpError({ code: 'UNREACHABLE', systemCode }, message, { cause: error });
 }
 
 /** Copies the programs with their libraries, each to where it is on this host. */
@@ -105,8 +128,4 @@ async function copyInto(root: string, from: string, to: string): Promise<void> {
   const target = join(root, to);
   await mkdir(dirname(target), { recursive: true });
   await copyFile(from, target); // follows links, and keeps the mode
-}
-
-async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
-  yield bytes;
 }

@@ -1,9 +1,9 @@
 import type Docker from 'dockerode';
 import { z } from 'zod';
 import { abortable } from '../../core/abortable.ts';
-import { EngineError } from '../engine.ts';
 import { isApiVersion } from './api-version.ts';
-import { type EngineClient, EngineRefusal } from './engine-client.ts';
+import { EngineRefusal, ignoreStatus, readLines, toEngineError } from './dockerode.ts';
+import type { EngineClient } from './engine-client.ts';
 import {
   type ContainerRequest,
   type EndpointRequest,
@@ -12,13 +12,13 @@ import {
 } from './run-objects.ts';
 
 /** How long the engine may take for what it need not wait for. */
-const ANSWER_TIMEOUT_MS = 30_000;
+const RESPONSE_TIMEOUT_MS = 30_000;
 /** For a start: drivers of networks, volumes and logs have their say. */
 const START_TIMEOUT_MS = 120_000;
 /** For a kill after the grace period. */
 const KILL_TIMEOUT_MS = 60_000;
 /** A pull that says nothing for so long goes nowhere. */
-const PULL_SILENCE_MS = 300_000;
+const PULL_IDLE_TIMEOUT_MS = 300_000;
 /** A line of a pull's progress. The API deprecates `error` in favour of `errorDetail`. */
 const PROGRESS_CHARS_MAX = 1_048_576;
 
@@ -80,7 +80,7 @@ export class RunClient {
 
   /** @returns its id */
   async create(name: string, request: ContainerRequest): Promise<string> {
-    return await this.#call(ANSWER_TIMEOUT_MS, async (docker, abortSignal) => {
+    return await this.#call(RESPONSE_TIMEOUT_MS, async (docker, abortSignal) => {
       const { id } = await docker.createContainer(callOptions(abortSignal, request, { name }));
       return id;
     });
@@ -89,7 +89,7 @@ export class RunClient {
   /** Puts a container that does not run yet on one more network. */
   async connect(containerId: string, network: string, endpoint: EndpointRequest): Promise<void> {
     const request = { Container: containerId, EndpointConfig: endpoint };
-    await this.#call(ANSWER_TIMEOUT_MS, (docker, abortSignal) =>
+    await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getNetwork(network).connect(callOptions(abortSignal, request)),
     );
   }
@@ -103,7 +103,7 @@ export class RunClient {
 
   /** @returns undefined if there is no such container */
   async inspect(nameOrId: string): Promise<RunState | undefined> {
-    const found = await this.#call(ANSWER_TIMEOUT_MS, (docker, abortSignal) =>
+    const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getContainer(nameOrId).inspect(callOptions(abortSignal)),
     ).catch(ignoreStatus(404));
     return found === undefined ? undefined : runStateSchema.parse(found);
@@ -139,7 +139,7 @@ export class RunClient {
   async list(labels: Readonly<Record<string, string>>): Promise<readonly ListedRun[]> {
     const label = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
     const query = { all: true, filters: JSON.stringify({ label }) };
-    const list = await this.#call(ANSWER_TIMEOUT_MS, (docker, abortSignal) =>
+    const list = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.listContainers(callOptions(abortSignal, {}, query)),
     );
     return listSchema.parse(list).map(({ Id, Labels }) => ({ id: Id, labels: Labels ?? {} }));
@@ -154,7 +154,7 @@ export class RunClient {
 
   /** Whether the engine has an image. */
   async hasImage(reference: string): Promise<boolean> {
-    const found = await this.#call(ANSWER_TIMEOUT_MS, (docker, abortSignal) =>
+    const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getImage(reference).inspect(callOptions(abortSignal)),
     ).catch(ignoreStatus(404));
     return found !== undefined;
@@ -167,23 +167,25 @@ export class RunClient {
    * @throws {Error} with the registry's words if it refuses
    */
   async pull({ name, tag }: ImageName, auth: string | undefined): Promise<void> {
-    const silence = new Silence(PULL_SILENCE_MS);
+    const idle = new IdleTimeout(PULL_IDLE_TIMEOUT_MS);
     try {
       const docker = await this.#client.docker();
       const authconfig = auth === undefined ? {} : { authconfig: { base64: auth } };
       const stream = await docker.createImage({
-        ...callOptions(silence.signal, {}, { fromImage: name, tag }),
+        ...callOptions(idle.signal, {}, { fromImage: name, tag }),
         ...authconfig,
       });
-      for await (const line of linesOf(stream, () => silence.broken())) {
+      for await (const line of readLines(stream, PROGRESS_CHARS_MAX, 'a line', () =>
+        idle.refresh(),
+      )) {
         const { error, errorDetail } = progressSchema.parse(JSON.parse(line));
         if (error == null && errorDetail == null) continue;
         throw new EngineRefusal(500, errorDetail?.message || error || 'the pull failed');
       }
     } catch (error) {
-      throw engineFailure(error, PULL_SILENCE_MS);
+      throw toEngineError(error, PULL_IDLE_TIMEOUT_MS);
     } finally {
-      silence.end();
+      idle.clear();
     }
   }
 
@@ -211,7 +213,7 @@ export class RunClient {
       return toBytes(await docker.getContainer(id).logs(options), signal);
     } catch (error) {
       signal.throwIfAborted();
-      throw engineFailure(error, ANSWER_TIMEOUT_MS);
+      throw toEngineError(error, RESPONSE_TIMEOUT_MS);
     }
   }
 
@@ -225,7 +227,7 @@ export class RunClient {
       // Not every method of dockerode minds the signal.
       return await abortable(call(docker, signal), signal);
     } catch (error) {
-      throw engineFailure(error, timeoutMs);
+      throw toEngineError(error, timeoutMs);
     }
   }
 }
@@ -238,85 +240,26 @@ function callOptions(abortSignal: AbortSignal, _body: object = {}, _query: objec
   return { abortSignal, _body, _query };
 }
 
-function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
-  return (error) => {
-    if (error instanceof EngineRefusal && statuses.includes(error.status)) return undefined;
-    throw error;
-  };
-}
-
-/** What dockerode throws, in this project's words. */
-function engineFailure(error: unknown, timeoutMs: number): Error {
-  if (error instanceof EngineRefusal || error instanceof EngineError) return error;
-  const { statusCode, json, code, name, message } = error as Partial<DockerodeError>;
-  if (statusCode !== undefined) {
-    return new EngineRefusal(statusCode, wordsOf(json) ?? bareMessage(message ?? ''));
-  }
-  if (code === 'ENOENT') {
-    return new EngineError({ code: 'NO_ENGINE' }, 'no engine serves its socket on this host', {
-      cause: error,
-    });
-  }
-  const isLate = name === 'AbortError' || name === 'TimeoutError';
-  const reason = isLate ? `silent for ${timeoutMs / 1_000} s` : (code ?? message);
-  return new EngineError({ code: 'ENGINE_AWAY' }, `the engine does not answer: ${reason}`, {
-    cause: error,
-  });
-}
-
-interface DockerodeError {
-  readonly statusCode: number;
-  readonly json: unknown;
-  readonly code: string;
-  readonly name: string;
-  readonly message: string;
-}
-
-const refusalSchema = z.object({ message: z.string() });
-
-function wordsOf(json: unknown): string | undefined {
-  return refusalSchema.safeParse(json).data?.message;
-}
-
-/** Without what dockerode puts around the engine's words, where it does not hand them out. */
-function bareMessage(message: string): string {
-  return message.replace(/^\(HTTP code \d+\) .*? - /, '').trim();
-}
-
 /** Aborts when nothing was heard for a while. */
-class Silence {
+class IdleTimeout {
   readonly #controller = new AbortController();
   readonly #timer: NodeJS.Timeout;
 
-  constructor(boundMs: number) {
-    this.#timer = setTimeout(() => this.#controller.abort(), boundMs);
+  constructor(timeoutMs: number) {
+    this.#timer = setTimeout(() => this.#controller.abort(), timeoutMs);
   }
 
   get signal(): AbortSignal {
     return this.#controller.signal;
   }
 
-  broken(): void {
+  refresh(): void {
     this.#timer.refresh();
   }
 
-  end(): void {
+  clear(): void {
     clearTimeout(this.#timer);
   }
-}
-
-async function* linesOf(stream: NodeJS.ReadableStream, heard: () => void): AsyncGenerator<string> {
-  const decoder = new TextDecoder();
-  let pending = '';
-  for await (const chunk of stream) {
-    heard();
-    pending += typeof chunk === 'string' ? chunk : decoder.decode(chunk, { stream: true });
-    if (pending.length > PROGRESS_CHARS_MAX) throw new Error('The engine sent a line without end');
-    const lines = pending.split('\n');
-    pending = lines.pop() ?? '';
-    yield* lines.filter((line) => line.trim() !== '');
-  }
-  if (pending.trim() !== '') yield pending;
 }
 
 async function* toBytes(
@@ -326,6 +269,6 @@ async function* toBytes(
   try {
     for await (const chunk of stream) yield typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
   } catch (error) {
-    if (!signal.aborted) throw engineFailure(error, ANSWER_TIMEOUT_MS);
+    if (!signal.aborted) throw toEngineError(error, RESPONSE_TIMEOUT_MS);
   }
 }

@@ -1,0 +1,251 @@
+// The only module that loads dockerode. It creates the instances, negotiates the API version and maps the errors.
+import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
+import type Docker from 'dockerode';
+import { z } from 'zod';
+import { abortable } from '../../core/abortable.ts';
+import { type Engine, EngineError } from '../engine.ts';
+import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
+
+/** Timeout for the engine's response to a ping. */
+const PING_TIMEOUT_MS = 10_000;
+/** Maximum size of a buffered response. A list of 10,000 containers has about 30 MB. */
+const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
+
+const errorBodySchema = z.object({ message: z.string() });
+
+/** Error response of the engine. The message is the engine's own text. */
+export class EngineRefusal extends Error {
+  override readonly name = 'EngineRefusal';
+  /** HTTP status, such as 404 for a missing object or 409 for a conflict. */
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Methods of {@link Engine} that connect dockerode to the engine's socket. */
+export type EngineConnection = Pick<Engine, 'connect' | 'failure' | 'socketPath' | 'via'>;
+
+/** API version and limits of one request to the engine. */
+export interface EngineCall {
+  /** API version for the path, such as `1.51`. Without a version, the path has no prefix. */
+  readonly apiVersion?: string;
+  /** Timeout for the start of the response. The default is no limit. */
+  readonly timeoutMs?: number;
+  /** Signal that closes the connection, even while a streamed response is arriving. */
+  readonly signal?: AbortSignal;
+}
+
+/** Fields of the errors that dockerode throws. */
+interface DockerodeError extends NodeJS.ErrnoException {
+  readonly statusCode?: number;
+  readonly json?: unknown;
+}
+
+/**
+ * Creates a dockerode instance. The first call loads dockerode, which takes about 27 MB of resident memory.
+ * Call this function only after the engine has accepted a connection.
+ */
+export async function createDocker(
+  socketPath: string | undefined,
+  apiVersion: string | undefined,
+  options: Docker.DockerOptions = {},
+): Promise<Docker> {
+  const { default: Dockerode } = await import('dockerode');
+  const version = apiVersion === undefined ? undefined : `v${apiVersion}`;
+  return withoutDockerVariables(() => new Dockerode({ ...options, socketPath, version }));
+}
+
+/**
+ * Sends one dockerode request on a connection from {@link Engine.connect}.
+ * Enforces the limits on the socket, because dockerode buffers without a bound and misses truncated responses.
+ *
+ * @param send - Calls exactly one method of dockerode.
+ * @throws {EngineError} if there is no engine, or the engine does not respond
+ * @throws {EngineRefusal} if the engine responds with an error
+ * @throws the signal's reason if the signal is aborted
+ */
+export async function callEngine<Result>(
+  engine: EngineConnection,
+  call: EngineCall,
+  send: (docker: Docker) => Promise<Result>,
+): Promise<Result> {
+  const socket = await engine.connect();
+  const limits = limitSocket(socket, call);
+  try {
+    const agent = new (process.getBuiltinModule('node:http').Agent)();
+    agent.createConnection = () => socket;
+    const options = { agent, headers: { host: 'docker', via: `1.1 ${engine.via}` } };
+    const docker = await createDocker(engine.socketPath, call.apiVersion, options);
+    limits.closed.throwIfAborted();
+    return await abortable(send(docker), limits.closed);
+  } catch (error) {
+    socket.destroy();
+    call.signal?.throwIfAborted();
+    if (error instanceof ResponseTooLargeError) throw error;
+    throw toRefusal(error) ?? engine.failure(error);
+  } finally {
+    limits.end();
+  }
+}
+
+/**
+ * Negotiates the API version with a ping, as Docker's own client does.
+ *
+ * @returns the engine's newest version or {@link TESTED_API_VERSION}, whichever is older
+ * @throws {EngineError} if there is no engine, or the engine does not respond
+ * @throws {Error} if the response has no valid version
+ */
+export async function negotiateApiVersion(engine: EngineConnection): Promise<string> {
+  // `docker.ping()` discards the response headers. A response of any status can carry the version.
+  const statuses = Object.keys(process.getBuiltinModule('node:http').STATUS_CODES);
+  const statusCodes = Object.fromEntries(statuses.map((status) => [status, true]));
+  const response = (await callEngine(engine, { timeoutMs: PING_TIMEOUT_MS }, (docker) =>
+    dial(docker, { method: 'GET', path: '/_ping', isStream: true, statusCodes }),
+  )) as IncomingMessage;
+  response.destroy();
+  const newest = String(response.headers['api-version'] ?? '');
+  if (!/^1\.\d{1,4}$/.test(newest)) {
+    throw new Error(
+      `Cannot use the engine: expected an Api-Version such as ${TESTED_API_VERSION} in its answer to GET /_ping, got ${JSON.stringify(newest)}`,
+    );
+  }
+  return isApiVersion(newest, TESTED_API_VERSION) ? TESTED_API_VERSION : newest;
+}
+
+/** Sends a request through dockerode's modem, for requests that dockerode's own methods cannot express. */
+export function dial(
+  docker: Docker,
+  options: Parameters<Docker['modem']['dial']>[0],
+): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    docker.modem.dial(options, (error, result) => (error ? reject(error) : resolve(result)));
+  });
+}
+
+/**
+ * Converts an error of a direct dockerode call to an {@link EngineRefusal} or an {@link EngineError}.
+ *
+ * @param timeoutMs - Timeout of the call, for the message.
+ */
+export function toEngineError(error: unknown, timeoutMs: number): Error {
+  if (error instanceof EngineRefusal || error instanceof EngineError) return error;
+  const refusal = toRefusal(error);
+  if (refusal !== undefined) return refusal;
+  const { code, name, message } = error as DockerodeError;
+  if (code === 'ENOENT') {
+    return new EngineError({ code: 'NO_ENGINE' }, 'no engine serves its socket on this host', {
+      cause: error,
+    });
+  }
+  const isTimeout = name === 'AbortError' || name === 'TimeoutError';
+  const reason = isTimeout ? `silent for ${timeoutMs / 1_000} s` : (code ?? message);
+  return new EngineError({ code: 'ENGINE_AWAY' }, `the engine does not answer: ${reason}`, {
+    cause: error,
+  });
+}
+
+/** Returns an error handler that ignores refusals with the given HTTP statuses and rethrows other errors. */
+export function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
+  return (error) => {
+    if (error instanceof EngineRefusal && statuses.includes(error.status)) return undefined;
+    throw error;
+  };
+}
+
+/**
+ * Splits a streamed response into lines and skips blank lines.
+ *
+ * @param subject - Name of one line for the error message, such as `an event`.
+ * @param onChunk - Called for every chunk that arrives.
+ * @throws {Error} if more than `charsMax` characters are buffered
+ */
+export async function* readLines(
+  stream: NodeJS.ReadableStream,
+  charsMax: number,
+  subject: string,
+  onChunk?: () => void,
+): AsyncGenerator<string> {
+  const decoder = new TextDecoder();
+  let pending = '';
+  for await (const chunk of stream) {
+    onChunk?.();
+    pending += typeof chunk === 'string' ? chunk : decoder.decode(chunk, { stream: true });
+    if (pending.length > charsMax) throw new Error(`The engine sent ${subject} without end`);
+    const lines = pending.split('\n');
+    pending = lines.pop() ?? '';
+    yield* lines.filter((line) => line.trim() !== '');
+  }
+  if (pending.trim() !== '') yield pending;
+}
+
+/** Extracts the engine's error response from a dockerode error. Returns undefined for other failures. */
+function toRefusal(error: unknown): EngineRefusal | undefined {
+  const { statusCode, json, message } = error as DockerodeError;
+  if (statusCode === undefined) return undefined;
+  // For streams and plain text, dockerode provides the body only inside its own message.
+  const text =
+    errorBodySchema.safeParse(json).data?.message ??
+    message.replace(/^\(HTTP code \d+\) .*? - /, '').trim();
+  return new EngineRefusal(
+    statusCode,
+    text || `the engine answered with HTTP status ${statusCode}`,
+  );
+}
+
+class ResponseTooLargeError extends Error {}
+
+interface SocketLimits {
+  /** Signal that aborts with the cause once the connection has closed. */
+  readonly closed: AbortSignal;
+  /** Ends the timeout and the size limit. The reader of a streamed response applies its own limits. */
+  readonly end: () => void;
+}
+
+/** Closes a connection when the call's timeout expires, its signal aborts, or the response is too large. */
+function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketLimits {
+  const timer =
+    timeoutMs === undefined
+      ? undefined
+      : setTimeout(() => socket.destroy(new Error(`silent for ${timeoutMs} ms`)), timeoutMs);
+  const onData = (): void => {
+    clearTimeout(timer);
+    if (socket.bytesRead <= RESPONSE_BYTES_MAX) return;
+    socket.destroy(new ResponseTooLargeError('The answer of the engine has no end'));
+  };
+  const destroy = (): void => void socket.destroy();
+  const closed = new AbortController();
+  socket.on('data', onData);
+  socket.on('error', (error) => closed.abort(error));
+  socket.once('close', () => {
+    signal?.removeEventListener('abort', destroy);
+    // The delay lets dockerode deliver a complete response first.
+    const error = Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' });
+    setImmediate(() => closed.abort(error));
+  });
+  signal?.addEventListener('abort', destroy, { once: true });
+  if (signal?.aborted === true) destroy();
+  const end = (): void => {
+    clearTimeout(timer);
+    socket.off('data', onData);
+  };
+  return { closed: closed.signal, end };
+}
+
+/**
+ * Calls `create` with the `DOCKER_*` environment variables removed. docker-modem would prefer them to the engine's socket.
+ * `create` must be synchronous, so that no other code runs without the variables.
+ */
+function withoutDockerVariables<Result>(create: () => Result): Result {
+  const { env } = process;
+  const hidden = Object.entries(env).filter(([name]) => name.startsWith('DOCKER_'));
+  for (const [name] of hidden) delete env[name];
+  try {
+    return create();
+  } finally {
+    Object.assign(env, Object.fromEntries(hidden));
+  }
+}
