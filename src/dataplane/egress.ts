@@ -29,8 +29,7 @@ import { type CaptureHooks, CROSSING_PEER_OUT } from './capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
-import type { Peer, PeerPlace } from './peers.ts';
-import type { SecureSession } from './secure-session.ts';
+import type { Peer, PeerPlace, SendingSession } from './peers.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 import {
   copyWords,
@@ -104,7 +103,7 @@ export class Egress {
   readonly #resumed = new Packet();
   readonly #resumedFrame: number;
   // Of the frame being sent: fields, so that nothing is allocated or passed along per packet.
-  #session: SecureSession | undefined;
+  #session: SendingSession | undefined;
   #mtuBytes = 0;
   readonly #headers: SegmentHeaders;
   /** One datagram of a UDP superframe. */

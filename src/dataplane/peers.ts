@@ -4,13 +4,19 @@ import { type Ip, isIpv6 } from '../core/ip.ts';
 import type { Destination } from '../io/linux/datagram-queue.ts';
 import { innerMtuBytes } from '../vxlan/overhead.ts';
 import { PeerCounters, SLOT_OF_OTHERS } from './peer-counters.ts';
-import type { SecureSession } from './secure-session.ts';
 import type { WaitingFrames } from './waiting-frames.ts';
 
 /** The largest IP packet: what a path carries of which nothing is known. */
 const IP_PACKET_BYTES_MAX = 65_535;
 /** No path is taken for less: every IPv4 host takes as much (RFC 1122 section 3.3.2). */
 const PATH_MTU_BYTES_MIN = 576;
+
+/** Sending half of a `SecureSession`: encrypts the data messages for one peer. */
+export interface SendingSession {
+  readonly localIndex: number;
+  /** Encrypts `length` bytes of plaintext in place, as the data message at arena offset `message`. */
+  seal(message: number, length: number): void;
+}
 
 /** Another node's VTEP. One object per address, for as long as anything refers to it. */
 export class Peer implements Destination {
@@ -32,7 +38,7 @@ export class Peer implements Destination {
   endpoints = 0;
   /** How many sessions there are with it, and the one that data is sent by. */
   sessions = 0;
-  session: SecureSession | undefined = undefined;
+  session: SendingSession | undefined = undefined;
   /** Where sealed data goes: not to its address, if it was heard from elsewhere. */
   sealedTo: PeerPlace | undefined = undefined;
   /** Frames that wait for a session. */

@@ -9,7 +9,7 @@ import {
 } from '../noise/handshake-messages.ts';
 import { type Keypair, SESSION_LANES_MAX } from '../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../noise/replay-window.ts';
-import type { Peer } from './peers.ts';
+import type { Peer, SendingSession } from './peers.ts';
 
 /** What {@link SecureSession.open} returns for a message that is forged or damaged. */
 export const OPEN_FORGED = -1;
@@ -25,7 +25,7 @@ export interface SecureSessionDeps {
 }
 
 /** One session with a peer, on one packet thread: seals and opens data messages in the arena. */
-export class SecureSession {
+export class SecureSession implements SendingSession {
   readonly peer: Peer;
   readonly localIndex: number;
   /** Whether the peer is known to have the keys: data is sent only then. */

@@ -329,7 +329,7 @@ test('sealing and opening allocate nothing', (t) => {
     replayWords: new Int32Array(SESSION_LANES_MAX * REPLAY_WINDOW_WORDS),
     isConfirmed: true,
   });
-  const session = peers.at(LOOPBACK).session!;
+  const session = sessions.find(7)!;
   const at = arena.allocate(1_500);
   let opened = 0;
   const perCall = bytesPerCall(CALLS, (calls) => {
