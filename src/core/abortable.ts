@@ -1,9 +1,13 @@
-/** Leaves what goes on when `signal` is aborted. @throws the signal's reason then */
+/**
+ * Waits for `work` until `signal` is aborted. An abort does not cancel `work`.
+ *
+ * @throws the signal's reason after an abort
+ */
 export async function abortable<Result>(
   work: Promise<Result>,
   signal: AbortSignal,
 ): Promise<Result> {
-  work.catch(() => {}); // nobody may wait for it any more
+  work.catch(() => {}); // Prevents an unhandled rejection after an abort.
   signal.throwIfAborted();
   let leave: () => void = () => {};
   const aborted = new Promise<never>((_resolve, reject) => {

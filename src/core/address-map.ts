@@ -1,7 +1,7 @@
 import { AddressWords } from './address-words.ts';
 import type { Ip } from './ip.ts';
 
-/** One address of an {@link AddressMap}, in the chain of those with the same hash. */
+/** Entry of an {@link AddressMap}. Entries with the same hash form a linked list. */
 class Entry<Value> extends AddressWords {
   value: Value;
   next: Entry<Value> | undefined;
@@ -15,12 +15,13 @@ class Entry<Value> extends AddressWords {
 }
 
 /**
- * Values by address of either family. A lookup by {@link AddressWords} allocates nothing.
- *
- * BOUNDED by its owner. The hash has no key: whoever fills the map is trusted with its chains' lengths.
+ * Hash map with IPv4 and IPv6 addresses as keys. A lookup by {@link AddressWords} allocates
+ * nothing.
+ * BOUNDED by its owner. The hash is not keyed, so only trusted code may choose the addresses.
  */
 export class AddressMap<Value> {
-  // Keys are signed 32-bit integers: V8 looks those up without a heap object.
+  // Collision chains by hash. Hashes are signed 32-bit integers, which V8 looks up without
+  // allocating.
   readonly #chains = new Map<number, Entry<Value>>();
   #size = 0;
 
@@ -28,17 +29,17 @@ export class AddressMap<Value> {
     return this.#size;
   }
 
-  /** The value at `address`. Allocates nothing. */
+  /** Returns the value for `address`. Allocates nothing. */
   find(address: AddressWords): Value | undefined {
     return this.#entry(address)?.value;
   }
 
-  /** The value at `ip`. For control code. */
+  /** Returns the value for `ip`. Allocates, so the packet path uses {@link find} instead. */
   get(ip: Ip): Value | undefined {
     return this.find(AddressWords.of(ip));
   }
 
-  /** Puts `value` at `ip`, in place of what is there. */
+  /** Sets or replaces the value for `ip`. */
   set(ip: Ip, value: Value): void {
     const address = AddressWords.of(ip);
     const known = this.#entry(address);
@@ -51,7 +52,7 @@ export class AddressMap<Value> {
     this.#size += 1;
   }
 
-  /** @returns whether there was a value at `ip` */
+  /** Deletes the value for `ip`. Returns true if the value existed. */
   delete(ip: Ip): boolean {
     const address = AddressWords.of(ip);
     const hash = hashOf(address);
@@ -70,7 +71,7 @@ export class AddressMap<Value> {
     return false;
   }
 
-  /** All values, in no particular order. */
+  /** Yields all values, in no particular order. */
   *values(): Generator<Value> {
     for (const first of this.#chains.values()) {
       for (let entry: Entry<Value> | undefined = first; entry !== undefined; entry = entry.next) {
@@ -86,7 +87,10 @@ export class AddressMap<Value> {
   }
 }
 
-/** IPv4 addresses, and IPv6 ones of one subnet, have hashes of their own. */
+/**
+ * Hashes an address. No two IPv4 addresses collide, nor IPv6 addresses that differ only in the last
+ * word.
+ */
 function hashOf({ w0, w1, w2, w3 }: AddressWords): number {
   const upper =
     Math.imul(w0, 0x9e37_79b1) ^ Math.imul(w1, 0x85eb_ca77) ^ Math.imul(w2, 0xc2b2_ae3d);

@@ -3,17 +3,18 @@ import { delta32 } from './checksum.ts';
 import { IPV4_MAPPED_WORD, type Ip, ipFromWords, ipWords } from './ip.ts';
 
 /**
- * An address of either family as hot paths have it: four signed 32-bit words, first one highest, an IPv4
- * address as its IPv4-mapped one. A reused object: V8 keeps such integers in its fields without allocating.
+ * IP address for the packet path: four signed 32-bit words, most significant first. IPv4 addresses
+ * are stored in IPv4-mapped form. Callers reuse the object, because V8 updates such fields without
+ * allocating.
  */
 export class AddressWords {
   w0 = 0;
   w1 = 0;
   w2 = 0;
-  /** All of an IPv4 address. */
+  /** Least significant word, which holds a whole IPv4 address. */
   w3 = 0;
 
-  /** The words of `ip`. For control code. */
+  /** Converts `ip` to words. Allocates, so the packet path must not call this method. */
   static of(ip: Ip): AddressWords {
     const words = new AddressWords();
     words.set(...ipWords(ip));
@@ -24,7 +25,7 @@ export class AddressWords {
     return this.w2 === IPV4_MAPPED_WORD && this.w0 === 0 && this.w1 === 0;
   }
 
-  /** Whether it is a link-local address of IPv6 (RFC 4291 section 2.5.6). */
+  /** True for an IPv6 link-local address (RFC 4291 section 2.5.6). */
   get isLinkLocal(): boolean {
     return (this.w0 & LINK_LOCAL_MASK) === LINK_LOCAL_WORD;
   }
@@ -36,7 +37,11 @@ export class AddressWords {
     this.w3 = w3;
   }
 
-  /** @param address - As a signed integer; others would be allocated to be passed. */
+  /**
+   * Stores an IPv4 address.
+   *
+   * @param address - Signed 32-bit integer. V8 would allocate to pass a large unsigned value.
+   */
   setIpv4(address: number): void {
     this.set(0, 0, IPV4_MAPPED_WORD, address);
   }
@@ -51,7 +56,7 @@ export class AddressWords {
     );
   }
 
-  /** Takes the address that lies at `offset` in a packet: 4 bytes of IPv4, 16 of IPv6. */
+  /** Reads the address at `offset` in a packet: 4 bytes for IPv4, 16 for IPv6. */
   read(view: DataView, offset: number, family: 0 | 4 | 6): void {
     if (family !== 6) {
       this.setIpv4(view.getInt32(offset));
@@ -64,9 +69,9 @@ export class AddressWords {
   }
 
   /**
-   * Puts the address at `offset` in a packet: 4 bytes or 16.
+   * Overwrites the address at `offset` in a packet: 4 bytes for IPv4, 16 for IPv6.
    *
-   * @returns what that adds to the sum of the packet's words, see {@link delta32}
+   * @returns the change of the packet's one's complement sum, see {@link delta32}
    */
   replaceAt(view: DataView, offset: number, family: 0 | 4 | 6): number {
     if (family !== 6) {
@@ -86,7 +91,7 @@ export class AddressWords {
     return delta;
   }
 
-  /** The address as control code has it. Allocates. */
+  /** Converts the words to an {@link Ip}. Allocates. */
   toIp(): Ip {
     return ipFromWords(this.w0, this.w1, this.w2, this.w3);
   }
@@ -95,7 +100,7 @@ export class AddressWords {
 const LINK_LOCAL_WORD = 0xfe80_0000 | 0;
 const LINK_LOCAL_MASK = 0xffc0_0000 | 0;
 
-/** The link-local address that an interface makes of its MAC: RFC 4291 section 2.5.6 and appendix A. */
+/** Derives the IPv6 link-local address of a MAC (RFC 4291 section 2.5.6 and appendix A). */
 export function linkLocalOf(mac: Mac): AddressWords {
   const words = new AddressWords();
   const macs = macWords(mac);
@@ -103,7 +108,7 @@ export function linkLocalOf(mac: Mac): AddressWords {
   return words;
 }
 
-/** Whether `address` is {@link linkLocalOf} the MAC. Allocates nothing. */
+/** Checks whether `address` is the link-local address derived from `mac`. Allocates nothing. */
 export function isLinkLocalOf(mac: MacWords, address: AddressWords): boolean {
   return (
     address.w0 === LINK_LOCAL_WORD &&

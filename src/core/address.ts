@@ -2,7 +2,7 @@
 export type Ipv4 = number;
 
 /**
- * Reads a dotted quad strictly: four decimal octets, no leading zeros, nothing else.
+ * Parses an IPv4 address strictly: four decimal octets without leading zeros.
  *
  * @throws {RangeError} if `text` is not an IPv4 address
  */
@@ -23,27 +23,27 @@ export function parseIpv4(text: string): Ipv4 {
   return value;
 }
 
-/** The dotted quad of `address`. */
+/** Formats an IPv4 address as `a.b.c.d`. */
 export function formatIpv4(address: Ipv4): string {
   return `${address >>> 24}.${(address >>> 16) & 255}.${(address >>> 8) & 255}.${address & 255}`;
 }
 
-/** An IPv4 network: `address` has no host bits set. */
+/** IPv4 subnet. The host bits of `address` are zero. */
 export interface Ipv4Cidr {
   readonly address: Ipv4;
   /** Prefix length in bits, 0 to 32. */
   readonly prefix: number;
 }
 
-/** The netmask of a prefix length, as an unsigned number. */
+/** Returns the netmask for a prefix length, as an unsigned number. */
 export function netmask(prefix: number): number {
   return prefix === 0 ? 0 : (0xffff_ffff << (32 - prefix)) >>> 0;
 }
 
 /**
- * Reads `a.b.c.d/n`; host bits must be zero.
+ * Parses an IPv4 subnet such as `10.0.0.0/24`.
  *
- * @throws {RangeError} naming what is wrong with `text`
+ * @throws {RangeError} if `text` is malformed or has host bits set
  */
 export function parseCidr(text: string): Ipv4Cidr {
   const [addressText = '', prefixText = '', ...rest] = text.split('/');
@@ -63,17 +63,17 @@ export function parseCidr(text: string): Ipv4Cidr {
   return { address, prefix };
 }
 
-/** `a.b.c.d/n` of `cidr`. */
+/** Formats an IPv4 subnet as `a.b.c.d/n`. */
 export function formatCidr(cidr: Ipv4Cidr): string {
   return `${formatIpv4(cidr.address)}/${cidr.prefix}`;
 }
 
-/** Whether `address` lies in `cidr`. */
+/** Checks whether the subnet `cidr` contains `address`. */
 export function cidrContains(cidr: Ipv4Cidr, address: Ipv4): boolean {
   return (address & netmask(cidr.prefix)) >>> 0 === cidr.address;
 }
 
-/** Whether two networks share an address. */
+/** Checks whether two IPv4 subnets share an address. */
 export function cidrsOverlap(a: Ipv4Cidr, b: Ipv4Cidr): boolean {
   return a.prefix <= b.prefix ? cidrContains(a, b.address) : cidrContains(b, a.address);
 }
@@ -81,46 +81,48 @@ export function cidrsOverlap(a: Ipv4Cidr, b: Ipv4Cidr): boolean {
 /** A MAC address as a number below 2^48, first octet highest. */
 export type Mac = number;
 
-/** The router's address on every network of every node: gateway, VIPs and routed packets use it. */
+/**
+ * MAC of weft's router on all networks and nodes. Gateways, VIPs and routed packets use this MAC.
+ */
 export const GATEWAY_MAC: Mac = 0x02_57_45_46_54_01;
 
-/** {@link GATEWAY_MAC}, for hot paths. */
+/** Gateway MAC as two integers, for the packet path. */
 export const GATEWAY_MAC_WORDS: MacWords = macWords(GATEWAY_MAC);
 
-/** The MAC of a task: 02:42 and its IPv4 address, as Docker makes them. */
+/** Derives a task's MAC as Docker does: `02:42` followed by the task's IPv4 address. */
 export function macOfIpv4(address: Ipv4): Mac {
   return 0x0242_0000_0000 + address;
 }
 
 /**
- * Whether an interface may have this MAC: not a group's, whose first octet is odd (IEEE 802-2014 section 8.2.2),
- * nor the gateway's, nor none at all.
+ * Checks whether an interface may use `mac`. Rejects zero, the gateway's MAC, and group addresses,
+ * whose first octet is odd (IEEE 802-2014 section 8.2.2).
  */
 export function isInterfaceMac(mac: Mac): boolean {
   const isGroup = Math.floor(mac / 0x100_0000_0000) % 2 === 1;
   return mac !== 0 && mac !== GATEWAY_MAC && !isGroup;
 }
 
-/** A MAC in two integers, for hot paths: V8 allocates numbers of 48 bits to pass them. */
+/** MAC as two integers, for the packet path. V8 would allocate to pass a 48-bit number. */
 export interface MacWords {
-  /** The upper 16 bits. */
+  /** Upper 16 bits of the MAC. */
   readonly macHigh: number;
-  /** The lower 32 bits, signed. */
+  /** Lower 32 bits of the MAC, as a signed integer. */
   readonly macLow: number;
 }
 
-/** The two words of `mac`. */
+/** Splits `mac` into its upper 16 and lower 32 bits. */
 export function macWords(mac: Mac): MacWords {
   return { macHigh: Math.floor(mac / 0x1_0000_0000), macLow: mac | 0 };
 }
 
-/** `aa:bb:cc:dd:ee:ff` of `mac`. */
+/** Formats a MAC as `aa:bb:cc:dd:ee:ff`. */
 export function formatMac(mac: Mac): string {
   return (mac.toString(16).padStart(12, '0').match(/../g) ?? []).join(':');
 }
 
 /**
- * Reads `aa:bb:cc:dd:ee:ff`.
+ * Parses a MAC of the form `aa:bb:cc:dd:ee:ff`.
  *
  * @throws {RangeError} if `text` is not a MAC address
  */

@@ -1,23 +1,23 @@
-/** Time as an argument: pure code and tests never read a clock of their own. */
+/** Source of time. Pure code and tests receive a clock instead of reading the system's. */
 export interface Clock {
-  /** Milliseconds on a clock that never goes back; only differences mean anything. */
+  /** Returns monotonic time in milliseconds. Only differences between two values are meaningful. */
   nowMs(): number;
-  /** Wall-clock time in milliseconds since the Unix epoch, for timestamps that people read. */
+  /** Returns wall-clock time in milliseconds since the Unix epoch, for timestamps. */
   epochMs(): number;
 }
 
-/** Chance as an argument, so that a seed replays a run. */
+/** Source of randomness. Tests pass a seeded source, so that a run can be replayed. */
 export interface Random {
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   next(): number;
-  /** `length` bytes; unpredictable in production, seeded in tests. */
+  /** Returns `length` random bytes: unpredictable in production, seeded in tests. */
   bytes(length: number): Uint8Array;
 }
 
-/** Fields of one log line: values, never interpolated into the message. */
+/** Structured fields of a log line. Values belong here, never in the message text. */
 export type LogFields = Readonly<Record<string, unknown>>;
 
-/** A structured log. `child` adds fields to every line. */
+/** Structured log. `child` returns a log that adds the given fields to every line. */
 export interface Log {
   debug(fields: LogFields, message: string): void;
   info(fields: LogFields, message: string): void;
@@ -26,7 +26,7 @@ export interface Log {
   child(fields: LogFields): Log;
 }
 
-/** A log that keeps nothing: for tests and for library use. */
+/** Log that discards all lines, for tests and library use. */
 export const SILENT_LOG: Log = {
   debug: () => {},
   info: () => {},

@@ -1,15 +1,15 @@
-// AssemblyScript, not TypeScript: `npm run build:wasm` compiles it into checksum-wasm.ts.
+// This file is AssemblyScript. `npm run build:wasm` compiles it into checksum-wasm.ts.
 
 /**
- * The one's complement sum (RFC 1071) of the little-endian 16-bit words in [start, start + length),
- * folded to 16 bits. An odd last byte counts as a word with a zero high byte.
+ * Returns the one's complement sum (RFC 1071) of the little-endian 16-bit words in [start, start +
+ * length). The sum is folded to 16 bits. An odd last byte counts as a word with a zero high byte.
  */
 export function sum16(start: usize, length: u32): u32 {
   let at = start;
   const end = start + length;
   let low = i64x2.splat(0);
   let high = i64x2.splat(0);
-  // 32-bit lanes widen into 64-bit sums, so no carry is ever lost.
+  // The loop adds 32-bit lanes to 64-bit sums, so no carry is lost.
   while (at + 32 <= end) {
     const first = v128.load(at);
     const second = v128.load(at, 16);

@@ -1,18 +1,19 @@
 import { CHECKSUM_WASM_BASE64 } from './checksum-wasm.ts';
 
-/** Sums over a WebAssembly memory; made by {@link loadChecksumKernel}. */
+/** SIMD checksum routine for a WebAssembly memory, created by {@link loadChecksumKernel}. */
 export interface ChecksumKernel {
   /**
-   * The one's complement sum (RFC 1071) of the little-endian words in [start, start + length), folded
-   * to 16 bits. Complement it and store it little-endian to get a checksum field. Allocates nothing.
+   * Returns the one's complement sum (RFC 1071) of the little-endian words in [start, start +
+   * length). The sum is folded to 16 bits. Its complement, stored little-endian, is the checksum
+   * field. Allocates nothing.
    *
-   * @param start - Offset into the memory, in bytes; any alignment.
-   * @param length - Bytes to sum; odd lengths are padded with a zero byte.
+   * @param start - Byte offset into the memory, with any alignment.
+   * @param length - Number of bytes. An odd length is padded with a zero byte.
    */
   sum16(start: number, length: number): number;
 }
 
-/** Compiles the SIMD kernel over `memory`. Takes about a millisecond. */
+/** Compiles the SIMD checksum routine for `memory`. Takes about a millisecond. */
 export function loadChecksumKernel(memory: WebAssembly.Memory): ChecksumKernel {
   const code = Uint8Array.from(atob(CHECKSUM_WASM_BASE64), (char) => char.charCodeAt(0));
   const instance = new WebAssembly.Instance(new WebAssembly.Module(code), { env: { memory } });
@@ -31,12 +32,11 @@ export function swap16(value: number): number {
 }
 
 /**
- * The big-endian one's complement sum of a few bytes, word by word: for headers outside the arena and
- * as the oracle of the kernel.
+ * Returns the big-endian one's complement sum of a few bytes, without SIMD. Serves headers outside
+ * the WebAssembly memory, and tests of the SIMD routine.
  *
- * @param view - Any buffer.
- * @param start - First byte.
- * @param length - Bytes to sum; an odd last byte is the high byte of a word.
+ * @param start - Offset of the first byte in `view`.
+ * @param length - Number of bytes. An odd last byte is the high byte of a word.
  */
 export function sum16BigEndian(view: DataView, start: number, length: number): number {
   let sum = 0;
@@ -47,19 +47,19 @@ export function sum16BigEndian(view: DataView, start: number, length: number): n
 }
 
 /**
- * What changing a 16-bit word adds to a one's complement sum (RFC 1624, equation 3: ~m + m'). Some
- * thirty thousand may be added up before {@link fold16}.
+ * Returns the change of a one's complement sum when a 16-bit word changes (RFC 1624, equation 3: ~m
+ * + m'). Callers may add up about 30,000 results before {@link fold16}.
  */
 export function delta16(before: number, after: number): number {
   return before === after ? 0 : (~before & 0xffff) + after;
 }
 
-/** The same for a 32-bit value, signed or not. */
+/** Returns the change of a one's complement sum when a signed or unsigned 32-bit value changes. */
 export function delta32(before: number, after: number): number {
   return delta16(before >>> 16, after >>> 16) + delta16(before & 0xffff, after & 0xffff);
 }
 
-/** An Internet checksum, big-endian value, after the words that it covers changed by `delta`. */
+/** Updates a big-endian Internet checksum after the sum of its words changed by `delta`. */
 export function applyDelta(checksum: number, delta: number): number {
   return delta === 0 ? checksum : ~fold16((~checksum & 0xffff) + delta) & 0xffff;
 }

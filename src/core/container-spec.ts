@@ -1,8 +1,13 @@
-/** A command that says whether a container is healthy (Docker `HealthConfig`). Durations in nanoseconds. */
+/**
+ * Health check of a container (Docker `HealthConfig`). Durations are in nanoseconds. A numeric
+ * field of 0 selects the default.
+ */
 export interface HealthConfig {
-  /** `['NONE']`, `['CMD', …argv]` or `['CMD-SHELL', commandLine]`; empty: the image's. */
+  /**
+   * Command to run: `['NONE']`, `['CMD', …argv]` or `['CMD-SHELL', commandLine]`. An empty list
+   * selects the image's command.
+   */
   readonly Test?: readonly string[];
-  /** 0 stands for the default, here and below. */
   readonly Interval?: number;
   readonly Timeout?: number;
   readonly Retries?: number;
@@ -10,7 +15,7 @@ export interface HealthConfig {
   readonly StartInterval?: number;
 }
 
-/** What a file system of a container is (Docker `Mount`). */
+/** File system mount of a container (Docker `Mount`). */
 export interface Mount {
   readonly Type?: 'bind' | 'volume' | 'tmpfs' | 'npipe' | 'cluster' | 'image';
   readonly Source?: string;
@@ -42,12 +47,14 @@ export interface Mount {
   readonly ClusterOptions?: Readonly<Record<string, never>>;
 }
 
-/** Where a secret or config appears in a container; `UID` and `GID` are decimal numbers. */
+/**
+ * Path, owner and mode of a secret or config in a container. `UID` and `GID` are decimal numbers.
+ */
 export interface FileTarget {
   readonly Name?: string;
   readonly UID?: string;
   readonly GID?: string;
-  /** Permission bits. */
+  /** Permission bits of the file. */
   readonly Mode?: number;
 }
 
@@ -85,22 +92,22 @@ export interface Privileges {
   readonly NoNewPrivileges?: boolean;
 }
 
-/** A soft and a hard limit, as setrlimit(2) has them; -1 is no limit. */
+/** Soft and hard resource limit, as in setrlimit(2). The value -1 means unlimited. */
 export interface Ulimit {
   readonly Name: string;
   readonly Soft: number;
   readonly Hard: number;
 }
 
-/** What a task runs (Docker `TaskSpec.ContainerSpec`). */
+/** Container or process that a task runs (Docker `TaskSpec.ContainerSpec`). */
 export interface ContainerSpec {
-  /** Kept as it came by the process runtime: what runs there is Command and Args. */
+  /** Container image. The process runtime ignores the image and runs `Command` and `Args`. */
   readonly Image?: string;
   readonly Labels?: Readonly<Record<string, string>>;
   readonly Command?: readonly string[];
   readonly Args?: readonly string[];
   readonly Hostname?: string;
-  /** `NAME=value` each; `NAME` alone takes the image's away. */
+  /** Environment variables as `NAME=value`. A bare `NAME` unsets the image's variable. */
   readonly Env?: readonly string[];
   readonly Dir?: string;
   readonly User?: string;
@@ -111,7 +118,7 @@ export interface ContainerSpec {
   readonly ReadOnly?: boolean;
   readonly Mounts?: readonly Mount[];
   readonly StopSignal?: string;
-  /** Nanoseconds. */
+  /** Delay between the stop signal and SIGKILL, in nanoseconds. */
   readonly StopGracePeriod?: number;
   readonly HealthCheck?: HealthConfig;
   /** Lines of /etc/hosts: `address name…`. */

@@ -1,6 +1,7 @@
 /**
- * Characters that can change what a terminal shows: controls (C0, DEL, C1), line separators, and
- * bidirectional embeddings, overrides and isolates. Marks and joiners are not among them: ordinary text needs those.
+ * Characters that can manipulate a terminal: controls (C0, DEL, C1), line separators, and
+ * bidirectional embeddings, overrides and isolates. Directional marks and joiners are excluded,
+ * because ordinary text needs them.
  */
 const CONTROLS = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu;
 
@@ -12,8 +13,8 @@ export function escapeControls(text: string): string {
 }
 
 /**
- * Does the same as {@link escapeControls}, but keeps newlines and tabs, which lay out a text. JSON stays
- * valid JSON of the same value.
+ * Escapes control characters except newlines and tabs. Formatted JSON stays valid and keeps its
+ * value.
  */
 export function escapeControlsInLines(text: string): string {
   return text.replace(CONTROLS, (control) =>

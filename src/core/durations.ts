@@ -3,9 +3,8 @@ export const NANOSECONDS_PER_MS = 1_000_000;
 const SECONDS_PER_HOUR = 3_600;
 
 /**
- * A duration in one or two units, for a column of them: `7s`, `2m05s`, `3h20m`, `4d12h`.
- *
- * @param ms - Milliseconds; less than none is none.
+ * Formats a duration compactly for tables: `7s`, `2m05s`, `3h20m`, `4d12h`. A negative duration
+ * becomes `0s`.
  */
 export function shortDuration(ms: number): string {
   const seconds = Math.max(0, Math.trunc(ms / 1_000));
@@ -18,11 +17,7 @@ export function shortDuration(ms: number): string {
   return `${Math.trunc(hours / 24)}d${two(hours % 24)}h`;
 }
 
-/**
- * A duration as Docker shows it: `5 seconds`, `about a minute` (go-units `HumanDuration`).
- *
- * @param ms - Milliseconds.
- */
+/** Formats a duration as Docker does: `5 seconds`, `about a minute` (go-units `HumanDuration`). */
 export function humanDuration(ms: number): string {
   const seconds = Math.trunc(ms / 1_000);
   if (seconds < 1) return 'less than a second';
@@ -38,7 +33,10 @@ export function humanDuration(ms: number): string {
   return `${Math.trunc(days / 365)} years`;
 }
 
-/** Words the offset of a clock, for a sentence that goes on with the other clock: `1h05m behind`, `7s ahead of`. */
+/**
+ * Describes a clock offset, such as `1h05m behind` or `7s ahead of`. The caller appends the other
+ * clock's name.
+ */
 export function describeOffset(offsetMs: number): string {
   return `${shortDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'behind' : 'ahead of'}`;
 }

@@ -1,22 +1,25 @@
-/** What a {@link Histogram} holds. */
+/** Read-only view of a {@link Histogram}. */
 export interface HistogramCounts {
-  /** Upper limits of the buckets, rising; values above the last are in none. */
+  /**
+   * Inclusive upper bounds of the buckets, ascending. A value above the last bound falls into no
+   * bucket.
+   */
   readonly bounds: readonly number[];
-  /** Values in each bucket alone: at most its limit, and above the one before. */
+  /** Number of values in each bucket. The counts are not cumulative. */
   readonly counts: readonly number[];
-  /** All values, those above the last limit included. */
+  /** Number of all values, including values above the last bound. */
   readonly count: number;
   readonly sum: number;
 }
 
-/** Counts values by their size. */
+/** Histogram with fixed bucket bounds. */
 export class Histogram implements HistogramCounts {
   readonly bounds: readonly number[];
   readonly #counts: number[];
   #count = 0;
   #sum = 0;
 
-  /** @param bounds - Upper limits of the buckets, rising. */
+  /** @param bounds - Upper bounds of the buckets, ascending. */
   constructor(bounds: readonly number[]) {
     this.bounds = bounds;
     this.#counts = bounds.map(() => 0);
@@ -34,7 +37,7 @@ export class Histogram implements HistogramCounts {
     return this.#sum;
   }
 
-  /** Counts a value. */
+  /** Adds a value to the histogram. */
   observe(value: number): void {
     this.#count += 1;
     this.#sum += value;

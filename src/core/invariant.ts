@@ -1,9 +1,8 @@
 /**
- * States something that cannot be false unless weft itself has a bug. Used at borders and in cold
- * code; never once per packet.
+ * Asserts a condition that only a bug in weft can break. Use it at module boundaries and in cold
+ * code, never per packet.
  *
- * @param condition - What must hold.
- * @param message - A sentence naming the broken rule.
+ * @param message - Sentence that names the broken rule.
  * @throws {Error} if `condition` is false
  */
 export function invariant(condition: boolean, message: string): asserts condition {

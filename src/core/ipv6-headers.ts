@@ -1,6 +1,6 @@
-/** Bytes of the fixed IPv6 header (RFC 8200 section 3). */
+/** Size of the fixed IPv6 header in bytes (RFC 8200 section 3). */
 export const IPV6_HEADER_BYTES = 40;
-/** Where things lie in it. */
+/** Offsets of the fields in the fixed IPv6 header. */
 export const IPV6_PAYLOAD_LENGTH_OFFSET = 4;
 export const IPV6_NEXT_HEADER_OFFSET = 6;
 export const IPV6_HOP_LIMIT_OFFSET = 7;
@@ -10,34 +10,44 @@ export const IPV6_DESTINATION_OFFSET = 24;
 // Next header numbers of extension headers (IANA).
 const HOP_BY_HOP = 0;
 const ROUTING = 43;
-/** The fragment header, RFC 8200 section 4.5: | next 8 | reserved 8 | offset 13, 0 0, more | identification 32 |. */
+/**
+ * Next header number of the fragment header (RFC 8200 section 4.5). The header's layout is:
+ * | next 8 | reserved 8 | offset 13, 0 0, more | identification 32 |
+ */
 export const PROTO_IPV6_FRAGMENT = 44;
 const AUTHENTICATION = 51;
 const DESTINATION_OPTIONS = 60;
 
-/** RFC 8200 knows six, in one order; a packet with more headers than this only costs time. */
+/**
+ * Maximum number of extension headers per packet. RFC 8200 defines six, so longer chains only waste
+ * time.
+ */
 const EXTENSION_HEADERS_MAX = 8;
 
-/** What {@link walkIpv6Headers} finds behind the extension headers. */
+/** Upper-layer protocol and fragment state of an IPv6 packet, filled by {@link walkIpv6Headers}. */
 export interface Ipv6Upper {
-  /** The upper-layer protocol; the routing header's number where the destination is not yet the last one. */
+  /**
+   * Upper-layer protocol number, or the routing header's number if that header has segments left.
+   */
   protocol: number;
-  /** Where the upper layer's header starts; of a later fragment, its data. */
+  /** Offset of the upper-layer header. For a non-first fragment, offset of the fragment's data. */
   l4Start: number;
-  /** The fragment header's, signed; 0 without one. */
+  /**
+   * Identification field of the fragment header, signed. 0 if the packet has no fragment header.
+   */
   identification: number;
   isFragment: boolean;
   isLaterFragment: boolean;
 }
 
 /**
- * Goes through the extension headers of an IPv6 packet, each by its own length rule, to the upper layer. A
- * fragment that is the whole datagram is none (RFC 6946). What follows a later fragment's header is data.
- * Checks every length before it reads.
+ * Walks the extension headers of an IPv6 packet and fills `upper`. Checks every length before
+ * reading. An atomic fragment does not count as a fragment (RFC 6946). The walk stops at the
+ * fragment header of a non-first fragment.
  *
- * @param ip - Where the fixed header starts; it must be all there.
- * @param end - Where the packet ends.
- * @returns false if a header does not fit, stands where it must not, or is one too many
+ * @param ip - Offset of the fixed header, which must be complete.
+ * @param end - Offset of the packet's end.
+ * @returns false if a header is truncated or misplaced, or if there are too many headers
  */
 export function walkIpv6Headers(
   view: DataView,
@@ -61,7 +71,8 @@ export function walkIpv6Headers(
       sawFragmentHeader = true;
       readFragmentHeader(view, at, upper);
     }
-    // Segments left: the checksum is over a destination that stands elsewhere (RFC 8200 section 8.1).
+    // With segments left, the checksum covers the final destination, not the current one (RFC 8200
+    // section 8.1).
     if (next === ROUTING && view.getUint8(at + 3) !== 0) break;
     next = view.getUint8(at);
     at += bytes;
@@ -81,7 +92,10 @@ function isExtensionHeader(next: number): boolean {
   );
 }
 
-/** The length byte counts 8-byte units after the first one; the authentication header's, 4-byte ones less 2. */
+/**
+ * Returns the size of an extension header. The length field counts 8-byte units, minus 1. In the
+ * authentication header, the field counts 4-byte units, minus 2.
+ */
 function extensionHeaderBytes(view: DataView, at: number, header: number): number {
   if (header === PROTO_IPV6_FRAGMENT) return 8;
   const length = view.getUint8(at + 1);

@@ -1,7 +1,9 @@
-/** Turns a value of one format version into the next version. Pure; throws if the value is damaged. */
+/**
+ * Pure function that converts a value to the next format version. Throws if the value is damaged.
+ */
 export type Migration = (value: Readonly<Record<string, unknown>>) => unknown;
 
-/** A value of a format version that this weft does not know. */
+/** Error for a value whose format version is newer than this weft supports. */
 export class NewerFormatError extends Error {
   override readonly name = 'NewerFormatError';
   readonly found: number;
@@ -14,23 +16,23 @@ export class NewerFormatError extends Error {
   }
 }
 
-/** Says that something has a format version above the supported one. */
+/** Returns the part of an error message that reports an unsupported, newer format version. */
 export function newerFormat(found: number, supported: number): string {
   return `was written by a newer weft (format ${found}; this one reads up to ${supported})`;
 }
 
-/** Latest version of a format, which this weft writes. */
+/** Returns the latest version of a format, which is the version that this weft writes. */
 export function latestVersion(migrations: readonly Migration[]): number {
   return migrations.length + 1;
 }
 
 /**
- * Brings a value to the latest version of its format.
+ * Migrates a value to the latest version of its format.
  *
  * @param field - Property that holds the version. A value without this property has version 1.
  * @param migrations - Step `n` (counted from 1) turns version `n` into version `n + 1`.
- * @returns the value, and the version that was found
- * @throws {NewerFormatError} if the value is of a later version
+ * @returns the migrated value and its original version
+ * @throws {NewerFormatError} if the value has a newer version
  */
 export function migrate(
   value: unknown,

@@ -1,10 +1,13 @@
-/** Docker's option for the VNIs of an overlay; one here, since a network has one subnet. */
+/** Docker's option that lists the VNIs of an overlay. A weft network has exactly one VNI. */
 export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
 
-/** Docker's option for an encrypted overlay. The presence of the option counts. */
+/**
+ * Docker's option for an encrypted overlay. Its presence enables encryption, even with an empty
+ * value.
+ */
 export const ENCRYPTED_OPTION = 'encrypted';
 
-/** Docker's option for the MTU of a network. Managers refuse the option, and give the reason. */
+/** Docker's option for the MTU of a network. Managers refuse the option with an explanation. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu';
 
 /** Option that lets hosts reach a network: `true` or `false`. The default is the cluster's setting. */

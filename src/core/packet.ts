@@ -9,7 +9,7 @@ import {
   walkIpv6Headers,
 } from './ipv6-headers.ts';
 
-/** Ethernet types and IP protocol numbers (IANA) that weft looks at. */
+/** EtherTypes and IP protocol numbers (IANA) that weft inspects. */
 export const ETHERTYPE_IPV4 = 0x0800;
 export const ETHERTYPE_ARP = 0x0806;
 export const ETHERTYPE_IPV6 = 0x86dd;
@@ -18,7 +18,7 @@ export const PROTO_TCP = 6;
 export const PROTO_UDP = 17;
 export const PROTO_ICMPV6 = 58;
 
-/** ICMP types of a ping and its answer, in either family (RFC 792, RFC 4443). */
+/** ICMP and ICMPv6 types of echo requests and replies (RFC 792, RFC 4443). */
 export const ICMP_ECHO_REQUEST = 8;
 export const ICMP_ECHO_REPLY = 0;
 export const ICMPV6_ECHO_REQUEST = 128;
@@ -28,7 +28,7 @@ export const ETHERNET_HEADER_BYTES = 14;
 export const IPV4_HEADER_BYTES_MIN = 20;
 export const TCP_HEADER_BYTES_MIN = 20;
 export const UDP_HEADER_BYTES = 8;
-/** Type, code, checksum, and four bytes that depend on the type; the same in both families. */
+/** Size of an ICMP or ICMPv6 header: type, code, checksum, and four type-specific bytes. */
 export const ICMP_HEADER_BYTES = 8;
 
 export const TCP_FIN = 0x01;
@@ -37,54 +37,57 @@ export const TCP_RST = 0x04;
 export const TCP_PSH = 0x08;
 export const TCP_ACK = 0x10;
 
-/** Why a frame could not be parsed. 'none' means that it was. */
+/** Reason why a frame could not be parsed, or 'none' on success. */
 export type ParseFault = 'none' | 'runt' | 'bad-ipv4' | 'bad-ipv6' | 'bad-l4';
 
 /**
- * One parsed Ethernet frame. A reused object: {@link parseFrame} overwrites every field, so nothing
- * is allocated per packet. All offsets are absolute in the view that was parsed.
+ * Parsed Ethernet frame. Callers reuse the object with {@link parseFrame}, so parsing allocates
+ * nothing per packet. All offsets count from the start of the parsed view.
  */
 export class Packet implements Ipv6Upper {
-  /** Where the Ethernet header starts, and the frame's length in bytes. */
+  /** Offset of the Ethernet header. `length` is the frame's size in bytes. */
   start = 0;
   length = 0;
   etherType = 0;
-  /** The IP version; 0 for a frame of another type, for which the rest means nothing. */
+  /** IP version. 0 marks a non-IP frame, for which the following fields are meaningless. */
   family: 0 | 4 | 6 = 0;
   ipStart = 0;
-  /** From the IP header's start to the transport header: with IPv4 options and IPv6 extension headers. */
+  /** Size of the IP header, including IPv4 options and IPv6 extension headers. */
   ipHeaderBytes = 0;
-  /** Header and payload by the IP length field; may be less than the frame holds (Ethernet padding). */
+  /** Size of the IP packet according to its length field. Ethernet padding does not count. */
   ipTotalBytes = 0;
-  /** IP protocol, of IPv6 that of the upper layer. */
+  /** IP protocol number. For IPv6, the protocol after the extension headers. */
   protocol = 0;
-  /** The addresses; of IPv6 ones the last four bytes. */
+  /** Source and destination addresses. For IPv6, the fields hold only the last four bytes. */
   source: Ipv4 = 0;
   destination: Ipv4 = 0;
-  /** Where the addresses lie: 4 bytes of IPv4, 16 of IPv6. */
+  /** Offsets of the source and destination addresses. */
   sourceStart = 0;
   destinationStart = 0;
-  /** 16 bits of IPv4, all 32 of an IPv6 fragment header as a signed integer. */
+  /** Fragment identification: 16 bits for IPv4, a signed 32-bit integer for IPv6. */
   identification = 0;
   /** True for every fragment, the first one included. */
   isFragment = false;
-  /** True for a fragment that does not start the datagram: it has no transport header. */
+  /** True for a fragment other than the first. Such a fragment has no transport header. */
   isLaterFragment = false;
-  /** Where the transport header starts. */
+  /** Offset of the transport header. */
   l4Start = 0;
-  /** Length of the TCP, UDP or ICMP header; 0 where there is none. */
+  /** Size of the TCP, UDP or ICMP header. 0 if the packet has no such header. */
   l4HeaderBytes = 0;
-  /** TCP and UDP ports; for ICMP echo both hold the identifier; else 0. */
+  /** TCP or UDP ports. For ICMP echo, both fields hold the identifier. Otherwise both are 0. */
   sourcePort = 0;
   destinationPort = 0;
   tcpFlags = 0;
-  /** Whether the protocol is the ICMP of the packet's family; a later fragment has no type, though. */
+  /**
+   * True for ICMP over IPv4 and ICMPv6 over IPv6, even for non-first fragments, which have no
+   * `icmpType`.
+   */
   isIcmp = false;
   /** ICMP or ICMPv6 type, -1 for other protocols. */
   icmpType = -1;
 }
 
-/** Whether `packet` is a ping, or the first fragment of one. */
+/** Checks whether `packet` is an ICMP echo request, or its first fragment. */
 export function isEchoRequest(packet: Packet): boolean {
   return packet.icmpType === (packet.family === 6 ? ICMPV6_ECHO_REQUEST : ICMP_ECHO_REQUEST);
 }
@@ -95,12 +98,12 @@ export function writeMacWords(view: DataView, offset: number, mac: MacWords): vo
   view.setInt32(offset + 2, mac.macLow);
 }
 
-/** Tells if `mac` is at `offset`. */
+/** Checks whether the six bytes at `offset` equal `mac`. */
 export function hasMacAt(view: DataView, offset: number, mac: MacWords): boolean {
   return view.getInt32(offset + 2) === mac.macLow && view.getUint16(offset) === mac.macHigh;
 }
 
-/** Copies the MAC at `from` to `to`. */
+/** Copies a MAC from offset `from` to offset `to`. */
 export function copyMac(view: DataView, from: number, to: number): void {
   view.setUint16(to, view.getUint16(from));
   view.setInt32(to + 2, view.getInt32(from + 2));
@@ -116,10 +119,10 @@ export function swapMacs(view: DataView, start: number): void {
 }
 
 /**
- * Parses the Ethernet frame in [start, start + length) into `packet`. Checks every length before it
- * reads, and trusts no field. A frame that is not IP parses with its Ethernet fields only.
+ * Parses the Ethernet frame in [start, start + length) into `packet`. Checks every length before
+ * reading. For a non-IP frame, only the Ethernet fields are filled.
  *
- * @returns 'none', or why the frame must be dropped
+ * @returns 'none', or the reason to drop the frame
  */
 export function parseFrame(
   view: DataView,
@@ -158,7 +161,7 @@ function parseIpv4Header(view: DataView, packet: Packet): ParseFault {
     totalBytes < headerBytes ||
     totalBytes > available;
   if (malformed) return 'bad-ipv4';
-  const fragment = view.getUint16(ip + 6) & 0x3fff; // more-fragments flag and 13 bits of offset
+  const fragment = view.getUint16(ip + 6) & 0x3fff; // Masks the more-fragments flag and the 13-bit offset.
   packet.family = 4;
   packet.ipStart = ip;
   packet.ipHeaderBytes = headerBytes;
@@ -178,8 +181,9 @@ function parseIpv4Header(view: DataView, packet: Packet): ParseFault {
 }
 
 /**
- * A jumbogram (RFC 2675) says that it has no payload, and is refused for what it then lacks. IPv4-mapped
- * addresses have no place on the wire (RFC 4942 section 2.2): here they would be taken for IPv4 ones.
+ * Parses an IPv6 header. A jumbogram (RFC 2675) fails the length checks, because its payload length
+ * is 0. IPv4-mapped addresses are rejected (RFC 4942 section 2.2), because weft would mistake them
+ * for IPv4 addresses.
  */
 function parseIpv6Header(view: DataView, packet: Packet): ParseFault {
   const ip = packet.start + ETHERNET_HEADER_BYTES;
@@ -223,7 +227,7 @@ function parseTransportHeader(view: DataView, packet: Packet, available: number)
   } else if (packet.protocol === PROTO_UDP) {
     if (available < UDP_HEADER_BYTES) return 'bad-l4';
     const udpBytes = view.getUint16(l4 + 4);
-    // The first fragment has the length of the whole datagram.
+    // In a first fragment, the UDP length field covers the whole datagram.
     if (udpBytes < UDP_HEADER_BYTES || (udpBytes > available && !packet.isFragment))
       return 'bad-l4';
     packet.l4HeaderBytes = UDP_HEADER_BYTES;

@@ -1,4 +1,4 @@
-/** The first and the last of successive ports. */
+/** Range of consecutive ports. Both bounds are inclusive. */
 export type PortRange = readonly [first: number, last: number];
 
 /** Combines ports into the fewest ranges, in ascending order. */
@@ -12,16 +12,16 @@ export function portRanges(ports: Iterable<number>): readonly PortRange[] {
   return ranges;
 }
 
-/** Tells whether a port is in one of the ranges. */
+/** Checks whether one of the ranges contains `port`. */
 export function isInRanges(ranges: readonly PortRange[], port: number): boolean {
   for (let index = 0; index < ranges.length; index += 1) {
-    const range = ranges[index]; // by index: the packet path must not allocate
+    const range = ranges[index]; // An iterator would allocate on the packet path.
     if (range !== undefined && port >= range[0] && port <= range[1]) return true;
   }
   return false;
 }
 
-/** Writes a range for people: `443` or `21100-21110`. */
+/** Formats a port range: `443` or `21100-21110`. */
 export function formatPortRange([first, last]: PortRange): string {
   return first === last ? String(first) : `${first}-${last}`;
 }

@@ -1,60 +1,66 @@
 import type { ContainerSpec } from './container-spec.ts';
 
-/** One published port (Docker `EndpointPortConfig`). */
+/** Published port of a service (Docker `EndpointPortConfig`). */
 export interface PortConfig {
   readonly Name?: string;
   readonly Protocol: 'tcp' | 'udp';
   readonly TargetPort: number;
-  /** 0 where the manager is to choose one. */
+  /** Port number on the nodes. 0 requests automatic allocation. */
   readonly PublishedPort: number;
-  /** `ingress`: on every node, by the routing mesh; `host`: on the nodes of the tasks. */
+  /**
+   * Scope of the port. `ingress` publishes on every node through the routing mesh, `host` only on
+   * the tasks' nodes.
+   */
   readonly PublishMode: 'ingress' | 'host';
 }
 
-/** A published port by protocol and number, such as `tcp/8080`. */
+/** Protocol and number of a published port, such as `tcp/8080`. */
 export type PortName = `${PortConfig['Protocol']}/${number}`;
 
-/** How a service is reached. */
+/** Name resolution mode and published ports of a service. */
 export interface EndpointSpec {
-  /** `vip`, unless it says otherwise. */
+  /** Resolution mode of the service's name. The default is `vip`. */
   readonly Mode?: 'vip' | 'dnsrr' | '';
   readonly Ports?: readonly PortConfig[];
 }
 
-/** What happens when a task ends; what it leaves out is as in Swarm. */
+/** Rules for restarting a task that has exited. Absent fields have Docker Swarm's defaults. */
 export interface RestartPolicy {
-  /** `any`, unless it says otherwise. */
+  /** Condition for a restart. The default is `any`. */
   readonly Condition?: 'none' | 'on-failure' | 'any' | '';
-  /** Nanoseconds. */
+  /** Delay before a restart, in nanoseconds. */
   readonly Delay?: number;
-  /** 0: no limit. */
+  /** Maximum number of restarts. 0 means unlimited. */
   readonly MaxAttempts?: number;
-  /** Nanoseconds in which attempts count; 0: all the time there is. */
+  /** Period in which restarts count toward `MaxAttempts`, in nanoseconds. 0 means unlimited. */
   readonly Window?: number;
 }
 
-/** Spread evenly over the values of a label: `node.labels.zone` (Docker `PlacementPreference`). */
+/**
+ * Preference to spread tasks evenly over a label's values, such as `node.labels.zone` (Docker
+ * `PlacementPreference`).
+ */
 export interface PlacementPreference {
   readonly Spread?: { readonly SpreadDescriptor: string };
 }
 
-/** Where tasks may run, and how they are spread. */
+/** Rules for choosing the nodes of a service's tasks. */
 export interface Placement {
   readonly Constraints?: readonly string[];
-  /** From the most to the least important. */
+  /** Spread preferences, most important first. */
   readonly Preferences?: readonly PlacementPreference[];
-  /** Of the service on one node; 0: no limit. */
+  /** Maximum number of the service's tasks per node. 0 means unlimited. */
   readonly MaxReplicas?: number;
   readonly Platforms?: readonly { readonly Architecture?: string; readonly OS?: string }[];
 }
 
-/** One kind of thing that a node has beside processors and memory (Docker `GenericResources`). */
+/** Node resource other than CPU and memory, such as a GPU (Docker `GenericResources`). */
 export interface GenericResourceSpec {
   readonly DiscreteResourceSpec?: { readonly Kind: string; readonly Value: number };
   readonly NamedResourceSpec?: { readonly Kind: string; readonly Value: string };
 }
 
-/** What a task may use at most, and what its node must have left for it. */
+/** Resource limits of a task, and the resources that the task reserves on its node. */
 export interface ResourceRequirements {
   readonly Limits?: {
     readonly NanoCPUs?: number;
@@ -66,21 +72,21 @@ export interface ResourceRequirements {
     readonly MemoryBytes?: number;
     readonly GenericResources?: readonly GenericResourceSpec[];
   };
-  /** With a memory limit; -1: no limit. */
+  /** Maximum swap usage, which requires a memory limit. -1 means unlimited. */
   readonly SwapBytes?: number;
-  /** 0 to 100; -1: the host's. */
+  /** Swappiness from 0 to 100. -1 selects the host's setting. */
   readonly MemorySwappiness?: number;
 }
 
-/** A network that tasks are on. */
+/** Attachment of a service's tasks to a network. */
 export interface NetworkAttachment {
-  /** Its id; in requests also its name. */
+  /** ID of the network. A request may give the network's name instead. */
   readonly Target: string;
   readonly Aliases?: readonly string[];
   readonly DriverOpts?: Readonly<Record<string, string>>;
 }
 
-/** What each task of a service is (Docker `TaskSpec`). */
+/** Template for the tasks of a service (Docker `TaskSpec`). */
 export interface TaskSpec {
   readonly ContainerSpec: ContainerSpec;
   readonly Resources?: ResourceRequirements;
@@ -91,39 +97,45 @@ export interface TaskSpec {
     readonly Name?: string;
     readonly Options?: Readonly<Record<string, string>>;
   };
-  /** Another number replaces all tasks. */
+  /** Counter for forced updates. Changing the counter replaces all tasks. */
   readonly ForceUpdate?: number;
   readonly Runtime?: 'container' | '';
 }
 
-/** How tasks are replaced when a service changes (Docker `UpdateConfig`); durations in nanoseconds. */
+/**
+ * Policy for replacing tasks when a service changes (Docker `UpdateConfig`). Durations are in
+ * nanoseconds.
+ */
 export interface UpdateConfig {
-  /** Slots replaced at a time; 0: all at once. */
+  /** Maximum number of slots to update at a time. 0 updates all slots at once. */
   readonly Parallelism?: number;
-  /** Between one set of slots and the next. */
+  /** Delay between two batches of slots. */
   readonly Delay?: number;
   readonly FailureAction?: 'pause' | 'continue' | 'rollback' | '';
-  /** How long a new task is watched for failure. */
+  /** Period during which the update monitors each new task for failure. */
   readonly Monitor?: number;
-  /** 0 to 1: more failures than this share of the slots call for the failure action. */
+  /** Maximum share of failed slots, from 0 to 1. More failures trigger `FailureAction`. */
   readonly MaxFailureRatio?: number;
   readonly Order?: 'stop-first' | 'start-first' | '';
 }
 
-/** One of four: how many tasks there are, and whether they are to end. One replica, if none is given. */
+/**
+ * Scheduling mode of a service. At most one field is set. The default is a replicated service with
+ * one replica.
+ */
 export interface ServiceMode {
   readonly Replicated?: { readonly Replicas?: number };
   readonly Global?: Readonly<Record<string, never>>;
   readonly ReplicatedJob?: {
-    /** 1, unless it says otherwise. */
+    /** Maximum number of the job's tasks that run at once. The default is 1. */
     readonly MaxConcurrent?: number;
-    /** As many as `MaxConcurrent`, unless it says otherwise. */
+    /** Number of tasks that must complete. The default is `MaxConcurrent`. */
     readonly TotalCompletions?: number;
   };
   readonly GlobalJob?: Readonly<Record<string, never>>;
 }
 
-/** What a service is to be (Docker `ServiceSpec`). */
+/** Desired state of a service (Docker `ServiceSpec`). */
 export interface ServiceSpec {
   readonly Name?: string;
   readonly Labels?: Readonly<Record<string, string>>;
@@ -131,27 +143,27 @@ export interface ServiceSpec {
   readonly Mode?: ServiceMode;
   readonly UpdateConfig?: UpdateConfig;
   readonly RollbackConfig?: UpdateConfig;
-  /** The place of old clients for `TaskTemplate.Networks`. */
+  /** Deprecated location of `TaskTemplate.Networks`, which old clients still use. */
   readonly Networks?: readonly NetworkAttachment[];
   readonly EndpointSpec?: EndpointSpec;
 }
 
-/** Tasks wanted by a replicated service; 1 if it does not say. */
+/** Returns the desired number of tasks of a replicated service. The default is 1. */
 export function replicasOf(spec: ServiceSpec): number {
   return spec.Mode?.Replicated?.Replicas ?? 1;
 }
 
-/** Whether a service wants one task on every node, be it to run for ever or to its end. */
+/** Checks whether a service or job runs one task on every node. */
 export function isGlobal(spec: ServiceSpec): boolean {
   return spec.Mode?.Global !== undefined || spec.Mode?.GlobalJob !== undefined;
 }
 
-/** Whether a service's tasks run to their end. */
+/** Checks whether a service is a job, whose tasks run to completion. */
 export function isJob(spec: ServiceSpec): boolean {
   return spec.Mode?.ReplicatedJob !== undefined || spec.Mode?.GlobalJob !== undefined;
 }
 
-/** A service's mode, as filters and people name it. */
+/** Returns a service's mode under the name that filters and the CLI use. */
 export function modeOf(
   spec: ServiceSpec,
 ): 'replicated' | 'global' | 'replicated-job' | 'global-job' {
@@ -159,12 +171,12 @@ export function modeOf(
   return isGlobal(spec) ? 'global' : 'replicated';
 }
 
-/** Whether `port` is published on every node, by the routing mesh. */
+/** Checks whether the routing mesh publishes `port` on every node. */
 export function isIngressPort(port: PortConfig): boolean {
   return port.PublishMode === 'ingress';
 }
 
-/** The whole argument vector of a task: command, then arguments. */
+/** Returns a task's full argument vector: `Command` followed by `Args`. */
 export function argvOf(spec: TaskSpec): readonly string[] {
   return [...(spec.ContainerSpec.Command ?? []), ...(spec.ContainerSpec.Args ?? [])];
 }

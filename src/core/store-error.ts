@@ -1,52 +1,54 @@
 import { newerFormat } from './migration.ts';
 
-/** Why a store cannot be opened or used. */
+/** Reason why a store cannot be opened or used. */
 export type StoreErrorDetail =
-  /** There is no file, where a cluster's state is expected. */
+  /** The store file is missing, although a cluster state is expected. */
   | { readonly code: 'STORE_MISSING'; readonly path: string }
-  /** The file is damaged. */
+  /** The store file is damaged. */
   | { readonly code: 'STORE_CORRUPT'; readonly path: string; readonly reason: string }
-  /** The file is something else than a store of weft. It was not changed. */
+  /** The file is not a weft store. weft left the file unchanged. */
   | { readonly code: 'STORE_FOREIGN'; readonly path: string; readonly reason: string }
-  /** The file was written by a weft with another schema. It was not changed. */
+  /** The store file has an unsupported schema version. weft left the file unchanged. */
   | {
       readonly code: 'STORE_VERSION';
       readonly path: string;
       readonly found: number;
       readonly expected: number;
     }
-  /** Another process has the file open. */
+  /** Another process has the store file open. */
   | { readonly code: 'STORE_BUSY'; readonly path: string }
-  /** The system refused: permissions, a full or a failing disk. */
+  /**
+   * The operating system reported an error, such as missing permissions or a full or failing disk.
+   */
   | { readonly code: 'STORE_UNAVAILABLE'; readonly path: string; readonly reason: string }
-  /** The servers that hold it do not answer, or too few of them do to agree on anything. It may pass. */
+  /** The etcd servers are unreachable or have no quorum. The error may be temporary. */
   | { readonly code: 'STORE_NO_QUORUM'; readonly reason: string }
-  /** Another manager leads by now: nothing was written. */
+  /** Another manager has become the leader, so the store rejected the write. */
   | { readonly code: 'STORE_FENCED' }
-  /** A newer weft wrote the value under `key`. It was not changed. */
+  /** A newer weft wrote the value under `key`. This weft left the value unchanged. */
   | {
       readonly code: 'RECORD_VERSION';
       readonly key: string;
       readonly found: number;
       readonly supported: number;
     }
-  /** The value under `key` does not open with the state key. */
+  /** The state key cannot decrypt the value under `key`. */
   | { readonly code: 'STORE_SEALED'; readonly key: string }
-  /** The state key is locked: whoever has the unlock key must give it first. */
+  /** The state key is locked until an operator provides the unlock key. */
   | { readonly code: 'STORE_LOCKED' }
-  /** What was given as the unlock key is no such key, or not the one that opens the state key. */
+  /** The given unlock key is malformed, or does not decrypt the state key. */
   | { readonly code: 'UNLOCK_KEY_MALFORMED' }
   | { readonly code: 'UNLOCK_KEY_WRONG' }
-  /** The file of the state key cannot be used. It was not changed. */
+  /** The state key's file is unusable. weft left the file unchanged. */
   | { readonly code: 'STATE_KEY_UNUSABLE'; readonly path: string; readonly reason: string }
-  /** It has `key` already, where an empty one is to be filled. */
+  /** The target store of a copy must be empty, but already contains `key`. */
   | { readonly code: 'STORE_NOT_EMPTY'; readonly key: string }
-  /** A copy into it did not come to its end. */
+  /** A copy into the store was interrupted. */
   | { readonly code: 'STORE_UNFINISHED' }
-  /** It was closed before. */
+  /** The store is already closed. */
   | { readonly code: 'STORE_CLOSED' };
 
-/** A store that cannot do its work. Match on `detail.code`, never on `message`. */
+/** Failure of a cluster store. Match on `detail.code`, never on `message`. */
 export class StoreError extends Error {
   override readonly name = 'StoreError';
   readonly detail: StoreErrorDetail;
@@ -80,7 +82,7 @@ function describe(detail: StoreErrorDetail): string {
     case 'STORE_NO_QUORUM':
       return `The cluster's state cannot be reached: ${detail.reason}`;
     case 'STORE_FENCED':
-      return 'Another manager leads the cluster by now, and nothing was written: try again';
+      return 'Another manager has become the leader, and nothing was written: try again';
     case 'RECORD_VERSION':
       return (
         `Cannot read ${JSON.stringify(detail.key)} of the cluster's state: ` +
@@ -88,10 +90,10 @@ function describe(detail: StoreErrorDetail): string {
       );
     case 'STORE_SEALED':
       return (
-        `Cannot read ${JSON.stringify(detail.key)} of the cluster's state: the state key does not open ` +
-        'it, it was written with another state key or changed since'
+        `Cannot read ${JSON.stringify(detail.key)} of the cluster's state: the state key does not decrypt ` +
+        'the value, which was written with another state key or modified afterwards'
       );
-    case 'STORE_LOCKED': // This and the next two are moby's and swarmkit's words.
+    case 'STORE_LOCKED': // This message and the next two imitate moby and swarmkit.
       return (
         'Swarm is encrypted and needs to be unlocked before it can be used. ' +
         'Please use "docker swarm unlock" to unlock it.'
@@ -105,11 +107,11 @@ function describe(detail: StoreErrorDetail): string {
     case 'STORE_NOT_EMPTY':
       return (
         `Cannot put a cluster's state into this store: it has ${JSON.stringify(detail.key)} already, ` +
-        'expected an empty one; give another --etcd-prefix, or enter the cluster that is there with "weft join"'
+        'expected an empty one; give another --etcd-prefix, or join the existing cluster with "weft join"'
       );
     case 'STORE_UNFINISHED':
       return (
-        "Cannot use the store: a copy of a cluster's state into it did not come to its end, " +
+        "Cannot use the store: a copy of a cluster's state into it was interrupted, " +
         'copy or restore it again'
       );
     case 'STORE_CLOSED':

@@ -7,7 +7,7 @@ export type Json =
   | readonly Json[]
   | { readonly [key: string]: Json | undefined };
 
-/** One stored value. */
+/** Key and value in a store, with their revisions. */
 export interface StoreEntry {
   readonly key: string;
   readonly value: Json;
@@ -17,23 +17,26 @@ export interface StoreEntry {
   readonly createRevision: number;
 }
 
-/** What must be true for a transaction to happen: `revision` 0 means "the key does not exist". */
+/**
+ * Precondition of a transaction: `key` must have this revision. Revision 0 means that the key must
+ * not exist.
+ */
 export interface StoreCondition {
   readonly key: string;
   readonly revision: number;
 }
 
-/** One write of a transaction. A key may appear once only in a transaction. */
+/** Write within a transaction. A transaction may write each key only once. */
 export type StoreOp =
   | { readonly kind: 'put'; readonly key: string; readonly value: Json }
   | { readonly kind: 'delete'; readonly key: string };
 
-/** All writes of a successful transaction carry the same new `revision`. */
+/** Result of a transaction. All writes of a successful transaction have the same new `revision`. */
 export type StoreResult =
   | { readonly ok: true; readonly revision: number }
   | { readonly ok: false; readonly conflict: string; readonly revision: number };
 
-/** A change as a watcher sees it. `previous` is absent for a creation. */
+/** Change of a key, as reported to a watcher. `previous` is absent if the key is new. */
 export type StoreEvent =
   | { readonly kind: 'put'; readonly entry: StoreEntry; readonly previous?: StoreEntry }
   | {
@@ -44,26 +47,29 @@ export type StoreEvent =
     };
 
 /**
- * Durable, linearizable key-value state with compare-and-swap (etcd's model, so that etcd itself can
- * be one). Every implementation passes `test/compliance/store.ts`.
+ * Durable, linearizable key-value store with compare-and-swap. The interface follows etcd's model,
+ * so etcd can implement it. Every implementation passes `test/compliance/store.ts`.
  */
 export interface Store {
   get(key: string): Promise<StoreEntry | undefined>;
-  /** Entries whose key starts with `prefix`, in key order, read at one `revision`. */
+  /**
+   * Lists the entries whose key starts with `prefix`, sorted by key and read at a single revision.
+   */
   list(prefix: string): Promise<{ readonly entries: StoreEntry[]; readonly revision: number }>;
   /**
-   * Applies all `ops` if every condition holds, else none. Durable on disk when it resolves.
+   * Applies all `ops` if every condition holds, and none otherwise. Resolves after the writes are
+   * durable.
    *
-   * @returns `ok: false` with the first `conflict`ing key if a condition did not hold
+   * @returns `ok: false` and the first conflicting key if a condition failed
    */
   transact(conditions: readonly StoreCondition[], ops: readonly StoreOp[]): Promise<StoreResult>;
   /**
-   * Calls `onEvents` with the changes of each later transaction under `prefix`, in order, one call
-   * per transaction, after it is durable.
+   * Watches the keys under `prefix`. Calls `onEvents` once for each later transaction, in order,
+   * after the transaction is durable.
    *
-   * @param onGap - Called if changes were missed, as after a long time without a connection: the watch has
-   *   ended then, and whoever follows the store lists it anew.
-   * @returns a function that ends the watch
+   * @param onGap - Called if changes were missed, for example after a long disconnection. The watch
+   *   has then ended, and the caller must list the store again.
+   * @returns a function that stops the watch
    */
   watch(
     prefix: string,

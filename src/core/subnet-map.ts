@@ -2,11 +2,11 @@ import { AddressMap } from './address-map.ts';
 import { AddressWords } from './address-words.ts';
 import { type IpCidr, isIpv6Cidr } from './cidr.ts';
 
-/** In front of the bits of an IPv4 address that is written as an IPv6 one. */
+/** Prefix length of the IPv4-mapped address range. */
 const IPV4_MAPPED_BITS = 96;
 const WORD_BITS = 32;
 
-/** The subnets of one prefix length. */
+/** Table of all subnets that have the same prefix length. */
 class Length<Value> {
   readonly bits: number;
   readonly subnets = new AddressMap<Value>();
@@ -17,7 +17,11 @@ class Length<Value> {
     this.#mask.set(maskWord(bits, 0), maskWord(bits, 1), maskWord(bits, 2), maskWord(bits, 3));
   }
 
-  /** @param key - Room for the subnet's address. */
+  /**
+   * Returns the value of the subnet that contains an address.
+   *
+   * @param key - Scratch object for the masked address.
+   */
   find({ w0, w1, w2, w3 }: AddressWords, key: AddressWords): Value | undefined {
     const mask = this.#mask;
     key.set(w0 & mask.w0, w1 & mask.w1, w2 & mask.w2, w3 & mask.w3);
@@ -26,17 +30,16 @@ class Length<Value> {
 }
 
 /**
- * Values by subnet of either family; of several subnets that hold an address the smallest one counts. A lookup
- * costs one look into a map for each prefix length that occurs, of which there are few.
- *
+ * Map from IPv4 and IPv6 subnets to values, with longest-prefix match. A lookup costs one hash
+ * lookup per distinct prefix length, and such lengths are few.
  * BOUNDED by its owner.
  */
 export class SubnetMap<Value> {
-  /** The longest prefix first. BOUNDED by the bits of an address. */
+  /** Tables by prefix length, longest first. BOUNDED by the bits of an address. */
   #lengths: readonly Length<Value>[] = [];
   readonly #key = new AddressWords();
 
-  /** The value of the smallest subnet that holds `address`. Allocates nothing. */
+  /** Returns the value of the smallest subnet that contains `address`. Allocates nothing. */
   find(address: AddressWords): Value | undefined {
     const lengths = this.#lengths;
     for (let index = 0; index < lengths.length; index += 1) {
@@ -46,13 +49,15 @@ export class SubnetMap<Value> {
     return undefined;
   }
 
-  /** The value of exactly this subnet. For control code. */
+  /**
+   * Returns the value of exactly `subnet`. Allocates, so the packet path must not call this method.
+   */
   get(subnet: IpCidr): Value | undefined {
     const bits = bitsOf(subnet);
     return this.#lengths.find((one) => one.bits === bits)?.subnets.get(subnet.address);
   }
 
-  /** Puts `value` at `subnet`, in place of what is there. */
+  /** Sets or replaces the value for `subnet`. */
   set(subnet: IpCidr, value: Value): void {
     const bits = bitsOf(subnet);
     let length = this.#lengths.find((one) => one.bits === bits);
@@ -63,7 +68,7 @@ export class SubnetMap<Value> {
     length.subnets.set(subnet.address, value);
   }
 
-  /** @returns whether there was a value at `subnet` */
+  /** Deletes the value for `subnet`. Returns true if the value existed. */
   delete(subnet: IpCidr): boolean {
     const bits = bitsOf(subnet);
     const length = this.#lengths.find((one) => one.bits === bits);
@@ -73,12 +78,12 @@ export class SubnetMap<Value> {
   }
 }
 
-/** Of the prefix in an address of four words. */
+/** Returns a subnet's prefix length in the 128-bit space, where IPv4 subnets are IPv4-mapped. */
 function bitsOf(subnet: IpCidr): number {
   return isIpv6Cidr(subnet) ? subnet.prefix : IPV4_MAPPED_BITS + subnet.prefix;
 }
 
-/** The word with number `index`, the highest first, of a netmask of 128 bits. */
+/** Returns one 32-bit word of a 128-bit netmask. Index 0 is the most significant word. */
 function maskWord(bits: number, index: number): number {
   const here = Math.min(Math.max(bits - index * WORD_BITS, 0), WORD_BITS);
   return here === 0 ? 0 : -1 << (WORD_BITS - here);

@@ -1,4 +1,4 @@
-/** Lets events pass at a steady rate, and a burst of them after a pause. Allocates nothing. */
+/** Rate limiter that allows a steady rate of events and short bursts. Allocates nothing. */
 export class TokenBucket {
   readonly #perSecond: number;
   readonly #burst: number;
@@ -6,8 +6,8 @@ export class TokenBucket {
   #filledMs = 0;
 
   /**
-   * @param perSecond - Events that pass in a second, in the long run.
-   * @param burst - Events that pass at once when there were none for a while; it starts full.
+   * @param perSecond - Sustained rate, in events per second.
+   * @param burst - Capacity of the bucket, which starts full.
    */
   constructor(perSecond: number, burst: number) {
     this.#perSecond = perSecond;
@@ -16,9 +16,9 @@ export class TokenBucket {
   }
 
   /**
-   * Whether one more event may pass.
+   * Takes a token for one event. Returns false if the bucket is empty.
    *
-   * @param nowMs - Milliseconds on any clock; a clock that goes back gives nothing.
+   * @param nowMs - Current time on any clock. A backward step of the clock adds no tokens.
    */
   take(nowMs: number): boolean {
     const elapsedMs = Math.max(0, nowMs - this.#filledMs);

@@ -8,7 +8,7 @@ const GO_UNITS: Readonly<Record<string, number>> = {
   m: 60e9,
   h: 3_600e9,
 };
-/** The Compose specification has days and weeks, too. */
+/** Nanoseconds per unit of the Compose specification, which adds days and weeks. */
 const COMPOSE_UNITS: Readonly<Record<string, number>> = {
   ...GO_UNITS,
   d: 86_400e9,
@@ -17,16 +17,19 @@ const COMPOSE_UNITS: Readonly<Record<string, number>> = {
 const TERM = /(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d|w)/g;
 
 /**
- * Reads a duration as Go and Docker's flags write it: `10s`, `1m30s`, `500ms`, `1.5h`, `0`.
+ * Parses a duration in the syntax of Go and Docker's flags: `10s`, `1m30s`, `500ms`, `1.5h`, `0`.
  *
- * @returns whole nanoseconds, the API's unit; undefined if `text` is none, or too long to be exact
+ * @returns whole nanoseconds, or undefined if `text` is invalid or too long for an exact number
  *   (over 104 days)
  */
 export function parseDurationNs(text: string): number | undefined {
   return readDuration(text, GO_UNITS);
 }
 
-/** The same as the Compose specification has it: also `1d` and `2w`. */
+/**
+ * Parses a Compose duration into nanoseconds. Accepts Go's syntax, plus days (`1d`) and weeks
+ * (`2w`).
+ */
 export function parseComposeDurationNs(text: string): number | undefined {
   return readDuration(text, COMPOSE_UNITS);
 }
@@ -44,9 +47,9 @@ function readDuration(text: string, units: Readonly<Record<string, number>>): nu
 const SIZE = /^(\d+(?:\.\d+)?|\.\d+)\s*([kmgtp]?)(?:i?b)?$/i;
 
 /**
- * Reads a size in bytes with binary units: `512m`, `1.5gb`, `64` (go-units `RAMInBytes`).
+ * Parses a size with binary units into bytes: `512m`, `1.5gb`, `64` (go-units `RAMInBytes`).
  *
- * @returns undefined if it is none
+ * @returns undefined if `text` is not a valid size
  */
 export function parseSizeBytes(text: string): number | undefined {
   const [, number, unit = ''] = SIZE.exec(text.trim()) ?? [];
@@ -58,9 +61,9 @@ export function parseSizeBytes(text: string): number | undefined {
 const NANOCPUS_PER_CPU = 1e9;
 
 /**
- * Reads a number of processors, such as `0.5`.
+ * Parses a number of CPUs, such as `0.5`.
  *
- * @returns billionths of one, the API's unit; undefined if it is none
+ * @returns billionths of a CPU, or undefined if `text` is invalid
  */
 export function parseNanoCpus(text: string): number | undefined {
   if (!/^(\d+\.?\d*|\.\d+)$/.test(text)) return undefined;

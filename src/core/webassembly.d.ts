@@ -1,4 +1,5 @@
-// The part of the WebAssembly JavaScript API that weft uses: TypeScript ships it only with the DOM.
+// Subset of the WebAssembly JavaScript API that weft uses. TypeScript declares this API only in its
+// DOM library.
 declare namespace WebAssembly {
   class Memory {
     constructor(descriptor: { initial: number; maximum?: number; shared?: boolean });

@@ -9,12 +9,13 @@ const anyIp: fc.Arbitrary<Ip> = fc.oneof(
   fc.integer({ min: 0, max: 0xffff_ffff }),
   fc.tuple(word, word, word, word).map((words) => ipFromWords(...words)),
 );
-// Few addresses, some of which share their last word or even their hash: they keep meeting.
+// Small set of addresses, so that operations often hit the same key. Some share their last word or
+// hash.
 const knownIp: fc.Arbitrary<Ip> = fc
   .constantFrom('10.0.0.1', '240.0.0.1', '::1', 'fd00::1', 'fd00:1::1', '::2:9e37:79b1', '::a00:1')
   .map(parseIp);
 
-test('AddressMap does what a Map of texts does', (t) => {
+test('AddressMap behaves like a built-in Map', (t) => {
   const step = fc.record({ ip: knownIp, value: fc.option(fc.nat()) });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
@@ -38,8 +39,8 @@ test('AddressMap does what a Map of texts does', (t) => {
   t.end();
 });
 
-test('AddressMap keeps addresses apart whose hashes are equal', (t) => {
-  // The upper words enter by multiplication: these two sums are one.
+test('AddressMap distinguishes addresses with equal hashes', (t) => {
+  // The hash multiplies the upper words by constants, so these two addresses collide.
   const [one, other] = [ipFromWords(0, 0, 1, 0), ipFromWords(0, 0, 0, 0xc2b2_ae3d | 0)];
   const map = new AddressMap<string>();
   map.set(one, 'one');
@@ -54,7 +55,7 @@ test('AddressMap keeps addresses apart whose hashes are equal', (t) => {
   t.end();
 });
 
-test('AddressWords read from a packet what was written there', (t) => {
+test('AddressWords reads back the address that it wrote into a packet', (t) => {
   fc.assert(
     fc.property(anyIp, anyIp, (ip, before) => {
       const family = isIpv6(ip) ? 6 : 4;
@@ -71,7 +72,7 @@ test('AddressWords read from a packet what was written there', (t) => {
   t.end();
 });
 
-test('AddressWords tell addresses apart that differ in one word', (t) => {
+test('AddressWords distinguishes addresses that differ in one word', (t) => {
   for (const at of [0, 1, 2, 3]) {
     const words = new AddressWords();
     words.set(1, 2, 3, 4);

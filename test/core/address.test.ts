@@ -45,7 +45,7 @@ test('parseIpv4() reads exactly four decimal octets', (t) => {
   t.end();
 });
 
-test('addresses, subnets and MACs survive being written and read', (t) => {
+test('addresses, subnets and MACs survive formatting and parsing', (t) => {
   fc.assert(fc.property(addresses, (address) => parseIpv4(formatIpv4(address)) === address));
   fc.assert(
     fc.property(
@@ -57,7 +57,7 @@ test('addresses, subnets and MACs survive being written and read', (t) => {
   t.end();
 });
 
-test('parseCidr() refuses what is no subnet, and says what it might have been', (t) => {
+test('parseCidr() refuses invalid subnets, and suggests a fix if host bits are set', (t) => {
   t.throws(() => parseCidr('10.5.0.1/24'), {
     message: /host bits are set, did you mean 10\.5\.0\.0\/24/,
   });
@@ -74,7 +74,7 @@ test('parseCidr() refuses what is no subnet, and says what it might have been', 
   t.end();
 });
 
-test('cidrContains() and cidrsOverlap() agree with counting addresses', (t) => {
+test('cidrContains() and cidrsOverlap() agree with a comparison of address ranges', (t) => {
   const end = ({ address, prefix }: Ipv4Cidr): number => address + 2 ** (32 - prefix) - 1;
   fc.assert(
     fc.property(
@@ -94,7 +94,7 @@ test('cidrContains() and cidrsOverlap() agree with counting addresses', (t) => {
   t.end();
 });
 
-test('isInterfaceMac() refuses groups, the gateway and nobody', (t) => {
+test('isInterfaceMac() refuses group addresses, the gateway MAC and zero', (t) => {
   for (const [mac, expected] of [
     ['02:42:0a:05:00:ff', true],
     ['fe:ff:ff:ff:ff:ff', true],
@@ -109,7 +109,7 @@ test('isInterfaceMac() refuses groups, the gateway and nobody', (t) => {
   t.end();
 });
 
-test('macOfIpv4() is 02:42 and the address, as Docker makes it', (t) => {
+test('macOfIpv4() prefixes the address with 02:42, and parseMac() refuses malformed MACs', (t) => {
   t.equal(formatMac(macOfIpv4(parseIpv4('10.5.0.255'))), '02:42:0a:05:00:ff');
   for (const text of [
     '',

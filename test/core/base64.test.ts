@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { parseBase64, toBase64 } from '../../src/core/base64.ts';
 
-test('base64 is what Node makes of the same bytes, and reads back', (t) => {
+test('toBase64() matches Node.js, and parseBase64() reverses it', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       const text = toBase64(bytes);
@@ -14,7 +14,7 @@ test('base64 is what Node makes of the same bytes, and reads back', (t) => {
   t.end();
 });
 
-test('what is not base64, or not in its one form, is refused', (t) => {
+test('parseBase64() refuses invalid and non-canonical base64', (t) => {
   for (const text of [
     'A',
     'AA',

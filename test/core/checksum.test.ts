@@ -10,7 +10,7 @@ import {
   swap16,
 } from '../../src/core/checksum.ts';
 
-/** RFC 1071 word by word, with none of the code under test. */
+/** Computes the RFC 1071 sum word by word, independently of the code under test. */
 function slowSum(bytes: Uint8Array): number {
   let sum = 0;
   for (let at = 0; at < bytes.length; at += 2) {
@@ -20,7 +20,7 @@ function slowSum(bytes: Uint8Array): number {
   return sum;
 }
 
-/** Zero has two forms in one's complement. */
+/** Compares two one's complement sums, in which 0 and 0xffff are equal. */
 function sameSum(a: number, b: number): boolean {
   return a % 0xffff === b % 0xffff;
 }
@@ -29,7 +29,7 @@ const memory = new WebAssembly.Memory({ initial: 2, maximum: 2 });
 const arena = new Uint8Array(memory.buffer);
 const kernel = loadChecksumKernel(memory);
 
-test('the example of RFC 1071 section 3', (t) => {
+test('both checksum routines match the example of RFC 1071 section 3', (t) => {
   const bytes = Uint8Array.of(0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7);
   arena.set(bytes, 64);
   t.equal(swap16(kernel.sum16(64, bytes.length)), 0xddf2);
@@ -37,7 +37,7 @@ test('the example of RFC 1071 section 3', (t) => {
   t.end();
 });
 
-test('the kernel sums like the slow oracle, at every alignment and length', (t) => {
+test('the SIMD routine matches the reference sum at every alignment and length', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 3_000 }), fc.nat({ max: 67 }), (bytes, start) => {
       arena.fill(0xff);
@@ -54,7 +54,7 @@ test('the kernel sums like the slow oracle, at every alignment and length', (t) 
   t.end();
 });
 
-test('sum16BigEndian() sums like the slow oracle', (t) => {
+test('sum16BigEndian() matches the reference sum', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) =>
       sameSum(sum16BigEndian(new DataView(bytes.buffer), 0, bytes.length), slowSum(bytes)),

@@ -23,7 +23,7 @@ import {
 } from '../../src/core/cidr.ts';
 import { parseIp, parseIpv6 } from '../../src/core/ip.ts';
 
-test('parseIpCidr() reads networks of both families into one text form', async (t) => {
+test('parseIpCidr() normalizes IPv4 and IPv6 subnets', async (t) => {
   for (const [text, expected] of [
     ['10.0.0.0/8', '10.0.0.0/8'],
     ['FD00:1:0:0::/64', 'fd00:1::/64'],
@@ -60,7 +60,7 @@ const networks4 = fc
   .tuple(fc.integer({ min: 0, max: 0xffff_ffff }), fc.integer({ min: 0, max: 32 }))
   .map(([bits, prefix]): Ipv4Cidr => ({ address: (bits & netmask(prefix)) >>> 0, prefix }));
 
-test('a network survives its text and its bits', async (t) => {
+test('a subnet survives conversion to text and to an integer', async (t) => {
   fc.assert(
     fc.property(fc.oneof(networks4, networks6), (cidr) => {
       t.same(parseIpCidr(formatIpCidr(cidr)), cidr);
@@ -73,7 +73,7 @@ test('a network survives its text and its bits', async (t) => {
   t.throws(() => ipOfBits(-1n, parseIpv6('::')), RangeError);
 });
 
-test('IPv4 networks contain and overlap as the 32-bit arithmetic says', async (t) => {
+test('bigint and 32-bit arithmetic agree on containment and overlap of IPv4 subnets', async (t) => {
   fc.assert(
     fc.property(networks4, networks4, (a, b) => {
       t.equal(ipCidrContains(a, b.address), cidrContains(a, b.address));
@@ -83,7 +83,7 @@ test('IPv4 networks contain and overlap as the 32-bit arithmetic says', async (t
   );
 });
 
-test('networks overlap if their ranges do, and never across families', async (t) => {
+test('subnets overlap if their address ranges do, and never across families', async (t) => {
   fc.assert(
     fc.property(networks6, networks6, networks4, (a, b, other) => {
       const [firstA, firstB] = [ipBits(a.address), ipBits(b.address)];

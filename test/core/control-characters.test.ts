@@ -1,11 +1,11 @@
 import { test } from 'tap';
 import { escapeControls, escapeControlsInLines } from '../../src/core/control-characters.ts';
 
-/** ESC, BEL, CSI of C1, DEL, RLO, LRI, LINE SEPARATOR. */
+/** Sample of control characters: ESC, BEL, CSI (C1), DEL, RLO, LRI and LINE SEPARATOR. */
 const HOSTILE = '\x1b[2J\x07\x9b31m\x7f\u202e\u2066\u2028';
 const ESCAPED = String.raw`\u001b[2J\u0007\u009b31m\u007f\u202e\u2066\u2028`;
 
-test('controls become escapes, and ordinary text of any language stays', (t) => {
+test('escapes control characters and keeps ordinary text of any language', (t) => {
   t.equal(escapeControls(`a\t${HOSTILE}\r\n`), String.raw`a\t${ESCAPED}\r\n`);
   t.equal(escapeControlsInLines(`a\t${HOSTILE}\r\n`), `a\t${ESCAPED}\\r\n`);
   const ordinary = 'Ärger, 日本語, שלום\u200f, مرحبا, नमस्ते, 👩‍🚀, \u00a0, \\u001b';
@@ -13,7 +13,7 @@ test('controls become escapes, and ordinary text of any language stays', (t) => 
   t.end();
 });
 
-test('escaped JSON is JSON of the same value', (t) => {
+test('escaping keeps JSON valid and its value unchanged', (t) => {
   const value = { [HOSTILE]: [`\n\t${HOSTILE}`] };
   const text = escapeControlsInLines(JSON.stringify(value, undefined, 4));
   t.same(JSON.parse(text), value);

@@ -5,7 +5,10 @@ import { DOCKER_FUNCTIONS } from '../../src/core/go-template/functions.ts';
 import { TemplateError } from '../../src/core/go-template/syntax.ts';
 import { GoTemplate } from '../../src/core/go-template/template.ts';
 
-/** Go's results for templates; null where Go refuses one. `test/support/go-templates/record.go` wrote it. */
+/**
+ * Outputs of Go's text/template, recorded by `test/support/go-templates/record.go`. Null marks a
+ * template that Go rejects.
+ */
 const RECORDED = JSON.parse(
   readFileSync(new URL('../support/go-templates/cases.json', import.meta.url), 'utf8'),
 ) as { readonly data: unknown; readonly cases: readonly (readonly [string, string | null])[] };
@@ -19,7 +22,7 @@ function execute(text: string, data: unknown = RECORDED.data): string | null {
   }
 }
 
-test('templates give what they give in Go', (t) => {
+test('templates produce the same output as in Go', (t) => {
   for (const [text, output] of RECORDED.cases) t.equal(execute(text), output, text);
   t.end();
 });
@@ -38,7 +41,7 @@ test('errors name the fault and the action', (t) => {
   t.end();
 });
 
-test('fields that data may leave out are zero, and functions in data are methods', (t) => {
+test('optional fields have the zero value, and functions in the data act as methods', (t) => {
   const template = new GoTemplate(
     '{{.A}}|{{.B.C}}|{{len .A}}|{{if .A}}x{{end}}{{eq .A ""}}{{range .A}}x{{end}}|{{.Label "x"}}|{{.Now}}',
     { missingField: () => undefined },
@@ -53,7 +56,7 @@ test('fields that data may leave out are zero, and functions in data are methods
   t.end();
 });
 
-test('no template runs for ever or fills the memory', (t) => {
+test('no template runs forever or exhausts memory', (t) => {
   for (const text of [
     '{{define "x"}}{{template "x"}}{{end}}{{template "x"}}',
     '{{range 1000000000}}{{end}}',
@@ -68,7 +71,7 @@ test('no template runs for ever or fills the memory', (t) => {
   t.end();
 });
 
-test('any text is a template or refused', (t) => {
+test('random text either renders or throws a TemplateError', (t) => {
   const word = fc.constantFrom(
     ...['{{', '}}', '{{-', ' -}}', 'if', 'range', 'else', 'end', 'with', 'define', 'template'],
     ...[

@@ -12,7 +12,7 @@ import {
   writeIp16,
 } from '../../src/core/ip.ts';
 
-test('an IPv6 address has one text form', async (t) => {
+test('parseIpv6() returns the canonical text form', async (t) => {
   for (const [text, canonical] of [
     ['FD00:0:0:0:0:0:0:1', 'fd00::1'],
     ['2001:db8:0:0:1:0:0:1', '2001:db8::1:0:0:1'],
@@ -23,7 +23,7 @@ test('an IPv6 address has one text form', async (t) => {
   }
 });
 
-test('what is no IPv6 address is refused', async (t) => {
+test('parseIpv6() refuses invalid addresses', async (t) => {
   for (const text of [
     '',
     'fe80::1%eth0',
@@ -38,7 +38,7 @@ test('what is no IPv6 address is refused', async (t) => {
   }
 });
 
-test('either family is read and written', async (t) => {
+test('parses and formats IPv4 and IPv6 addresses', async (t) => {
   t.equal(parseIp('10.0.0.1'), 0x0a000001);
   t.equal(formatIp(parseIp('10.0.0.1')), '10.0.0.1');
   t.equal(formatIp(parseIp('FD00::A')), 'fd00::a');
@@ -48,13 +48,13 @@ test('either family is read and written', async (t) => {
   t.ok(isIpv6(parseIp('::1')));
 });
 
-test('an IPv4 address has the words of its IPv4-mapped one', async (t) => {
+test('an IPv4 address has the same words as its IPv4-mapped form', async (t) => {
   t.same(ipWords(parseIpv4('10.1.2.3')), [0, 0, 0xffff, 0x0a010203]);
   t.same(ipWords(parseIpv6('::ffff:10.1.2.3')), [0, 0, 0xffff, 0x0a010203]);
   t.equal(ipFromWords(0, 0, 0xffff, 0xc0a80001 | 0), parseIpv4('192.168.0.1'));
 });
 
-test('words and bytes lead back to the address', async (t) => {
+test('an address survives conversion to words, bytes and text', async (t) => {
   const word = fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 });
   fc.assert(
     fc.property(word, word, word, word, (...words) => {

@@ -22,11 +22,11 @@ function hexOf(value: number, digits: number): string {
 
 interface Extension {
   readonly header: number;
-  /** Its bytes from the third one on; the first two are next header and length. */
+  /** Hex of the header's bytes after the next header and length fields. */
   readonly rest: string;
 }
 
-/** An extension header with `units` of 8 bytes; see RFC 8200 section 4 for what is in it. */
+/** Describes an IPv6 extension header (RFC 8200 section 4). The default size is 8 bytes. */
 function extension(header: number, rest = '000000000000'): Extension {
   return { header, rest };
 }
@@ -41,7 +41,7 @@ function fragment(offset: number, more: boolean, id = 0x8000_0001): Extension {
   return extension(44, hexOf((offset & ~7) | (more ? 1 : 0), 4) + hexOf(id, 8));
 }
 
-/** A frame with these extension headers in front of `upper`. */
+/** Builds an IPv6 frame with `extensions` before the upper-layer bytes `upper`. */
 function frame(extensions: readonly Extension[], protocol: number, upper: string): Uint8Array {
   const chain = extensions.map(({ header, rest }, index) => {
     const next = extensions[index + 1]?.header ?? protocol;
@@ -101,7 +101,7 @@ for (const [name, extensions, protocol, upper, expected] of [
     { destinationPort: 53 },
   ],
   [
-    'a route not yet at its end',
+    'a routing header with segments left',
     [UNROUTED],
     6,
     TCP,
@@ -143,14 +143,14 @@ for (const [name, extensions, protocol, upper, expected] of [
     { isLaterFragment: true, protocol: 60, l4HeaderBytes: 0 },
   ],
   [
-    'a fragment that is the whole datagram',
+    'an atomic fragment',
     [fragment(0, false, 9)],
     6,
     TCP,
     { isFragment: false, destinationPort: 80, identification: 9 },
   ],
 ] as const) {
-  test(`parseFrame() of ${name}`, (t) => {
+  test(`parseFrame() reads IPv6 with ${name}`, (t) => {
     const bytes = frame(extensions, protocol, upper);
     const { fault, packet } = parse(bytes);
     t.equal(fault, 'none');
@@ -204,13 +204,13 @@ for (const [name, bytes, expected] of [
     'bad-l4',
   ],
 ] as const) {
-  test(`parseFrame() of IPv6 with ${name}`, (t) => {
+  test(`parseFrame() returns ${expected} for IPv6 with ${name}`, (t) => {
     t.equal(parse(bytes).fault, expected);
     t.end();
   });
 }
 
-test('parseFrame() leaves nothing of an IPv6 packet behind', (t) => {
+test('parseFrame() resets the fields of a previous IPv6 packet', (t) => {
   const packet = new Packet();
   const bytes = frame([fragment(8, true)], 6, TCP);
   parseFrame(new DataView(bytes.buffer), 0, bytes.length, packet);
@@ -248,7 +248,7 @@ test('parseFrame() finds the upper layer behind any chain of extension headers',
   t.end();
 });
 
-test('parseFrame() survives any IPv6 bytes, and never claims more than the frame holds', (t) => {
+test('parseFrame() never throws or points past the frame for corrupted IPv6 packets', (t) => {
   const packet = new Packet();
   const bases = [
     frame([], 6, TCP),
@@ -276,6 +276,6 @@ test('parseFrame() survives any IPv6 bytes, and never claims more than the frame
     ),
     { numRuns: 20_000 },
   );
-  t.same([...seen].sort(), ['bad-ipv6', 'bad-l4', 'none'], 'every way out was taken');
+  t.same([...seen].sort(), ['bad-ipv6', 'bad-l4', 'none'], 'the inputs cover all three results');
   t.end();
 });

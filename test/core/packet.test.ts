@@ -53,7 +53,7 @@ test('parseFrame() reads a TCP SYN', (t) => {
   t.end();
 });
 
-test('parseFrame() says why a frame is refused', (t) => {
+test('parseFrame() reports why a frame is refused', (t) => {
   const ip = (header: string, rest = ''): string => `${MACS} 0800 ${header} ${rest}`;
   const tail = '0a050003 0a050002';
   for (const [name, hex, expected] of [
@@ -77,13 +77,13 @@ test('parseFrame() says why a frame is refused', (t) => {
   t.end();
 });
 
-test('parseFrame() tells fragments apart', (t) => {
+test('parseFrame() distinguishes first fragments, later fragments and whole packets', (t) => {
   const header = (fragment: string): string => IP_SYN.replace('4000', fragment);
   for (const [fragment, isFragment, isLater, port] of [
-    ['4000', false, false, 80], // do not fragment
-    ['2000', true, false, 80], // first, more to come
+    ['4000', false, false, 80], // "don't fragment" flag
+    ['2000', true, false, 80], // first fragment
     ['2001', true, true, 0],
-    ['0001', true, true, 0], // the last one
+    ['0001', true, true, 0], // last fragment
   ] as const) {
     const { packet } = parse(`${MACS} 0800 ${header(fragment)} ${TCP_HEADER}`);
     t.match(packet, { isFragment, isLaterFragment: isLater, destinationPort: port }, fragment);
@@ -91,7 +91,7 @@ test('parseFrame() tells fragments apart', (t) => {
   t.end();
 });
 
-test('parseFrame() leaves nothing of the last packet', (t) => {
+test('parseFrame() resets the fields of the previous packet', (t) => {
   const bytes = bytesOf(`${MACS} 0800 ${IP_SYN} ${TCP_HEADER}`);
   const packet = new Packet();
   parseFrame(new DataView(bytes.buffer), 0, bytes.length, packet);
@@ -107,7 +107,7 @@ test('parseFrame() leaves nothing of the last packet', (t) => {
   t.end();
 });
 
-test('parseFrame() survives any bytes, and never claims more than the frame holds', (t) => {
+test('parseFrame() never throws or points past the frame for corrupted IPv4 packets', (t) => {
   const packet = new Packet();
   const base = bytesOf(`${MACS} 0800 ${IP_SYN} ${TCP_HEADER}`);
   fc.assert(

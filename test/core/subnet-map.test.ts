@@ -6,7 +6,7 @@ import { type IpCidr, ipBits, isSameFamily, parseIpv6Cidr, widthOf } from '../..
 import { type Ip, parseIp } from '../../src/core/ip.ts';
 import { SubnetMap } from '../../src/core/subnet-map.ts';
 
-/** Few subnets, one in the other, and one that is all of IPv6: IPv4 addresses are no part of it. */
+/** Small set of nested IPv4 and IPv6 subnets. */
 const SUBNETS: readonly IpCidr[] = [
   ...['10.0.0.0/8', '10.0.1.0/24', '10.0.1.64/26', '10.0.1.65/32', '240.0.0.0/4', '0.0.0.0/0'].map(
     parseCidr,
@@ -26,7 +26,7 @@ function contains({ address, prefix }: IpCidr, ip: Ip): boolean {
   return ipBits(ip) >> shift === ipBits(address) >> shift;
 }
 
-test('SubnetMap finds the smallest subnet that holds an address, as a search of all does', (t) => {
+test('SubnetMap finds the same longest prefix as a linear search', (t) => {
   const subnet = fc.constantFrom(...SUBNETS);
   const step = fc.record({ subnet, value: fc.option(fc.nat()) });
   const words = new AddressWords();

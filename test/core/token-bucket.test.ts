@@ -24,10 +24,10 @@ test('TokenBucket lets a burst of 3 pass, then 10 a second', (t) => {
   t.end();
 });
 
-test('TokenBucket gives nothing for a clock that goes back', (t) => {
+test('TokenBucket adds no tokens when the clock steps back', (t) => {
   const bucket = new TokenBucket(1000, 1);
   t.equal(bucket.take(10_000), true);
   t.equal(bucket.take(5_000), false);
-  t.equal(bucket.take(5_001), true, 'and goes on from there');
+  t.equal(bucket.take(5_001), true, 'refills from the new time');
   t.end();
 });

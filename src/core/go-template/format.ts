@@ -1,11 +1,14 @@
 import { TemplateError } from './syntax.ts';
 
-/** `%[flags][width][.precision]verb`; `*` takes a number from the arguments. */
+/** Pattern of `%[flags][width][.precision]verb`. A `*` takes the number from the arguments. */
 const VERB = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?([a-zA-Z%])/gs;
-/** A width or precision beyond this is a mistake (Go: `fmt` refuses more than 1e6). */
+/** Maximum width or precision. Go's `fmt` has the same limit. */
 const WIDTH_MAX = 1_000_000;
 
-/** Writes a value as Go's `fmt.Print` does: `[a b]`, `map[a:1 b:2]`. What is absent is empty. */
+/**
+ * Formats a value as Go's `fmt.Print` does: `[a b]`, `map[a:1 b:2]`. Undefined becomes an empty
+ * string.
+ */
 export function toText(value: unknown): string {
   if (value === undefined) return '';
   if (value === null) return '<nil>';
@@ -16,12 +19,17 @@ export function toText(value: unknown): string {
   return `map[${fields.join(' ')}]`;
 }
 
-/** The entries of an object in the order in which Go walks through a map. */
+/**
+ * Returns an object's entries sorted by key, the order in which Go templates iterate over a map.
+ */
 export function sortedEntries(value: object): [string, unknown][] {
   return Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-/** Go's `%v`: exponents of 21 and more, and of two digits at least. */
+/**
+ * Formats a number like Go's `%v`. Very large and very small numbers get an exponent of at least
+ * two digits.
+ */
 function numberText(value: number): string {
   if (Number.isInteger(value))
     return Math.abs(value) < 1e21 ? value.toFixed(0) : exponent(`${value}`);
@@ -32,7 +40,7 @@ function exponent(text: string): string {
   return text.replace(/e([+-])(\d)$/, 'e$10$2');
 }
 
-/** Go's `fmt.Sprintf`, for the values that JSON has. */
+/** Implements Go's `fmt.Sprintf` for JSON values. */
 export function sprintf(format: string, values: readonly unknown[]): string {
   const rest = [...values];
   const number = (given: string | undefined): number | undefined => {

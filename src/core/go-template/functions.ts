@@ -1,18 +1,18 @@
 import { sprintf, toText } from './format.ts';
 import { TemplateError } from './syntax.ts';
 
-/** A function of templates. It may throw {@link TemplateError}. */
+/** Function that a template can call. The function may throw {@link TemplateError}. */
 export type TemplateFunction = (...values: readonly unknown[]) => unknown;
-/** Functions by their names. */
+/** Template functions by name. */
 export type TemplateFunctions = Readonly<Record<string, TemplateFunction>>;
 
-/** Tells whether Go takes a value for true. Zero and empty values are false. */
+/** Checks whether a Go template treats `value` as true. Zero and empty values are false. */
 export function isTrue(value: unknown): boolean {
   if (typeof value === 'object' && value !== null) return Object.keys(value).length > 0;
   return Boolean(value);
 }
 
-/** The functions of Go's text/template. `and` and `or` are a part of the language. */
+/** Built-in functions of Go's text/template. The interpreter itself implements `and` and `or`. */
 export const GO_FUNCTIONS: TemplateFunctions = {
   not: (value) => !isTrue(value),
   len: (value) => lengthOf(value),
@@ -46,7 +46,7 @@ export const DOCKER_FUNCTIONS: TemplateFunctions = {
   truncate: (text, length) => [...toText(text)].slice(0, count(length)).join(''),
 };
 
-/** Spaces and characters beyond this are a mistake. */
+/** Maximum character count that `pad` and `truncate` accept. */
 const COUNT_MAX = 1_000_000;
 
 function count(value: unknown): number {
@@ -58,7 +58,7 @@ function lengthOf(value: unknown): number {
   if (value === undefined) return 0;
   if (typeof value === 'string') return new TextEncoder().encode(value).length;
   if (typeof value === 'object' && value !== null) return Object.keys(value).length;
-  throw new TemplateError(`len of ${toText(value)}: expected a text, list or map`);
+  throw new TemplateError(`len of ${toText(value)}: expected a string, list or map`);
 }
 
 function itemsOf(value: unknown, name: string): readonly unknown[] {
@@ -94,7 +94,7 @@ function sliced(value: unknown, from: unknown, to: unknown): unknown {
   return new TextDecoder().decode(new TextEncoder().encode(value).subarray(from, to));
 }
 
-/** Go's `fmt.Sprint`: a space between two values of which neither is a text. */
+/** Implements Go's `fmt.Sprint`, which puts a space between two values if neither is a string. */
 function printed(values: readonly unknown[]): string {
   return values
     .map((value, index) => {
@@ -105,7 +105,7 @@ function printed(values: readonly unknown[]): string {
     .join('');
 }
 
-/** A field that an object leaves out has the zero of its type, whichever that is. */
+/** Compares two values. An absent field equals the zero value of any type. */
 function compare(a: unknown, b: unknown): number {
   if (a === undefined) return isTrue(b) ? -1 : 0;
   if (b === undefined) return isTrue(a) ? 1 : 0;

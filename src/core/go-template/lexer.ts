@@ -1,16 +1,16 @@
 import { TemplateError } from './syntax.ts';
 
-/** A part of a template: text between actions, or the words of an action. */
+/** Part of a template: literal text, or the tokens of one `{{…}}` action. */
 export type Part =
   | { readonly kind: 'text'; readonly text: string }
   | { readonly kind: 'action'; readonly tokens: readonly Token[]; readonly source: string };
 
-/** A word of an action. */
+/** Token inside a template's `{{…}}` action. */
 export interface Token {
   readonly kind: 'field' | 'variable' | 'word' | 'string' | 'number' | 'symbol';
   /** Text of the token: a field without its dot, a string without its quotes and escapes. */
   readonly text: string;
-  /** True if white space comes before the token: `a .B` are two operands, `a.B` is one. */
+  /** True if white space precedes the token. `a .B` is two operands, but `a.B` is one. */
   readonly isSpaced: boolean;
 }
 
@@ -28,7 +28,9 @@ const TOKENS: readonly (readonly [Token['kind'], RegExp])[] = [
   ['symbol', /(:=|=|\||\(|\)|,|\.)/y],
 ];
 
-/** Splits a template into its parts. Trim markers (`{{-`, `-}}`) and comments take effect here. */
+/**
+ * Splits a template into text and actions. Applies trim markers (`{{-`, `-}}`) and drops comments.
+ */
 export function splitTemplate(text: string): Part[] {
   const parts: Part[] = []; // BOUNDED by the text
   let at = 0;
@@ -55,7 +57,7 @@ export function splitTemplate(text: string): Part[] {
 }
 
 interface ReadAction {
-  /** Undefined for a comment. */
+  /** Tokens of the action. Undefined if the action is a comment. */
   readonly tokens: readonly Token[] | undefined;
   readonly end: number;
   readonly trimsAfter: boolean;
@@ -63,7 +65,7 @@ interface ReadAction {
 
 const END = /\s*(\s-)?\}\}/y;
 
-/** Reads an action whose words begin at `start`. */
+/** Reads one template action, whose tokens begin at offset `start`. */
 function readAction(text: string, open: number, start: number): ReadAction {
   const comment = match(/\s*\/\*[\s\S]*?\*\/(\s-)?\}\}/y, text, start);
   if (comment !== undefined) {
@@ -133,7 +135,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
 const ESCAPE =
   /\\(?:([abfnrtv\\'"])|x([\da-fA-F]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|([0-7]{3})|(.?))/gs;
 
-/** The value of a quoted Go string or character. */
+/** Returns the value of a quoted Go string or character literal. */
 export function unquote(quoted: string): string {
   const inner = quoted.slice(1, -1);
   if (quoted.startsWith('`')) return inner;

@@ -8,13 +8,13 @@ import {
   type Value,
 } from './syntax.ts';
 
-/** A template and those that it defines. */
+/** Syntax tree of a template, with the named templates that it defines. */
 export interface ParsedTemplate {
   readonly nodes: readonly Node[];
   readonly definitions: ReadonlyMap<string, readonly Node[]>;
 }
 
-/** Actions inside actions, and parentheses inside parentheses. */
+/** Maximum nesting depth of actions and parentheses. */
 const DEPTH_MAX = 100;
 const BRANCHES: readonly string[] = ['if', 'with', 'range'];
 const CONSTANTS: Readonly<Record<string, boolean | null>> = { true: true, false: false, nil: null };
@@ -22,8 +22,8 @@ const CONSTANTS: Readonly<Record<string, boolean | null>> = { true: true, false:
 /**
  * Parses a Go template (text/template).
  *
- * @param functions - The names that functions have.
- * @throws {TemplateError} if the text is none
+ * @param functions - Names of the functions that the template may call.
+ * @throws {TemplateError} if `text` is not a valid template
  */
 export function parseTemplate(text: string, functions: ReadonlySet<string>): ParsedTemplate {
   return new Parser(splitTemplate(text), functions).parse();
@@ -36,7 +36,7 @@ class Parser {
   #at = 0;
   #depth = 0;
   #ranges = 0;
-  /** Names of the variables that can be seen, the latest last. */
+  /** Names of the variables in scope, in order of declaration. */
   #variables: string[] = ['$'];
 
   constructor(parts: readonly Part[], functions: ReadonlySet<string>) {
@@ -50,7 +50,7 @@ class Parser {
     return { nodes, definitions: this.#definitions };
   }
 
-  /** Reads up to the end of the text, or up to `else` or `end`. */
+  /** Parses nodes up to the next `else`, the next `end`, or the end of the template. */
   #list(): { readonly nodes: Node[]; readonly end: Action | undefined } {
     const nodes: Node[] = []; // BOUNDED by the text
     for (let part = this.#parts[this.#at]; part !== undefined; part = this.#parts[this.#at]) {
@@ -101,7 +101,10 @@ class Parser {
     return { kind, pipe, body, otherwise };
   }
 
-  /** Reads `{{else}} … {{end}}`, `{{else if …}} …`, or nothing if `end` ends the branch. */
+  /**
+   * Parses the `{{else}}` or `{{else if …}}` part of a branch. Returns no nodes if the part is
+   * absent.
+   */
   #otherwise(kind: Branch['kind'], start: Action, end: Action | undefined): readonly Node[] {
     if (end === undefined) throw fault(start, `{{${kind}}} has no {{end}}`);
     const [word, next] = end.ahead;
@@ -148,12 +151,12 @@ class Parser {
     do {
       commands.push(this.#command(action));
     } while (action.takes('|'));
-    // A variable can be seen behind its declaration.
+    // A variable enters the scope only after its declaration.
     if (!isAssignment) this.#variables.push(...variables);
     return { variables, isAssignment, commands, source: action.source };
   }
 
-  /** Reads `$x :=`, `$i, $x :=` or `$x =`. */
+  /** Parses a variable declaration or assignment: `$x :=`, `$i, $x :=` or `$x =`. */
   #declared(action: Action): Pick<Pipe, 'variables' | 'isAssignment'> {
     const [first, comma, second] = action.ahead;
     const hasTwo = comma?.text === ',' && comma.kind === 'symbol' && second?.kind === 'variable';
@@ -178,7 +181,7 @@ class Parser {
     if (operands.length === 0) throw fault(action, 'a value is missing');
     const [first, ...more] = operands;
     if (first?.value.kind === 'literal' && first.value.value === null) {
-      throw fault(action, 'nil is no value to print');
+      throw fault(action, 'cannot print nil');
     }
     const isCalled = first?.value.kind === 'function' || (first?.fields.length ?? 0) > 0;
     if (more.length > 0 && !isCalled) throw fault(action, 'only functions take arguments');
@@ -197,7 +200,7 @@ class Parser {
 
   #value(action: Action): Value {
     const token = action.peek;
-    // `.Name` is the field of the dot: it is read by whoever reads fields.
+    // `.Name` is a field of the dot. The caller consumes the field token.
     if (token?.kind === 'field') {
       action.unspace();
       return { kind: 'dot' };
@@ -243,7 +246,7 @@ class Parser {
   }
 }
 
-/** The words of one action, and how far they are read. */
+/** Cursor over the tokens of one template action. */
 class Action {
   readonly source: string;
   #tokens: readonly Token[];
@@ -261,7 +264,7 @@ class Action {
     return this.#tokens[0];
   }
 
-  /** The word that comes next; empty if something else does. */
+  /** Text of the next token if that token is a bare word, otherwise an empty string. */
   get keyword(): string {
     return this.peek?.kind === 'word' ? this.peek.text : '';
   }
@@ -270,7 +273,7 @@ class Action {
     this.#tokens = this.#tokens.slice(1);
   }
 
-  /** Takes the space before the next token away: what comes before it is implied. */
+  /** Removes the space before the next token, so that a field attaches to the implied dot. */
   unspace(): void {
     const [first, ...rest] = this.#tokens;
     if (first !== undefined) this.#tokens = [{ ...first, isSpaced: false }, ...rest];
@@ -305,7 +308,7 @@ function toNumber(text: string, action: Action): number {
   const [, sign = '', digits = ''] = /^([+-]?)(.*)$/.exec(text.replaceAll('_', '')) ?? [];
   const isOctal = /^0\d+$/.test(digits);
   const value = Number(isOctal ? `0o${digits}` : digits);
-  if (Number.isNaN(value)) throw fault(action, `${text} is no number`);
+  if (Number.isNaN(value)) throw fault(action, `${text} is not a number`);
   return sign === '-' ? -value : value;
 }
 

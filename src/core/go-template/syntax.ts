@@ -1,4 +1,4 @@
-/** A template's text that cannot be used, or a failure while it is executed. */
+/** Error in parsing or executing a Go template. */
 export class TemplateError extends Error {
   override readonly name = 'TemplateError';
   readonly detail = { code: 'TEMPLATE' } as const;
@@ -13,7 +13,7 @@ export type Node =
   | { readonly kind: 'break' }
   | { readonly kind: 'continue' };
 
-/** `if`, `with` or `range`, and what comes after `else`. */
+/** Block of `if`, `with` or `range`, including its `else` part. */
 export interface Branch {
   readonly kind: 'if' | 'with' | 'range';
   readonly pipe: Pipe;
@@ -21,19 +21,22 @@ export interface Branch {
   readonly otherwise: readonly Node[];
 }
 
-/** Commands joined by `|`: the value of each is the last argument of the next one. */
+/**
+ * Pipeline of commands joined by `|`. Each command's result is the last argument of the next
+ * command.
+ */
 export interface Pipe {
-  /** Variables that get the value. */
+  /** Variables that receive the pipeline's result. */
   readonly variables: readonly string[];
   /** True if the variables exist already (`=` in place of `:=`). */
   readonly isAssignment: boolean;
-  /** Each command has one operand at least: a value or a function, then arguments. */
+  /** Commands of the pipeline. Each is a value or function, followed by any arguments. */
   readonly commands: readonly (readonly Operand[])[];
-  /** The action's text, for messages. */
+  /** Source text of the action, for error messages. */
   readonly source: string;
 }
 
-/** A value, and the fields that are read of it. */
+/** Value followed by a chain of field accesses, such as `$x.Spec.Name`. */
 export interface Operand {
   readonly value: Value;
   readonly fields: readonly string[];

@@ -8,46 +8,56 @@ import {
 import { type ParsedTemplate, parseTemplate } from './parser.ts';
 import { type Branch, type Node, type Operand, type Pipe, TemplateError } from './syntax.ts';
 
-/** Nodes and commands that one execution may evaluate: a template can call itself, or count to a billion. */
+/**
+ * Maximum number of evaluation steps per execution. The limit stops runaway recursion and huge
+ * ranges.
+ */
 const STEPS_MAX = 1_000_000;
-/** Templates that one may be inside of. */
+/** Maximum depth of nested template calls. */
 const CALLS_MAX = 100;
-/** Characters of the result. */
+/** Maximum length of a template's output, in characters. */
 const OUTPUT_MAX = 16 * 1024 * 1024;
 
 type MissingField = (name: string, fields: Readonly<Record<string, unknown>>) => unknown;
 
-/** Options of a {@link GoTemplate}. */
 export interface TemplateOptions {
-  /** Functions beside Go's own. */
+  /** Functions to add to Go's built-in functions. */
   readonly functions?: TemplateFunctions;
   /**
-   * Called for a field that an object does not have. May return its value, or undefined for the zero of its
-   * type. By default the template fails.
+   * Handler for a field that an object lacks. Returns the field's value, or undefined for the zero
+   * value. Without a handler, the template fails.
    *
-   * @param fields - The object.
-   * @throws {TemplateError} if there is no such field
+   * @param fields - Object that lacks the field.
+   * @throws {TemplateError} if the field is unknown
    */
   readonly missingField?: MissingField;
 }
 
 /**
- * A template as Go's text/template has them. Data are the values that JSON has; fields are read by their names
- * in it. A function in the data is a method.
+ * Interpreter of Go's text/template for JSON data. Templates read fields by their JSON names. A
+ * function in the data acts as a method.
  */
 export class GoTemplate {
   readonly #parsed: ParsedTemplate;
   readonly #functions: TemplateFunctions;
   readonly #missingField: MissingField;
 
-  /** @throws {TemplateError} if `text` is no template */
+  /**
+   * Parses `text`.
+   *
+   * @throws {TemplateError} if `text` is not a valid template
+   */
   constructor(text: string, { functions = {}, missingField = refuseField }: TemplateOptions = {}) {
     this.#functions = { ...GO_FUNCTIONS, ...functions };
     this.#missingField = missingField;
     this.#parsed = parseTemplate(text, new Set(['and', 'or', ...Object.keys(this.#functions)]));
   }
 
-  /** @throws {TemplateError} if the data do not fit the template */
+  /**
+   * Renders the template with `data`.
+   *
+   * @throws {TemplateError} if the data does not fit the template
+   */
   execute(data: unknown): string {
     const run = new Execution(this.#parsed, this.#functions, this.#missingField);
     return run.start(data);
@@ -63,7 +73,7 @@ function called(callee: TemplateFunction, values: readonly unknown[]): unknown {
   throw new TemplateError(`expected ${callee.length} arguments, not ${values.length}`);
 }
 
-/** End of a list of nodes. */
+/** Reason why the execution of a list of nodes ended. */
 type Ending = 'done' | 'break' | 'continue';
 
 class Execution {
@@ -138,7 +148,7 @@ class Execution {
       this.#step();
       isEmpty = false;
       const scope = this.#variables.length;
-      // One variable gets the item, two the key and the item.
+      // A single loop variable receives the item. Two variables receive the key and the item.
       const values = pipe.variables.length === 2 ? [key, item] : [item];
       this.#set(pipe, values);
       const ending = this.#list(body, item);
@@ -154,7 +164,7 @@ class Execution {
     } else if (Array.isArray(value)) yield* value.entries();
     else if (typeof value === 'object' && value !== null) yield* sortedEntries(value);
     else if (value !== undefined && value !== null) {
-      throw new TemplateError(`cannot walk through ${toText(value)} in ${source}`);
+      throw new TemplateError(`cannot iterate over ${toText(value)} in ${source}`);
     }
   }
 
@@ -179,7 +189,7 @@ class Execution {
     }
   }
 
-  /** Says in which action a failure is. */
+  /** Runs `act`, and adds the action's source text to any template error. */
   #named<T>({ source }: Pipe, act: () => T): T {
     try {
       return act();
@@ -197,10 +207,10 @@ class Execution {
     const values = [...more.map((operand) => this.#called(operand, dot)), ...piped];
     if (typeof callee === 'function') return called(callee as TemplateFunction, values);
     if (values.length === 0) return callee;
-    throw new TemplateError(`${toText(callee)} is no function, but has arguments`);
+    throw new TemplateError(`${toText(callee)} is not a function, but has arguments`);
   }
 
-  /** Evaluates no more than it needs. */
+  /** Evaluates `and` or `or`, and stops at the first operand that decides the result. */
   #logic(
     name: 'and' | 'or',
     operands: readonly Operand[],
@@ -216,7 +226,7 @@ class Execution {
     return piped.length === 0 ? value : piped[0];
   }
 
-  /** An operand as an argument: functions and methods without arguments are called. */
+  /** Evaluates an operand that is an argument. A function or method is called without arguments. */
   #called(operand: Operand, dot: unknown): unknown {
     const value = this.#operand(operand, dot);
     return typeof value === 'function' ? called(value as TemplateFunction, []) : value;
