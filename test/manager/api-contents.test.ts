@@ -21,7 +21,7 @@ async function everything(lab: ManagerLab): Promise<unknown> {
 }
 
 for (const { kind, table, sizeBytes } of KINDS) {
-  test(`${table} are created, shown, changed and deleted`, async (t) => {
+  test(`creates, inspects, updates and deletes ${table}`, async (t) => {
     const lab = await startLab(t);
     const created = await lab.post(`/${table}/create`, {
       Name: 'db.password-1',
@@ -77,7 +77,7 @@ for (const { kind, table, sizeBytes } of KINDS) {
     t.same((await lab.get(`/${table}`)).body, []);
   });
 
-  test(`a ${kind} that cannot be is refused whole`, async (t) => {
+  test(`refuses an invalid ${kind} and stores nothing`, async (t) => {
     const lab = await startLab(t);
     const fine = { Name: 'a', Data: base64('x') };
     t.equal((await lab.post(`/${table}/create`, fine)).status, 201);
@@ -114,7 +114,7 @@ for (const { kind, table, sizeBytes } of KINDS) {
     t.same(await everything(lab), before);
   });
 
-  test(`a ${kind} may have all bytes and the largest size, and names of 64 characters`, async (t) => {
+  test(`a ${kind} may have binary data, the maximum size and a name of 64 characters`, async (t) => {
     const lab = await startLab(t);
     const bytes = Uint8Array.from({ length: sizeBytes - 1 }, (_, at) => at % 256);
     const Name = 'n'.repeat(64);
@@ -128,7 +128,7 @@ for (const { kind, table, sizeBytes } of KINDS) {
     }
   });
 
-  test(`lists of ${table} are filtered`, async (t) => {
+  test(`filters the list of ${table} by name, ID and label`, async (t) => {
     const lab = await startLab(t);
     const ids: Record<string, string> = {};
     for (const [Name, team] of [
@@ -160,7 +160,7 @@ for (const { kind, table, sizeBytes } of KINDS) {
     t.match(await lab.get(`/${table}?filters=${query}`), { status: 400 });
   });
 
-  test(`a ${kind} stays while services use it`, async (t) => {
+  test(`a ${kind} cannot be deleted while services use it`, async (t) => {
     const lab = await startLab(t);
     const { body } = await lab.post(`/${table}/create`, { Name: 'tls', Data: base64('x') });
     for (const name of ['web', 'api']) {
@@ -186,7 +186,7 @@ function containerWith(kind: 'secret' | 'config', id: string, file: object = {})
     : { Command, Configs: [{ ConfigID: id, ConfigName: 'tls', File }] };
 }
 
-test('nothing that was given as the data of a secret comes back, whatever is wrong', async (t) => {
+test('errors and logs never quote the data of a malformed secret', async (t) => {
   const lines: string[] = [];
   const line = (...parts: unknown[]): void => {
     lines.push(
@@ -216,7 +216,7 @@ test('nothing that was given as the data of a secret comes back, whatever is wro
   t.notMatch(lines.join('\n'), 'hunter2');
 });
 
-test('bodies are limited, for secrets and configs above what they can hold', async (t) => {
+test('the body size limit admits the largest config and refuses larger bodies', async (t) => {
   const lab = await startLab(t);
   const Data = base64(new Uint8Array(1_000 * 1024 - 1));
   for (const [path, size, status] of [
@@ -230,7 +230,7 @@ test('bodies are limited, for secrets and configs above what they can hold', asy
   }
 });
 
-test('a node gets what is in the files of its own tasks, once, and as long as they run', async (t) => {
+test('a node receives only the secrets and configs of its own tasks, once per session', async (t) => {
   const lab = await startLab(t);
   const ids: Record<string, string> = {};
   for (const table of ['secrets', 'configs']) {
@@ -294,11 +294,15 @@ test('a node gets what is in the files of its own tasks, once, and as long as th
   await lab.post(`/services/web/update?version=${body.Version.Index}`, scaled);
   await lab.time.advance(1_000);
   t.equal(alpha.running.length, 3);
-  t.notMatch(JSON.stringify(alpha.messages.slice(sent)), /"contents":/, 'it has them already');
+  t.notMatch(
+    JSON.stringify(alpha.messages.slice(sent)),
+    /"contents":/,
+    'the data is not sent again',
+  );
 
   alpha.kill();
   await alpha.connect();
-  t.equal(alpha.assignments?.contents?.length, 4, 'a new session begins with all of them');
+  t.equal(alpha.assignments?.contents?.length, 4, 'a new session receives all four again');
   await lab.delete('/services/web');
   await lab.time.advance(1_000);
   alpha.kill();
@@ -306,7 +310,7 @@ test('a node gets what is in the files of its own tasks, once, and as long as th
   t.same(alpha.assignments?.contents, [], 'no task uses them any more');
 });
 
-test('a node is not told what is in the files of tasks that are over', async (t) => {
+test('a node does not receive the secrets of finished tasks', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   agent.behaviour = () => ['running', 'complete'];
@@ -322,7 +326,11 @@ test('a node is not told what is in the files of tasks that are over', async (t)
   });
   await lab.time.advance(1_000);
   t.match(await lab.liveTasks('job'), [{ Status: { State: 'complete' } }]);
-  t.match(agent.assignments?.contents, [{ data: base64('key') }], 'while it ran');
+  t.match(
+    agent.assignments?.contents,
+    [{ data: base64('key') }],
+    'the secret arrived while the task ran',
+  );
   agent.kill();
   await agent.connect();
   t.match(agent.assignments?.tasks, [{ files: [{ name: 'key' }] }]);

@@ -8,14 +8,14 @@ async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> 
   return lab;
 }
 
-/** Names of the networks that a list has. */
+/** Returns the names of the networks that match `filters`, separated by spaces. */
 async function names(lab: ManagerLab, filters: object): Promise<string> {
   const query = encodeURIComponent(JSON.stringify(filters));
   const { body } = await lab.get(`/networks?filters=${query}`);
   return body.map(({ Name }: { Name: string }) => Name).join(' ');
 }
 
-test('a network is shown with its tasks, and verbosely with its services', async (t) => {
+test('inspecting a network lists its tasks, and its services in verbose mode', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'host');
   await lab.post('/networks/create', { Name: 'app', EnableIPv6: true });
@@ -61,7 +61,7 @@ test('a network is shown with its tasks, and verbosely with its services', async
   t.equal((await lab.get('/networks/app?verbose=maybe')).status, 400);
 });
 
-test('a network is removed while its last tasks end, and its subnet is free after them', async (t) => {
+test('a deleted network keeps its subnet and VNI until its last task stops', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'host');
   const request = {
@@ -83,11 +83,11 @@ test('a network is removed while its last tasks end, and its subnet is free afte
   }
   t.equal(await names(lab, {}), 'ingress');
   const onOld = serviceSpec('late', 1, { networks: [old] });
-  t.match(await lab.post('/services/create', onOld), { status: 404 }, 'nothing new is on it');
+  t.match(await lab.post('/services/create', onOld), { status: 404 }, 'new services cannot attach');
   t.match(
     agent.assignments?.networks.find(({ id }) => id === old),
     { vni: 5000 },
-    'its task keeps it',
+    'the node keeps the network for the remaining task',
   );
   for (const other of [request, { ...request, IPAM: {} }, { ...request, Options: {} }]) {
     t.match(await lab.post('/networks/create', other), {
@@ -103,7 +103,7 @@ test('a network is removed while its last tasks end, and its subnet is free afte
   t.equal((await lab.post('/networks/create', { ...request, Name: 'next' })).status, 201);
 });
 
-test('a network goes with the task that a lost node had on it', async (t) => {
+test('a deleted network keeps its subnet until the unreachable node with its task is removed', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'host');
   await lab.post('/networks/create', {
@@ -123,7 +123,7 @@ test('a network goes with the task that a lost node had on it', async (t) => {
   t.equal((await lab.post('/networks/create', next)).status, 201);
 });
 
-test('lists of networks are filtered as people write filters', async (t) => {
+test('filters the list of networks by name pattern and by dangling state', async (t) => {
   const lab = await startLab(t);
   for (const Name of ['web', 'web-db', 'my-web']) {
     t.equal((await lab.post('/networks/create', { Name })).status, 201);
@@ -145,7 +145,7 @@ test('lists of networks are filtered as people write filters', async (t) => {
   }
 });
 
-test('what is no overlay is refused with a sentence', async (t) => {
+test('refuses a second ingress network, config-only networks and the MTU option', async (t) => {
   const lab = await startLab(t);
   const ingressId = (await lab.get('/networks/ingress')).body.Id;
   for (const [body, status, message] of [
@@ -175,7 +175,7 @@ test('what is no overlay is refused with a sentence', async (t) => {
   t.equal((await lab.post('/networks/create', fine)).status, 201);
 });
 
-test('a network can be removed with its service, and keeps its subnet until the tasks have ended', async (t) => {
+test('a deleted network keeps its subnet across a manager restart until its tasks stop', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'host');
   agent.stopsTasks = false;
@@ -197,7 +197,7 @@ test('a network can be removed with its service, and keeps its subnet until the 
   await lab.time.advance(1_000);
   t.ok(
     agent.assignments?.networks.some(({ id }) => id === created.Id),
-    'the task still has it',
+    'the node keeps the network for the remaining task',
   );
   t.match(await lab.post('/networks/create', spec), {
     status: 400,
@@ -211,7 +211,7 @@ test('a network can be removed with its service, and keeps its subnet until the 
   t.equal((await lab.post('/networks/create', spec)).status, 201, 'name and subnet are free');
 });
 
-test('unused networks are pruned', async (t) => {
+test('prunes the unused networks that match the filters', async (t) => {
   const lab = await startLab(t);
   await lab.post('/networks/create', { Name: 'old', Labels: { keep: '1' } });
   await lab.time.advance(60_000);

@@ -17,7 +17,7 @@ const DESCRIPTION = {
   tls: { trustRoot: 'PEM of the root', issuerSubject: 'Zm9v', issuerPublicKey: 'YmFy' },
 };
 
-test('a node is shown as Docker shows it', async (t) => {
+test('inspects and lists nodes in the format of Docker', async (t) => {
   let localId: string | undefined;
   const lab = await startLab(t, { localNodeId: () => localId });
   const manager = await FakeAgent.join(lab, 'alpha', 'manager', { availability: 'drain' });
@@ -48,7 +48,7 @@ test('a node is shown as Docker shows it', async (t) => {
     CertIssuerSubject: 'Zm9v',
     CertIssuerPublicKey: 'YmFy',
   });
-  t.notOk('ManagerStatus' in gpu, 'a worker has none');
+  t.notOk('ManagerStatus' in gpu, 'a worker has no ManagerStatus');
   const list = async (filters: object) => {
     const query = encodeURIComponent(JSON.stringify(filters));
     const { body } = await lab.get(`/nodes?filters=${query}`);
@@ -62,12 +62,12 @@ test('a node is shown as Docker shows it', async (t) => {
   t.same(ids, [manager.id, gpu.ID].sort(), 'in the order of ids, as in the engine');
 });
 
-test('nobody is "self" on a host whose agent has not joined yet', async (t) => {
+test('GET /nodes/self returns 404 before the agent has joined', async (t) => {
   const lab = await startLab(t);
   t.same(await lab.get('/nodes/self'), { status: 404, body: { message: 'node self not found' } });
 });
 
-test('roles stay while the state is in a file of the one manager', async (t) => {
+test('node roles cannot change while the cluster store is a local file', async (t) => {
   let localId: string | undefined;
   const lab = await startLab(t, { localNodeId: () => localId });
   const manager = await FakeAgent.join(lab, 'alpha', 'manager');

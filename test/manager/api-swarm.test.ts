@@ -9,7 +9,7 @@ async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> 
   return lab;
 }
 
-/** Changes the cluster as the docker CLI does: by what it has read, with something else in it. */
+/** Updates the cluster as the docker CLI does: reads the spec, modifies it and sends it back. */
 async function update(
   lab: ManagerLab,
   change: (spec: Answer['body']) => void,
@@ -20,7 +20,7 @@ async function update(
   return await lab.post(`/swarm/update?version=${body.Version.Index}${query}`, body.Spec);
 }
 
-test('GET /swarm has the whole spec, with the defaults of Swarm', async (t) => {
+test('GET /swarm returns the full spec with the defaults of Docker Swarm', async (t) => {
   const lab = await startLab(t);
   const { body } = await lab.get('/v1.54/swarm');
   t.same(body.Spec, {
@@ -62,7 +62,7 @@ test('a new cluster has the labels and settings that it was given', async (t) =>
   });
 });
 
-test('POST /swarm/update changes labels and limits, on what the caller has seen', async (t) => {
+test('POST /swarm/update changes labels and limits only if the version is current', async (t) => {
   const lab = await startLab(t);
   const before = (await lab.get('/swarm')).body;
   await lab.time.advance(1_000);
@@ -88,20 +88,35 @@ test('POST /swarm/update changes labels and limits, on what the caller has seen'
   for (const version of ['', '?version=', '?version=x', '?version=-1']) {
     t.match(await lab.post(`/swarm/update${version}`, body.Spec), { status: 400 });
   }
-  // What is left out stands for the default, as in the engine.
+  // An absent field selects the default, as in the engine.
   await lab.post(`/swarm/update?version=${body.Version.Index}`, {});
   t.match((await lab.get('/swarm')).body.Spec, before.Spec);
 });
 
-for (const [title, change, status, says] of [
+for (const [title, change, status, message] of [
   ['another name', { Name: 'mine' }, 400, /swarm spec must be named "default"/],
-  ['a negative history', { Orchestration: { TaskHistoryRetentionLimit: -1 } }, 400, /Retention/],
-  ['half a task', { Orchestration: { TaskHistoryRetentionLimit: 1.5 } }, 400, /Retention/],
+  [
+    'a negative history limit',
+    { Orchestration: { TaskHistoryRetentionLimit: -1 } },
+    400,
+    /Retention/,
+  ],
+  [
+    'a fractional history limit',
+    { Orchestration: { TaskHistoryRetentionLimit: 1.5 } },
+    400,
+    /Retention/,
+  ],
   ['heartbeats of a nanosecond', { Dispatcher: { HeartbeatPeriod: 1 } }, 400, /HeartbeatPeriod/],
   ['heartbeats of a day', { Dispatcher: { HeartbeatPeriod: 864e11 } }, 400, /HeartbeatPeriod/],
   ['a label that is a number', { Labels: { a: 1 } }, 400, /Labels\.a/],
   ['an unknown field', { Quorum: 3 }, 400, /Quorum is not supported/],
-  ['snapshots', { Raft: { SnapshotInterval: 5 } }, 501, /^Raft\.SnapshotInterval .* 5: .*etcd's$/],
+  [
+    'a Raft snapshot interval',
+    { Raft: { SnapshotInterval: 5 } },
+    501,
+    /^Raft\.SnapshotInterval .* 5: .*etcd's$/,
+  ],
   [
     'certificates of 59 minutes',
     { CAConfig: { NodeCertExpiry: 59 * 60e9 } },
@@ -114,7 +129,12 @@ for (const [title, change, status, says] of [
     501,
     /ExternalCAs/,
   ],
-  ['half an autolock', { EncryptionConfig: { AutoLockManagers: 1 } }, 400, /AutoLockManagers/],
+  [
+    'a numeric autolock flag',
+    { EncryptionConfig: { AutoLockManagers: 1 } },
+    400,
+    /AutoLockManagers/,
+  ],
   ['a log driver', { TaskDefaults: { LogDriver: { Name: 'syslog' } } }, 400, /LogDriver/],
 ] as const) {
   test(`POST /swarm/update refuses ${title}, and changes nothing`, async (t) => {
@@ -122,12 +142,12 @@ for (const [title, change, status, says] of [
     const before = await lab.get('/swarm');
     const answer = await update(lab, (spec) => Object.assign(spec, change), '&rotateWorkerToken=1');
     t.equal(answer.status, status);
-    t.match(answer.body.message, says);
+    t.match(answer.body.message, message);
     t.same(await lab.get('/swarm'), before);
   });
 }
 
-test('tokens are rotated one by one, and the old ones let nobody in', async (t) => {
+test('rotates each join token separately, and refuses joins with the old token', async (t) => {
   const lab = await startLab(t);
   await FakeAgent.join(lab, 'alpha', 'manager');
   const { Worker, Manager } = (await lab.get('/swarm')).body.JoinTokens;
@@ -154,7 +174,7 @@ test('tokens are rotated one by one, and the old ones let nobody in', async (t) 
   t.same((await lab.get('/swarm')).body.JoinTokens, third, 'also after a restart');
 });
 
-test('the limit of the task history takes effect on what there is', async (t) => {
+test('lowering the task history limit deletes existing finished tasks', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   agent.behaviour = () => ['accepted', 'failed'];
@@ -172,7 +192,7 @@ test('the limit of the task history takes effect on what there is', async (t) =>
   t.ok((await failed()) <= 2, `${await failed()} failed`);
 });
 
-test('the heartbeat period says when nodes report, and when a silent one is down', async (t) => {
+test('the heartbeat period sets the report interval and the timeout for a silent node', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const heartbeatMs = async (): Promise<number> => {
@@ -185,12 +205,12 @@ test('the heartbeat period says when nodes report, and when a silent one is down
   await update(lab, (spec) => {
     spec.Dispatcher.HeartbeatPeriod = 2e9;
   });
-  const told = await heartbeatMs();
-  t.ok(told > 1_000 && told <= 2_000, `${told}`);
+  const periodMs = await heartbeatMs();
+  t.ok(periodMs > 1_000 && periodMs <= 2_000, `${periodMs}`);
   const pings = () => agent.messages.filter(({ kind }) => kind === 'ping').length;
   const before = pings();
   await lab.time.advance(4_500);
-  t.ok(pings() - before >= 2, 'pings come as often');
+  t.ok(pings() - before >= 2, 'pings follow the new period');
   await heartbeatMs();
   agent.freeze();
   await lab.time.advance(5_900);

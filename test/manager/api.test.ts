@@ -75,7 +75,7 @@ test('GET /swarm shows the join tokens', async (t) => {
   t.match((await lab.get('/networks/ingress')).body.IPAM.Config, [{ Subnet: '10.64.0.0/26' }]);
 });
 
-test('unknown paths and methods are answered with a message', async (t) => {
+test('unknown paths and methods return 404 with a message', async (t) => {
   const lab = await startLab(t);
   for (const [method, path] of [
     ['GET', '/nothing'],
@@ -90,7 +90,7 @@ test('unknown paths and methods are answered with a message', async (t) => {
   }
 });
 
-test('POST /networks/create makes networks as Docker shows them', async (t) => {
+test('POST /networks/create creates a network that inspects as in Docker', async (t) => {
   const lab = await startLab(t);
   const created = await lab.post('/networks/create', {
     Name: 'app',
@@ -98,7 +98,7 @@ test('POST /networks/create makes networks as Docker shows them', async (t) => {
     CheckDuplicate: true,
     Attachable: true,
     Internal: false,
-    EnableIPv6: false, // what the stock CLI sends beside what it was asked
+    EnableIPv6: false, // The docker CLI also sends such unset fields.
     Ingress: false,
     ConfigOnly: false,
     ConfigFrom: null,
@@ -146,7 +146,7 @@ test('POST /networks/create makes networks as Docker shows them', async (t) => {
   t.equal((await lab.delete('/networks/app')).status, 404);
 });
 
-test('networks without a subnet get the first free one, clear of the routes of the host', async (t) => {
+test('a network without a subnet gets the first free subnet that overlaps no host route', async (t) => {
   const hostRoutes = async () => [{ destination: '10.0.1.0/25', holder: 'eth0' }];
   const lab = await startLab(t, { deps: { hostRoutes } });
   for (const Name of ['a', 'b']) await lab.post('/networks/create', { Name });
@@ -221,7 +221,7 @@ test('a dual-stack network gives tasks and services an address of each family', 
       ({ NetworkID }: { NetworkID: string }) => NetworkID === network.Id,
     ).map(({ Addr }: { Addr: string }) => Addr),
     ['10.20.0.3/24', 'fd00:1::3/64'],
-    'the address beside fd00:1::2 is not given',
+    'skips the IPv4 counterpart of the reserved fd00:1::2',
   );
   const [task] = await lab.liveTasks('web');
   t.same(
@@ -254,7 +254,7 @@ test('a dual-stack network gives tasks and services an address of each family', 
   );
 });
 
-test('a service on a network without IPv6 has no IPv6 ingress address: nobody would answer', async (t) => {
+test('a service on an IPv4-only network has no IPv6 ingress VIP', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/networks/create', { Name: 'app' });
@@ -268,7 +268,7 @@ test('a service on a network without IPv6 has no IPv6 ingress address: nobody wo
   t.notOk('subnet6' in (agent.assignments?.networks.find(({ name }) => name === 'app') ?? {}));
 });
 
-test('a cluster of before IPv6 makes dual-stack networks of subnets that it is given', async (t) => {
+test('a cluster without an IPv6 pool creates dual-stack networks only with an explicit subnet', async (t) => {
   const lab = await startLab(t);
   const [cluster] = (await lab.store.list('cluster')).entries;
   const { addressPools6: _, ...old } = cluster!.value as Record<string, Json>;
@@ -279,7 +279,7 @@ test('a cluster of before IPv6 makes dual-stack networks of subnets that it is g
   t.equal((await lab.post('/networks/create', given)).status, 201);
 });
 
-test('an encrypted network is made and shown as Docker does it', async (t) => {
+test('creates an encrypted network and reports its option as Docker does', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   for (const [Name, Options, shown] of [
@@ -297,7 +297,7 @@ test('an encrypted network is made and shown as Docker does it', async (t) => {
   }
 });
 
-test('hosts reach networks as the cluster says, unless a network says otherwise', async (t) => {
+test('the host-reach option of a network overrides the setting of the cluster', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const options = { 'weft.host-reach': 'false' };
@@ -335,7 +335,7 @@ for (const [title, body, status, message] of [
   ['a name of Docker’s own', { Name: 'bridge' }, 403, /predefined bridge network/],
   ['no name', {}, 400, /Name.*nothing was given/],
   [
-    'a name that DNS cannot carry',
+    'a name that is invalid in DNS',
     { Name: 'a b' },
     400,
     /^rpc error: code = InvalidArgument desc = name must be valid as a DNS name component: expected .* in Name; "a b" was given$/,
@@ -356,9 +356,9 @@ for (const [title, body, status, message] of [
   ],
   ['a bad subnet', { Name: 'x', ...subnet('10.20.0.0/33') }, 400, /10\.20\.0\.0\/33/],
   ['host bits', { Name: 'x', ...subnet('10.21.0.1/24') }, 400, /did you mean 10\.21\.0\.0\/24/],
-  ['words for a subnet', { Name: 'x', ...subnet('example') }, 400, /"example"/],
+  ['a subnet that is not an address', { Name: 'x', ...subnet('example') }, 400, /"example"/],
   [
-    'a gateway elsewhere',
+    'a gateway outside the subnet',
     { Name: 'x', ...subnet('10.21.0.0/24', { Gateway: '10.22.0.1' }) },
     400,
     /10\.22\.0\.1/,
@@ -370,7 +370,7 @@ for (const [title, body, status, message] of [
     /needs a subnet/,
   ],
   [
-    'a range elsewhere',
+    'a range outside the subnet',
     { Name: 'x', ...subnet('10.21.0.0/24', { IPRange: '10.22.0.0/25' }) },
     400,
     /10\.22\.0\.0\/25/,
@@ -412,7 +412,7 @@ for (const [title, body, status, message] of [
     /overlaps fd99::\/48 of eth0/,
   ],
   [
-    'an IPv6 gateway elsewhere',
+    'an IPv6 gateway outside the subnet',
     { Name: 'x', ...dualStack({ Subnet: 'fd00:1::/64', Gateway: 'fd00:2::1' }) },
     400,
     /"fd00:2::1" as a gateway: expected a host address of fd00:1::\/64/,
@@ -432,25 +432,25 @@ for (const [title, body, status, message] of [
     /expected one VXLAN network identifier/,
   ],
   [
-    'an option of elsewhere',
+    'an option of another driver',
     { Name: 'x', Options: { 'com.docker.network.bridge.name': 'yes' } },
     400,
     /Options\.com\.docker\.network\.bridge\.name is not supported: "yes" was given/,
   ],
   [
-    'an encryption that is none',
+    'an invalid encryption option',
     { Name: 'x', Options: { encrypted: 'false' } },
     400,
     /Options\.encrypted: expected "" or "true"; "false" was given/,
   ],
   [
-    'a reach that is none',
+    'an invalid host-reach option',
     { Name: 'x', Options: { 'weft.host-reach': 'on' } },
     400,
     /Options\.weft\.host-reach: expected "true" or "false"; "on" was given/,
   ],
   [
-    'a word for a flag',
+    'a string for a boolean',
     { Name: 'x', EnableIPv6: 'yes' },
     400,
     /EnableIPv6: expected true or false/,
@@ -477,7 +477,7 @@ for (const [title, body, status, message] of [
   });
 }
 
-test('the ingress network cannot be removed, nor one in use', async (t) => {
+test('refuses to delete the ingress network or a network in use', async (t) => {
   const lab = await startLab(t);
   t.match(await lab.delete('/networks/ingress'), { status: 403 });
   await lab.post('/networks/create', { Name: 'app' });
@@ -500,7 +500,7 @@ test('the ingress network cannot be removed, nor one in use', async (t) => {
   t.match(body.Peers, [{ IP: /^192/ }]);
 });
 
-/** What `docker service create` sends for the least of services. */
+/** Spec that `docker service create` sends for a minimal service. */
 const STOCK_CLI_SPEC = {
   Name: 'stock',
   Labels: { 'weft.runtime': 'process' },
@@ -524,7 +524,7 @@ const STOCK_CLI_SPEC = {
   EndpointSpec: { Mode: 'vip' },
 };
 
-test('POST /services/create takes what the stock CLI sends, and chooses names and ports', async (t) => {
+test('POST /services/create accepts a spec from the docker CLI, and allocates names and ports', async (t) => {
   const lab = await startLab(t);
   const created = await lab.post('/v1.51/services/create', STOCK_CLI_SPEC);
   t.equal(created.status, 201, created.body?.message);
@@ -575,19 +575,19 @@ for (const [title, fields, status, message] of [
   ['no task template', { TaskTemplate: null }, 400, /TaskTemplate/],
   ['NUL in an argument', withContainer({ Args: ['a\0b'] }), 400, /Args\[0\].*NUL/],
   [
-    'an odd variable',
+    'a variable without a value',
     withContainer({ Env: ['A=1', 'B'] }),
     400,
     /Env\[1\]: expected NAME=value; "B" was given/,
   ],
   [
-    'an odd signal',
+    'an unknown signal',
     withContainer({ StopSignal: 'SIGFOO' }),
     400,
     /StopSignal: expected a signal such as SIGTERM/,
   ],
   [
-    'a negative grace',
+    'a negative grace period',
     withContainer({ StopGracePeriod: -1 }),
     400,
     /StopGracePeriod.*-1 was given/,
@@ -635,13 +635,13 @@ for (const [title, fields, status, message] of [
     /^rpc error: code = Unknown desc = constraint expected one operator from ==, !=: .* in TaskTemplate\.Placement\.Constraints\[0\]; "node\.size > 3" was given$/,
   ],
   [
-    'an odd preference',
+    'an invalid placement preference',
     withTask({ Placement: { Preferences: [{ Spread: { SpreadDescriptor: 'x' } }] } }),
     400,
     /SpreadDescriptor: expected node\.labels\.<name> or engine\.labels\.<name>; "x" was given/,
   ],
   [
-    'an odd policy',
+    'an unknown restart condition',
     withTask({ RestartPolicy: { Condition: 'always' } }),
     400,
     /^invalid RestartCondition: "always": expected "none", "on-failure" or "any" in TaskTemplate\.RestartPolicy\.Condition;/,
@@ -653,13 +653,13 @@ for (const [title, fields, status, message] of [
     /desc = port '8080' is already in use by service 'web' \([0-9a-z]{25}\) as an ingress port$/,
   ],
   [
-    'that port in host mode',
+    'a host-mode port in use',
     withPorts({ TargetPort: 1, PublishedPort: 8080, PublishMode: 'host' }),
     400,
     /port '8080' is already in use/,
   ],
   [
-    'a port of a process',
+    'a port that a host process uses',
     withPorts({ TargetPort: 1, PublishedPort: 22 }),
     400,
     /desc = port '22' is already in use on this node by sshd \(pid 7\)$/,
@@ -695,10 +695,15 @@ for (const [title, fields, status, message] of [
     400,
     /expected one of Replicated, Global, ReplicatedJob and GlobalJob/,
   ],
-  ['half a replica', { Mode: { Replicated: { Replicas: 1.5 } } }, 400, /Replicas.*1\.5 was given/],
+  [
+    'a fractional replica count',
+    { Mode: { Replicated: { Replicas: 1.5 } } },
+    400,
+    /Replicas.*1\.5 was given/,
+  ],
   ['a million replicas', { Mode: { Replicated: { Replicas: 1e6 } } }, 400, /65536 at most/],
   [
-    'an odd order of updates',
+    'an unknown update order',
     { UpdateConfig: { Order: 'last-first' } },
     400,
     /^unrecognized update order last-first: expected "stop-first" or "start-first" in UpdateConfig\.Order;/,
@@ -711,7 +716,7 @@ for (const [title, fields, status, message] of [
   ],
   ['an unknown field', { Replicas: 3 }, 400, /^Replicas is not supported: 3 was given$/],
 ] as const) {
-  test(`services are refused, created or updated, with ${title}`, async (t) => {
+  test(`refuses to create or update a service with ${title}`, async (t) => {
     const portHolders = async () => new Map([['tcp/22' as const, 'sshd (pid 7)']]);
     const lab = await startLab(t, { deps: { portHolders } });
     await lab.post('/networks/create', { Name: 'app' });
@@ -736,7 +741,7 @@ for (const [title, fields, status, message] of [
   });
 }
 
-test('POST /services/{id}/update keeps what a service is, and its version', async (t) => {
+test('POST /services/{id}/update checks name, mode and version, and reallocates ports and VIPs', async (t) => {
   const lab = await startLab(t);
   await lab.post('/networks/create', { Name: 'app' });
   const spec = serviceSpec('web', 1, { ports: [{ TargetPort: 80 }, { TargetPort: 81 }] });
@@ -783,7 +788,7 @@ test('POST /services/{id}/update keeps what a service is, and its version', asyn
       )
     ).status,
     201,
-    'the port given up is free',
+    'the released port is free',
   );
 
   const Networks = [{ Target: 'app', Aliases: ['db'] }];
@@ -804,7 +809,7 @@ test('POST /services/{id}/update keeps what a service is, and its version', asyn
   });
 });
 
-test('two services that ask for one name or port at once: one of them gets it', async (t) => {
+test('only one of several concurrent requests gets a service name or port', async (t) => {
   const lab = await startLab(t);
   const answers = await Promise.all(
     Array.from({ length: 8 }, (_, index) =>
@@ -822,7 +827,7 @@ test('two services that ask for one name or port at once: one of them gets it', 
   );
 });
 
-test('objects are found by id, name, or the beginning of an id', async (t) => {
+test('finds objects by ID, name or ID prefix', async (t) => {
   const lab = await startLab(t, { seed: 3 });
   await FakeAgent.join(lab, 'host');
   await FakeAgent.join(lab, 'host');
@@ -849,7 +854,7 @@ test('objects are found by id, name, or the beginning of an id', async (t) => {
   });
 });
 
-test('lists can be filtered, in both ways that clients write filters', async (t) => {
+test('list filters work in both array and map syntax', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   await FakeAgent.join(lab, 'beta');
@@ -863,7 +868,7 @@ test('lists can be filtered, in both ways that clients write filters', async (t)
     '/services/create',
     serviceSpec('web', 1, {
       Labels: { 'weft.runtime': 'process', tier: 'front' },
-      task: { Placement: { Constraints: ['node.labels.disk==ssd'] } }, // beta, not alpha
+      task: { Placement: { Constraints: ['node.labels.disk==ssd'] } }, // Only beta has this label.
     }),
   );
   await lab.post('/services/create', { ...serviceSpec('probe', 1), Mode: { Global: {} } });
@@ -932,7 +937,7 @@ test('lists can be filtered, in both ways that clients write filters', async (t)
   }
 });
 
-test('nodes are updated and removed by the rules', async (t) => {
+test('validates node updates, and removes a running worker only with force', async (t) => {
   let local: string | undefined;
   const lab = await startLab(t, { localNodeId: () => local });
   const manager = await FakeAgent.join(lab, 'alpha', 'manager');
@@ -952,7 +957,7 @@ test('nodes are updated and removed by the rules', async (t) => {
     t.match(answer.body.message, message);
   }
   t.equal((await lab.post(path, { ...node.Spec, Labels: { a: '1' } })).status, 200);
-  t.equal((await lab.post(path, node.Spec)).status, 409, 'the version has moved on');
+  t.equal((await lab.post(path, node.Spec)).status, 409, 'the version is stale');
   t.same((await lab.get('/nodes/beta')).body.Spec.Labels, { a: '1' });
   t.match((await lab.get('/nodes/alpha')).body.ManagerStatus, {
     Leader: true,
@@ -972,7 +977,7 @@ test('nodes are updated and removed by the rules', async (t) => {
   t.equal(lab.manager.snapshot().pools[0]?.used, 1);
 });
 
-test('logs are multiplexed as Docker does', async (t) => {
+test('multiplexes logs in the stream format of Docker', async (t) => {
   const signals: AbortSignal[] = [];
   const taskLogs: TaskLogs = (taskId, { signal, tail, follow }) => {
     signals.push(signal);
@@ -1019,10 +1024,10 @@ test('logs are multiplexed as Docker does', async (t) => {
   t.match(await reading.get('/services/nothing/logs?stdout=1'), { status: 404 });
   const response = await reading.manager.api.request('/services/web/logs?stdout=1');
   await response.body?.cancel();
-  t.ok(signals.at(-1)?.aborted, 'a reader that goes away ends the readers of the logs');
+  t.ok(signals.at(-1)?.aborted, 'a disconnecting client aborts the log readers');
 });
 
-test('a failing log ends the stream with that failure', async (t) => {
+test('a log that fails aborts the stream with its error', async (t) => {
   async function* broken(): AsyncGenerator<LogRecord> {
     yield { timestampMs: 1, stream: 'stdout', line: 'one' };
     throw new Error('disk on fire');
@@ -1039,10 +1044,10 @@ test('a failing log ends the stream with that failure', async (t) => {
   const abort = new AbortController();
   const stream = multiplexLogs([{ task, records: broken() }], request, abort, new FakeTime());
   await t.rejects(new Response(stream).text(), /disk on fire/);
-  t.ok(abort.signal.aborted, 'and with it the other logs');
+  t.ok(abort.signal.aborted, 'the other logs are aborted too');
 });
 
-test('bodies that are no JSON, too large or too deep are refused', async (t) => {
+test('refuses request bodies that are invalid JSON, too large or too deeply nested', async (t) => {
   const lab = await startLab(t);
   const post = (body: string) =>
     lab.manager.api.request('/services/create', { method: 'POST', body });
@@ -1053,7 +1058,7 @@ test('bodies that are no JSON, too large or too deep are refused', async (t) => 
   t.equal((await post('')).status, 400);
 });
 
-test('no body, however odd, is answered with 5xx or leaves anything half-created', async (t) => {
+test('a mutated request body never causes a server error or a partial write', async (t) => {
   const lab = await startLab(t);
   await lab.post('/networks/create', { Name: 'app' });
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -1106,7 +1111,7 @@ test('no body, however odd, is answered with 5xx or leaves anything half-created
       const before = (await lab.store.list('')).revision;
       const { status, body: answer } = await lab.post(path, mutate(body, at, value));
       const after = (await lab.store.list('')).revision;
-      // A change of a service's mode is Unimplemented in Swarm, which Docker's API gives as 501.
+      // Swarm refuses a change of mode as Unimplemented, which the Docker API maps to 501.
       const isMode = status === 501 && answer.message.endsWith('mode change is not allowed');
       return (status < 500 || isMode) && (status < 300 || after === before);
     }),
@@ -1114,7 +1119,7 @@ test('no body, however odd, is answered with 5xx or leaves anything half-created
   );
 });
 
-/** `body` with one of its values, counted from the outside in, replaced. */
+/** Returns a copy of `body` in which `value` replaces one nested value, selected by `at`. */
 function mutate(body: unknown, at: number, value: unknown): unknown {
   let count = 0;
   const places = JSON.stringify(body).match(/[[{,:]/g)?.length ?? 1;

@@ -18,7 +18,7 @@ async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> 
   return lab;
 }
 
-/** Follows events into a list. */
+/** Opens an event stream and collects its events in a list. */
 async function follow(lab: ManagerLab, query = '', path = '/events') {
   const response = await lab.manager.api.request(`${path}?${query}`);
   const reader = response.body?.getReader();
@@ -39,7 +39,7 @@ async function follow(lab: ManagerLab, query = '', path = '/events') {
   return { response, events, state, done, summary, cancel: () => reader?.cancel() };
 }
 
-/** All events of the past, as they are asked for. */
+/** Returns summaries of the past events that match `filters` and the time range. */
 async function past(lab: ManagerLab, filters: object = {}, window = 'since=0'): Promise<string[]> {
   const until = `${Math.ceil(lab.time.epochMs() / 1_000)}`;
   const query = `${window}&until=${until}&filters=${encodeURIComponent(JSON.stringify(filters))}`;
@@ -49,7 +49,7 @@ async function past(lab: ManagerLab, filters: object = {}, window = 'since=0'): 
   return followed.summary();
 }
 
-test('a network has gone when it is removed, not when its last task has ended', async (t) => {
+test('reports the removal of a network once, without waiting for its last task', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'host');
   await lab.post('/networks/create', { Name: 'app' });
@@ -60,15 +60,15 @@ test('a network has gone when it is removed, not when its last task has ended', 
   await lab.delete('/services/web');
   await lab.time.advance(1_000);
   await lab.delete('/networks/app');
-  const told = ['network create app', 'network remove app'];
-  t.same(await past(lab, { type: ['network'], network: ['app'] }), told);
+  const expected = ['network create app', 'network remove app'];
+  t.same(await past(lab, { type: ['network'], network: ['app'] }), expected);
   await agent.reportState(task?.id ?? '', 'shutdown');
   await lab.time.advance(1_000);
-  t.same(await past(lab, { type: ['network'], network: ['app'] }), told);
+  t.same(await past(lab, { type: ['network'], network: ['app'] }), expected);
 });
 
-/** Objects of every kind come, change and go. */
-async function live(lab: ManagerLab): Promise<void> {
+/** Creates, updates and deletes objects, so that each kind of object produces events. */
+async function changeObjects(lab: ManagerLab): Promise<void> {
   const base64 = Buffer.from('x').toString('base64');
   const secret = await lab.post('/secrets/create', { Name: 'key', Data: base64 });
   await lab.post('/configs/create', { Name: 'conf', Data: base64 });
@@ -95,11 +95,11 @@ async function live(lab: ManagerLab): Promise<void> {
   await lab.delete('/configs/conf');
 }
 
-test('what becomes of nodes, services, networks, secrets and configs is told', async (t) => {
+test('streams events for nodes, services, networks, secrets and configs', async (t) => {
   const lab = await startLab(t);
   const followed = await follow(lab);
   const agent = await FakeAgent.join(lab, 'alpha');
-  await live(lab);
+  await changeObjects(lab);
   agent.kill();
   await lab.time.advance(60_000);
   await lab.delete(`/nodes/${agent.id}`);
@@ -141,11 +141,15 @@ test('what becomes of nodes, services, networks, secrets and configs is told', a
   const [first] = followed.events;
   t.match(first, { Actor: { ID: agent.id }, scope: 'swarm' });
   t.equal(first?.time, Math.floor((first?.timeNano ?? 0) / 1e9));
-  t.notMatch(JSON.stringify(followed.events), /Data|eA==/, 'no contents');
+  t.notMatch(
+    JSON.stringify(followed.events),
+    /Data|eA==/,
+    'events contain no secret or config data',
+  );
   await followed.cancel();
 });
 
-test('reports that change nothing to be seen are no events', async (t) => {
+test('a node report that changes only internal fields produces no event', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const followed = await follow(lab);
@@ -154,10 +158,10 @@ test('reports that change nothing to be seen are no events', async (t) => {
   t.same(followed.events, []);
   t.equal((await lab.get('/info')).body.NEventsListener, 1);
   await followed.cancel();
-  t.equal((await lab.get('/info')).body.NEventsListener, 0, 'nothing is left of a reader');
+  t.equal((await lab.get('/info')).body.NEventsListener, 0, 'a closed stream leaves no listener');
 });
 
-test('past events are asked for by since and until', async (t) => {
+test('since and until select past events and end the stream', async (t) => {
   const lab = await startLab(t);
   const startMs = lab.time.epochMs();
   await lab.post('/networks/create', { Name: 'one' });
@@ -173,13 +177,17 @@ test('past events are asked for by since and until', async (t) => {
   ]);
   const early = await follow(lab, `until=${seconds(middle)}`);
   await early.done;
-  t.same(early.summary(), ['network create one'], 'a past end ends at once');
+  t.same(
+    early.summary(),
+    ['network create one'],
+    'an until in the past ends the stream immediately',
+  );
   const live = await follow(lab);
   const ending = await follow(lab, `until=${seconds(lab.time.epochMs() + 5_000)}`);
   await lab.post('/networks/create', { Name: 'three' });
   await lab.time.advance(4_900);
   t.equal(ending.state.ended, false);
-  t.same(live.summary(), ['network create three'], 'without either only what is to come');
+  t.same(live.summary(), ['network create three'], 'no time range means only new events');
   await lab.time.advance(200);
   t.equal(ending.state.ended, true);
   t.equal(ending.summary().at(-1), 'network create three');
@@ -189,10 +197,10 @@ test('past events are asked for by since and until', async (t) => {
   }
 });
 
-test('events are filtered', async (t) => {
+test('filters events by type, action, scope, object and label', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
-  await live(lab);
+  await changeObjects(lab);
   for (const [filters, expected] of [
     [{ type: ['secret'] }, ['secret create key', 'secret update key', 'secret remove key']],
     [{ type: ['secret'], event: ['remove'] }, ['secret remove key']],
@@ -225,7 +233,7 @@ test('the last 256 events are kept', async (t) => {
   t.equal(all.at(-1), 'config create c299');
 });
 
-test('a reader that does not read is cut off, and holds nobody up', async (t) => {
+test('disconnects a stalled client without delaying other clients', async (t) => {
   const lab = await startLab(t);
   const response = await lab.manager.api.request('/events');
   const other = await follow(lab);
@@ -238,7 +246,7 @@ test('a reader that does not read is cut off, and holds nobody up', async (t) =>
   await other.cancel();
 });
 
-test('streams are typed as the client asks, and end with the manager', async (t) => {
+test('negotiates the content type of an event stream, and ends the stream when the manager stops', async (t) => {
   const lab = await startLab(t);
   for (const [path, accept, type] of [
     ['/events', undefined, 'application/jsonl'],

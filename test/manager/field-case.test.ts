@@ -10,7 +10,7 @@ const schema = z.strictObject({
   Count: z.number().default(1),
 });
 
-test('fields get the case of the schema at every depth, and labels keep theirs', (t) => {
+test('renames fields to the case of the schema at every depth, but not label names', (t) => {
   t.same(
     withSchemaCase(schema, {
       Healthcheck: { test: ['CMD', 'x'] },
@@ -30,18 +30,18 @@ test('fields get the case of the schema at every depth, and labels keep theirs',
   t.end();
 });
 
-test('a field in its own case is not overwritten by one in another', (t) => {
+test('a field in the exact case is not overwritten by a differently cased duplicate', (t) => {
   t.same(withSchemaCase(schema, { count: 2, Count: 3 }), { count: 2, Count: 3 });
   t.end();
 });
 
-test('what is no object stays as it is', (t) => {
+test('values other than objects stay unchanged', (t) => {
   for (const value of [null, 1, 'x', [1], undefined]) t.equal(withSchemaCase(schema, value), value);
   t.same(withSchemaCase(schema, { Ports: 'x' }), { Ports: 'x' });
   t.end();
 });
 
-test('a service of the docker CLI has its health check', (t) => {
+test('accepts the spelling Healthcheck that the docker CLI sends', (t) => {
   const spec = parseBody(
     serviceSpecSchema,
     JSON.stringify({

@@ -4,7 +4,10 @@ import { type Answer, type ManagerLab, serviceSpec } from '../support/manager-la
 
 type Body = Answer['body'];
 
-/** What the lists show of services and tasks, after they were compared with the objects one by one. */
+/**
+ * Fetches the lists of services and tasks, and asserts that each entry equals the separately
+ * inspected object.
+ */
 async function compared(lab: ManagerLab, t: Test): Promise<Body[]> {
   const lists: Body[] = [];
   for (const table of ['services', 'tasks']) {
@@ -16,7 +19,7 @@ async function compared(lab: ManagerLab, t: Test): Promise<Body[]> {
   return lists;
 }
 
-test('lists show objects as they are now', async (t) => {
+test('cached lists reflect changes to services, tasks and networks', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   t.same(await compared(lab, t), [[], []]);
   await lab.post('/networks/create', { Name: 'app' });
@@ -32,18 +35,18 @@ test('lists show objects as they are now', async (t) => {
   const shown = (tasks: Body[]): number =>
     tasks.filter(({ NetworksAttachments: [first] }) => first?.Network.Spec?.Name === 'app').length;
   const [, withNetwork] = (await compared(lab, t)) as [Body[], Body[]];
-  t.equal(shown(withNetwork), 2, 'tasks of before tell of the network that they had');
+  t.equal(shown(withNetwork), 2, 'old tasks still show their network');
   const removed = await lab.call('DELETE', '/networks/app');
   t.equal(removed.status, 204);
   const [, without] = (await compared(lab, t)) as [Body[], Body[]];
-  t.equal(shown(without), 0, 'of which nothing is known any more, though the tasks are as before');
+  t.equal(shown(without), 0, 'unchanged tasks no longer show the deleted network');
   t.equal(without.length, withNetwork.length);
   agents[0]?.kill();
   await lab.time.advance(30_000);
   await compared(lab, t);
 });
 
-test('tasks of several services and nodes are found by filters', async (t) => {
+test('filters tasks by several services and by node', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   for (const name of ['a', 'b', 'c']) await lab.post('/services/create', serviceSpec(name, 2));
   await lab.time.advance(5_000);

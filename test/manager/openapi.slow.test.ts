@@ -3,7 +3,10 @@ import { ApiLab, type ApiRequest, type HostRole } from '../support/api-lab.ts';
 import { serviceSpec } from '../support/manager-lab.ts';
 import { ApiDocument } from '../support/openapi.ts';
 
-/** Paths without a version, the oldest one, those of Debian's and Docker's CLI, and the newest. */
+/**
+ * API version prefixes to test: none, the oldest, the versions of Debian's and Docker's CLI, and
+ * the newest.
+ */
 const PREFIXES = ['', '/v1.40', '/v1.41', '/v1.47', '/v1.54'];
 
 const NETWORK = {
@@ -26,27 +29,30 @@ const UNKNOWN_FILTER = { filters: '{"colour":["blue"]}' };
 const LOGS = { stdout: '1', stderr: '1', tail: '10' };
 const GOSSIP_KEY = btoa('0123456789abcdef');
 
-/** A request, and the status of its answer. */
+/** API request with its expected status. */
 interface Step extends ApiRequest {
-  readonly ask: string;
+  readonly operation: string;
   readonly status: number;
-  /** The operation that shows the object, to update it by the version that it has. */
+  /** Operation that inspects the object, so that an update can send the current version. */
   readonly current?: string;
-  /** The operation that lists objects, of which this is about the first. */
+  /** List operation whose first result is the target of this request. */
   readonly first?: string;
 }
 
-/** Every operation on a manager, done and refused, in an order in which they make sense. */
+/**
+ * Successful and refused requests for every operation of a manager. Later steps depend on earlier
+ * steps.
+ */
 const STEPS: readonly Step[] = [
-  { ask: 'SystemPing', status: 200 },
-  { ask: 'SystemPingHead', status: 200 },
-  { ask: 'SystemVersion', status: 200 },
-  { ask: 'SystemInfo', status: 200 },
-  { ask: 'OpenApi', status: 200 },
-  { ask: 'SwarmInspect', status: 200 },
-  { ask: 'SwarmInit', body: { ListenAddr: '0.0.0.0:2377' }, status: 503 },
+  { operation: 'SystemPing', status: 200 },
+  { operation: 'SystemPingHead', status: 200 },
+  { operation: 'SystemVersion', status: 200 },
+  { operation: 'SystemInfo', status: 200 },
+  { operation: 'OpenApi', status: 200 },
+  { operation: 'SwarmInspect', status: 200 },
+  { operation: 'SwarmInit', body: { ListenAddr: '0.0.0.0:2377' }, status: 503 },
   {
-    ask: 'SwarmJoin',
+    operation: 'SwarmJoin',
     body: {
       ListenAddr: '0.0.0.0:2377',
       RemoteAddrs: ['192.0.2.1:2377'],
@@ -54,155 +60,167 @@ const STEPS: readonly Step[] = [
     },
     status: 503,
   },
-  { ask: 'SwarmUpdate', current: 'SwarmInspect', body: { Name: 'default' }, status: 200 },
-  { ask: 'SwarmUpdate', query: { version: '1' }, body: { Name: 'default' }, status: 409 },
-  { ask: 'SwarmUpdate', query: { version: 'x' }, body: { Name: 'default' }, status: 400 },
-  { ask: 'SwarmUnlockkey', status: 200 },
-  { ask: 'SwarmUnlock', body: { UnlockKey: 'SWMKEY-1-x' }, status: 409 },
+  { operation: 'SwarmUpdate', current: 'SwarmInspect', body: { Name: 'default' }, status: 200 },
+  { operation: 'SwarmUpdate', query: { version: '1' }, body: { Name: 'default' }, status: 409 },
+  { operation: 'SwarmUpdate', query: { version: 'x' }, body: { Name: 'default' }, status: 400 },
+  { operation: 'SwarmUnlockkey', status: 200 },
+  { operation: 'SwarmUnlock', body: { UnlockKey: 'SWMKEY-1-x' }, status: 409 },
 
-  { ask: 'NodeList', query: { filters: '{"role":["manager"]}' }, status: 200 },
-  { ask: 'NodeList', query: UNKNOWN_FILTER, status: 400 },
-  { ask: 'NodeInspect', id: 'alpha', status: 200 },
-  { ask: 'NodeInspect', status: 404 },
+  { operation: 'NodeList', query: { filters: '{"role":["manager"]}' }, status: 200 },
+  { operation: 'NodeList', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'NodeInspect', id: 'alpha', status: 200 },
+  { operation: 'NodeInspect', status: 404 },
   {
-    ask: 'NodeUpdate',
+    operation: 'NodeUpdate',
     id: 'beta',
     current: 'NodeInspect',
     body: { Role: 'worker', Availability: 'active', Labels: { rack: '1' } },
     status: 200,
   },
   {
-    ask: 'NodeUpdate',
+    operation: 'NodeUpdate',
     id: 'beta',
     query: { version: '1' },
     body: { Role: 'worker', Availability: 'active' },
     status: 409,
   },
   {
-    ask: 'NodeUpdate',
+    operation: 'NodeUpdate',
     body: { Role: 'worker', Availability: 'active' },
     query: { version: '1' },
     status: 404,
   },
-  { ask: 'NodeDelete', status: 404 },
-  { ask: 'NodeDelete', id: 'beta', status: 400 },
+  { operation: 'NodeDelete', status: 404 },
+  { operation: 'NodeDelete', id: 'beta', status: 400 },
 
-  { ask: 'NetworkCreate', body: NETWORK, status: 201 },
-  { ask: 'NetworkCreate', body: NETWORK, status: 409 },
-  { ask: 'NetworkCreate', body: { ...NETWORK, Name: '' }, status: 400 },
-  { ask: 'NetworkList', query: FILTERS, status: 200 },
-  { ask: 'NetworkList', query: UNKNOWN_FILTER, status: 400 },
-  { ask: 'NetworkInspect', id: 'app', status: 200 },
-  { ask: 'NetworkInspect', status: 404 },
-  { ask: 'NetworkDelete', id: 'ingress', status: 403 },
-  { ask: 'NetworkDelete', status: 404 },
-  { ask: 'NetworkPrune', query: { filters: '{"label":["team=red"]}' }, status: 200 },
-  { ask: 'NetworkPrune', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'NetworkCreate', body: NETWORK, status: 201 },
+  { operation: 'NetworkCreate', body: NETWORK, status: 409 },
+  { operation: 'NetworkCreate', body: { ...NETWORK, Name: '' }, status: 400 },
+  { operation: 'NetworkList', query: FILTERS, status: 200 },
+  { operation: 'NetworkList', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'NetworkInspect', id: 'app', status: 200 },
+  { operation: 'NetworkInspect', status: 404 },
+  { operation: 'NetworkDelete', id: 'ingress', status: 403 },
+  { operation: 'NetworkDelete', status: 404 },
+  { operation: 'NetworkPrune', query: { filters: '{"label":["team=red"]}' }, status: 200 },
+  { operation: 'NetworkPrune', query: UNKNOWN_FILTER, status: 400 },
 
-  { ask: 'SecretCreate', body: SECRET, status: 201 },
-  { ask: 'SecretCreate', body: SECRET, status: 409 },
-  { ask: 'SecretCreate', body: { ...SECRET, Data: '!' }, status: 400 },
-  { ask: 'SecretList', query: FILTERS, status: 200 },
-  { ask: 'SecretList', query: UNKNOWN_FILTER, status: 400 },
-  { ask: 'SecretInspect', id: 'key', status: 200 },
-  { ask: 'SecretInspect', status: 404 },
+  { operation: 'SecretCreate', body: SECRET, status: 201 },
+  { operation: 'SecretCreate', body: SECRET, status: 409 },
+  { operation: 'SecretCreate', body: { ...SECRET, Data: '!' }, status: 400 },
+  { operation: 'SecretList', query: FILTERS, status: 200 },
+  { operation: 'SecretList', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'SecretInspect', id: 'key', status: 200 },
+  { operation: 'SecretInspect', status: 404 },
   {
-    ask: 'SecretUpdate',
+    operation: 'SecretUpdate',
     id: 'key',
     current: 'SecretInspect',
     body: { Name: 'key', Labels: { team: 'red' } },
     status: 200,
   },
-  { ask: 'SecretUpdate', id: 'key', query: { version: '1' }, body: { Name: 'key' }, status: 409 },
-  { ask: 'SecretUpdate', query: { version: '1' }, body: { Name: 'key' }, status: 404 },
-
-  { ask: 'ConfigCreate', body: CONFIG, status: 201 },
-  { ask: 'ConfigCreate', body: CONFIG, status: 409 },
-  { ask: 'ConfigCreate', body: { ...CONFIG, Data: '!' }, status: 400 },
-  { ask: 'ConfigList', query: FILTERS, status: 200 },
-  { ask: 'ConfigList', query: UNKNOWN_FILTER, status: 400 },
-  { ask: 'ConfigInspect', id: 'conf', status: 200 },
-  { ask: 'ConfigInspect', status: 404 },
   {
-    ask: 'ConfigUpdate',
+    operation: 'SecretUpdate',
+    id: 'key',
+    query: { version: '1' },
+    body: { Name: 'key' },
+    status: 409,
+  },
+  { operation: 'SecretUpdate', query: { version: '1' }, body: { Name: 'key' }, status: 404 },
+
+  { operation: 'ConfigCreate', body: CONFIG, status: 201 },
+  { operation: 'ConfigCreate', body: CONFIG, status: 409 },
+  { operation: 'ConfigCreate', body: { ...CONFIG, Data: '!' }, status: 400 },
+  { operation: 'ConfigList', query: FILTERS, status: 200 },
+  { operation: 'ConfigList', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'ConfigInspect', id: 'conf', status: 200 },
+  { operation: 'ConfigInspect', status: 404 },
+  {
+    operation: 'ConfigUpdate',
     id: 'conf',
     current: 'ConfigInspect',
     body: { Name: 'conf', Labels: { team: 'red' } },
     status: 200,
   },
-  { ask: 'ConfigUpdate', id: 'conf', query: { version: '1' }, body: { Name: 'conf' }, status: 409 },
-  { ask: 'ConfigUpdate', query: { version: '1' }, body: { Name: 'conf' }, status: 404 },
+  {
+    operation: 'ConfigUpdate',
+    id: 'conf',
+    query: { version: '1' },
+    body: { Name: 'conf' },
+    status: 409,
+  },
+  { operation: 'ConfigUpdate', query: { version: '1' }, body: { Name: 'conf' }, status: 404 },
 
-  { ask: 'ServiceCreate', body: SERVICE, status: 201 },
-  { ask: 'ServiceCreate', body: SERVICE, status: 409 },
-  { ask: 'ServiceCreate', body: { ...SERVICE, Name: '-' }, status: 400 },
-  { ask: 'ServiceList', query: { filters: '{"name":["web"]}', status: '1' }, status: 200 },
-  { ask: 'ServiceList', query: UNKNOWN_FILTER, status: 400 },
-  { ask: 'ServiceInspect', id: 'web', query: { insertDefaults: '1' }, status: 200 },
-  { ask: 'ServiceInspect', status: 404 },
-  { ask: 'ServiceUpdate', id: 'web', current: 'ServiceInspect', body: SERVICE, status: 200 },
-  { ask: 'ServiceUpdate', id: 'web', query: { version: '1' }, body: SERVICE, status: 409 },
-  { ask: 'ServiceUpdate', query: { version: '1' }, body: SERVICE, status: 404 },
-  { ask: 'ServiceLogs', id: 'web', query: LOGS, status: 200 },
-  { ask: 'ServiceLogs', id: 'web', status: 400 },
-  { ask: 'ServiceLogs', query: LOGS, status: 404 },
+  { operation: 'ServiceCreate', body: SERVICE, status: 201 },
+  { operation: 'ServiceCreate', body: SERVICE, status: 409 },
+  { operation: 'ServiceCreate', body: { ...SERVICE, Name: '-' }, status: 400 },
+  { operation: 'ServiceList', query: { filters: '{"name":["web"]}', status: '1' }, status: 200 },
+  { operation: 'ServiceList', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'ServiceInspect', id: 'web', query: { insertDefaults: '1' }, status: 200 },
+  { operation: 'ServiceInspect', status: 404 },
+  { operation: 'ServiceUpdate', id: 'web', current: 'ServiceInspect', body: SERVICE, status: 200 },
+  { operation: 'ServiceUpdate', id: 'web', query: { version: '1' }, body: SERVICE, status: 409 },
+  { operation: 'ServiceUpdate', query: { version: '1' }, body: SERVICE, status: 404 },
+  { operation: 'ServiceLogs', id: 'web', query: LOGS, status: 200 },
+  { operation: 'ServiceLogs', id: 'web', status: 400 },
+  { operation: 'ServiceLogs', query: LOGS, status: 404 },
 
-  { ask: 'TaskList', query: { filters: '{"service":["web"]}' }, status: 200 },
-  { ask: 'TaskList', query: UNKNOWN_FILTER, status: 400 },
-  { ask: 'TaskInspect', first: 'TaskList', status: 200 },
-  { ask: 'TaskInspect', status: 404 },
-  { ask: 'TaskLogs', first: 'TaskList', query: LOGS, status: 200 },
-  { ask: 'TaskLogs', query: LOGS, status: 404 },
+  { operation: 'TaskList', query: { filters: '{"service":["web"]}' }, status: 200 },
+  { operation: 'TaskList', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'TaskInspect', first: 'TaskList', status: 200 },
+  { operation: 'TaskInspect', status: 404 },
+  { operation: 'TaskLogs', first: 'TaskList', query: LOGS, status: 200 },
+  { operation: 'TaskLogs', query: LOGS, status: 404 },
 
-  { ask: 'NetworkInspect', id: 'app', query: { verbose: '1' }, status: 200 },
-  { ask: 'NetworkDelete', id: 'app', status: 400 },
-  { ask: 'SystemEvents', query: { since: '0', until: '1' }, status: 200 },
-  { ask: 'SystemEvents', query: UNKNOWN_FILTER, status: 400 },
+  { operation: 'NetworkInspect', id: 'app', query: { verbose: '1' }, status: 200 },
+  { operation: 'NetworkDelete', id: 'app', status: 400 },
+  { operation: 'SystemEvents', query: { since: '0', until: '1' }, status: 200 },
+  { operation: 'SystemEvents', query: UNKNOWN_FILTER, status: 400 },
 
-  { ask: 'ServiceDelete', id: 'web', status: 200 },
-  { ask: 'ServiceDelete', id: 'web', status: 404 },
-  { ask: 'NetworkDelete', id: 'app', status: 204 },
-  { ask: 'SecretDelete', id: 'key', status: 204 },
-  { ask: 'SecretDelete', id: 'key', status: 404 },
-  { ask: 'ConfigDelete', id: 'conf', status: 204 },
-  { ask: 'ConfigDelete', id: 'conf', status: 404 },
-  { ask: 'NodeDelete', id: 'beta', query: { force: '1' }, status: 200 },
+  { operation: 'ServiceDelete', id: 'web', status: 200 },
+  { operation: 'ServiceDelete', id: 'web', status: 404 },
+  { operation: 'NetworkDelete', id: 'app', status: 204 },
+  { operation: 'SecretDelete', id: 'key', status: 204 },
+  { operation: 'SecretDelete', id: 'key', status: 404 },
+  { operation: 'ConfigDelete', id: 'conf', status: 204 },
+  { operation: 'ConfigDelete', id: 'conf', status: 404 },
+  { operation: 'NodeDelete', id: 'beta', query: { force: '1' }, status: 200 },
 
-  { ask: 'WeftStatus', status: 200 },
-  { ask: 'StoreInspect', status: 200 },
-  { ask: 'StoreMigrate', body: { HighlyAvailable: true }, status: 204 },
-  { ask: 'StoreMigrate', body: { Etcd: { Endpoints: [] } }, status: 400 },
-  { ask: 'StoreBackup', body: { Path: '/var/backups/weft' }, status: 204 },
-  { ask: 'StoreBackup', body: { Path: 'weft' }, status: 400 },
-  { ask: 'Capture', query: { id: 'a', network: 'app' }, status: 200 },
-  { ask: 'EndpointsConfirm', query: { service: 'web' }, status: 200 },
-  { ask: 'EndpointsConfirm', query: { service: '' }, status: 400 },
-  { ask: 'Capture', query: { id: 'a' }, status: 400 },
-  { ask: 'CaptureEnd', id: 'runs', status: 204 },
-  { ask: 'CaptureEnd', status: 404 },
-  { ask: 'Flows', status: 200 },
-  { ask: 'Flows', query: { limit: 'x' }, status: 400 },
-  { ask: 'Endpoints', status: 200 },
-  { ask: 'EndpointDigests', status: 200 },
-  { ask: 'Names', status: 200 },
-  { ask: 'NameLookup', query: { name: 'web' }, status: 200 },
-  { ask: 'NameLookup', query: { name: 'web', type: 'any' }, status: 400 },
-  { ask: 'GossipMembers', status: 200 },
-  { ask: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },
-  { ask: 'GossipKeyInstall', body: { Key: GOSSIP_KEY }, status: 201 },
-  { ask: 'GossipKeyList', query: { secret: '1' }, status: 200 },
-  { ask: 'GossipKeyUse', status: 404 },
-  { ask: 'GossipKeyRemove', status: 404 },
-  { ask: 'GossipKeyRotate', status: 200 },
-  { ask: 'SwarmLeave', status: 200 },
+  { operation: 'WeftStatus', status: 200 },
+  { operation: 'StoreInspect', status: 200 },
+  { operation: 'StoreMigrate', body: { HighlyAvailable: true }, status: 204 },
+  { operation: 'StoreMigrate', body: { Etcd: { Endpoints: [] } }, status: 400 },
+  { operation: 'StoreBackup', body: { Path: '/var/backups/weft' }, status: 204 },
+  { operation: 'StoreBackup', body: { Path: 'weft' }, status: 400 },
+  { operation: 'Capture', query: { id: 'a', network: 'app' }, status: 200 },
+  { operation: 'EndpointsConfirm', query: { service: 'web' }, status: 200 },
+  { operation: 'EndpointsConfirm', query: { service: '' }, status: 400 },
+  { operation: 'Capture', query: { id: 'a' }, status: 400 },
+  { operation: 'CaptureEnd', id: 'runs', status: 204 },
+  { operation: 'CaptureEnd', status: 404 },
+  { operation: 'Flows', status: 200 },
+  { operation: 'Flows', query: { limit: 'x' }, status: 400 },
+  { operation: 'Endpoints', status: 200 },
+  { operation: 'EndpointDigests', status: 200 },
+  { operation: 'Names', status: 200 },
+  { operation: 'NameLookup', query: { name: 'web' }, status: 200 },
+  { operation: 'NameLookup', query: { name: 'web', type: 'any' }, status: 400 },
+  { operation: 'GossipMembers', status: 200 },
+  { operation: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },
+  { operation: 'GossipKeyInstall', body: { Key: GOSSIP_KEY }, status: 201 },
+  { operation: 'GossipKeyList', query: { secret: '1' }, status: 200 },
+  { operation: 'GossipKeyUse', status: 404 },
+  { operation: 'GossipKeyRemove', status: 404 },
+  { operation: 'GossipKeyRotate', status: 200 },
+  { operation: 'SwarmLeave', status: 200 },
 ];
 
 const document = await ApiDocument.load();
 
-test('the document is whole', (t) => {
+test('the OpenAPI document has unique operation IDs and declares all path parameters', (t) => {
   const ids = document.operations.map(({ id }) => id);
-  t.equal(new Set(ids).size, ids.length, 'operations have ids of their own');
-  t.ok(ids.length > 50, 'they were found');
+  t.equal(new Set(ids).size, ids.length, 'operation IDs are unique');
+  t.ok(ids.length > 50, 'finds the operations');
   for (const { id, path, parameters } of document.operations) {
     const inPath = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => name);
     const declared = parameters.filter((parameter) => parameter.in === 'path');
@@ -221,7 +239,7 @@ test('every route that is served is documented', async (t) => {
   const documented = new Set(document.operations.map(({ method, path }) => `${method} ${path}`));
   const served = lab.routes.filter((route) => !documented.has(route));
   t.same(served, []);
-  t.ok(lab.routes.length > 50, 'they were found');
+  t.ok(lab.routes.length > 50, 'finds the routes');
 });
 
 for (const prefix of PREFIXES) {
@@ -229,10 +247,10 @@ for (const prefix of PREFIXES) {
     const lab = await ApiLab.start(document);
     t.teardown(() => lab.stop());
     for (const step of STEPS) {
-      const { ask, status } = step;
-      const answer = await lab.call(ask, await resolve(lab, step), prefix);
-      t.equal(answer.status, status, `${ask}: ${answer.text.slice(0, 200)}`);
-      t.same(answer.problems, [], `${ask} ${status}`);
+      const { operation, status } = step;
+      const answer = await lab.call(operation, await resolve(lab, step), prefix);
+      t.equal(answer.status, status, `${operation}: ${answer.text.slice(0, 200)}`);
+      t.same(answer.problems, [], `${operation} ${status}`);
       await lab.settle();
     }
     const forgotten = document.operations.filter(({ id }) => !lab.asked.has(id));
@@ -244,7 +262,7 @@ for (const prefix of PREFIXES) {
   });
 }
 
-/** Fills in what only the cluster knows. */
+/** Completes a step with the object ID or version that the cluster currently has. */
 async function resolve(lab: ApiLab, step: Step): Promise<ApiRequest> {
   const { current, first } = step;
   if (first !== undefined) return { ...step, id: (await lab.call(first)).body?.[0]?.ID };
@@ -254,11 +272,11 @@ async function resolve(lab: ApiLab, step: Step): Promise<ApiRequest> {
 }
 
 for (const role of ['worker', 'outside'] as const) {
-  test(`every operation is answered as documented by a host that is ${role}`, async (t) => {
+  test(`every operation is answered as documented by a host with the role ${role}`, async (t) => {
     const lab = await ApiLab.start(document, role);
     t.teardown(() => lab.stop());
     for (const { id } of document.operations) {
-      const step = STEPS.find(({ ask }) => ask === id);
+      const step = STEPS.find(({ operation }) => operation === id);
       const { status, problems, text } = await lab.call(id, step, '/v1.54');
       t.same(problems, [], `${id}: ${status} ${text.slice(0, 200)}`);
       t.not(status, 404, `${id} is known`);
@@ -266,7 +284,7 @@ for (const role of ['worker', 'outside'] as const) {
   });
 }
 
-test('versions that are not served are refused, on every host and for every operation', async (t) => {
+test('every host refuses unsupported API versions for every operation', async (t) => {
   const refusals: readonly [string, string][] = [
     [
       '/v1.39',
@@ -300,8 +318,8 @@ test('versions that are not served are refused, on every host and for every oper
   }
 });
 
-test('every answer says what answers', async (t) => {
-  const asks: readonly [string, ApiRequest][] = [
+test('responses have the version and server headers of the Docker API', async (t) => {
+  const requests: readonly [string, ApiRequest][] = [
     ['SystemPing', {}],
     ['SystemPingHead', {}],
     ['NodeInspect', {}],
@@ -312,13 +330,13 @@ test('every answer says what answers', async (t) => {
   for (const role of ['manager', 'worker', 'outside'] satisfies HostRole[]) {
     const lab = await ApiLab.start(document, role);
     t.teardown(() => lab.stop());
-    for (const [ask, request] of asks) {
-      const { headers } = await lab.fetch(document.operation(ask), request);
-      t.equal(headers.get('api-version'), '1.54', `${role} ${ask}`);
+    for (const [operation, request] of requests) {
+      const { headers } = await lab.fetch(document.operation(operation), request);
+      t.equal(headers.get('api-version'), '1.54', `${role} ${operation}`);
       t.equal(headers.get('docker-experimental'), 'false');
       t.equal(headers.get('ostype'), 'linux');
       t.equal(headers.get('server'), 'weft/0.1.0 (linux)');
-      if (ask.startsWith('SystemPing')) t.equal(headers.get('swarm'), swarm[role]);
+      if (operation.startsWith('SystemPing')) t.equal(headers.get('swarm'), swarm[role]);
       else t.equal(headers.get('content-type'), 'application/json');
     }
   }

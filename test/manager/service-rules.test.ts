@@ -31,7 +31,7 @@ for (const [fields, message] of [
   ],
   [
     process({ DNSConfig: { Nameservers: ['::1', '::2', '::3', '::4'] } }),
-    'ContainerSpec.DNSConfig.Nameservers: programs ask 3 servers at most, 4 were given',
+    'ContainerSpec.DNSConfig.Nameservers: resolvers query 3 servers at most, 4 were given',
   ],
   [
     process({ DNSConfig: { Search: ['a.example', 'b c'] } }),
@@ -39,7 +39,7 @@ for (const [fields, message] of [
   ],
   [
     process({ DNSConfig: { Search: ['x'.repeat(257)] } }),
-    'ContainerSpec.DNSConfig.Search: programs read 256 characters',
+    'ContainerSpec.DNSConfig.Search: resolvers read only 256 characters',
   ],
   [
     process({ DNSConfig: { Options: ['ndots:2\nnameserver 192.0.2.1'] } }),
@@ -47,14 +47,23 @@ for (const [fields, message] of [
   ],
   [
     process({ Hostname: 'a-{{ printf "%d" 1 }}' }),
-    'ContainerSpec.Hostname: a template names one field',
+    'ContainerSpec.Hostname: expected a template with a single field',
   ],
-  [process({ Env: ['A={{.Task.Slot}', 'B={{'] }), 'ContainerSpec.Env: a template names one field'],
-  [process({ OomScoreAdj: 5 }), 'ContainerSpec.OomScoreAdj: a process has the score'],
-  [process({ Isolation: 'hyperv' }), 'ContainerSpec.Isolation: a process of a Linux host has none'],
+  [
+    process({ Env: ['A={{.Task.Slot}', 'B={{'] }),
+    'ContainerSpec.Env: expected a template with a single field',
+  ],
+  [process({ OomScoreAdj: 5 }), 'ContainerSpec.OomScoreAdj: a process inherits the OOM score'],
+  [
+    process({ Isolation: 'hyperv' }),
+    'ContainerSpec.Isolation: a Linux process has no isolation mode',
+  ],
   [process({}, { LogDriver: { Name: 'syslog' } }), 'LogDriver.Name: the agent keeps the log'],
   [process({}, { LogDriver: { Options: { tag: 'x' } } }), 'LogDriver.Options: the agent keeps'],
-  [process({}, { Resources: { SwapBytes: 5 } }), 'Resources.SwapBytes: a process has no limit of'],
+  [
+    process({}, { Resources: { SwapBytes: 5 } }),
+    'Resources.SwapBytes: a process has no swap limit',
+  ],
   [
     process({}, { Resources: { MemorySwappiness: 5 } }),
     'Resources.MemorySwappiness: a process has',
@@ -64,28 +73,31 @@ for (const [fields, message] of [
   [docker({ Image: 'Nginx' }), 'desc = ContainerSpec: "Nginx" is not a valid repository/tag'],
   [
     docker({ Isolation: 'hyperv' }),
-    'desc = Invalid TaskTemplate.ContainerSpec.Isolation: it is for containers of Windows',
+    'desc = Invalid TaskTemplate.ContainerSpec.Isolation: only Windows containers support it',
   ],
   [
     docker({ Privileges: { CredentialSpec: { File: 'x' } } }),
-    'ContainerSpec.Privileges.CredentialSpec: it is for containers of Windows',
+    'ContainerSpec.Privileges.CredentialSpec: only Windows containers support it',
   ],
   [
     docker({ Mounts: [{ Type: 'npipe', Source: 'a', Target: '/a' }] }),
-    'ContainerSpec.Mounts: a mount of the type npipe cannot be made',
+    'ContainerSpec.Mounts: npipe mounts are not supported',
   ],
   [
     docker({ Mounts: [{ Type: 'cluster', Source: 'a', Target: '/a', ClusterOptions: {} }] }),
-    'ContainerSpec.Mounts: a mount of the type cluster cannot be made: there are no cluster volumes',
+    'ContainerSpec.Mounts: cluster volumes are not supported, expected the type volume',
   ],
   [
     docker({ Hostname: '{{ printf "%d" 1 }}' }),
-    'TaskTemplate.ContainerSpec.Hostname: a template names one field',
+    'TaskTemplate.ContainerSpec.Hostname: expected a template with a single field',
   ],
-  [docker({ Env: ['A={{.Nothing}}'] }), 'TaskTemplate.ContainerSpec.Env: a template names one'],
+  [
+    docker({ Env: ['A={{.Nothing}}'] }),
+    'TaskTemplate.ContainerSpec.Env: expected a template with a single field',
+  ],
   [
     docker({ Mounts: [{ Type: 'volume', Source: '{{.Task}}', Target: '/a' }] }),
-    'TaskTemplate.ContainerSpec.Mounts: a template names one field',
+    'TaskTemplate.ContainerSpec.Mounts: expected a template with a single field',
   ],
   [
     docker({ Mounts: [{ Target: '/x' }, { Target: '/x' }] }),
@@ -142,7 +154,7 @@ for (const [fields, message] of [
   });
 }
 
-test('the docker runtime takes all that a container has', async (t) => {
+test('the docker runtime accepts settings that only containers support', async (t) => {
   const { lab } = await cluster(t, 1);
   const ContainerSpec = {
     Image: `registry.example:5000/team/app:1.2@sha256:${'a'.repeat(64)}`,
@@ -160,7 +172,7 @@ test('the docker runtime takes all that a container has', async (t) => {
   t.same(body.Spec.TaskTemplate, TaskTemplate);
 });
 
-test('a container is on the ingress network if it publishes a port and has no other', async (t) => {
+test('a container attaches to the ingress network only if it publishes a port and has no other network', async (t) => {
   const { lab } = await cluster(t, 1);
   const networksOf = async (): Promise<string[]> => {
     await lab.time.advance(60_000);
@@ -191,7 +203,7 @@ test('a container is on the ingress network if it publishes a port and has no ot
   t.same(await networksOf(), ['app']);
 });
 
-test('networks are taken from the place that old clients use', async (t) => {
+test('moves the deprecated Networks field into TaskTemplate', async (t) => {
   const { lab } = await cluster(t, 1);
   const app = (await lab.post('/networks/create', { Name: 'app' })).body.Id;
   await lab.post('/services/create', { ...serviceSpec('web', 1), Networks: [{ Target: 'app' }] });
@@ -201,7 +213,7 @@ test('networks are taken from the place that old clients use', async (t) => {
   t.equal(body.Endpoint.VirtualIPs.length, 1);
 });
 
-test('an inspection fills in what a spec leaves out, if it is asked to', async (t) => {
+test('insertDefaults fills the absent fields of an inspected spec', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', { ...serviceSpec('web', 2), UpdateConfig: { Delay: 1 } });
   const spec = async (query: string): Promise<Body> =>
@@ -238,14 +250,14 @@ test('an inspection fills in what a spec leaves out, if it is asked to', async (
     EndpointSpec: { Mode: 'vip' },
   });
   const before = (await lab.liveTasks('web')).map((task) => task.ID);
-  t.equal((await change(lab, 'web', full)).status, 200, 'it can be given back');
+  t.equal((await change(lab, 'web', full)).status, 200, 'an update accepts the filled spec');
   await lab.time.advance(1_000);
   const after = (await lab.liveTasks('web')).map((task) => task.ID);
   t.same(after.length, 2);
   t.ok(before.every((id) => after.includes(id)));
 });
 
-test('updates say where credentials come from', async (t) => {
+test('validates the registryAuthFrom parameter of a service update', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 1));
   t.match(await change(lab, 'web', {}, '&registryAuthFrom=previous-spec'), {
@@ -309,7 +321,7 @@ test('services and tasks are filtered as in Docker', async (t) => {
   t.same(await filtered(lab, '/tasks', { service: ['web'], '_up-to-date': ['true'] }), ['web.1']);
 });
 
-test('agents are told of health checks, limits and ulimits', async (t) => {
+test('assignments include the health check, limits and ulimits of a task', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const settings = async (container: object, task: object = {}): Promise<Body> => {
     await change(lab, 'web', process(container, task));
@@ -362,7 +374,7 @@ test('agents are told of health checks, limits and ulimits', async (t) => {
   });
 });
 
-test('agents are told how the processes of a service find names', async (t) => {
+test('assignments include the DNS settings of a service', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 1));
   await lab.time.advance(1_000);
@@ -370,6 +382,6 @@ test('agents are told how the processes of a service find names', async (t) => {
   const DNSConfig = { Nameservers: ['192.0.2.53'], Search: ['.'], Options: ['ndots:2'] };
   await change(lab, 'web', process({ DNSConfig }));
   await lab.time.advance(10_000);
-  const told = { nameservers: ['192.0.2.53'], search: ['.'], options: ['ndots:2'] };
-  t.same(agents[0]!.running[0]!.dns, told);
+  const expected = { nameservers: ['192.0.2.53'], search: ['.'], options: ['ndots:2'] };
+  t.same(agents[0]!.running[0]!.dns, expected);
 });

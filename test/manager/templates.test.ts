@@ -22,7 +22,7 @@ for (const [text, expected] of [
   ['{{.Service.Labels.tier}} {{.Service.Labels.none}}|', 'front |'],
   ['{{index .Service.Labels "a.b"}} is not expanded again', '{{.Task.ID}} is not expanded again'],
 ] as const) {
-  test(`template ${text}`, (t) => {
+  test(`expands the template ${text}`, (t) => {
     t.equal(expandTemplate(text, CONTEXT), expected);
     t.equal(templateFault(text), undefined);
     t.end();
@@ -36,20 +36,20 @@ for (const [text, fault] of [
   ['{{}}', '{{}}'],
   ['x {{.Task.Slot', '{{.Task.Slot'],
 ] as const) {
-  test(`template ${text} has a fault`, (t) => {
+  test(`reports the unsupported action in the template ${text}`, (t) => {
     t.equal(templateFault(text), fault);
     t.ok(expandTemplate(text, CONTEXT).includes(fault));
     t.end();
   });
 }
 
-test('of a variable the value is a template', (t) => {
+test('expands the value of a variable but not its name', (t) => {
   t.equal(expandVariable('{{A}}={{.Task.Slot}}=', CONTEXT), '{{A}}=2=');
   t.equal(expandVariable('A', CONTEXT), 'A');
   t.end();
 });
 
-test('a node gets the hostname and variables of its tasks expanded', async (t) => {
+test('a node receives the hostname and variables of its tasks with templates expanded', async (t) => {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
   const agents = await Promise.all(['alpha', 'beta'].map((host) => FakeAgent.join(lab, host)));

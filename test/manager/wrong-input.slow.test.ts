@@ -1,6 +1,6 @@
-// Wrong values for every field and parameter of every operation of the OpenAPI document. Set
-// WRONG_INPUT_SHARE to 1 for all combinations, instead of a share of them that is enough for each
-// change, and WRONG_INPUT_SEED for others.
+// Sends invalid values for every field and parameter of every operation in the OpenAPI document. By
+// default, only a random share of the combinations runs. WRONG_INPUT_SHARE=1 runs all combinations,
+// and WRONG_INPUT_SEED selects a different share.
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { ApiRequest, HostRole } from '../support/api-lab.ts';
@@ -27,7 +27,7 @@ import {
 const SHARE = Number(process.env.WRONG_INPUT_SHARE ?? '0.1');
 const SEED = Number(process.env.WRONG_INPUT_SEED ?? '1');
 
-/** What the engine says of a field without its name. */
+/** Engine messages that refuse a field without naming it, each with that field's name. */
 const ENGINE_WORDS: readonly (readonly [RegExp, string])[] = [
   [/renaming services is not supported/, 'Name'],
   [/only updates to Labels are allowed/, 'Name'],
@@ -44,7 +44,10 @@ const ENGINE_WORDS: readonly (readonly [RegExp, string])[] = [
 const document = await ApiDocument.load();
 const random = seededRandom(SEED);
 
-/** Tries a body in which some fields are not as in a sound one. */
+/**
+ * Sends a body with invalid `fields`. Records a problem unless the API names a refused field or
+ * stores the value.
+ */
 async function tryBody(
   campaign: Campaign,
   operation: Operation,
@@ -64,7 +67,7 @@ async function tryBody(
     const isNamed = fields.some(
       ({ path }) =>
         namesField(message, path) ||
-        // Messages about a swarm's spec begin in it, wherever it was sent.
+        // Messages about a swarm spec omit the `Spec` prefix of the field's path.
         (path[0] === 'Spec' && namesField(message, path.slice(1))) ||
         message.includes(formatPath(madePath(BODIES[operation.id], path))) ||
         ENGINE_WORDS.some(([words, name]) => words.test(message) && path.includes(name)),
@@ -84,13 +87,19 @@ async function tryBody(
   await campaign.settle(operation, request, answer);
 }
 
-/** Where the sound body begins to lack what `path` leads to: nothing beside it there is sound. */
-function madePath(sound: unknown, path: FieldPath): FieldPath {
-  const depth = path.findIndex((_, at) => valueAt(sound, path.slice(0, at + 1)) === undefined);
+/**
+ * Shortens `path` to the first field that the valid body lacks. An error may name that field,
+ * because its content is incomplete.
+ */
+function madePath(valid: unknown, path: FieldPath): FieldPath {
+  const depth = path.findIndex((_, at) => valueAt(valid, path.slice(0, at + 1)) === undefined);
   return depth < 0 ? path : path.slice(0, depth + 1);
 }
 
-/** `sent` without what asks for nothing on the way to `fields`: its type makes no difference. */
+/**
+ * Removes zero values on the paths to `fields` from `sent`. The API ignores the type of a zero
+ * value.
+ */
 function withoutZeros(sent: unknown, fields: readonly Field[]): unknown {
   return fields.reduce((value, { path }) => {
     const depth = path.findIndex((_, at) => {
@@ -101,7 +110,7 @@ function withoutZeros(sent: unknown, fields: readonly Field[]): unknown {
   }, sent);
 }
 
-/** Why a body should not have been accepted. */
+/** Lists the violations of the OpenAPI schema in a body that the API accepted. */
 function acceptanceProblems({ body = {} }: Operation, sent: unknown): string[] {
   return document
     .problems(body, sent)
@@ -110,23 +119,23 @@ function acceptanceProblems({ body = {} }: Operation, sent: unknown): string[] {
     .map((problem) => `accepted, and ${problem}`);
 }
 
-/** Whether all that is asked for is there; more may be. */
-function isKept(asked: unknown, kept: unknown): boolean {
-  if (isZero(asked)) return true;
-  if (typeof asked !== 'object' || asked === null) return asked === kept;
-  return Object.entries(asked).every(([key, value]) => isKept(value, valueAt(kept, [key])));
+/** Checks whether `kept` contains every nonzero value of `requested`. Extra values are allowed. */
+function isKept(requested: unknown, kept: unknown): boolean {
+  if (isZero(requested)) return true;
+  if (typeof requested !== 'object' || requested === null) return requested === kept;
+  return Object.entries(requested).every(([key, value]) => isKept(value, valueAt(kept, [key])));
 }
 
-/** What was asked for and is not there. */
+/** Lists the accepted fields that are missing from the stored object. */
 function keepingProblems(sent: unknown, shown: unknown, fields: readonly Field[]): string[] {
   if (shown === undefined) return [];
   return fields.flatMap(({ path }) => {
-    const asked = valueAt(sent, path);
+    const requested = valueAt(sent, path);
     const kept = valueAt(shown, path);
-    if (path[0] === 'Data') return []; // No answer has it of a secret.
-    if (path.includes('HeartbeatPeriod')) return []; // Kept in milliseconds.
-    if (path[0] === 'Networks') return []; // As in the engine, only where TaskTemplate has none.
-    if (isKept(asked, kept)) return [];
+    if (path[0] === 'Data') return []; // Responses omit a secret's data.
+    if (path.includes('HeartbeatPeriod')) return []; // The manager rounds to milliseconds.
+    if (path[0] === 'Networks') return []; // As in the engine, `TaskTemplate.Networks` takes precedence.
+    if (isKept(requested, kept)) return [];
     return [`accepted, and not kept: ${JSON.stringify(kept)}`];
   });
 }
@@ -135,35 +144,35 @@ const withBody = document.operations.filter(({ body }) => body !== undefined);
 const roleFor = ({ id }: Operation): HostRole =>
   ['SwarmInit', 'SwarmJoin'].includes(id) ? 'outside' : 'manager';
 
-test('there is a sound body for every operation that takes one', async (t) => {
+test('every operation with a request body has a valid sample body', async (t) => {
   for (const operation of withBody) {
     const campaign = new Campaign(t, document, roleFor(operation));
     const rawBody = await campaign.fill(JSON.stringify(BODIES[operation.id]));
     const request = { ...REQUESTS[operation.id], rawBody };
-    const { status, text } = await campaign.ask(operation, request, 'sound');
+    const { status, text } = await campaign.ask(operation, request, 'valid');
     t.ok(status < 300 || operation.id === 'SwarmUnlock', `${operation.id}: ${status} ${text}`);
     campaign.report(t);
   }
 });
 
 for (const operation of withBody) {
-  test(`${operation.id}: a wrong field is refused by its name, or it is kept`, async (t) => {
+  test(`${operation.id} either refuses an invalid field by name or stores its value`, async (t) => {
     const campaign = new Campaign(t, document, roleFor(operation));
-    const sound = BODIES[operation.id];
+    const valid = BODIES[operation.id];
     for (const field of fieldsOf(document, operation.body ?? {})) {
-      if (valueAt(sound, field.path) !== undefined) {
-        await tryBody(campaign, operation, bodyWithout(sound, field.path), [field]);
+      if (valueAt(valid, field.path) !== undefined) {
+        await tryBody(campaign, operation, bodyWithout(valid, field.path), [field]);
       }
       for (const raw of WRONG_VALUES) {
         if (random.next() > SHARE) continue;
-        await tryBody(campaign, operation, bodyWith(sound, [[field.path, raw]]), [field]);
+        await tryBody(campaign, operation, bodyWith(valid, [[field.path, raw]]), [field]);
       }
     }
     campaign.report(t);
   });
 }
 
-test('two wrong fields are refused as well', async (t) => {
+test('bodies with two invalid fields are refused by name or stored', async (t) => {
   const campaigns = {
     manager: new Campaign(t, document),
     outside: new Campaign(t, document, 'outside'),
@@ -192,12 +201,12 @@ test('two wrong fields are refused as well', async (t) => {
 test('bodies that are not one JSON object are refused', async (t) => {
   for (const operation of withBody) {
     const campaign = new Campaign(t, document, roleFor(operation));
-    const sound = await campaign.fill(JSON.stringify(BODIES[operation.id]));
-    const bytes = new TextEncoder().encode(sound);
-    const cut = Math.floor(sound.length / 2);
+    const valid = await campaign.fill(JSON.stringify(BODIES[operation.id]));
+    const bytes = new TextEncoder().encode(valid);
+    const cut = Math.floor(valid.length / 2);
     const bodies: readonly (string | Uint8Array<ArrayBuffer>)[] = [
-      ...[sound.slice(0, 1), sound.slice(0, cut), sound.slice(0, -1)],
-      ...[sound + sound, `${sound},`, `${sound}x`, `[${sound}]`, `\0${sound}`],
+      ...[valid.slice(0, 1), valid.slice(0, cut), valid.slice(0, -1)],
+      ...[valid + valid, `${valid},`, `${valid}x`, `[${valid}]`, `\0${valid}`],
       ...['null', '1', '"x"', 'true', '[]', 'NaN', 'undefined', '{', '{"a"', "{'a':1}", '{a:1}'],
       ...['['.repeat(100_000), `${'['.repeat(100_000)}${']'.repeat(100_000)}`],
       ...[bytes.with(2, 0xff), bytes.with(2, 0), Uint8Array.of(0xc3, 0x28), Uint8Array.of(0xff)],
@@ -212,7 +221,7 @@ test('bodies that are not one JSON object are refused', async (t) => {
     }
     for (const type of ['text/plain', 'application/x-www-form-urlencoded', 'json', '', 'a/b; c=']) {
       const headers = { 'content-type': type };
-      const request = { ...REQUESTS[operation.id], rawBody: sound, headers };
+      const request = { ...REQUESTS[operation.id], rawBody: valid, headers };
       const { status, body } = await campaign.ask(operation, request, `as ${type}`);
       const isNamed = /Content-Type/.test(body?.message ?? '');
       if (status !== 400 || !isNamed)
@@ -222,7 +231,7 @@ test('bodies that are not one JSON object are refused', async (t) => {
   }
 });
 
-test('wrong parameters are refused by their name, or mean something', async (t) => {
+test('unusual parameter values are either refused by name or accepted as valid', async (t) => {
   for (const role of ['manager', 'outside'] satisfies HostRole[]) {
     const campaign = new Campaign(t, document, role);
     for (const operation of document.operations) {
@@ -244,7 +253,7 @@ async function tryParameter(
   { name, in: place, schema }: Parameter,
   text: string,
 ): Promise<void> {
-  if (place === 'header' && /[^\x20-\xff]/.test(text)) return; // No client can send it.
+  if (place === 'header' && /[^\x20-\xff]/.test(text)) return; // HTTP headers cannot carry such characters.
   const { rawBody, ...rest } = requestWith(operation, place, name, text);
   const request =
     typeof rawBody === 'string' ? { ...rest, rawBody: await campaign.fill(rawBody) } : rest;
@@ -261,7 +270,7 @@ async function tryParameter(
   await campaign.settle(operation, request, answer);
 }
 
-/** What a message calls a parameter. */
+/** Returns the name that error messages use for a parameter. */
 function nameOf(parameter: string): string {
   return parameter === 'filters' ? 'filter' : parameter;
 }

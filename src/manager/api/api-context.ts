@@ -12,12 +12,12 @@ import type { StateWriter } from '../state/state-writer.ts';
 import type { HostFacts } from './system-objects.ts';
 
 /**
- * Names the processes that listen on the given ports of this host, such as `nginx (pid 123)`. Free ports,
- * and those that weft itself holds, are not in the result.
+ * Lookup of the processes that listen on the given ports of this host, such as `nginx (pid 123)`.
+ * The result omits free ports and weft's own ports.
  */
 export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<PortName, string>>;
 
-/** What the handlers of the API work with. */
+/** Cluster state and host facilities that all API handlers share. */
 export interface ApiContext {
   readonly state: ClusterState;
   readonly writer: StateWriter;
@@ -32,23 +32,30 @@ export interface ApiContext {
   readonly local: LocalNode;
   readonly portHolders: PortHolders | undefined;
   readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
-  /** Logs on this host. */
+  /** Reader for the logs of this host's tasks. */
   readonly taskLogs: TaskLogs | undefined;
-  /** Logs on the other nodes. @throws {ManagerError} UNAVAILABLE unless this manager leads */
+  /**
+   * Returns the relay that fetches task logs from other nodes.
+   *
+   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
+   */
   readonly logRelay: () => LogRelay;
 }
 
-/** What the manager knows of the host that it runs on. */
+/** Information about the host on which this manager runs. */
 export interface LocalNode {
-  /** weft's own version. */
+  /** Version of weft on this host. */
   readonly version: string;
   readonly host: HostFacts;
-  /** Undefined until this host's agent has joined. */
+  /** Returns this host's node ID, or undefined until the agent has joined. */
   readonly nodeId: () => string | undefined;
-  /** The node whose manager leads; undefined while none does. */
+  /** Returns the leader's node ID, or undefined while there is no leader. */
   readonly leaderId: () => string | undefined;
-  /** Whether managers on other hosts can reach the cluster's state. */
+  /** Checks whether managers on other hosts can reach the cluster store. */
   readonly isStateShared: () => boolean;
-  /** Lists faults of the cluster that only this host knows, each with the command that helps. */
+  /**
+   * Lists cluster problems that only this host can detect. Each warning names the command that
+   * fixes the problem.
+   */
   readonly warnings?: () => readonly string[];
 }

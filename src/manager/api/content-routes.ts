@@ -15,7 +15,10 @@ import { checkVersion } from './request-query.ts';
 
 const FILTERS = ['id', 'label', 'name', 'names'];
 
-/** `/secrets`, or `/configs`. No answer, and no message, has the data of a secret. */
+/**
+ * Registers the routes under `/secrets` or `/configs`. No response or error message contains a
+ * secret's data.
+ */
 export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind): void {
   const { state, writer, clock, random } = context;
   const table = CONTENT_TABLES[kind];
@@ -62,7 +65,10 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
   });
 }
 
-/** Names and ids are alternatives here, unlike in other lists (swarmkit `controlapi/secret.go`). */
+/**
+ * Filters and sorts secrets or configs. Unlike in other lists, matching either a name filter or an
+ * ID filter suffices (swarmkit `controlapi/secret.go`).
+ */
 function selectContents(contents: Iterable<ContentRecord>, filters: Filters): ContentRecord[] {
   return [...contents]
     .filter(
@@ -76,7 +82,7 @@ function selectContents(contents: Iterable<ContentRecord>, filters: Filters): Co
     .sort((a, b) => (a.spec.Name < b.spec.Name ? -1 : 1));
 }
 
-/** Docker's `Secret`, or `Config`. */
+/** Builds Docker's `Secret` or `Config` object. Omits the data of a secret. */
 function contentObject(state: ClusterState, kind: ContentKind, content: ContentRecord): Content {
   const { Name, Labels, Data } = content.spec;
   return {

@@ -33,7 +33,10 @@ import type {
   TaskRecord,
 } from '../state/records.ts';
 
-/** What all of Docker's swarm objects begin with; `Index` is what an update must give back. */
+/**
+ * Builds the ID, version and timestamps that all swarm objects share. The version is the record's
+ * store revision.
+ */
 export function objectHeader(
   state: ClusterState,
   table: TableName,
@@ -47,7 +50,7 @@ export function objectHeader(
   };
 }
 
-/** Docker's `Node`. */
+/** Builds Docker's `Node` object from a node record. */
 export function nodeObject(
   state: ClusterState,
   node: NodeRecord,
@@ -73,14 +76,14 @@ export function nodeObject(
         Labels: description.labels ?? {},
         Plugins: [
           ...enginePlugins(description),
-          // weft's own: which services' tasks it can run.
+          // weft also lists the node's task runtimes as plugins, which Docker does not do.
           ...(description.runtimes ?? ['process']).map((Name) => ({ Type: 'Runtime', Name })),
         ],
       },
       TLSInfo: tlsInfo(description),
     },
     Status: {
-      // Only a leader hears heartbeats.
+      // Only the leader receives heartbeats, so liveness is unknown without a leader.
       State: leaderId === undefined && node.state === 'ready' ? 'unknown' : node.state,
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
@@ -110,7 +113,10 @@ function tlsInfo({ tls }: NodeDescription): Partial<TlsInfo> {
   };
 }
 
-/** A node without an engine has what weft itself does. */
+/**
+ * Lists the plugins of a node's engine. For a node without an engine, lists weft's built-in
+ * drivers.
+ */
 function enginePlugins({ engine }: NodeDescription): readonly EnginePlugin[] {
   if (engine !== undefined)
     return engine.plugins.map(({ type, name }) => ({ Type: type, Name: name }));
@@ -132,7 +138,7 @@ function genericResources({
   return { GenericResources };
 }
 
-/** Why a node is as it is, published ports that it cannot serve included. */
+/** Returns a node's status message, including the published ports that the node cannot serve. */
 function messageOf(node: NodeRecord): string {
   const conflicts = node.portConflicts.map(
     ({ protocol, port, holder }) =>
@@ -152,17 +158,17 @@ function ipamOf(network: NetworkRecord): NetworkSummary['IPAM'] {
 function ipamConfig(
   Subnet: string,
   Gateway: string | undefined,
-  asked: IpamConfig = {},
+  requested: IpamConfig = {},
 ): IpamConfig {
   return {
     Subnet,
-    ...(asked.IPRange ? { IPRange: asked.IPRange } : {}),
+    ...(requested.IPRange ? { IPRange: requested.IPRange } : {}),
     ...(Gateway === undefined ? {} : { Gateway }),
-    ...(asked.AuxiliaryAddresses ? { AuxiliaryAddresses: asked.AuxiliaryAddresses } : {}),
+    ...(requested.AuxiliaryAddresses ? { AuxiliaryAddresses: requested.AuxiliaryAddresses } : {}),
   };
 }
 
-/** Docker's `NetworkSummary`. */
+/** Builds the entry of a network for `GET /networks`. */
 export function networkSummary(network: NetworkRecord): NetworkSummary {
   return {
     Name: network.name,
@@ -184,10 +190,10 @@ export function networkSummary(network: NetworkRecord): NetworkSummary {
 }
 
 /**
- * Docker's `NetworkInspect`; `Containers` are the tasks on it and the containers that have leased
- * addresses, of all nodes, and `Peers` these nodes.
+ * Builds Docker's `NetworkInspect` object. `Containers` lists the network's endpoints on all nodes,
+ * and `Peers` lists the nodes that have endpoints.
  *
- * @param verbose - Whether to show the services on it, too.
+ * @param verbose - True to include the network's services.
  */
 export function networkObject(
   state: ClusterState,
@@ -196,7 +202,7 @@ export function networkObject(
 ): Network {
   const Containers: Record<string, NetworkContainer> = {};
   const peers = new Map<string, NetworkPeer>();
-  for (const { id, name, nodeId, addresses } of endsOn(state, network)) {
+  for (const { id, name, nodeId, addresses } of endpointsOn(state, network)) {
     const [IPv4Address, IPv6Address = ''] = withPrefixes(network, addresses);
     const node = state.find('nodes', nodeId);
     if (node !== undefined) peers.set(node.id, { Name: node.id, IP: node.advertiseAddress });
@@ -217,7 +223,10 @@ export function networkObject(
   };
 }
 
-/** The addresses on `network`, IPv4 first, with its prefix lengths; without if it is gone. */
+/**
+ * Returns an endpoint's addresses in CIDR notation, IPv4 first. Omits the prefix lengths if the
+ * network no longer exists.
+ */
 export function withPrefixes(
   network: NetworkRecord | undefined,
   { address, address6 }: NetworkAddress,
@@ -228,7 +237,9 @@ export function withPrefixes(
   return address6 === undefined ? [ipv4] : [ipv4, withPrefix(address6, network?.subnet6)];
 }
 
-/** The options that an overlay has in the end: those it was made with, and its VNI. */
+/**
+ * Returns the driver options of an overlay: the options given at creation, plus the allocated VNI.
+ */
 export function driverOptions({ spec, vni }: NetworkRecord): DriverOptions {
   const encrypted = spec.Options?.[ENCRYPTED_OPTION];
   const hostReach = spec.Options?.[HOST_REACH_OPTION];
@@ -239,16 +250,16 @@ export function driverOptions({ spec, vni }: NetworkRecord): DriverOptions {
   };
 }
 
-/** What has addresses on a network: a task, or a container that weft did not start. */
-export interface NetworkMember {
+/** Endpoint on a network: a task, or a container that weft did not start. */
+interface NetworkEndpoint {
   readonly id: string;
   readonly name: string;
   readonly nodeId: string;
   readonly addresses: NetworkAddress;
 }
 
-/** All that has addresses on `network`, of all nodes. */
-export function* endsOn(view: StateView, network: NetworkRecord): Iterable<NetworkMember> {
+/** Yields the endpoints of `network` on all nodes. */
+function* endpointsOn(view: StateView, network: NetworkRecord): Iterable<NetworkEndpoint> {
   for (const task of view.all('tasks')) {
     const addresses = task.attachments.find(({ networkId }) => networkId === network.id);
     const { id, nodeId, holdsAddresses } = task;
@@ -262,11 +273,11 @@ export function* endsOn(view: StateView, network: NetworkRecord): Iterable<Netwo
   }
 }
 
-/** Docker's `Services` of a network that is inspected verbosely: by name, with their tasks. */
-export function networkServices(
-  view: StateView,
-  network: NetworkRecord,
-): Record<string, NetworkService> {
+/**
+ * Builds the `Services` field of a verbose network inspection: the services by name, each with its
+ * tasks.
+ */
+function networkServices(view: StateView, network: NetworkRecord): Record<string, NetworkService> {
   const services: Record<string, NetworkService> = {};
   for (const service of view.all('services')) {
     const isOn = service.networkIds.includes(network.id);
@@ -308,13 +319,13 @@ function addressOn(network: NetworkRecord, task: TaskRecord): string | undefined
   return task.attachments.find(({ networkId }) => networkId === network.id)?.address;
 }
 
-/** Docker's `NetworkStatus`: how many addresses there are left. */
-export function networkStatus(view: StateView, network: NetworkRecord): NetworkStatus {
+/** Counts the used and free addresses in each subnet of a network. */
+function networkStatus(view: StateView, network: NetworkRecord): NetworkStatus {
   const usage = poolUsage(view, network.id);
   if (usage === undefined) return { IPAM: { Subnets: {} } };
   const IPsInUse = usage.used;
   const status = { IPsInUse, DynamicIPsAvailable: Math.max(0, usage.capacity - usage.used) };
-  // An endpoint has the same number in both.
+  // An endpoint has the same offset in the IPv4 and IPv6 subnets, so both have the same counts.
   const subnets = [network.subnet, ...(network.subnet6 === undefined ? [] : [network.subnet6])];
   return { IPAM: { Subnets: Object.fromEntries(subnets.map((subnet) => [subnet, status])) } };
 }

@@ -4,20 +4,23 @@ import { readEventQuery } from '../events/event-query.ts';
 import { EventStream } from '../events/event-stream.ts';
 import type { ApiContext } from './api-context.ts';
 
-/** Ways to write a stream of JSON objects (moby `daemon/server/httputils/jsonstream.go`). */
+/** Content types for a stream of JSON objects (moby `daemon/server/httputils/jsonstream.go`). */
 const TYPES = {
   lines: 'application/jsonl',
   newlines: 'application/x-ndjson',
   sequence: 'application/json-seq',
-  /** What older clients expect, though a stream is none. */
+  /** Content type that older clients expect, although a stream is not a single JSON document. */
   json: 'application/json',
 } as const;
-/** From this version on the type of the stream is said. */
+/** Minimum minor API version whose default content type for events is JSON Lines. */
 const LINES_SINCE_MINOR = 52;
-/** RFC 7464. */
+/** Character that precedes each object in a JSON text sequence (RFC 7464). */
 const RECORD_SEPARATOR = '\x1e';
 
-/** `GET /events`: the cluster's, as a stream that ends with its reader, or at `until`. */
+/**
+ * Registers `GET /events`, which streams cluster events until the client disconnects or the time
+ * `until` passes.
+ */
 export function eventRoutes(app: Hono, context: ApiContext): void {
   app.get('/events', (c) => {
     const query = readEventQuery({
@@ -36,10 +39,10 @@ export function eventRoutes(app: Hono, context: ApiContext): void {
 
 function contentType(c: Context): string {
   const accepted = (c.req.header('accept') ?? '').split(',').map((part) => part.trim());
-  const asked = [TYPES.lines, TYPES.newlines, TYPES.sequence].find((type) =>
+  const requested = [TYPES.lines, TYPES.newlines, TYPES.sequence].find((type) =>
     accepted.includes(type),
   );
-  if (asked !== undefined) return asked;
+  if (requested !== undefined) return requested;
   const minor = /^\/v1\.(\d+)\//.exec(c.req.path)?.[1];
   return minor !== undefined && Number(minor) < LINES_SINCE_MINOR ? TYPES.json : TYPES.lines;
 }

@@ -23,27 +23,30 @@ const installSchema = z.strictObject(
   'expected a JSON object',
 );
 
-/** A key, as `GET /weft/gossip/keys` shows it. */
+/** Gossip key in the response of `GET /weft/gossip/keys`. */
 interface KeyObject {
   readonly id: string;
   readonly state: 'primary' | 'installed' | 'installing';
-  /** RFC 3339. */
+  /** Creation time in RFC 3339 format. */
   readonly createdAt: string;
-  /** Nodes that are not down, and how many of them hold it. */
+  /**
+   * Number of nodes that are not down. `confirmed` counts the nodes among them that hold the key.
+   */
   readonly nodes: number;
   readonly confirmed: number;
-  /** In base64; only if it was asked for. */
+  /** Key material in base64. Present only with `?secret=1`. */
   readonly key?: string;
 }
 
 /**
- * `/weft/gossip/keys`: weft's own. Answers hold no key, unless `?secret=1` asks for them.
+ * Registers weft's own routes under `/weft/gossip/keys`. Responses contain key material only with
+ * `?secret=1`.
  *
- * - `GET` the keys, and which nodes a change waits for
- * - `POST` `{"Key": …}` installs one; `POST …/rotate` begins a rotation
- * - `POST …/<id>/use` makes one the primary; `DELETE …/<id>` removes one
+ * - `GET` lists the keys, and the nodes that have not confirmed a change.
+ * - `POST` with `{"Key": …}` installs a key. `POST …/rotate` starts a rotation.
+ * - `POST …/<id>/use` makes a key the primary key. `DELETE …/<id>` removes a key.
  *
- * The changes answer with the key's id at once; `GET` tells when they have taken effect.
+ * Each change returns the key's ID immediately. `GET` shows when the change has taken effect.
  */
 export function gossipRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random, sha256 } = context;

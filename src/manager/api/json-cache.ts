@@ -1,30 +1,32 @@
 import type { ObjectHeader } from '../../core/docker-api.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
-/** A record's object as JSON, and the change of the networks that it is of. */
+/**
+ * Cached JSON of one record. The JSON is valid while the networks table last changed at
+ * `networksAt`.
+ */
 interface ObjectText {
   readonly networksAt: number;
   readonly json: string;
 }
 
 /**
- * The objects of a table as JSON, each made once and kept as long as its record: people look at lists
- * again and again, of which little has changed. Every write of a record makes a new one, so that the
- * same record has the same version, too. For objects that tell of nothing but their record and its
- * networks.
+ * Cache of serialized API objects, because clients poll lists that rarely change. The key is the
+ * record's identity: every write creates a new record, which invalidates the entry. Suits only
+ * objects that depend on nothing but their record and the networks.
  */
 export class JsonCache<R extends object> {
   readonly #state: ClusterState;
   readonly #objectOf: (state: ClusterState, record: R) => ObjectHeader;
   readonly #texts = new WeakMap<R, ObjectText>();
 
-  /** @param objectOf - Makes the object of a record of the state. */
+  /** @param objectOf - Builds the API object of a record. */
   constructor(state: ClusterState, objectOf: (state: ClusterState, record: R) => ObjectHeader) {
     this.#state = state;
     this.#objectOf = objectOf;
   }
 
-  /** The JSON of a list of objects. */
+  /** Returns the API objects of `records` as a JSON array. */
   list(records: readonly R[]): string {
     const networksAt = this.#state.changedAt('networks');
     return `[${records.map((record) => this.#text(record, networksAt)).join()}]`;

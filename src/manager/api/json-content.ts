@@ -2,9 +2,9 @@ import type { MiddlewareHandler } from 'hono';
 import { invalid } from '../spec/manager-error.ts';
 
 /**
- * Lets requests through whose body is JSON by its `Content-Type`, and UTF-8 by its bytes; requests
- * without a body pass (moby `daemon/server/httputils`, `CheckForJSON`). Bytes that are no UTF-8 would
- * become other characters than were meant.
+ * Middleware that refuses a body unless it is valid UTF-8 with `Content-Type: application/json`
+ * (moby `daemon/server/httputils`, `CheckForJSON`). Requests without a body pass. Decoding invalid
+ * UTF-8 would silently change characters.
  */
 export const requireJson: MiddlewareHandler = async (c, next) => {
   if (c.req.raw.body !== null) {

@@ -7,17 +7,18 @@ import type { TaskRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { isFlagSet, parseCount } from './request-query.ts';
 
-/** Docker's type for frames with a header. */
+/** Content type of Docker's multiplexed log stream, in which each frame has a header. */
 const CONTENT_TYPE = 'application/vnd.docker.multiplexed-stream';
 
-/** Reasons that a refusal lists: they are as many as nodes. */
+/** Maximum number of reasons in one error message. Each node can fail for a different reason. */
 const REASONS_MAX = 3;
 
 /**
- * Answers a request for the logs of some tasks: those of this host from its own files, the others by
- * their nodes. The answer begins as soon as one log can be read.
+ * Streams the logs of `tasks`. Reads local logs from their files, and fetches other logs from their
+ * nodes. The response starts as soon as one log is open.
  *
- * @throws {ManagerError} LOG_UNAVAILABLE if none of these logs can be read, INVALID
+ * @throws {ManagerError} LOG_UNAVAILABLE if no log can be read, INVALID or MALFORMED for a bad
+ *   query
  */
 export async function logsResponse(
   c: Context,
@@ -26,7 +27,7 @@ export async function logsResponse(
 ): Promise<Response> {
   const request = readLogRequest(c);
   const abort = new AbortController();
-  // The client may go away before there is a stream for it to cancel.
+  // The client may disconnect before the response stream exists.
   c.req.raw.signal.addEventListener('abort', () => abort.abort());
   const { tail, follow } = request;
   const options = { follow, ...(tail === undefined ? {} : { tail }), signal: abort.signal };
@@ -51,7 +52,7 @@ async function openLog(
   return await logRelay().open(node, task.id, options);
 }
 
-/** Waits until one of `logs` is open. */
+/** Waits until at least one log is open. Throws if all logs fail to open. */
 async function requireOne(
   logs: readonly { readonly task: TaskRecord; readonly records: Promise<unknown> }[],
 ): Promise<void> {

@@ -13,16 +13,18 @@ import { systemRoutes } from './system-routes.ts';
 import { taskRoutes } from './task-routes.ts';
 import { engineApi, VERSION_SEGMENT } from './version-routing.ts';
 
-/** More than any spec needs; Docker's own objects are smaller. */
+/** Maximum size of a request body, far above the size of any spec. */
 const BODY_BYTES_MAX = 1024 * 1024;
 
-/** A config of 1,000 KiB in base64, and its labels. */
+/**
+ * Maximum body size for secrets and configs. A config of 1,000 KiB fits in base64, with its labels.
+ */
 const CONTENT_BODY_BYTES_MAX = 2 * 1024 * 1024;
 const CONTENT_PATH = /^(?:\/v1\.[0-9]+)?\/(?:secrets|configs)\//;
 
 /**
- * The swarm family of the Docker Engine API, for the agent's unix socket. Every path is there with
- * and without a version: `/nodes` and `/v1.54/nodes`.
+ * Creates the swarm endpoints of the Docker Engine API, for the agent's Unix socket. Every path
+ * works with and without a version prefix: `/nodes` and `/v1.54/nodes`.
  */
 export function managerApi(context: ApiContext): Hono {
   const routes = new Hono();

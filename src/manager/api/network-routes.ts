@@ -25,8 +25,9 @@ import { parseFlag } from './request-query.ts';
 const SCOPES = ['swarm', 'global', 'local'];
 const TYPES = ['custom', 'builtin'];
 const FILTERS = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'];
+const PRUNE_FILTERS = ['label', 'label!', 'until'];
 
-/** `/networks`. */
+/** Registers the routes under `/networks`. */
 export function networkRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random } = context;
 
@@ -94,16 +95,15 @@ function selectNetworks(state: ClusterState, query: string | undefined): Network
     .sort((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-const PRUNE_FILTERS = ['label', 'label!', 'until'];
-
 /**
- * Reads the `filters` of a request to prune (moby `daemon/prune.go`).
+ * Parses the `filters` of a prune request (moby `daemon/prune.go`).
  *
- * @param nowMs - Milliseconds since the Unix epoch; an `until` such as `24h` counts back from it.
- * @returns whether a network is asked for
+ * @param nowMs - Current Unix time in milliseconds. A relative `until`, such as `24h`, counts back
+ *   from this time.
+ * @returns a predicate that selects the networks to prune
  * @throws {ManagerError} MALFORMED
  */
-export function readPruneFilters(
+function readPruneFilters(
   query: string | undefined,
   nowMs: number,
 ): (network: NetworkRecord) => boolean {

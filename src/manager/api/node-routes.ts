@@ -15,7 +15,7 @@ import { checkVersion, isFlagSet } from './request-query.ts';
 
 const nodeSpecSchema = z.strictObject(
   {
-    Name: z.literal('', 'nodes have no names but their host names').exactOptional(),
+    Name: z.literal('', 'expected no name: a node is named by its hostname').exactOptional(),
     Labels: labelsSchema.exactOptional(),
     Role: z.string('expected "worker" or "manager"').default(''),
     Availability: z.string('expected "active", "pause" or "drain"').default(''),
@@ -28,11 +28,12 @@ const AVAILABILITIES = ['active', 'pause', 'drain'] as const;
 const MEMBERSHIPS = ['accepted', 'pending'];
 const FILTERS = ['engine.label', 'id', 'label', 'membership', 'name', 'node.label', 'role'];
 
-/** `/nodes`. */
+/** Registers the routes under `/nodes`. */
 export function nodeRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, local } = context;
   const find = (view: StateView, reference: string) => {
-    // As `docker node inspect self` has it; a node of that name is found by its id.
+    // `self` means this node, as in `docker node inspect self`. A node named "self" must be
+    // addressed by ID.
     const own = reference === 'self' ? view.find('nodes', local.nodeId() ?? '') : undefined;
     return own ?? findNode(view, reference);
   };
@@ -61,17 +62,22 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
     const { Labels: labels = {}, ...spec } = parseBody(nodeSpecSchema, await c.req.text());
     const role = oneOf(ROLES, spec.Role, 'Role');
     const availability = oneOf(AVAILABILITIES, spec.Availability, 'Availability');
-    const wish = { availability, labels, role, isShared: local.isStateShared() };
+    const change = { availability, labels, role, isShared: local.isStateShared() };
     await writer.write((draft) => {
       const node = find(draft, c.req.param('id'));
       checkVersion(c.req.query('version'), state.revisionOf(recordKey('nodes', node.id)));
-      updateNode(draft, node, wish, clock.epochMs());
+      updateNode(draft, node, change, clock.epochMs());
     });
     return c.body(null, 200);
   });
 }
 
-/** @throws {ManagerError} MALFORMED, in the engine's words (moby `daemon/cluster/convert/node.go`) */
+/**
+ * Returns the entry of `all` that matches `value`, ignoring case.
+ *
+ * @throws {ManagerError} MALFORMED with the engine's message (moby
+ *   `daemon/cluster/convert/node.go`)
+ */
 function oneOf<T extends string>(all: readonly T[], value: string, field: string): T {
   const known = all.find((one) => one === value.toLowerCase());
   if (known === undefined) throw malformed(`invalid ${field}: ${JSON.stringify(value)}`, field);
@@ -88,7 +94,7 @@ function selectNodes(nodes: Iterable<NodeRecord>, query: string | undefined): No
         passes(filters, 'id', (id) => node.id.startsWith(id)) &&
         passes(filters, 'name', (name) => node.description.hostname.startsWith(name)) &&
         passes(filters, 'role', (role) => node.role === role) &&
-        // Who has a token is accepted at once.
+        // A node with a valid join token is accepted immediately, so no node is ever pending.
         passes(filters, 'membership', (membership) => membership === 'accepted') &&
         passesLabels(filters, 'label', node.description.labels ?? {}) &&
         passesLabels(filters, 'engine.label', node.description.labels ?? {}) &&

@@ -1,6 +1,9 @@
 import type { Context } from 'hono';
 
-/** What a host is to its cluster, as the docker CLI reads it off a ping (moby `SwarmStatus`). */
+/**
+ * Cluster role of a host, which the docker CLI reads from the `Swarm` header of a ping (moby
+ * `SwarmStatus`).
+ */
 export type SwarmState = 'inactive' | 'active/worker' | 'active/manager';
 
 /** Answers `/_ping` as the engine does. */

@@ -1,20 +1,23 @@
 import { ManagerError, malformed } from '../spec/manager-error.ts';
 
-/** Whether a query parameter says yes, as Docker reads it: anything but nothing, 0, false and no. */
+/**
+ * Reads a boolean query parameter leniently, as Docker does. Only an empty value, `0`, `false`,
+ * `no` and `none` mean false.
+ */
 export function isFlagSet(text: string | undefined): boolean {
   return !['', '0', 'false', 'no', 'none'].includes((text ?? '').trim().toLowerCase());
 }
 
-/** What Go reads as a boolean (`strconv.ParseBool`). */
+/** Strings that Go's `strconv.ParseBool` accepts, with their values. */
 const BOOLEANS: ReadonlyMap<string, boolean> = new Map([
   ...['1', 't', 'T', 'TRUE', 'true', 'True'].map((text) => [text, true] as const),
   ...['0', 'f', 'F', 'FALSE', 'false', 'False'].map((text) => [text, false] as const),
 ]);
 
 /**
- * A query parameter that must be a boolean if it is there.
+ * Parses a boolean query parameter strictly. An absent parameter is false.
  *
- * @param name - Of the parameter, for the message.
+ * @param name - Name of the parameter, for the error message.
  * @throws {ManagerError} MALFORMED
  */
 export function parseFlag(text: string | undefined, name: string): boolean {
@@ -25,11 +28,12 @@ export function parseFlag(text: string | undefined, name: string): boolean {
 }
 
 /**
- * Checks that an update was made on what the object is now.
+ * Checks that an update is based on the object's current version.
  *
- * @param text - The `version` parameter: the `Version.Index` that the caller has seen.
- * @param current - The object's revision.
- * @throws {ManagerError} MALFORMED if it is no version, OUT_OF_SEQUENCE if it is another one
+ * @param text - Value of the `version` parameter: the `Version.Index` that the client last read.
+ * @param current - Current revision of the object.
+ * @throws {ManagerError} MALFORMED if `text` is not a number, OUT_OF_SEQUENCE if the versions
+ *   differ
  */
 export function checkVersion(text: string | undefined, current: number): void {
   const given = /^\d{1,15}$/.test(text ?? '') ? Number(text) : undefined;
@@ -45,10 +49,10 @@ export function checkVersion(text: string | undefined, current: number): void {
 }
 
 /**
- * A query parameter that is a whole number of 0 or more.
+ * Parses a query parameter as a non-negative integer.
  *
- * @param name - Of the parameter, for the message.
- * @returns undefined if it is absent
+ * @param name - Name of the parameter, for the error message.
+ * @returns undefined if the parameter is absent
  * @throws {ManagerError} MALFORMED
  */
 export function parseCount(text: string | undefined, name: string): number | undefined {

@@ -18,15 +18,27 @@ import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
 import { objectHeader, withPrefixes } from './docker-objects.ts';
 
-/** What a service object has beside the usual. */
+const NANOSECONDS_PER_S = 1e9;
+const UPDATE_DEFAULTS = {
+  Parallelism: 1,
+  FailureAction: 'pause',
+  Monitor: 5 * NANOSECONDS_PER_S,
+  MaxFailureRatio: 0,
+  Order: 'stop-first',
+} as const;
+
+/** Optional parts of a service object. */
 export interface ServiceView {
-  /** Its tasks counted, as lists have it when asked, with the containers that labels join to services. */
+  /**
+   * Counts of discovered containers by service name. If given, the service object includes
+   * `ServiceStatus`.
+   */
   readonly withStatus?: ReadonlyMap<string, DiscoveredCount>;
-  /** What its spec leaves out. */
+  /** True to fill the spec's absent fields with their defaults. */
   readonly withDefaults?: boolean;
 }
 
-/** Docker's `Service`. */
+/** Builds Docker's `Service` object from a service record. */
 export function serviceObject(
   state: ClusterState,
   service: ServiceRecord,
@@ -53,7 +65,10 @@ export function serviceObject(
   };
 }
 
-/** Empty if there is nothing that a service could be reached by (swarmkit `allocator/network.go`). */
+/**
+ * Builds a service's `Endpoint` field, which is empty without ports and VIPs (swarmkit
+ * `allocator/network.go`).
+ */
 function endpoint(state: ClusterState, { spec, ports, vips }: ServiceRecord): ServiceEndpoint {
   if (ports.length + vips.length === 0) return { Spec: {} };
   const Mode = spec.EndpointSpec?.Mode === 'dnsrr' ? 'dnsrr' : 'vip';
@@ -83,14 +98,15 @@ function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateReco
 }
 
 /**
- * Of a job only the tasks of its present execution count.
+ * Counts a service's running, desired and completed tasks. For a job, only the current execution
+ * counts.
  *
- * @param labelled - Containers that are part of it beside its tasks: they count as tasks do.
+ * @param discovered - Counts of the service's discovered containers, which count like tasks.
  */
 function serviceStatus(
   state: ClusterState,
   service: ServiceRecord,
-  labelled: DiscoveredCount = { all: 0, serving: 0 },
+  discovered: DiscoveredCount = { all: 0, serving: 0 },
 ): ServiceStatus {
   const { spec, job } = service;
   const tasks = [...state.tasksOfService(service.id)].filter(
@@ -101,32 +117,27 @@ function serviceStatus(
   const pending = live.filter(({ status }) => status.state !== 'complete').length;
   const completed = tasks.filter((task) => task.status.state === 'complete').length;
   return {
-    RunningTasks: labelled.serving + running,
-    DesiredTasks: labelled.all + desiredTasks(spec, pending),
-    ...(isJob(spec) ? { CompletedTasks: completed } : { CompletedTasks: 0 }),
+    RunningTasks: discovered.serving + running,
+    DesiredTasks: discovered.all + desiredTasks(spec, pending),
+    CompletedTasks: isJob(spec) ? completed : 0,
   };
 }
 
-/** @param live - Tasks that are wanted and not done. */
+/**
+ * Returns the desired number of tasks of a service.
+ *
+ * @param live - Number of tasks that should run and have not completed.
+ */
 function desiredTasks(spec: ServiceSpec, live: number): number {
   if (isGlobal(spec)) return live;
   return isJob(spec) ? (spec.Mode?.ReplicatedJob?.MaxConcurrent ?? 1) : replicasOf(spec);
 }
 
-const NANOSECONDS_PER_S = 1e9;
-const UPDATE = {
-  Parallelism: 1,
-  FailureAction: 'pause',
-  Monitor: 5 * NANOSECONDS_PER_S,
-  MaxFailureRatio: 0,
-  Order: 'stop-first',
-} as const;
-
 /**
- * A spec with all that it leaves out, as it is understood (swarmkit `api/defaults/service.go`, moby
- * `daemon/cluster/convert`). The docker CLI asks for it to show a service.
+ * Fills a spec's absent fields with their defaults (swarmkit `api/defaults/service.go`, moby
+ * `daemon/cluster/convert`). The docker CLI requests this form to display a service.
  */
-export function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
+function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
   const { TaskTemplate: task } = spec;
   const { ContainerSpec, Resources = {}, RestartPolicy = {} } = task;
   return {
@@ -163,10 +174,10 @@ export function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
 
 function withUpdateDefaults(config: UpdateConfig = {}): UpdateConfig {
   return {
-    ...UPDATE,
+    ...UPDATE_DEFAULTS,
     ...config,
-    FailureAction: config.FailureAction || UPDATE.FailureAction,
-    Monitor: config.Monitor || UPDATE.Monitor,
-    Order: config.Order || UPDATE.Order,
+    FailureAction: config.FailureAction || UPDATE_DEFAULTS.FailureAction,
+    Monitor: config.Monitor || UPDATE_DEFAULTS.Monitor,
+    Order: config.Order || UPDATE_DEFAULTS.Order,
   };
 }

@@ -36,10 +36,27 @@ import { serviceObject } from './service-object.ts';
 
 const MODES = ['replicated', 'global', 'replicated-job', 'global-job'];
 const FILTERS = ['id', 'label', 'mode', 'name', 'runtime'];
-/** What Docker calls a runtime is `container` for all services here. */
+/** Value of Docker's `runtime` filter that matches every weft service. */
 const CONTAINER_RUNTIME = 'container';
 
-/** `/services`. */
+const AUTH_HEADER = 'X-Registry-Auth';
+/** Maximum length of the `X-Registry-Auth` header, far above the size of any registry token. */
+const AUTH_LENGTH_MAX = 32_768;
+/**
+ * Pattern of standard or URL-safe base64 (RFC 4648 section 5). The docker CLI sends the URL-safe
+ * form.
+ */
+const BASE64 = /^[A-Za-z0-9_+/-]+={0,2}$/;
+
+/** Ports that a service cannot publish because a process on this host uses them. */
+interface HeldPorts {
+  /** Occupied ports that the spec requests by number. */
+  readonly requested: readonly { readonly port: number; readonly holder: string }[];
+  /** Occupied ports that automatic allocation must skip. */
+  readonly automatic: ReadonlySet<PortName>;
+}
+
+/** Registers the routes under `/services`. */
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
   const texts = new JsonCache<ServiceRecord>(state, (_, service) => serviceObject(state, service));
@@ -111,7 +128,7 @@ async function handleUpdate(
   return c.json({ Warnings: warningsOf(state, updated) });
 }
 
-/** Whether an update is to go back to the spec of before. */
+/** Parses the `rollback` parameter. Returns true if the update should restore the previous spec. */
 function readRollback(text = ''): boolean {
   if (text === 'previous') return true;
   if (text === '' || text === 'none') return false;
@@ -121,7 +138,7 @@ function readRollback(text = ''): boolean {
   );
 }
 
-/** What the caller should know of a service that was taken. */
+/** Returns the warnings for the response to an accepted service create or update. */
 function warningsOf(view: StateView, service: ServiceRecord): string[] {
   const ignored = newDriverOptions(service.spec, service.previous?.spec).map(
     (name) => `the driver option ${name} of a network attachment has no effect`,
@@ -142,14 +159,17 @@ function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
   ];
 }
 
-/** Looks at this host's ports first: a transaction cannot wait for that. */
+/**
+ * Gathers the inputs for creating or updating a service. Checks this host's ports now, because a
+ * transaction cannot await that check.
+ */
 async function contextFor(
   context: ApiContext,
   spec: ServiceSpec,
   previous: ServiceRecord | undefined,
 ): Promise<ServiceContext> {
   const held = await heldPorts(context, spec, previous);
-  const [refused] = held.asked;
+  const [refused] = held.requested;
   if (refused !== undefined) {
     throw invalid(
       `port '${refused.port}' is already in use on this node by ${refused.holder}`,
@@ -178,21 +198,14 @@ function selectServices(
     .sort((a, b) => ((a.spec.Name ?? '') < (b.spec.Name ?? '') ? -1 : 1));
 }
 
-/** Ports of this host that no service can have, because a process of the host has them. */
-export interface HeldPorts {
-  /** Those that the spec asks for by number. */
-  readonly asked: readonly { readonly port: number; readonly holder: string }[];
-  /** Those that must not be chosen for it. */
-  readonly automatic: ReadonlySet<PortName>;
-}
-
 /**
- * Finds the ports of a spec that are taken on this host, by one read of the socket tables. Ports in host
- * mode are not looked at: their tasks may run elsewhere.
+ * Finds the ports that a spec may need and that this host's processes occupy. Reads the socket
+ * tables once. Ignores host-mode ports, because their tasks may run on other nodes.
  *
- * @param previous - The service as it is: its own ports are held by weft.
+ * @param previous - Current record of the service. Its ports are skipped, because weft itself holds
+ *   them.
  */
-export async function heldPorts(
+async function heldPorts(
   context: Pick<ApiContext, 'portHolders' | 'state'>,
   spec: ServiceSpec,
   previous: ServiceRecord | undefined,
@@ -201,17 +214,17 @@ export async function heldPorts(
   const ingress = (spec.EndpointSpec?.Ports ?? []).filter(isIngressPort);
   const mine = new Set(previous?.ports.map(portName));
   const isNew = ingress.some((port) => port.PublishedPort === 0 || !mine.has(portName(port)));
-  if (portHolders === undefined || !isNew) return { asked: [], automatic: new Set() };
-  // Another service's port is refused with that service's name.
+  if (portHolders === undefined || !isNew) return { requested: [], automatic: new Set() };
+  // A later check refuses another service's port and names that service.
   const published = new Set([...state.all('services')].flatMap(({ ports }) => ports.map(portName)));
-  const asked = ingress
+  const requested = ingress
     .filter((port) => port.PublishedPort !== 0)
     .map(portName)
     .filter((name) => !mine.has(name) && !published.has(name));
   const automatic = automaticPorts(ingress).filter((name) => !published.has(name));
-  const holders = await portHolders([...asked, ...automatic]);
+  const holders = await portHolders([...requested, ...automatic]);
   return {
-    asked: asked.flatMap((name) => {
+    requested: requested.flatMap((name) => {
       const holder = holders.get(name);
       return holder === undefined ? [] : [{ port: numberOf(name), holder }];
     }),
@@ -219,7 +232,10 @@ export async function heldPorts(
   };
 }
 
-/** Ports that may be chosen for those of `ports` that have no number. */
+/**
+ * Lists the candidates for automatic allocation, for each protocol that has a port without a
+ * number.
+ */
 function automaticPorts(ports: readonly PortConfig[]): readonly PortName[] {
   const protocols = new Set(ports.filter((p) => p.PublishedPort === 0).map((p) => p.Protocol));
   const count = AUTOMATIC_PORT_MAX - AUTOMATIC_PORT_MIN + 1;
@@ -232,20 +248,15 @@ function numberOf(name: PortName): number {
   return Number(name.slice(name.indexOf('/') + 1));
 }
 
-const HEADER = 'X-Registry-Auth';
-/** More than any registry's token takes. */
-const LENGTH_MAX = 32_768;
-/** The alphabet of URLs (RFC 4648 section 5), as the docker CLI writes it, and the usual one. */
-const BASE64 = /^[A-Za-z0-9_+/-]+={0,2}$/;
-
 /**
- * Reads the credentials that a request has for the registry of an image. Messages do not repeat them.
+ * Reads the registry credentials of a request. Error messages never contain the credentials.
  *
- * @param header - Of `X-Registry-Auth`: JSON in base64.
- * @param source - Of `registryAuthFrom`: what is used if the request has none.
+ * @param header - Value of `X-Registry-Auth`: JSON in base64.
+ * @param source - Value of `registryAuthFrom`, which selects stored credentials if the header is
+ *   absent.
  * @throws {ManagerError} MALFORMED
  */
-export function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
+function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
   if (!['', 'spec', 'previous-spec'].includes(source)) {
     throw malformed(
       `unsupported registryAuthFrom value ${source}: expected "spec" or "previous-spec"`,
@@ -257,20 +268,23 @@ export function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
   }
   const fields = fieldsOf(header);
   if (fields === undefined) {
-    throw malformed(`invalid ${HEADER} header: expected a JSON object in URL-safe base64`, HEADER);
+    throw malformed(
+      `invalid ${AUTH_HEADER} header: expected a JSON object in URL-safe base64`,
+      AUTH_HEADER,
+    );
   }
-  // What a client sends that was told to send credentials, and has none.
+  // A client that should send credentials but has none sends only empty fields.
   const isEmpty = Object.values(fields).every((value) => value === '' || value === null);
   return { kind: 'given', value: isEmpty ? undefined : header };
 }
 
 function fieldsOf(header: string): object | undefined {
-  if (header.length > LENGTH_MAX || !BASE64.test(header)) return undefined;
+  if (header.length > AUTH_LENGTH_MAX || !BASE64.test(header)) return undefined;
   try {
     const text = atob(header.replaceAll('-', '+').replaceAll('_', '/'));
     const value: unknown = JSON.parse(text);
     return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : undefined;
   } catch {
-    return undefined; // The errors of both quote what they have read.
+    return undefined; // The decoding error could quote the credentials.
   }
 }

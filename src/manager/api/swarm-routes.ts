@@ -12,7 +12,7 @@ import type { ApiContext } from './api-context.ts';
 import { checkVersion, parseFlag } from './request-query.ts';
 import { clusterObject } from './system-objects.ts';
 
-/** `/swarm`, but for what a host does to get into a cluster and out of it. */
+/** Registers the routes under `/swarm`. The agent itself handles init, join, leave and unlock. */
 export function swarmRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, random, clock, certificates } = context;
 
@@ -25,19 +25,19 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
   app.post('/swarm/update', async (c) => {
     const request = parseBody(clusterSpecSchema, await c.req.text());
     const spec = readClusterSpec(request);
-    const isAsked = (name: string) => parseFlag(c.req.query(name), name);
+    const isRequested = (name: string) => parseFlag(c.req.query(name), name);
     const rotatedTokens: NodeRole[] = [];
-    if (isAsked('rotateWorkerToken')) rotatedTokens.push('worker');
-    if (isAsked('rotateManagerToken')) rotatedTokens.push('manager');
-    // There is no such key while managers are not locked: the engine does nothing then, either.
-    const rotatesUnlockKey = isAsked('rotateManagerUnlockKey');
+    if (isRequested('rotateWorkerToken')) rotatedTokens.push('worker');
+    if (isRequested('rotateManagerToken')) rotatedTokens.push('manager');
+    // Without autolock there is no unlock key, so this flag has no effect, as in the engine.
+    const rotatesUnlockKey = isRequested('rotateManagerUnlockKey');
     checkVersion(c.req.query('version'), state.revisionOf(CLUSTER_KEY));
-    const rootWish = {
+    const caRequest = {
       config: request.CAConfig ?? {},
       isForced: spec.forceRotate !== (clusterOf(state).forceRotate ?? 0),
       nowMs: clock.epochMs(),
     };
-    const authority = await wantedAuthority(authorityOf(state), rootWish, certificates);
+    const authority = await wantedAuthority(authorityOf(state), caRequest, certificates);
     await writer.write((draft) => {
       checkVersion(c.req.query('version'), state.revisionOf(CLUSTER_KEY));
       const nowMs = clock.epochMs();

@@ -14,44 +14,44 @@ import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { ClusterRecord } from '../state/records.ts';
 
-/** What a host is, as `docker info` and `docker version` show it. */
+/** Properties of a host that `docker info` and `docker version` show. */
 export interface HostFacts {
   readonly hostname: string;
   readonly platform: { readonly architecture: string; readonly os: string };
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
-  /** Of the kernel, such as `6.12.0`. */
+  /** Kernel version, such as `6.12.0`. */
   readonly kernelVersion: string;
-  /** Of the distribution, for people. */
+  /** Display name of the Linux distribution. */
   readonly operatingSystem: string;
-  /** Where its state is kept. */
+  /** Path of the agent's state directory. */
   readonly stateDirectory: string;
-  /** What it says about itself for `engine.labels.*` constraints. */
+  /** Host labels that `engine.labels.*` constraints match. */
   readonly labels?: Readonly<Record<string, string>>;
 }
 
-/** What is served: weft's own version, and those of the API. */
+/** Version of weft, and the range of Docker API versions that weft serves. */
 export interface ServedVersions {
   readonly weft: string;
   readonly api: string;
   readonly apiMin: string;
 }
 
-/** What `/info` says beside what the host is. */
+/** Agent state that `/info` reports in addition to the host's properties. */
 export interface InfoState {
-  /** weft's own. */
+  /** Version of weft on this host. */
   readonly version: string;
-  /** Of its node; empty outside a cluster. */
+  /** Node ID of this host. Empty outside a cluster. */
   readonly id: string;
-  /** Tasks on this host, in all and by what became of them. */
+  /** Number of tasks on this host: total, running and finished. */
   readonly tasks: { readonly all: number; readonly running: number; readonly ended: number };
   readonly swarm: SwarmInfo;
-  /** Clients that follow events. */
+  /** Number of clients with an open event stream. */
   readonly eventListeners: number;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 
-/** Docker's `SystemVersion` of a host without an engine. */
+/** Builds the response of `GET /version` for a host without an engine. */
 export function versionObject(host: HostFacts, versions: ServedVersions): SystemVersion {
   const { architecture, os } = enginePlatform(host);
   const { weft: Version, api: ApiVersion, apiMin: MinAPIVersion } = versions;
@@ -74,8 +74,8 @@ export function versionObject(host: HostFacts, versions: ServedVersions): System
 }
 
 /**
- * Docker's `SystemInfo` of a host without an engine: containers are tasks, and what is about images,
- * registries and storage says that there are none.
+ * Builds the response of `GET /info` for a host without an engine. Tasks count as containers. The
+ * fields about images, registries and storage are empty.
  */
 export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
   const { tasks } = state;
@@ -132,7 +132,10 @@ export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
   };
 }
 
-/** What a task's limits can be on; a client of before API 1.42 warns of every one that is missing. */
+/**
+ * Resource limits that tasks support. Clients older than API 1.42 warn about each unsupported
+ * limit.
+ */
 const LIMITS = {
   MemoryLimit: true,
   SwapLimit: false,
@@ -142,12 +145,12 @@ const LIMITS = {
   CPUSet: false,
   PidsLimit: true,
   OomKillDisable: false,
-  // There is no bridge that they would be missing on.
+  // weft uses no bridge, so these values only suppress the clients' warnings.
   BridgeNfIptables: true,
   BridgeNfIp6tables: true,
 } as const;
 
-/** Docker's `SwarmInfo` of a host that is in no cluster. */
+/** `Swarm` field of `GET /info` for a host outside any cluster. */
 export const INACTIVE_SWARM: SwarmInfo = {
   NodeID: '',
   NodeAddr: '',
@@ -157,13 +160,16 @@ export const INACTIVE_SWARM: SwarmInfo = {
   RemoteManagers: null,
 };
 
-/** `/version` has Go's names for processors, unlike `/info`. */
+/**
+ * Returns the platform with Go's architecture names, such as `amd64`. `/version` uses these names,
+ * but `/info` does not.
+ */
 function enginePlatform({ platform }: HostFacts): HostFacts['platform'] {
   const names: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' };
   return { os: platform.os, architecture: names[platform.architecture] ?? platform.architecture };
 }
 
-/** Docker's `ClusterInfo`. */
+/** Builds Docker's `ClusterInfo` object from the cluster state. */
 export function clusterObject(state: ClusterState): ClusterInfo {
   const cluster = clusterOf(state);
   const authority = authorityOf(state);
@@ -186,7 +192,7 @@ export function clusterObject(state: ClusterState): ClusterInfo {
   };
 }
 
-/** Docker's `SwarmSpec`, such that it can be given back as it is. */
+/** Builds the cluster's `SwarmSpec`. A client can send the spec back unchanged in an update. */
 function clusterSpecObject(cluster: ClusterRecord): SwarmSpec {
   return {
     Name: CLUSTER_NAME,

@@ -8,7 +8,7 @@ import { answerPing } from './ping.ts';
 import { clusterObject, infoObject, versionObject } from './system-objects.ts';
 import { API_VERSION, API_VERSION_MIN } from './version-routing.ts';
 
-/** `/_ping`, `/version` and `/info`. */
+/** Registers `/_ping`, `/version` and `/info`. */
 export function systemRoutes(app: Hono, context: ApiContext): void {
   app.on(['GET', 'HEAD'], '/_ping', (c) => answerPing(c, 'active/manager'));
   app.get('/version', (c) => c.json(versionOf(context)));
@@ -37,7 +37,7 @@ function infoOf(context: ApiContext): SystemInfo {
   });
 }
 
-/** Docker's `SwarmInfo`. */
+/** Builds the `Swarm` field of `GET /info` for a manager. */
 function swarmInfo({ state, local }: ApiContext): SwarmInfo {
   const nodes = [...state.all('nodes')];
   const managers = managersOf(state);

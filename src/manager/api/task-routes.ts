@@ -14,7 +14,10 @@ import { driverOptions, objectHeader, withPrefixes } from './docker-objects.ts';
 import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
 
-/** `_up-to-date` is for the progress that the docker CLI shows: tasks of a service's present form. */
+/**
+ * Filters of `GET /tasks`. `_up-to-date` selects tasks with the service's current spec, for the
+ * docker CLI's progress display.
+ */
 const FILTERS = [
   '_up-to-date',
   'desired-state',
@@ -25,10 +28,10 @@ const FILTERS = [
   'runtime',
   'service',
 ];
-/** What Docker calls a runtime: it is the same for all tasks here, and need not be said. */
+/** Values of Docker's `runtime` filter that match every weft task. */
 const CONTAINER_RUNTIMES = ['container', ''];
 
-/** `/tasks`. */
+/** Registers the routes under `/tasks`. */
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
   const texts = new JsonCache(state, taskObject);
@@ -43,7 +46,11 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
   app.get('/tasks/:id/logs', (c) => logsResponse(c, context, [findTask(state, c.req.param('id'))]));
 }
 
-/** @throws {ManagerError} NOT_FOUND or AMBIGUOUS for a service or node, as in moby */
+/**
+ * Returns the tasks that match the `filters` parameter, sorted by slot and then newest first.
+ *
+ * @throws {ManagerError} NOT_FOUND or AMBIGUOUS for a service or node filter, as in moby
+ */
 function selectTasks(state: ClusterState, query: string | undefined): TaskRecord[] {
   const filters = parseFilters(query, FILTERS);
   requireValues(filters, 'desired-state', TASK_STATES);
@@ -78,8 +85,8 @@ function upToDate(state: ClusterState): (task: TaskRecord) => boolean {
   };
 }
 
-/** Docker's `Task`. */
-export function taskObject(state: ClusterState, task: TaskRecord): Task {
+/** Builds Docker's `Task` object from a task record. */
+function taskObject(state: ClusterState, task: TaskRecord): Task {
   const { genericResources: resources, jobIteration } = task;
   return {
     ...objectHeader(state, 'tasks', task),
@@ -95,7 +102,7 @@ export function taskObject(state: ClusterState, task: TaskRecord): Task {
       Network: attachedNetwork(state, attachment.networkId),
       Addresses: withPrefixes(state.find('networks', attachment.networkId), attachment),
     })),
-    // The documented name, and the one that engines send and clients read.
+    // The API documents `AssignedGenericResources`, but engines and clients use `GenericResources`.
     ...(resources === undefined
       ? {}
       : { AssignedGenericResources: resources, GenericResources: resources }),

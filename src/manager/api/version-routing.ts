@@ -1,24 +1,31 @@
 import type { MiddlewareHandler } from 'hono';
 
-/** The version of the Docker Engine API whose shapes are served. */
+/**
+ * Maximum version of the Docker Engine API that weft serves. All responses use this version's
+ * format.
+ */
 export const API_VERSION = '1.54';
-/** The oldest version that stock clients may ask for. */
+/** Minimum API version that a client may request. */
 export const API_VERSION_MIN = '1.40';
 
-/** The version in a path, as hono's router matches it: `/v1.54/nodes` (moby `daemon/server/server.go`). */
+/**
+ * Hono route pattern for the version prefix in paths such as `/v1.54/nodes` (moby
+ * `daemon/server/server.go`).
+ */
 export const VERSION_SEGMENT = ':version{v[0-9.]+}';
 const VERSION_PREFIX = /^\/v([0-9.]+)(?=\/)/;
 
-/** `path` without the version that it may begin with. */
+/** Removes the API version prefix from `path`, if present. */
 export function withoutVersion(path: string): string {
   return path.replace(VERSION_PREFIX, '');
 }
 
 /**
- * What every answer of the engine has: its headers, and a refusal of versions that are not served
- * (moby `daemon/server/middleware/version.go`). A path without a version means the newest one.
+ * Returns middleware that adds the engine's response headers and refuses unsupported API versions
+ * (moby `daemon/server/middleware/version.go`). A path without a version selects the newest
+ * version.
  *
- * @param serverVersion - weft's own, for the `Server` header.
+ * @param serverVersion - Version of weft, for the `Server` header.
  */
 export function engineApi(serverVersion: string): MiddlewareHandler {
   return async (c, next) => {
@@ -32,21 +39,26 @@ export function engineApi(serverVersion: string): MiddlewareHandler {
   };
 }
 
-/** Why the version in `path` is not served, in the engine's words; undefined if it is. */
+/**
+ * Returns the engine's error message if `path` has an unsupported API version, otherwise undefined.
+ */
 function versionRefusal(path: string): string | undefined {
-  const asked = VERSION_PREFIX.exec(path)?.[1];
-  if (asked === undefined) return undefined;
-  if (compareVersions(asked, API_VERSION_MIN) < 0) {
+  const requested = VERSION_PREFIX.exec(path)?.[1];
+  if (requested === undefined) return undefined;
+  if (compareVersions(requested, API_VERSION_MIN) < 0) {
     return (
-      `client version ${asked} is too old. Minimum supported API version is ${API_VERSION_MIN}, ` +
+      `client version ${requested} is too old. Minimum supported API version is ${API_VERSION_MIN}, ` +
       'please upgrade your client to a newer version'
     );
   }
-  if (compareVersions(asked, API_VERSION) <= 0) return undefined;
-  return `client version ${asked} is too new. Maximum supported API version is ${API_VERSION}`;
+  if (compareVersions(requested, API_VERSION) <= 0) return undefined;
+  return `client version ${requested} is too new. Maximum supported API version is ${API_VERSION}`;
 }
 
-/** Number by number; one that is absent or empty is 0, as in moby's `api/types/versions`. */
+/**
+ * Compares two dotted versions component by component. A missing or empty component is 0 (moby
+ * `api/types/versions`).
+ */
 function compareVersions(a: string, b: string): number {
   const [left, right] = [a.split('.'), b.split('.')];
   for (let at = 0; at < Math.max(left.length, right.length); at += 1) {

@@ -3,75 +3,83 @@ import type { StoreEvent } from '../../core/store.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';
 import type { ContentRecord, NetworkRecord, NodeRecord, ServiceRecord } from '../state/records.ts';
 
-/** What people are told of: tasks change too often, as in the engine. */
+/**
+ * Kinds of objects that produce events. As in the engine, tasks produce no events, because they
+ * change too often.
+ */
 export type EventKind = 'node' | 'service' | 'network' | 'secret' | 'config';
 
-/** Something that happened to an object of the cluster (Docker `EventMessage`). */
+/** Event that reports a change of a cluster object (Docker `EventMessage`). */
 export interface ClusterEvent {
   readonly Type: EventKind;
   readonly Action: 'create' | 'update' | 'remove';
   readonly Actor: {
     readonly ID: string;
-    /** Its name, and after an update what was and what is: `state.old`, `state.new`. */
+    /**
+     * Name of the object. An update adds old and new values, such as `state.old` and `state.new`.
+     */
     readonly Attributes: Readonly<Record<string, string>>;
   };
   readonly scope: 'swarm';
-  /** Seconds, and nanoseconds, since the Unix epoch. */
+  /** Unix time of the event in seconds. `timeNano` is the same time in nanoseconds. */
   readonly time: number;
   readonly timeNano: number;
 }
 
-/** A value before and after, by the name that it has in events. */
+/** Name of an event attribute, with its values before and after an update. */
 type Change = readonly [name: string, before: string | undefined, after: string | undefined];
 
 /**
- * What a transaction means to people (moby `daemon/events.go`). What changes of a record without
- * showing is no event.
+ * Converts the changes of a store transaction into Docker events (moby `daemon/events.go`). Changes
+ * to a node's internal fields produce no event.
  *
- * @param nowMs - When it was seen, in milliseconds since the Unix epoch.
+ * @param nowMs - Timestamp for the events, in milliseconds since the Unix epoch.
  */
 export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): ClusterEvent[] {
   return changes.flatMap((change) => {
     const key = change.kind === 'put' ? change.entry.key : change.key;
     const table = tableOfKey(key);
-    const teller = table === undefined ? undefined : TELLERS[table];
-    if (teller === undefined) return [];
-    // Under the key of a table there is nothing but its records.
+    const mapper = table === undefined ? undefined : EVENT_MAPPERS[table];
+    if (mapper === undefined) return [];
+    // Every value under a table's key prefix is a record of that table.
     const before = unlessRemoved(change.previous?.value);
     const after = change.kind === 'put' ? unlessRemoved(change.entry.value) : undefined;
     if (before === undefined && after === undefined) return [];
-    const told = teller.tell(before, after);
-    if (told === undefined) return [];
+    const actor = mapper.describe(before, after);
+    if (actor === undefined) return [];
     const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update';
-    return [message(teller.kind, action, told, nowMs)];
+    return [message(mapper.kind, action, actor, nowMs)];
   });
 }
 
-/** To people, a record that is kept for its last users is gone. */
+/**
+ * Returns undefined for a record that is marked as removed. The store keeps such a record while it
+ * is still in use.
+ */
 function unlessRemoved(record: unknown): unknown {
   const isRemoved =
     typeof record === 'object' && record !== null && 'isRemoved' in record && record.isRemoved;
   return isRemoved === true ? undefined : record;
 }
 
-/** What an event tells of a record: its id and attributes. */
-interface Told {
+/** ID and attributes of the object that an event is about. */
+interface EventActor {
   readonly id: string;
   readonly attributes: Readonly<Record<string, string>>;
 }
 
-interface Teller {
+interface EventMapper {
   readonly kind: EventKind;
-  /** @returns undefined if nothing that shows has changed */
-  readonly tell: (before: unknown, after: unknown) => Told | undefined;
+  /** Describes a record's change. Returns undefined if no user-visible field changed. */
+  readonly describe: (before: unknown, after: unknown) => EventActor | undefined;
 }
 
-function teller<R extends { readonly id: string }>(
+function eventMapper<R extends { readonly id: string }>(
   kind: EventKind,
   nameOf: (record: R) => string,
   changesOf: (before: R, after: R) => readonly Change[] | undefined,
-): Teller {
-  const tell = (before: R | undefined, after: R | undefined): Told | undefined => {
+): EventMapper {
+  const describe = (before: R | undefined, after: R | undefined): EventActor | undefined => {
     const record = after ?? before;
     if (record === undefined) return undefined;
     const isUpdate = before !== undefined && after !== undefined;
@@ -80,21 +88,31 @@ function teller<R extends { readonly id: string }>(
     const attributes = { name: nameOf(record), ...attributesOf(changes) };
     return { id: record.id, attributes };
   };
-  return { kind, tell: (before, after) => tell(before as R | undefined, after as R | undefined) };
+  return {
+    kind,
+    describe: (before, after) => describe(before as R | undefined, after as R | undefined),
+  };
 }
 
 const nameOfContent = (content: ContentRecord): string => content.spec.Name;
-const nothingMore = (): readonly Change[] => [];
+const noChanges = (): readonly Change[] => [];
 
-const TELLERS: Readonly<Partial<Record<TableName, Teller>>> = {
-  nodes: teller<NodeRecord>('node', (node) => node.description.hostname, nodeChanges),
-  services: teller<ServiceRecord>('service', (service) => service.spec.Name ?? '', serviceChanges),
-  networks: teller<NetworkRecord>('network', (network) => network.name, nothingMore),
-  secrets: teller('secret', nameOfContent, nothingMore),
-  configs: teller('config', nameOfContent, nothingMore),
+const EVENT_MAPPERS: Readonly<Partial<Record<TableName, EventMapper>>> = {
+  nodes: eventMapper<NodeRecord>('node', (node) => node.description.hostname, nodeChanges),
+  services: eventMapper<ServiceRecord>(
+    'service',
+    (service) => service.spec.Name ?? '',
+    serviceChanges,
+  ),
+  networks: eventMapper<NetworkRecord>('network', (network) => network.name, noChanges),
+  secrets: eventMapper('secret', nameOfContent, noChanges),
+  configs: eventMapper('config', nameOfContent, noChanges),
 };
 
-/** Reports of keys, ports and the like change a node's record, and nothing that people see of it. */
+/**
+ * Lists a node's changed event attributes. Returns undefined if only internal fields changed, such
+ * as reported gossip keys.
+ */
 function nodeChanges(before: NodeRecord, after: NodeRecord): readonly Change[] | undefined {
   const seen = ({ role, availability, labels, description, state, message }: NodeRecord) =>
     JSON.stringify([role, availability, labels, description, state, message]);
@@ -135,7 +153,7 @@ function attributesOf(changes: readonly Change[]): Record<string, string> {
 function message(
   Type: EventKind,
   Action: ClusterEvent['Action'],
-  { id, attributes }: Told,
+  { id, attributes }: EventActor,
   nowMs: number,
 ): ClusterEvent {
   return {

@@ -3,15 +3,20 @@ import { type Filters, parseFilters, passes, passesLabels } from '../http/query-
 import { malformed } from '../spec/manager-error.ts';
 import type { ClusterEvent, EventKind } from './cluster-events.ts';
 
-/** Which events are asked for. */
+/** Time range and filters of a `GET /events` request. */
 export interface EventQuery {
-  /** Nanoseconds since the Unix epoch; past events are asked for if there is either. */
+  /**
+   * Bounds of the time range, in Unix nanoseconds. Setting either bound also requests past events.
+   */
   readonly sinceNano: number | undefined;
   readonly untilNano: number | undefined;
   readonly filters: Filters;
 }
 
-/** Filters by a kind of object, of which the cluster has some. */
+/**
+ * Filters that select objects by name or ID. The cluster produces events for only the first five
+ * kinds.
+ */
 const OBJECT_FILTERS: readonly (EventKind | 'daemon' | 'container' | 'plugin' | 'volume')[] = [
   'node',
   'service',
@@ -26,9 +31,9 @@ const OBJECT_FILTERS: readonly (EventKind | 'daemon' | 'container' | 'plugin' | 
 const FILTERS = [...OBJECT_FILTERS, 'event', 'image', 'label', 'scope', 'type'];
 
 const NANOSECONDS_PER_SECOND = 1_000_000_000;
-/** Seconds, and a fraction of up to nine digits. */
+/** Pattern of Unix time in seconds, with up to nine decimal places. */
 const UNIX_TIME = /^(\d{1,11})(?:\.(\d{1,9}))?$/;
-/** RFC 3339 section 5.6. */
+/** Pattern of a timestamp (RFC 3339 section 5.6). */
 const RFC3339 = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)$/i;
 
 /**
@@ -53,9 +58,9 @@ export function readEventQuery(query: {
 }
 
 /**
- * Reads a moment as requests write it.
+ * Parses a time parameter, given as Unix seconds or in RFC 3339 format.
  *
- * @returns nanoseconds since the Unix epoch
+ * @returns nanoseconds since the Unix epoch, or undefined if the parameter is absent
  * @throws {ManagerError} MALFORMED
  */
 export function parseTime(text: string | undefined, name: string): number | undefined {
@@ -72,15 +77,18 @@ export function parseTime(text: string | undefined, name: string): number | unde
   );
 }
 
-/** Whether an event is asked for by what it is: of each filter, one value must fit. */
-export function isAskedFor(event: ClusterEvent, filters: Filters): boolean {
+/**
+ * Checks whether an event passes the filters. One value of each filter must match, and all labels
+ * must match.
+ */
+export function matchesFilters(event: ClusterEvent, filters: Filters): boolean {
   const { ID, Attributes } = event.Actor;
   const name = Attributes.name ?? '';
   return (
     passes(filters, 'type', (type) => type === event.Type) &&
     passes(filters, 'event', (action) => action === event.Action) &&
     passes(filters, 'scope', (scope) => scope === event.scope) &&
-    // The engine does not look at what kind of object it is, and takes the beginning for the whole.
+    // Like the engine, this check ignores the object's kind and accepts a prefix of the ID or name.
     OBJECT_FILTERS.every((kind) =>
       passes(filters, kind, (wanted) => ID.startsWith(wanted) || name.startsWith(wanted)),
     ) &&

@@ -2,24 +2,28 @@ import type { Clock } from '../../core/capabilities.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import type { ClusterEvent } from './cluster-events.ts';
-import { type EventQuery, isAskedFor } from './event-query.ts';
+import { type EventQuery, matchesFilters } from './event-query.ts';
 
-/** Events that wait for a slow reader (moby `daemon/events/events.go`); its stream breaks then. */
+/**
+ * Maximum number of events queued for a slow client (moby `daemon/events/events.go`). A full queue
+ * aborts the stream.
+ */
 const WAITING_EVENTS_MAX = 1_024;
+/** Maximum number of past events that the log keeps (moby `daemon/events/events.go`). */
+const EVENTS_MAX = 256;
 
-/** What an {@link EventStream} works with. */
 export interface EventStreamDeps {
   readonly events: EventLog;
   readonly clock: Clock;
   readonly schedule: Schedule;
-  /** An event as the reader wants it. */
+  /** Serializes an event in the format that the client requested. */
   readonly write: (event: ClusterEvent) => string;
 }
 
 /**
- * The events that are asked for, those of the past and then each as it happens. It ends with its
- * reader, with the events, or at `until`. Memory is BOUNDED: a reader that is 1,024 events behind
- * is cut off rather than told half of them.
+ * Response body of `GET /events`: matching past events, then live events. The stream ends when the
+ * client disconnects, the event log closes, or `until` passes. Memory is BOUNDED: a client that
+ * falls 1,024 events behind is disconnected, so no event is silently skipped.
  */
 export class EventStream {
   readonly stream: ReadableStream<Uint8Array>;
@@ -57,7 +61,10 @@ export class EventStream {
     if (leftMs !== undefined) this.#cancelEnd = schedule(clock.nowMs() + leftMs, end);
   }
 
-  /** Nothing, unless a time is asked for. */
+  /**
+   * Returns the past events in the query's time range. Returns no events if the query has no time
+   * range.
+   */
   #past(): readonly ClusterEvent[] {
     const { sinceNano, untilNano } = this.#query;
     if (sinceNano === undefined && untilNano === undefined) return [];
@@ -74,7 +81,7 @@ export class EventStream {
   }
 
   #send(controller: ReadableStreamDefaultController<Uint8Array>, event: ClusterEvent): void {
-    if (!isAskedFor(event, this.#query.filters)) return;
+    if (!matchesFilters(event, this.#query.filters)) return;
     controller.enqueue(this.#encoder.encode(this.#deps.write(event)));
   }
 
@@ -84,26 +91,23 @@ export class EventStream {
   }
 }
 
-/** Past events that can still be asked for (moby `daemon/events/events.go`). */
-const EVENTS_MAX = 256;
-
-/** What follows the events. */
+/** Subscriber of an {@link EventLog}. */
 export interface EventListener {
-  /** Told of each event, as it happens. */
+  /** Receives each new event. */
   readonly add: (event: ClusterEvent) => void;
-  /** There will be no more events. */
+  /** Signals that the event log has closed. */
   readonly end: () => void;
 }
 
 /**
- * The events of a cluster since this manager began: the last ones, and those to come. BOUNDED by
- * 256 events; its listeners are as many as open requests.
+ * Log of recent cluster events since this manager started. Also forwards new events to listeners.
+ * BOUNDED by 256 events, and by one listener per open request.
  */
 export class EventLog {
   readonly #events: ClusterEvent[] = [];
   readonly #listeners = new Set<EventListener>();
 
-  /** Takes note of events, oldest first, and tells all listeners. */
+  /** Appends `events`, which are ordered oldest first, and notifies all listeners. */
   add(events: readonly ClusterEvent[]): void {
     this.#events.push(...events);
     this.#events.splice(0, Math.max(0, this.#events.length - EVENTS_MAX));
@@ -112,7 +116,7 @@ export class EventLog {
     }
   }
 
-  /** The events that are still known, oldest first. */
+  /** Retained events, oldest first. */
   get past(): readonly ClusterEvent[] {
     return this.#events;
   }
@@ -122,16 +126,16 @@ export class EventLog {
   }
 
   /**
-   * Tells `listener` of each event from now on.
+   * Subscribes `listener` to all future events.
    *
-   * @returns a function that ends that
+   * @returns a function that unsubscribes the listener
    */
   follow(listener: EventListener): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  /** Ends all that follow: the manager does. */
+  /** Ends all subscriptions when the manager stops. */
   close(): void {
     for (const { end } of this.#listeners) end();
     this.#listeners.clear();

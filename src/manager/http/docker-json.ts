@@ -1,4 +1,4 @@
-/** RFC 3339, as Docker writes times. */
+/** Formats a time as RFC 3339, the format of the Docker API. */
 export function timestamp(epochMs: number): string {
   return new Date(epochMs).toISOString();
 }

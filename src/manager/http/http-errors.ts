@@ -5,8 +5,8 @@ import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { httpStatusOf, ManagerError, type ManagerErrorDetail } from '../spec/manager-error.ts';
 
 /**
- * gRPC's names for refusals that come from swarmkit in the engine, which shows them in front of the
- * message (google.golang.org/grpc/status). Programs look for them.
+ * Names of the gRPC status codes that the engine puts before swarmkit's error messages
+ * (google.golang.org/grpc/status). Clients match on these names.
  */
 const GRPC_CODES: Readonly<Partial<Record<ManagerErrorDetail['code'], string>>> = {
   INVALID: 'InvalidArgument',
@@ -17,49 +17,59 @@ const GRPC_CODES: Readonly<Partial<Record<ManagerErrorDetail['code'], string>>> 
   NOT_SUPPORTED: 'Unimplemented',
   OUT_OF_SEQUENCE: 'Unknown',
 };
-/** Of a store: another try may go through. */
-const MAY_PASS: ReadonlySet<StoreErrorDetail['code']> = new Set([
+/** Store errors that may be temporary, so that a retry can succeed. */
+const TRANSIENT_CODES: ReadonlySet<StoreErrorDetail['code']> = new Set([
   'STORE_NO_QUORUM',
   'STORE_FENCED',
   'STORE_UNAVAILABLE',
   'STORE_CLOSED',
 ]);
-/** In a refusal of a manager that has found out by this request that it leads no more: nothing was done. */
+/**
+ * Response header that marks a request as failed because the manager had lost leadership. The
+ * request had no effect.
+ */
 export const FENCED_HEADER = 'weft-fenced';
-/** Characters of a message, of which the last ones say what was expected. */
+/**
+ * Maximum length of an error message. Truncation keeps the message's end, which states the expected
+ * value.
+ */
 const MESSAGE_LENGTH_MAX = 800;
 const MESSAGE_END_LENGTH = 200;
-/** Paths that the engine does not have. */
+/** Pattern of weft's own API paths, which the engine does not have. */
 const OWN_PATH = /^\/weft\//;
 
 /**
- * A refusal as the engine words it.
+ * Formats an error message as the engine would, with the gRPC prefix where the engine has one.
  *
- * @param path - That was asked for.
+ * @param path - Path of the request.
  */
 export function engineMessage({ detail, message }: ManagerError, path: string): string {
   const grpcCode = GRPC_CODES[detail.code];
-  // The engine itself looks for networks of the same name, before it asks swarmkit.
+  // The engine checks network names itself, before calling swarmkit, so that error has no gRPC
+  // prefix.
   const isOfEngine = detail.code === 'NAME_CONFLICT' && detail.kind === 'network';
   if (grpcCode === undefined || isOfEngine || OWN_PATH.test(path)) return message;
   return `rpc error: code = ${grpcCode} desc = ${message}`;
 }
 
-/** `message` with its beginning and its end, if it repeats something that is too long for it. */
+/** Shortens an overlong error message by cutting out its middle. */
 export function boundedMessage(message: string): string {
   if (message.length <= MESSAGE_LENGTH_MAX) return message;
   const start = message.slice(0, MESSAGE_LENGTH_MAX - MESSAGE_END_LENGTH);
   return `${start}…${message.slice(-MESSAGE_END_LENGTH)}`;
 }
 
-/** Answers refusals, bugs and unknown paths as Docker does: `{"message": …}`. */
+/**
+ * Installs handlers that report refusals, internal errors and unknown paths in Docker's format:
+ * `{"message": …}`.
+ */
 export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
   app.onError((error, context) => {
     if (error instanceof ManagerError) {
       const message = boundedMessage(engineMessage(error, context.req.path));
       return context.json({ message }, httpStatusOf(error.detail));
     }
-    if (error instanceof StoreError && MAY_PASS.has(error.detail.code)) {
+    if (error instanceof StoreError && TRANSIENT_CODES.has(error.detail.code)) {
       const headers = error.detail.code === 'STORE_FENCED' ? { [FENCED_HEADER]: '1' } : {};
       return context.json({ message: error.message }, 503, headers);
     }
@@ -71,19 +81,19 @@ export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
 }
 
 /**
- * Refuses bodies of more than `bytesMax`.
+ * Returns middleware that refuses request bodies larger than `bytesMax`.
  *
- * @param exception - Paths that have another limit.
+ * @param exception - Paths that have a different limit.
  */
 export function limitBody(
   bytesMax: number,
   exception?: { readonly path: RegExp; readonly bytesMax: number },
 ): MiddlewareHandler {
-  const usual = limitTo(bytesMax);
-  if (exception === undefined) return usual;
+  const standard = limitTo(bytesMax);
+  if (exception === undefined) return standard;
   const special = limitTo(exception.bytesMax);
   return (context, next) =>
-    exception.path.test(context.req.path) ? special(context, next) : usual(context, next);
+    exception.path.test(context.req.path) ? special(context, next) : standard(context, next);
 }
 
 function limitTo(bytesMax: number): MiddlewareHandler {

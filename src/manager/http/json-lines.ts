@@ -1,8 +1,9 @@
 /**
- * Takes newline-delimited text apart, however its chunks are cut. Empty lines are left out.
+ * Splits a byte stream into lines, regardless of chunk boundaries. Skips empty lines.
  *
- * @param charsMax - Of one line, in UTF-16 units. Memory is BOUNDED by it and one chunk.
- * @throws {RangeError} if a line is longer
+ * @param charsMax - Maximum line length in UTF-16 code units. Memory is BOUNDED by this length plus
+ *   one chunk.
+ * @throws {RangeError} if a line is too long
  */
 export async function* readLines(
   reader: ReadableStreamDefaultReader<Uint8Array>,

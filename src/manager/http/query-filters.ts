@@ -1,14 +1,16 @@
 import { malformed } from '../spec/manager-error.ts';
 
-/** What a list request asks for: an object passes if, of every key, one of the values fits. */
+/**
+ * Filters of a list request: accepted values by key. An object must match one value of each key.
+ */
 export type Filters = ReadonlyMap<string, readonly string[]>;
 
 /**
- * Reads the `filters` parameter: `{"name":["web"]}`, or `{"name":{"web":true}}` as the docker CLI
- * writes it.
+ * Parses the `filters` parameter: `{"name":["web"]}`, or the docker CLI's form
+ * `{"name":{"web":true}}`.
  *
- * @param allowed - The keys that this list knows.
- * @throws {ManagerError} MALFORMED if it is malformed or asks for an unknown key
+ * @param allowed - Filter keys that the endpoint supports.
+ * @throws {ManagerError} MALFORMED if the parameter is malformed or has an unknown key
  */
 export function parseFilters(text: string | undefined, allowed: readonly string[]): Filters {
   if (text === undefined || text === '') return new Map();
@@ -43,27 +45,33 @@ function valuesOf(key: string, value: unknown): readonly string[] {
   throw malformed(`invalid filter '${key}': expected a list of strings`, 'filters');
 }
 
-/** Whether one of the values of `key` fits, or none is asked for. */
+/**
+ * Checks whether any value of the filter `key` matches. An absent or empty filter always passes.
+ */
 export function passes(filters: Filters, key: string, fits: (wanted: string) => boolean): boolean {
   const wanted = filters.get(key);
   return wanted === undefined || wanted.length === 0 || wanted.some(fits);
 }
 
-/** Whether one of the values of any of these keys fits, or none is asked for. */
+/**
+ * Checks whether any value of any filter in `fits` matches. Passes if all these filters are absent
+ * or empty.
+ */
 export function passesAny(
   filters: Filters,
   fits: Readonly<Record<string, (wanted: string) => boolean>>,
 ): boolean {
-  const asked = Object.keys(fits).filter((key) => (filters.get(key) ?? []).length > 0);
+  const requested = Object.keys(fits).filter((key) => (filters.get(key) ?? []).length > 0);
   return (
-    asked.length === 0 || asked.some((key) => passes(filters, key, fits[key] ?? (() => false)))
+    requested.length === 0 ||
+    requested.some((key) => passes(filters, key, fits[key] ?? (() => false)))
   );
 }
 
 /**
- * Whether `text` has `pattern` in it: at its beginning after `^`, at its end before `$`. The engine
- * reads the rest as a regular expression, and this does not: names have no use for more, and an
- * expression may take for ever.
+ * Checks whether `text` contains `pattern`, which may have the anchors `^` and `$`. The engine
+ * accepts full regular expressions. weft does not, because names do not need them and matching
+ * could take unbounded time.
  */
 export function matchesPattern(pattern: string, text: string): boolean {
   const fromStart = pattern.startsWith('^');
@@ -74,7 +82,7 @@ export function matchesPattern(pattern: string, text: string): boolean {
   return toEnd ? text.endsWith(wanted) : text.includes(wanted);
 }
 
-/** Whether the labels of an object have what `key` asks for: every `name` or `name=value` of it. */
+/** Checks whether `labels` match every `name` or `name=value` entry of the filter `key`. */
 export function passesLabels(
   filters: Filters,
   key: string,
@@ -89,7 +97,7 @@ export function passesLabels(
 }
 
 /**
- * Checks that all values of `key` are among `expected`.
+ * Checks that every value of the filter `key` is in `expected`.
  *
  * @throws {ManagerError} MALFORMED
  */

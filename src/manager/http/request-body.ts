@@ -3,26 +3,35 @@ import { isUnknownKey } from '../spec/closed-object.ts';
 import { engineRefusalOf } from '../spec/engine-messages.ts';
 import { malformed, refusal } from '../spec/manager-error.ts';
 
-/** Nesting that no request of the Docker API comes near. */
+/** Maximum nesting depth of a request body, far above the depth of any Docker API request. */
 const DEPTH_MAX = 32;
-/** Characters of an offending value that are repeated in a message. */
+/** Maximum length of an invalid value quoted in an error message. */
 const SHOWN_LENGTH_MAX = 80;
-/** Characters of a field's path in a message: names in it may be of any length. */
+/**
+ * Maximum length of a field's path in an error message. Client-chosen keys can make a path
+ * arbitrarily long.
+ */
 const PATH_LENGTH_MAX = 200;
 
-/** How a message says what was given, after `joint`. */
+/**
+ * Formatter that quotes an invalid value for an error message. `joint` is the separator before the
+ * quote.
+ */
 type Show = (joint: string, value: unknown) => string;
 
 /**
- * Reads a request's JSON body against `schema`. Null fields count as absent, as in Go. A field that
- * the schema does not know is fine while it asks for nothing (the stock docker CLI sends many such),
- * and refused by its path when it does: better than a wish that is silently dropped.
- * A `closedObject` refuses each unknown key.
+ * Parses a JSON request body and validates it against `schema`. Null fields count as absent, as in
+ * Go.
  *
- * @param text - The body; empty counts as `{}`.
- * @param options - `isSecret`: messages must not repeat anything of the body.
- * @throws {ManagerError} MALFORMED naming the field, what was given and what is expected; where the
- *   engine has words for it they come first, and the code is the engine's
+ * Unknown fields with a zero value are ignored, because the docker CLI sends many. Other unknown
+ * fields are refused, so that no setting is silently dropped. A `closedObject` refuses every
+ * unknown key.
+ *
+ * @param text - Request body. An empty body counts as `{}`.
+ * @param options - With `isSecret`, error messages quote no value from the body.
+ * @throws {ManagerError} MALFORMED naming the field, the given value and the expected value. If the
+ *   engine has a message for the fault, the error starts with that message and has the engine's
+ *   code.
  */
 export function parseBody<S extends z.ZodType>(
   schema: S,
@@ -34,7 +43,7 @@ export function parseBody<S extends z.ZodType>(
   try {
     body = text.trim() === '' ? {} : JSON.parse(text);
   } catch (cause) {
-    // The engine's message and its cause quote the text.
+    // The JSON parser's error quotes the body, so it must not reach the client.
     if (isSecret) throw malformed('Cannot read the request body as JSON');
     throw malformed(`Cannot read the request body as JSON: ${(cause as Error).message}`);
   }
@@ -42,9 +51,10 @@ export function parseBody<S extends z.ZodType>(
 }
 
 /**
- * The same for a value that has been parsed already.
+ * Validates an already parsed JSON value against `schema`, with the unknown-field rules of
+ * {@link parseBody}.
  *
- * @param show - How a message goes on about a value.
+ * @param show - Formatter that quotes an invalid value in error messages.
  */
 export function parseValue<S extends z.ZodType>(
   schema: S,
@@ -57,10 +67,10 @@ export function parseValue<S extends z.ZodType>(
   const unknownFields = first.error.issues.flatMap((issue) =>
     issue.code === 'unrecognized_keys' ? issue.keys.map((key) => [...issue.path, key]) : [],
   );
-  const asking = unknownFields.find((path) => !asksForNothing(valueAt(value, path)));
-  if (asking !== undefined) {
-    const field = formatPath(asking);
-    throw malformed(`${field} is not supported${show(': ', valueAt(value, asking))}`, field);
+  const unsupported = unknownFields.find((path) => !isZeroValue(valueAt(value, path)));
+  if (unsupported !== undefined) {
+    const field = formatPath(unsupported);
+    throw malformed(`${field} is not supported${show(': ', valueAt(value, unsupported))}`, field);
   }
   const second = schema.safeParse(withoutFields(value, unknownFields));
   if (second.success) return second.data;
@@ -85,7 +95,7 @@ function describeIssue(issue: z.core.$ZodIssue | undefined, value: unknown, show
   return malformed(`Invalid ${field}: ${deepest.message}${shown}`, field);
 }
 
-/** `A.B[0].C`, as people write paths. */
+/** Formats the path of a field, such as `A.B[0].C`. */
 function formatPath(path: readonly PropertyKey[]): string {
   const text = path
     .map((part, at) =>
@@ -117,16 +127,20 @@ function valueAt(value: unknown, path: readonly PropertyKey[]): unknown {
   return at;
 }
 
-/** Whether a value is the zero of its type all the way down: Go clients send those for unset fields. */
-function asksForNothing(value: unknown): boolean {
+/**
+ * Checks whether a value contains only zero values. Go clients send zero values for unset fields.
+ */
+function isZeroValue(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
-  if (isObject(value)) return Object.values(value).every(asksForNothing);
+  if (isObject(value)) return Object.values(value).every(isZeroValue);
   return value === undefined || value === null || value === '' || value === 0 || value === false;
 }
 
 /**
- * @param path - Where `value` is in the body.
- * @throws {ManagerError} MALFORMED if it is nested too deep, or has a field that JavaScript gives a meaning
+ * Removes null fields from `value` recursively.
+ *
+ * @param path - Location of `value` in the request body.
+ * @throws {ManagerError} MALFORMED if `value` is nested too deeply or has a `__proto__` key
  */
 function withoutNulls(value: unknown, path: readonly PropertyKey[]): unknown {
   if (path.length > DEPTH_MAX) {
@@ -143,7 +157,7 @@ function withoutNulls(value: unknown, path: readonly PropertyKey[]): unknown {
   return Object.fromEntries(kept.map(([key, item]) => [key, withoutNulls(item, [...path, key])]));
 }
 
-/** `value` without the fields at `paths`; what is on no path is kept as it is. */
+/** Returns a copy of `value` without the fields at `paths`. */
 function withoutFields(value: unknown, paths: readonly (readonly PropertyKey[])[]): unknown {
   if (paths.length === 0) return value;
   const below = (key: PropertyKey, item: unknown): unknown =>
@@ -159,10 +173,10 @@ function withoutFields(value: unknown, paths: readonly (readonly PropertyKey[])[
 }
 
 /**
- * `value` with its fields named as `schema` names them, whatever case they came in: Go reads JSON so
- * (`encoding/json`, Unmarshal), and clients rely on it. The docker CLI writes `Healthcheck` for what
- * the API's document calls `HealthCheck`. A field that is there in its own case stays what it is, and
- * so does one that the schema does not know.
+ * Renames the fields of `value` to the case that `schema` uses. Go matches JSON fields
+ * case-insensitively (`encoding/json`, Unmarshal), and clients rely on that. For example, the
+ * docker CLI sends `Healthcheck` for the documented `HealthCheck`. A field keeps its name if it is
+ * unknown, or if the schema's exact spelling is also present.
  */
 export function withSchemaCase(schema: z.core.$ZodType, value: unknown): unknown {
   const { def } = (schema as z.ZodType)._zod;

@@ -11,21 +11,33 @@ import {
 } from './common-spec.ts';
 import { invalid, malformed, notAvailable } from './manager-error.ts';
 
-/** Finished tasks kept in each slot (swarmkit `manager/manager.go`). */
+/** Default number of finished tasks kept per slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;
-/** Shorter ones would make a busy host look dead; longer ones a dead one alive for days. */
+/**
+ * Minimum and maximum heartbeat interval. Shorter intervals make busy hosts look dead, and longer
+ * intervals hide dead hosts.
+ */
 const HEARTBEAT_MS_MIN = 1_000;
 const HEARTBEAT_MS_MAX = 60 * 60 * 1_000;
-/** The only name that swarmkit allows (`manager/state/store/clusters.go`). */
+/**
+ * Interval between a node's heartbeats, unless the cluster configures another (swarmkit
+ * `dispatcher.go`).
+ */
+export const HEARTBEAT_MS = 5_000;
+
+/** Name of every cluster. swarmkit allows no other name (`manager/state/store/clusters.go`). */
 export const CLUSTER_NAME = 'default';
 
 /**
- * Label of a cluster that says whether hosts reach what is on its networks: `on`, which is the default, or `off`.
- * A label, so that Docker's command line keeps it.
+ * Cluster label that controls whether hosts can reach endpoints on overlays: `on` (default) or
+ * `off`. The setting is a label so that updates by the docker CLI preserve it.
  */
 export const HOST_REACH_LABEL = 'weft.host-reach';
 
-/** Swarm's own settings (swarmkit `api/defaults`, `ca/config.go`): what they are for is not there yet. */
+/**
+ * Default Raft settings of Docker Swarm (swarmkit `api/defaults`, `ca/config.go`). weft reports
+ * these values but does not use them.
+ */
 export const RAFT = {
   SnapshotInterval: 10_000,
   KeepOldSnapshots: 0,
@@ -34,17 +46,17 @@ export const RAFT = {
   HeartbeatTick: 1,
 } as const;
 
-/** What can be set of a cluster. */
+/** Configurable settings of a cluster. */
 export interface ClusterSpec {
   readonly labels: Readonly<Record<string, string>>;
-  /** Finished tasks kept in each slot. */
+  /** Maximum number of finished tasks kept per slot. */
   readonly taskHistoryLimit: number;
-  /** A node reports at least this often. */
+  /** Maximum interval between two reports of a node. */
   readonly heartbeatMs: number;
   readonly certificateLifeMs: number;
-  /** Counts the changes of the root certificate that people have asked for. */
+  /** Counter that an operator changes to force a rotation of the root certificate. */
   readonly forceRotate: number;
-  /** Managers that start anew are of no use until somebody gives them the cluster's unlock key. */
+  /** True if a restarted manager stays locked until it receives the cluster's unlock key. */
   readonly autolock: boolean;
 }
 
@@ -54,7 +66,7 @@ export type ClusterSpecRequest = Omit<SwarmSpec, 'TaskDefaults'>;
 const count = countSchema.exactOptional();
 const text = z.string('expected a string').exactOptional();
 
-/** Reads a {@link ClusterSpecRequest}. */
+/** Schema of a {@link ClusterSpecRequest}. */
 export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
   {
     Name: text,
@@ -89,10 +101,10 @@ export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
 );
 
 /**
- * What a request sets.
+ * Validates a request and returns the cluster's settings, with defaults applied.
  *
- * @throws {ManagerError} MALFORMED or INVALID for a value that cannot be, NOT_AVAILABLE for authorities
- *   elsewhere, and for settings of a Raft log
+ * @throws {ManagerError} MALFORMED or INVALID for an invalid value, NOT_AVAILABLE for external CAs
+ *   and non-default Raft settings
  */
 export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
   if (request.Name !== undefined && request.Name !== '' && request.Name !== CLUSTER_NAME) {
@@ -134,15 +146,12 @@ function certificateLife(nanoseconds: number): number {
   throw invalid('minimum certificate expiry time is: 1h0m0s', 'CAConfig.NodeCertExpiry');
 }
 
-function refuseRaft(asked: NonNullable<ClusterSpecRequest['Raft']>): void {
-  for (const [field, usual] of Object.entries(RAFT)) {
-    const value = asked[field as keyof typeof RAFT] ?? 0;
-    if (value === 0 || value === usual) continue;
+function refuseRaft(requested: NonNullable<ClusterSpecRequest['Raft']>): void {
+  for (const [field, defaultValue] of Object.entries(RAFT)) {
+    const value = requested[field as keyof typeof RAFT] ?? 0;
+    if (value === 0 || value === defaultValue) continue;
     throw notAvailable(
       `Raft.${field} cannot be set to ${value}: the Raft log of a weft cluster is etcd's`,
     );
   }
 }
-
-/** A node reports at least this often, unless the cluster says otherwise (swarmkit `dispatcher.go`). */
-export const HEARTBEAT_MS = 5_000;

@@ -2,21 +2,24 @@ import { z } from 'zod';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { refusedAs } from './engine-messages.ts';
 
-/** User metadata. */
+/** Schema of labels and other string-to-string maps. */
 export const labelsSchema: z.ZodRecord<z.ZodString, z.ZodString> = z.record(
   z.string('expected a label name'),
   z.string('expected a string'),
 );
 
-/** RFC 1123: a DNS label. */
+/** Maximum length of a DNS label (RFC 1123). */
 const NAME_LENGTH_MAX = 63;
 const DNS_NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?$/;
 
-/** Names of services and networks: what DNS can carry (swarmkit `validateAnnotations`). */
+/**
+ * Schema of a service or network name, which must be a valid DNS label (swarmkit
+ * `validateAnnotations`).
+ */
 export const nameSchema: z.ZodString = z
   .string('expected a string')
   .refine((name) => name.length <= NAME_LENGTH_MAX, {
-    error: 'expected a shorter one',
+    error: 'expected a shorter name',
     params: refusedAs('INVALID', () => `name must be ${NAME_LENGTH_MAX} characters or fewer`),
     abort: true,
   })
@@ -25,12 +28,12 @@ export const nameSchema: z.ZodString = z
     params: refusedAs('INVALID', () => 'name must be valid as a DNS name component'),
   });
 
-/** RFC 1035: characters of a whole name. */
+/** Maximum length of a full DNS name (RFC 1035). */
 const ALIAS_LENGTH_MAX = 253;
 
 /**
- * Names by which others find a service on a network. An alias may have dots, such as `web.example.com`. Names
- * below `weft` are those of nodes and networks.
+ * Schema of a service's DNS alias on a network. An alias may have dots, as in `web.example.com`.
+ * The `.weft` domain is reserved for nodes and networks.
  */
 export const aliasSchema: z.ZodString = z
   .string('expected a string')
@@ -45,36 +48,38 @@ export const aliasSchema: z.ZodString = z
     },
   )
   .refine((alias) => !/\.weft$/i.test(alias), {
-    error: 'expected one that does not end in ".weft"',
-    params: refusedAs('INVALID', () => 'names below weft are those of nodes and networks'),
+    error: 'expected an alias that does not end in ".weft"',
+    params: refusedAs('INVALID', () => 'the weft domain is reserved for nodes and networks'),
   });
 
-/** A string that can be handed to the kernel: no NUL in it. */
+/** Schema of a string without NUL characters, which is safe to pass to the kernel. */
 export const cStringSchema: z.ZodString = z
   .string('expected a string')
   .regex(/^[^\0]*$/, 'expected a string without NUL characters');
 
-/** A yes or no. */
+/** Schema of a boolean. */
 export const flagSchema: z.ZodBoolean = z.boolean('expected true or false');
 
-/** A count. */
+/** Schema of a non-negative integer. */
 export const countSchema: z.ZodNumber = z
   .number('expected a whole number of 0 or more')
   .int('expected a whole number')
   .min(0, 'expected 0 or more');
 
-/** A whole number, of either sign. */
+/** Schema of a signed integer. */
 export const integerSchema: z.ZodNumber = z
   .number('expected a whole number')
   .int('expected a whole number');
 
-/** A duration in nanoseconds, as Go counts them. */
+/** Schema of a non-negative Go duration, in nanoseconds. */
 export const nanosecondsSchema: z.ZodNumber = z
   .number('expected a duration in nanoseconds')
   .int('expected a whole number of nanoseconds')
   .min(0, 'expected a duration of 0 or more nanoseconds');
 
-/** Milliseconds of a Go duration, rounded up so that a short wait does not become none. */
+/**
+ * Converts nanoseconds to milliseconds. Rounds up, so that a short duration does not become zero.
+ */
 export function millisecondsOf(nanoseconds: number): number {
   return Math.ceil(nanoseconds / NANOSECONDS_PER_MS);
 }

@@ -19,11 +19,14 @@ export interface Constraint {
   readonly value: string;
 }
 
-/** Longer texts are no constraints. */
+/** Maximum length of a placement constraint. */
 const CONSTRAINT_LENGTH_MAX = 512;
 const OPERATOR_LENGTH = 2;
 const ATTRIBUTE_PATTERN = /^[a-z_][a-z0-9\-_.]+$/i;
-/** What is left out is kept for operators to come (swarmkit `manager/constraint`). */
+/**
+ * Pattern of a constraint's value. swarmkit reserves all other characters for future operators
+ * (`manager/constraint`).
+ */
 const VALUE_PATTERN = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i;
 const ATTRIBUTES = [
   'node.id',
@@ -35,21 +38,24 @@ const ATTRIBUTES = [
 ] as const;
 const LABEL_PREFIXES = ['node.labels.', 'engine.labels.'] as const;
 
-/** Reads a constraint (swarmkit `manager/constraint`); undefined if it is not one. */
+/**
+ * Parses a placement constraint (swarmkit `manager/constraint`). Returns undefined if `text` is
+ * invalid.
+ */
 export function parseConstraint(text: string): Constraint | undefined {
   const parts = split(text);
   return parts === undefined || problemOf(parts) !== undefined ? undefined : parts;
 }
 
-/** Why a text is no constraint. */
+/** Reason why a placement constraint is invalid. */
 export interface ConstraintProblem {
-  /** The sentence that swarmkit has for it. */
+  /** Error message that swarmkit uses for this problem. */
   readonly words: string;
-  /** What is expected instead. */
+  /** Description of the valid input, such as "expected an address". */
   readonly expected: string;
 }
 
-/** Why a text is no constraint; undefined if it is one. */
+/** Returns the reason why `text` is not a valid constraint, or undefined if `text` is valid. */
 export function constraintProblem(text: string): ConstraintProblem | undefined {
   const parts = split(text);
   if (parts !== undefined) return problemOf(parts);
@@ -80,7 +86,7 @@ function problemOf({ attribute, value }: Constraint): ConstraintProblem | undefi
   }
   const words = `value '${value}' is invalid`;
   if (!VALUE_PATTERN.test(value)) {
-    return { words, expected: 'expected letters, digits and the like' };
+    return { words, expected: 'expected letters, digits and common punctuation' };
   }
   if (attribute.toLowerCase() === 'node.ip' && parseBlock(value) === undefined) {
     return { words, expected: 'expected an address, or a block such as 192.0.2.0/24,' };
@@ -92,10 +98,13 @@ function hasPrefix(attribute: string, prefix: string): boolean {
   return attribute.length > prefix.length && attribute.toLowerCase().startsWith(prefix);
 }
 
-/** Constraints by the placement they are in: records do not change, and passes are many. */
+/**
+ * Cache of parsed constraints by placement. Records are immutable, and the scheduler checks each
+ * placement many times.
+ */
 const PARSED = new WeakMap<Placement, readonly Constraint[]>();
 
-/** Whether `node` meets the constraints of a placement. */
+/** Checks whether `node` meets the constraints of a placement. */
 export function meetsPlacement(node: NodeAttributes, placement: Placement | undefined): boolean {
   if (placement?.Constraints === undefined) return true;
   let constraints = PARSED.get(placement);
@@ -106,7 +115,7 @@ export function meetsPlacement(node: NodeAttributes, placement: Placement | unde
   return meetsConstraints(node, constraints);
 }
 
-/** Whether `node` meets every one of `constraints`; values compare without regard to case. */
+/** Checks whether `node` meets all `constraints`. The comparison of values ignores case. */
 export function meetsConstraints(
   node: NodeAttributes,
   constraints: readonly Constraint[],
@@ -119,8 +128,8 @@ export function meetsConstraints(
 }
 
 /**
- * The value of an attribute of `node`, such as `node.labels.zone`; undefined if it has none. Label
- * names are case-sensitive, all else is not.
+ * Returns a node's attribute, such as `node.labels.zone`, or undefined for a missing label. Only
+ * label names are case-sensitive.
  */
 export function attributeOf(node: NodeAttributes, attribute: string): string | undefined {
   if (hasPrefix(attribute, 'node.labels.')) return label(node.labels, attribute, 'node.labels.');
@@ -155,7 +164,7 @@ interface Block {
   readonly hostBits: bigint;
 }
 
-/** An address, or a block, whose host bits count for nothing, as in Go. */
+/** Parses an IP address or CIDR block. Like Go, accepts a block with host bits set. */
 function parseBlock(text: string): Block | undefined {
   const [, address = '', prefix] = /^([^/]*)(?:\/(\d{1,3}))?$/.exec(text) ?? [];
   try {
@@ -164,7 +173,7 @@ function parseBlock(text: string): Block | undefined {
     const prefixBits = prefix === undefined ? width : Number(prefix);
     return prefixBits > width ? undefined : { base, hostBits: BigInt(width - prefixBits) };
   } catch {
-    return undefined; // It is no address: the caller says so.
+    return undefined; // The caller reports the invalid address.
   }
 }
 

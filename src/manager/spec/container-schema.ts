@@ -11,7 +11,7 @@ import {
 import { oneOf } from './engine-messages.ts';
 import { parseSignal } from './signals.ts';
 
-/** Docker's shortest time between checks, and for one. */
+/** Minimum nonzero duration in a health check, as in Docker. */
 const HEALTH_NANOSECONDS_MIN = 1_000_000;
 
 const optionalString = cStringSchema.exactOptional();
@@ -88,7 +88,7 @@ const mountSchema = z.strictObject({
   ClusterOptions: z.strictObject({}).exactOptional(),
 });
 
-/** A uid or gid, as a decimal number in a string. */
+/** Schema of a UID or GID, written as a decimal string. */
 const idSchema = z
   .string('expected a number in a string, such as "0"')
   .regex(/^\d{0,10}$/, 'expected a number in a string, such as "0"')
@@ -155,7 +155,10 @@ const ulimitSchema = z.strictObject({
   Hard: integerSchema.min(-1, 'expected -1 or more').default(0),
 });
 
-/** Reads a {@link ContainerSpec}: shapes only. */
+/**
+ * Schema of a {@link ContainerSpec}. The schema checks each field separately, but no rules between
+ * fields.
+ */
 export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
   Image: optionalString,
   Labels: labelsSchema.exactOptional(),

@@ -6,10 +6,13 @@ import { invalid } from './manager-error.ts';
 
 export type { ContentKind, ContentSpec };
 
-/** Where the contents of each kind are kept. */
+/** Names of the state tables that hold secrets and configs. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;
 
-/** Both sizes are too large by one byte (swarmkit `api/validation/secrets.go`, `controlapi/config.go`). */
+/**
+ * Exclusive size limits of secrets and configs (swarmkit `api/validation/secrets.go`,
+ * `controlapi/config.go`).
+ */
 const SIZE_BYTES: Readonly<Record<ContentKind, number>> = {
   secret: 500 * 1024,
   config: 1_000 * 1024,
@@ -17,7 +20,7 @@ const SIZE_BYTES: Readonly<Record<ContentKind, number>> = {
 const NAME_LENGTH_MAX = 64;
 const NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?$/;
 
-/** A request to make or change one, of which only the shape is known to be right. */
+/** Request to create or update a secret or config, before validation of its name and data. */
 export interface ContentRequest extends Partial<Omit<ContentSpec, 'Data'>> {
   readonly Data?: unknown;
 }
@@ -28,7 +31,10 @@ const refusedDriver = (feature: string) =>
     .or(z.strictObject({ Name: z.literal('').exactOptional() }))
     .exactOptional();
 
-/** Reads a {@link ContentRequest}. It leaves Data alone: messages about it must not show it. */
+/**
+ * Schema of a {@link ContentRequest}. The schema skips `Data`, because its error messages could
+ * quote a secret.
+ */
 export const contentRequestSchema: z.ZodType<ContentRequest> = z.strictObject(
   {
     Name: z.string('expected a string').exactOptional(),
@@ -41,9 +47,9 @@ export const contentRequestSchema: z.ZodType<ContentRequest> = z.strictObject(
 );
 
 /**
- * Checks a new secret or config.
+ * Validates the name and data of a new secret or config, and returns its spec.
  *
- * @throws {ManagerError} INVALID, in swarmkit's words (`manager/controlapi/common.go`)
+ * @throws {ManagerError} INVALID with swarmkit's message (`manager/controlapi/common.go`)
  */
 export function readContentSpec(kind: ContentKind, request: ContentRequest): ContentSpec {
   const { Name = '', Labels = {} } = request;
@@ -64,14 +70,14 @@ export function readContentSpec(kind: ContentKind, request: ContentRequest): Con
 }
 
 /**
- * The data of a request in the form in which it is kept.
+ * Validates the base64 data of a secret or config, and removes line breaks.
  *
- * @returns undefined if there is none
- * @throws {ManagerError} INVALID, in words that do not repeat it
+ * @returns undefined if the data is absent or empty
+ * @throws {ManagerError} INVALID, with a message that does not quote the data
  */
 export function readData(data: unknown): string | undefined {
   if (data === undefined || data === '') return undefined;
-  // Go's decoder, which the engine has, skips line breaks, too.
+  // The engine's Go base64 decoder also skips line breaks.
   const text = typeof data === 'string' ? data.replaceAll(/[\r\n]/g, '') : undefined;
   if (text === undefined || base64Bytes(text) === undefined) {
     throw invalid('Invalid Data: expected base64 with padding', 'Data');

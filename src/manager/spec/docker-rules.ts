@@ -4,46 +4,62 @@ import { invalid } from './manager-error.ts';
 import { checkTemplates } from './template-rules.ts';
 
 const PATH = 'TaskTemplate.ContainerSpec';
-const WINDOWS = 'it is for containers of Windows, and nodes are Linux hosts';
+const WINDOWS = 'only Windows containers support it, and nodes are Linux hosts';
 
-/** What the API has words for and no container here can be, and why. Fields of the container spec. */
+/** Container settings that the Docker API defines but weft refuses, each with the reason. */
 const REFUSED: readonly {
   readonly field: string;
   readonly reason: string;
-  /** Whether a container asks for it. What asks for nothing is no wish: clients written in Go send it. */
-  readonly isAsked: (container: ContainerSpec) => boolean;
+  /**
+   * Checks whether a container uses the setting. Zero values do not count, because Go clients send
+   * them for unset fields.
+   */
+  readonly isUsed: (container: ContainerSpec) => boolean;
 }[] = [
   {
     field: 'Isolation',
     reason: WINDOWS,
-    isAsked: ({ Isolation = '' }) => Isolation !== '' && Isolation !== 'default',
+    isUsed: ({ Isolation = '' }) => Isolation !== '' && Isolation !== 'default',
   },
   {
     field: 'Privileges.CredentialSpec',
     reason: WINDOWS,
-    isAsked: ({ Privileges }) => Object.values(Privileges?.CredentialSpec ?? {}).some(Boolean),
+    isUsed: ({ Privileges }) => Object.values(Privileges?.CredentialSpec ?? {}).some(Boolean),
   },
   {
     field: 'Configs',
     reason: `a config that is a credential spec cannot be used: ${WINDOWS}`,
-    isAsked: ({ Configs = [] }) => Configs.some(({ Runtime }) => Runtime !== undefined),
+    isUsed: ({ Configs = [] }) => Configs.some(({ Runtime }) => Runtime !== undefined),
   },
   {
     field: 'Mounts',
-    reason: `a mount of the type npipe cannot be made: ${WINDOWS}`,
-    isAsked: ({ Mounts = [] }) => Mounts.some(({ Type }) => Type === 'npipe'),
+    reason: `npipe mounts are not supported: ${WINDOWS}`,
+    isUsed: ({ Mounts = [] }) => Mounts.some(({ Type }) => Type === 'npipe'),
   },
   {
     field: 'Mounts',
-    reason:
-      'a mount of the type cluster cannot be made: there are no cluster volumes, expected the type volume with a driver',
-    isAsked: ({ Mounts = [] }) => Mounts.some(({ Type }) => Type === 'cluster'),
+    reason: 'cluster volumes are not supported, expected the type volume with a driver',
+    isUsed: ({ Mounts = [] }) => Mounts.some(({ Type }) => Type === 'cluster'),
   },
 ];
 
+/** Maximum length of an image name (distribution `reference`: NameTotalLengthMax). */
+const NAME_LENGTH_MAX = 255;
+/** Maximum length of a full image reference: name, tag and the longest digest. */
+const LENGTH_MAX = 600;
+const DOMAIN_PART = '(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])';
+const DOMAIN = `(?:${DOMAIN_PART}(?:\\.${DOMAIN_PART})*|\\[[a-fA-F0-9:]+\\])(?::[0-9]+)?`;
+const PATH_PART = '[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*';
+const TAG = '[\\w][\\w.-]{0,127}';
+const DIGEST = '[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}';
+const REFERENCE = new RegExp(
+  `^((?:${DOMAIN}/)?${PATH_PART}(?:/${PATH_PART})*)(?::${TAG})?(?:@${DIGEST})?$`,
+);
+const IMAGE_ID = /^[a-f0-9]{64}$/;
+
 /**
- * Checks that a service asks of the docker runtime what it can do. What depends on a node's engine, such
- * as its plugins, is found out there.
+ * Checks that the docker runtime supports a service's spec. Each node later checks the parts that
+ * depend on its engine, such as plugins.
  *
  * @throws {ManagerError} INVALID naming the field
  */
@@ -60,13 +76,13 @@ export function checkDockerSpec({ TaskTemplate }: ServiceSpec): void {
     throw invalid(`ContainerSpec: "${Image}" is not a valid repository/tag`, `${PATH}.Image`);
   }
   checkTargets(Mounts);
-  for (const { field, reason, isAsked } of REFUSED) {
-    if (!isAsked(container)) continue;
+  for (const { field, reason, isUsed } of REFUSED) {
+    if (!isUsed(container)) continue;
     throw invalid(`Invalid ${PATH}.${field}: ${reason}`, `${PATH}.${field}`);
   }
 }
 
-/** The texts of a mount in which templates are expanded. */
+/** Returns the strings of a mount that may contain templates. */
 function templatesOf({ Source = '', Target = '', VolumeOptions }: Mount): readonly string[] {
   const { Labels = {}, DriverConfig } = VolumeOptions ?? {};
   const options = Object.values(DriverConfig?.Options ?? {});
@@ -83,22 +99,11 @@ function checkTargets(mounts: readonly Mount[]): void {
   }
 }
 
-/** Longer names have no place in a registry (distribution `reference`: NameTotalLengthMax). */
-const NAME_LENGTH_MAX = 255;
-/** Of a whole reference: name, tag and the longest digest. */
-const LENGTH_MAX = 600;
-const DOMAIN_PART = '(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])';
-const DOMAIN = `(?:${DOMAIN_PART}(?:\\.${DOMAIN_PART})*|\\[[a-fA-F0-9:]+\\])(?::[0-9]+)?`;
-const PATH_PART = '[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*';
-const TAG = '[\\w][\\w.-]{0,127}';
-const DIGEST = '[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}';
-const REFERENCE = new RegExp(
-  `^((?:${DOMAIN}/)?${PATH_PART}(?:/${PATH_PART})*)(?::${TAG})?(?:@${DIGEST})?$`,
-);
-const IMAGE_ID = /^[a-f0-9]{64}$/;
-
-/** Whether `text` can be the name of an image (distribution `reference`: ParseNormalizedNamed). */
-export function isImageReference(text: string): boolean {
+/**
+ * Checks whether `text` is a valid image reference (distribution `reference`:
+ * ParseNormalizedNamed).
+ */
+function isImageReference(text: string): boolean {
   const name = text.length > LENGTH_MAX ? undefined : REFERENCE.exec(text)?.[1];
   return name !== undefined && name.length <= NAME_LENGTH_MAX && !IMAGE_ID.test(text);
 }

@@ -1,14 +1,23 @@
 import { z } from 'zod';
 
-/** How the engine refuses a value: programs look for its words, so a message begins with them. */
+/**
+ * Engine's error for an invalid value. weft's error starts with the same message, because clients
+ * match on it.
+ */
 export interface EngineRefusal {
-  /** Its sentence about what was given. */
+  /** Builds the engine's message for the given value. */
   readonly words: (given: string) => string;
-  /** Where the refusal comes from in the engine: itself, swarmkit, or swarmkit without a code. */
+  /**
+   * Origin of the error in Docker: the engine (MALFORMED), swarmkit (INVALID), or swarmkit without
+   * a gRPC code (UNCODED).
+   */
   readonly code: 'MALFORMED' | 'INVALID' | 'UNCODED';
 }
 
-/** Reads one of some texts; `words` is the engine's sentence about another one. */
+/**
+ * Creates a schema that accepts one of `texts`. `words` builds the engine's message for any other
+ * value.
+ */
 export function oneOf<T extends string>(
   texts: readonly T[],
   words: (given: string) => string,
@@ -21,7 +30,7 @@ export function oneOf<T extends string>(
   });
 }
 
-/** What a custom check of a schema carries as its parameters, to be refused in the engine's words. */
+/** Returns the `params` that make a custom schema check fail with the engine's message and code. */
 export function refusedAs(
   code: EngineRefusal['code'],
   words: EngineRefusal['words'],
@@ -29,7 +38,9 @@ export function refusedAs(
   return { engine: { code, words } };
 }
 
-/** The engine's words for a problem that a schema has found; undefined if there are none. */
+/**
+ * Returns the engine's error for a validation issue, or undefined if the engine has no equivalent.
+ */
 export function engineRefusalOf(issue: z.core.$ZodIssue): EngineRefusal | undefined {
   if (issue.code !== 'custom') return undefined;
   return (issue.params as Partial<ReturnType<typeof refusedAs>> | undefined)?.engine;

@@ -1,40 +1,40 @@
-/** Why the manager refused something. `code` is for programs, the message for people. */
+/** Machine-readable reason why the manager refused a request. */
 export type ManagerErrorDetail =
-  /** The request cannot be read: its JSON, a field of a wrong type, a parameter. */
+  /** The request has invalid JSON, a field of the wrong type, or an invalid query parameter. */
   | { readonly code: 'MALFORMED'; readonly field?: string }
-  /** The request can be read, and what it asks for cannot be right. */
+  /** The request is well-formed but has an invalid value. */
   | { readonly code: 'INVALID'; readonly field?: string }
-  /** The same, of which swarmkit does not say what kind of refusal it is. */
+  /** The request has an invalid value, which swarmkit reports without a gRPC code. */
   | { readonly code: 'UNCODED'; readonly field?: string }
   | { readonly code: 'NOT_FOUND'; readonly kind: ObjectKind; readonly reference: string }
-  /** The reference is a prefix of several ids, or the name of several objects. */
+  /** The reference matches the ID prefix or the name of several objects. */
   | { readonly code: 'AMBIGUOUS'; readonly kind: ObjectKind; readonly matches: number }
   /** An object with this name exists. */
   | { readonly code: 'NAME_CONFLICT'; readonly kind: ObjectKind; readonly name: string }
-  /** An object with this name exists, and is another than is asked for. */
+  /** An object with this name exists, but its `field` differs from the request. */
   | { readonly code: 'MISMATCH'; readonly kind: ObjectKind; readonly field: string }
-  /** A cluster has one ingress network, from its first moment. */
+  /** The cluster already has its single ingress network, which it receives at creation. */
   | { readonly code: 'INGRESS_EXISTS' }
-  /** The request is well-formed, and the state of the cluster does not allow it. */
+  /** The request is valid, but the current cluster state does not allow it. */
   | { readonly code: 'PRECONDITION' }
-  /** The object changed since the caller read it. */
+  /** The object has changed since the client read it. */
   | { readonly code: 'OUT_OF_SEQUENCE'; readonly given: number; readonly current: number }
   | { readonly code: 'FORBIDDEN' }
-  /** Managers are not locked: there is nothing to unlock. */
+  /** An unlock was requested, but the manager is not locked. */
   | { readonly code: 'NOT_LOCKED' }
   | { readonly code: 'UNAUTHENTICATED' }
-  /** What the engine does not do either. */
+  /** Neither the engine nor weft supports the operation. */
   | { readonly code: 'NOT_SUPPORTED' }
-  /** What the engine does, and weft does not. */
+  /** The engine supports the operation, but weft does not. */
   | { readonly code: 'NOT_AVAILABLE' }
-  /** The node has no session: it must open one before it reports. */
+  /** The node must open a session before it sends reports. */
   | { readonly code: 'NO_SESSION' }
-  /** The store cannot be written now. */
+  /** The cluster store cannot accept writes at the moment. */
   | { readonly code: 'UNAVAILABLE' }
-  /** The node that has a log does not hand it out now. */
+  /** The node that holds a task's log cannot deliver the log at the moment. */
   | { readonly code: 'LOG_UNAVAILABLE' };
 
-/** What a lookup was for, in the words of the API's messages. */
+/** Kind of object, as the API's error messages name it. */
 export type ObjectKind =
   | 'node'
   | 'network'
@@ -45,10 +45,10 @@ export type ObjectKind =
   | 'log request'
   | 'gossip key';
 
-/** The HTTP statuses of refusals. */
+/** HTTP status of a refused request. */
 export type RefusalStatus = 400 | 401 | 403 | 404 | 409 | 501 | 503;
 
-/** Statuses as Docker maps the same failures (moby `api/server/httpstatus`). */
+/** HTTP status for each error code, following Docker's mapping (moby `api/server/httpstatus`). */
 const HTTP_STATUS: Readonly<Record<ManagerErrorDetail['code'], RefusalStatus>> = {
   MALFORMED: 400,
   INVALID: 400,
@@ -81,30 +81,31 @@ export class ManagerError extends Error {
   }
 }
 
-/** The HTTP status that answers a request refused with `detail`. */
+/** Returns the HTTP status for a refusal. */
 export function httpStatusOf(detail: ManagerErrorDetail): RefusalStatus {
   return HTTP_STATUS[detail.code];
 }
 
 /**
- * A refusal of one field of a request, or of the request as a whole.
+ * Creates an INVALID error for a request with an invalid value.
  *
- * @param field - Its path, such as `IPAM.Config`; undefined for the whole.
- * @param cause - The error that tells more, if there is one.
+ * @param field - Path of the field, such as `IPAM.Config`. Undefined if the whole request is at
+ *   fault.
+ * @param cause - Underlying error, if any.
  */
 export function invalid(message: string, field?: string, cause?: unknown): ManagerError {
   return refusal('INVALID', message, field, cause);
 }
 
-/** The same of a request that cannot be read. */
+/** Creates a MALFORMED error for a request that cannot be parsed. */
 export function malformed(message: string, field?: string, cause?: unknown): ManagerError {
   return refusal('MALFORMED', message, field, cause);
 }
 
 /**
- * A refusal of one field of a request, or of the request as a whole, with a code of its own.
+ * Creates an error with `code` for a field of a request.
  *
- * @param field - Its path; undefined for the whole.
+ * @param field - Path of the field. Undefined if the whole request is at fault.
  */
 export function refusal(
   code: 'INVALID' | 'MALFORMED' | 'UNCODED',
@@ -119,17 +120,17 @@ export function refusal(
   );
 }
 
-/** A refusal of what the engine can do and weft cannot. @param message - A sentence that says so. */
+/** Creates the error for a feature that the engine has and weft lacks. */
 export function notAvailable(message: string): ManagerError {
   return new ManagerError({ code: 'NOT_AVAILABLE' }, message);
 }
 
-/** A refusal because of the state that the cluster is in. */
+/** Creates the error for a request that the current cluster state does not allow. */
 export function preconditionFailed(message: string): ManagerError {
   return new ManagerError({ code: 'PRECONDITION' }, message);
 }
 
-/** A refusal of a node whose membership has ended while it asked. */
+/** Creates the error for a node that was removed while its request was in progress. */
 export function nodeRemoved(): ManagerError {
   return new ManagerError(
     { code: 'UNAUTHENTICATED' },
@@ -137,17 +138,17 @@ export function nodeRemoved(): ManagerError {
   );
 }
 
-/** That a log cannot be read now, and why. */
+/** Creates the error for a task log that cannot be read at the moment. */
 export function logUnavailable(reason: string, options?: ErrorOptions): ManagerError {
   return new ManagerError({ code: 'LOG_UNAVAILABLE' }, reason, options);
 }
 
-/** Whether `error` is about one log only. */
+/** Checks whether `error` only reports an unavailable task log. */
 export function isLogUnavailable(error: unknown): error is ManagerError {
   return error instanceof ManagerError && error.detail.code === 'LOG_UNAVAILABLE';
 }
 
-/** The refusal of a reference to nothing, in Docker's words. */
+/** Creates the error for a reference to a missing object, with Docker's message. */
 export function notFound(kind: ObjectKind, reference: string): ManagerError {
   return new ManagerError({ code: 'NOT_FOUND', kind, reference }, `${kind} ${reference} not found`);
 }

@@ -13,7 +13,7 @@ import { closedObject } from './closed-object.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-spec.ts';
 import { refusedAs } from './engine-messages.ts';
 
-/** The body of `POST /networks/create` (Docker `NetworkCreateRequest`), as far as it is honoured. */
+/** Body of `POST /networks/create`, narrowed to the values that weft accepts. */
 export interface NetworkCreate extends NetworkCreateRequest {
   readonly Driver?: 'overlay' | 'weft' | '';
   readonly Scope?: 'swarm' | '';
@@ -30,9 +30,10 @@ export interface NetworkCreate extends NetworkCreateRequest {
 export type { IpamConfig };
 
 /**
- * The configurations of a network's two families. One without a subnet is of IPv4.
+ * Returns a network's IPAM configurations by address family. A configuration without a subnet
+ * counts as IPv4.
  *
- * @throws {RangeError} naming the configuration that is one too many, or of no use
+ * @throws {RangeError} naming a duplicate or unusable configuration
  */
 export function ipamConfigsOf(spec: Pick<NetworkCreate, 'EnableIPv6' | 'IPAM'>): {
   readonly ipv4: IpamConfig;
@@ -58,7 +59,7 @@ export function ipamConfigsOf(spec: Pick<NetworkCreate, 'EnableIPv6' | 'IPAM'>):
   return { ipv4: ipv4 ?? {}, ipv6: spec.EnableIPv6 === true ? (ipv6 ?? {}) : undefined };
 }
 
-/** Longer than any address with a prefix. */
+/** Maximum length of an address or subnet string. Every valid value is shorter. */
 const ADDRESS_LENGTH_MAX = 64;
 
 const addressSchema = cStringSchema.max(ADDRESS_LENGTH_MAX, 'expected an address').exactOptional();
@@ -86,13 +87,13 @@ const ipamConfigSchema = z.strictObject({
     .exactOptional(),
 });
 
-/** Reads a {@link NetworkCreate}. */
+/** Schema of a {@link NetworkCreate} request. */
 export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
   {
     Name: nameSchema,
     Driver: z.enum(['overlay', 'weft', ''], 'expected "overlay"').exactOptional(),
     Scope: z.enum(['swarm', ''], 'expected "swarm"').exactOptional(),
-    CheckDuplicate: flagSchema.exactOptional(), // Names are always unique; Docker ignores it too.
+    CheckDuplicate: flagSchema.exactOptional(), // Ignored, as in Docker: names are always unique.
     EnableIPv4: z.literal(true, 'expected true: an overlay always carries IPv4').exactOptional(),
     EnableIPv6: flagSchema.exactOptional(),
     Internal: flagSchema.exactOptional(),
@@ -128,16 +129,20 @@ export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
   'expected a JSON object',
 );
 
-/** Whether nothing of the network may cross the underlay unsealed. */
+/** Checks whether the network's traffic must be encrypted on the underlay. */
 export function isEncrypted({ Options }: Pick<NetworkCreate, 'Options'>): boolean {
   return Options?.[ENCRYPTED_OPTION] !== undefined;
 }
 
-/** Whether hosts reach what is on the network. @param usual - What the cluster says of networks that do not. */
+/**
+ * Checks whether hosts can reach the network's endpoints.
+ *
+ * @param clusterDefault - Cluster-wide setting, which applies if the network lacks the option.
+ */
 export function isReachedByHosts(
   { Options }: Pick<NetworkCreate, 'Options'>,
-  usual: boolean,
+  clusterDefault: boolean,
 ): boolean {
-  const asked = Options?.[HOST_REACH_OPTION];
-  return asked === undefined ? usual : asked === 'true';
+  const requested = Options?.[HOST_REACH_OPTION];
+  return requested === undefined ? clusterDefault : requested === 'true';
 }

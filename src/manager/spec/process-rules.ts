@@ -1,10 +1,12 @@
 import type { ContainerSpec } from '../../core/container-spec.ts';
-import { parseIp } from '../../core/ip.ts';
+import { isIpAddress } from '../../core/ip.ts';
 import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec.ts';
 import { invalid } from './manager-error.ts';
 import { checkTemplates } from './template-rules.ts';
 
-/** What only a container has, and why a process has not. Fields of `TaskTemplate.ContainerSpec`. */
+/**
+ * Fields of `TaskTemplate.ContainerSpec` that the process runtime refuses, each with the reason.
+ */
 const CONTAINER_FIELDS = {
   Mounts: 'a process sees the file system of its host',
   ReadOnly: 'a process sees the file system of its host',
@@ -15,16 +17,41 @@ const CONTAINER_FIELDS = {
   Sysctls: 'a process has the kernel parameters of its host',
   TTY: 'a process has no terminal',
   OpenStdin: 'a process reads nothing from its standard input',
-  Init: 'a process needs no init: its supervisor reaps what it leaves',
+  Init: 'a process needs no init: its supervisor reaps its orphaned children',
   Hosts: 'a process has the /etc/hosts of its host',
-  OomScoreAdj: 'a process has the score of its agent',
+  OomScoreAdj: 'a process inherits the OOM score of the agent',
 } as const;
-/** Logs are kept by the agent, whatever they are called. */
+/**
+ * Log drivers that the process runtime accepts. The agent stores the logs itself in either case.
+ */
 const LOG_DRIVERS: readonly string[] = ['', 'json-file'];
 
+/** Maximum number of name servers that glibc and musl query (MAXNS in resolv.h). */
+const NAMESERVERS_MAX = 3;
 /**
- * Checks that a service asks of the process runtime what it can do. What asks for nothing is no wish:
- * clients written in Go send such fields.
+ * Maximum length of a search list that every C library reads fully (resolv.conf(5) of glibc before
+ * 2.26, and musl).
+ */
+const SEARCH_CHARS_MAX = 256;
+const OPTIONS_MAX = 16;
+
+/**
+ * Pattern of a search domain, which must be a single word in resolv.conf. A lone dot means no
+ * domain.
+ */
+const DOMAIN = /^(?:\.|[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?)$/;
+const OPTION = /^[a-z0-9-]{1,32}(?::\d{1,5})?$/;
+
+/** Field of a service's `DNSConfig` that cannot be written to resolv.conf, with the reason. */
+export interface ResolverFault {
+  /** Path of the field, such as `Nameservers[1]`. */
+  readonly field: string;
+  readonly reason: string;
+}
+
+/**
+ * Checks that the process runtime supports a service's spec. Ignores fields with zero values, which
+ * Go clients send for unset fields.
  *
  * @throws {ManagerError} INVALID naming the field
  */
@@ -52,7 +79,7 @@ export function checkProcessSpec(spec: ServiceSpec): void {
   checkTemplates('TaskTemplate.ContainerSpec.Hostname', [ContainerSpec.Hostname ?? '']);
   checkTemplates('TaskTemplate.ContainerSpec.Env', ContainerSpec.Env ?? []);
   if (!['', 'default'].includes(ContainerSpec.Isolation ?? '')) {
-    throw refusal('ContainerSpec.Isolation', 'a process of a Linux host has none');
+    throw refusal('ContainerSpec.Isolation', 'a Linux process has no isolation mode');
   }
   const fault = resolverFault(ContainerSpec.DNSConfig);
   if (fault !== undefined) throw refusal(`ContainerSpec.DNSConfig.${fault.field}`, fault.reason);
@@ -67,10 +94,13 @@ function checkRest({ LogDriver, Resources }: TaskSpec): void {
     );
   }
   if (!isZero(LogDriver?.Options)) {
-    throw refusal('LogDriver.Options', 'the agent keeps the log of a process as it is set to do');
+    throw refusal(
+      'LogDriver.Options',
+      'the agent keeps the log of a process with its own settings',
+    );
   }
   if (!isZero(Resources?.SwapBytes)) {
-    throw refusal('Resources.SwapBytes', 'a process has no limit of swap');
+    throw refusal('Resources.SwapBytes', 'a process has no swap limit');
   }
   if (![undefined, 0, -1].includes(Resources?.MemorySwappiness)) {
     throw refusal('Resources.MemorySwappiness', 'a process has the swappiness of its host');
@@ -82,39 +112,26 @@ function refusal(field: string, reason: string): Error {
   return invalid(`Invalid ${path}: ${reason}`, path);
 }
 
-/** Whether a value is the zero of its type all the way down, as clients written in Go send it. */
+/**
+ * Checks whether a value contains only zero values. Go clients send zero values for unset fields.
+ */
 function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
   if (typeof value === 'object' && value !== null) return Object.values(value).every(isZero);
   return value === undefined || value === null || value === '' || value === 0 || value === false;
 }
 
-/** So many servers are asked, and no more: MAXNS of glibc's resolv.h, and of musl. */
-const NAMESERVERS_MAX = 3;
-/** Of a line of search domains that every C library reads whole: resolv.conf(5) of glibc before 2.26, and musl. */
-const SEARCH_CHARS_MAX = 256;
-const OPTIONS_MAX = 16;
-
-/** What becomes a word of a line must not be more than that. A dot alone stands for no domain at all. */
-const DOMAIN = /^(?:\.|[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?)$/;
-const OPTION = /^[a-z0-9-]{1,32}(?::\d{1,5})?$/;
-
-/** A part of a service's `DNSConfig` that cannot be in a resolv.conf, and why. */
-export interface ResolverFault {
-  /** Such as `Nameservers[1]`. */
-  readonly field: string;
-  readonly reason: string;
-}
-
-/** What of a resolver a process cannot have; undefined if all is well. */
+/**
+ * Returns the first DNS setting that a process cannot use, or undefined if all settings are valid.
+ */
 export function resolverFault(config: ContainerSpec['DNSConfig'] = {}): ResolverFault | undefined {
   const { Nameservers = [], Search = [], Options = [] } = config;
   if (Nameservers.length > NAMESERVERS_MAX) {
-    const reason = `programs ask ${NAMESERVERS_MAX} servers at most, ${Nameservers.length} were given`;
+    const reason = `resolvers query ${NAMESERVERS_MAX} servers at most, ${Nameservers.length} were given`;
     return { field: 'Nameservers', reason };
   }
   if (Search.join(' ').length > SEARCH_CHARS_MAX) {
-    const reason = `programs read ${SEARCH_CHARS_MAX} characters of search domains, expected no more`;
+    const reason = `resolvers read only ${SEARCH_CHARS_MAX} characters of search domains, expected no more`;
     return { field: 'Search', reason };
   }
   if (Options.length > OPTIONS_MAX) {
@@ -122,7 +139,7 @@ export function resolverFault(config: ContainerSpec['DNSConfig'] = {}): Resolver
     return { field: 'Options', reason };
   }
   return (
-    wrongItem('Nameservers', Nameservers, isAddress, 'an IP address such as 192.0.2.53') ??
+    wrongItem('Nameservers', Nameservers, isIpAddress, 'an IP address such as 192.0.2.53') ??
     wrongItem('Search', Search, (text) => DOMAIN.test(text), 'a domain such as example.com') ??
     wrongItem('Options', Options, (text) => OPTION.test(text), 'a word such as ndots:2')
   );
@@ -140,13 +157,4 @@ function wrongItem(
     field: `${field}[${at}]`,
     reason: `expected ${expected}, ${JSON.stringify(items[at])} was given`,
   };
-}
-
-function isAddress(text: string): boolean {
-  try {
-    parseIp(text);
-    return true;
-  } catch {
-    return false;
-  }
 }

@@ -4,7 +4,7 @@ import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
 import { RUNTIME_LABEL } from './runtimes.ts';
 
-/** The label of services that labels of containers made. */
+/** Label that marks a discovered service, which weft creates from the labels of containers. */
 export const LABELLED_LABEL = 'weft.labelled';
 
 /** Kind of an object that has labels. */
@@ -13,7 +13,7 @@ type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' |
 /** Namespace of weft's own labels. */
 const RESERVED = /^weft\./i;
 
-/** Labels of the namespace that have a meaning. */
+/** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
   cluster: [HOST_REACH_LABEL],
   container: ['weft.service', 'weft.network', 'weft.port', 'weft.weight'],
@@ -21,13 +21,13 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
 };
 
 /**
- * Refuses a new label of weft's namespace that has no meaning for the object.
+ * Refuses any new `weft.*` label that this kind of object does not support.
  *
- * @param stored - Labels that the object has already. These stay valid.
+ * @param stored - Existing labels of the object, which stay valid.
  * @throws {ManagerError} INVALID naming the label
  */
-export function checkReservedLabels(kind: Kind, asked: Labels = {}, stored: Labels = {}): void {
-  const unknown = Object.keys(asked).find(
+export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
+  const unknown = Object.keys(requested).find(
     (name) =>
       RESERVED.test(name) && !KNOWN_LABELS[kind]?.includes(name) && !Object.hasOwn(stored, name),
   );

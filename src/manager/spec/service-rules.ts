@@ -11,15 +11,18 @@ import { checkProcessSpec } from './process-rules.ts';
 import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';
 import { checkFileTargets } from './task-files.ts';
 
-/** The least that a task can have (swarmkit `controlapi/service.go`: validateResources). */
+/**
+ * Minimum nonzero CPU and memory limits and reservations (swarmkit `controlapi/service.go`:
+ * validateResources).
+ */
 const NANO_CPUS_MIN = 1e6;
 const MEMORY_BYTES_MIN = 4 * 2 ** 20;
 
 /**
- * Checks what the shape of a spec cannot say: fields that exclude or need one another (swarmkit
+ * Checks the rules that the schema cannot express, such as fields that conflict (swarmkit
  * `controlapi/service.go`).
  *
- * @throws {ManagerError} INVALID naming the field and what is expected of it
+ * @throws {ManagerError} INVALID naming the field and the expected value
  */
 export function checkServiceSpec(spec: ServiceSpec): void {
   checkResources(spec.TaskTemplate.Resources ?? {});
@@ -55,7 +58,7 @@ function checkResources({ Limits, Reservations }: ResourceRequirements): void {
   }
 }
 
-/** As Go prints numbers: exponents have two digits. */
+/** Formats a number of CPUs as Go does, with two-digit exponents. */
 function showCpus(nanoCpus: number): string {
   const cpus = nanoCpus / 1e9;
   return cpus < 1e-4 ? cpus.toExponential().replace(/-(\d)$/, '-0$1') : String(cpus);
@@ -74,33 +77,36 @@ function checkRuntime(spec: ServiceSpec): void {
 }
 
 /**
- * Checks that an update leaves a service what it is.
+ * Checks that an update changes neither the name nor the mode of a service.
  *
  * @throws {ManagerError} NOT_SUPPORTED
  */
 export function checkServiceUpdate(
   service: { readonly spec: ServiceSpec },
-  asked: ServiceSpec,
+  requested: ServiceSpec,
 ): void {
-  if (asked.Name && asked.Name !== service.spec.Name) {
+  if (requested.Name && requested.Name !== service.spec.Name) {
     throw new ManagerError({ code: 'NOT_SUPPORTED' }, 'renaming services is not supported');
   }
-  if (modeOf(asked) !== modeOf(service.spec)) {
+  if (modeOf(requested) !== modeOf(service.spec)) {
     throw new ManagerError({ code: 'NOT_SUPPORTED' }, 'service mode change is not allowed');
   }
 }
 
 /**
- * Whether the tasks of a service have an end on the ingress network. It stands in for a network of their
- * own: a process needs one, and the mesh an address to which it leads a published port. A container that
- * needs neither is on its engine's own bridge, as in the engine (moby `daemon/cluster/executor/container`).
+ * Checks whether a service's tasks attach to the ingress network, which only services without
+ * networks do. A process always needs a network, and a published port needs a task address. Other
+ * containers use the engine's default bridge, as in Docker (moby
+ * `daemon/cluster/executor/container`).
  */
 export function usesIngress({ Labels, TaskTemplate, EndpointSpec }: ServiceSpec): boolean {
   if ((TaskTemplate.Networks ?? []).length > 0) return false;
   return runtimeOf(Labels) === 'process' || (EndpointSpec?.Ports ?? []).length > 0;
 }
 
-/** Whether tasks made by `before` are not what `after` asks for. */
+/**
+ * Checks whether changing the spec from `before` to `after` requires replacing the service's tasks.
+ */
 export function needsNewTasks(
   before: { readonly spec: ServiceSpec },
   after: { readonly spec: ServiceSpec },
@@ -108,17 +114,17 @@ export function needsNewTasks(
   return tasksOf(before.spec) !== tasksOf(after.spec);
 }
 
-/** What a spec says of what its tasks are: equal tasks serialise alike. */
+/** Serializes the parts of a spec that define its tasks. Equivalent specs give equal strings. */
 function tasksOf(spec: ServiceSpec): string {
   const { TaskTemplate, EndpointSpec, Labels } = spec;
   const { ContainerSpec, Runtime: _, ...rest } = TaskTemplate;
   const { Isolation = '', ...container } = ContainerSpec;
   return JSON.stringify(
     normalise([
-      // Where tasks may run and when they are restarted does not change what runs.
+      // A change of placement or restart policy does not require new tasks.
       { ...rest, Placement: undefined, RestartPolicy: undefined },
       { ...container, Isolation: Isolation === 'default' ? '' : Isolation },
-      // No time to stop is not the same as none given.
+      // A grace period of 0 differs from an absent grace period.
       { given: ContainerSpec.StopGracePeriod !== undefined },
       (EndpointSpec?.Ports ?? []).filter((port) => !isIngressPort(port)),
       runtimeOf(Labels),
@@ -128,8 +134,8 @@ function tasksOf(spec: ServiceSpec): string {
 }
 
 /**
- * `value` with the fields of every object in one order, and without those that are zero: clients
- * written in Go give back specs with zeros for what was absent.
+ * Sorts the keys of all objects in `value`, and drops fields with zero values. Go clients send
+ * specs back with zero values in place of absent fields.
  */
 function normalise(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(normalise);

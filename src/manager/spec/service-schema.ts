@@ -13,11 +13,16 @@ import { constraintProblem } from './constraints.ts';
 import { containerSpecSchema } from './container-schema.ts';
 import { oneOf, refusedAs } from './engine-messages.ts';
 
-/** Replicas beyond this are a slip of the finger: they would not fit into any subnet. */
+/**
+ * Maximum number of replicas. A larger number is probably a typo and would not fit into any subnet.
+ */
 const REPLICAS_MAX = 65_536;
-/** Of a policy's MaxAttempts: what a task remembers of its slot's past is bounded by it. */
+/**
+ * Maximum `MaxAttempts` of a restart policy. The limit bounds the restart history that each task
+ * stores.
+ */
 const ATTEMPTS_MAX = 1_000;
-/** As many as a node's report may hold of a task. */
+/** Maximum number of ports per service. A node's report has the same limit per task. */
 const PORTS_MAX = 1_000;
 
 const portSchema = z
@@ -31,7 +36,7 @@ const portConfigSchema = z.strictObject({
     .enum(['tcp', 'udp'], 'expected "tcp" or "udp": the mesh carries no other protocol')
     .default('tcp'),
   TargetPort: portSchema.min(1, 'expected a port of 1 or more'),
-  /** 0: the manager chooses one. */
+  /** Port 0 requests automatic allocation. */
   PublishedPort: portSchema.min(0, 'expected a port of 1 or more, or 0 for any').default(0),
   PublishMode: z.enum(['ingress', 'host'], 'expected "ingress" or "host"').default('ingress'),
 });
@@ -87,7 +92,7 @@ const placementSchema = z.strictObject({
     )
     .exactOptional(),
   MaxReplicas: countSchema.exactOptional(),
-  /** What an image was built for; the docker CLI fills it in from the registry. */
+  /** The docker CLI reads the image's supported platforms from the registry and sends them here. */
   Platforms: z
     .array(
       z.strictObject({
@@ -159,7 +164,7 @@ const taskSpecSchema = z.strictObject(
 const failureActionWords = (given: string): string => `unrecognized update failure action ${given}`;
 
 const updateConfigShape = {
-  /** Slots replaced at a time; 0: all at once. */
+  /** A parallelism of 0 updates all slots at once. */
   Parallelism: countSchema.exactOptional(),
   Delay: nanosecondsSchema.exactOptional(),
   Monitor: nanosecondsSchema.exactOptional(),
@@ -207,7 +212,9 @@ const modeSchema = z
     'expected one of Replicated, Global, ReplicatedJob and GlobalJob',
   );
 
-/** Reads a {@link ServiceSpec}: shapes only; service-rules.ts has what fields mean to each other. */
+/**
+ * Schema of a {@link ServiceSpec}. service-rules.ts checks the rules that involve several fields.
+ */
 export const serviceSpecSchema: z.ZodType<ServiceSpec> = z.strictObject(
   {
     Name: nameSchema.or(z.literal('')).exactOptional(),

@@ -1,4 +1,4 @@
-/** Linux signals by number, from 1 (signal(7), x86 and ARM). */
+/** Names of the Linux signals in numeric order, starting at 1 (signal(7), x86 and ARM). */
 const SIGNAL_NAMES = [
   'HUP',
   'INT',
@@ -34,9 +34,9 @@ const SIGNAL_NAMES = [
 ] as const;
 
 /**
- * The full name of a signal given as Docker takes it: `SIGTERM`, `TERM`, `term` or `15`.
+ * Parses a signal in any form that Docker accepts: `SIGTERM`, `TERM`, `term` or `15`.
  *
- * @returns a name such as SIGTERM, or undefined if there is no such signal
+ * @returns the full name, such as SIGTERM, or undefined for an unknown signal
  */
 export function parseSignal(text: string): string | undefined {
   const name = /^\d{1,2}$/.test(text)

@@ -1,6 +1,9 @@
 import { modeOf, replicasOf, type ServiceMode, type ServiceSpec } from '../../core/service-spec.ts';
 
-/** `spec` with its name and mode said, and its networks in the place that is not deprecated. */
+/**
+ * Normalizes a spec for storage. Sets its name and mode, and moves the deprecated `Networks` into
+ * `TaskTemplate`.
+ */
 export function storedSpec({ Networks, ...spec }: ServiceSpec, Name: string): ServiceSpec {
   const own = spec.TaskTemplate.Networks ?? [];
   const TaskTemplate =

@@ -9,16 +9,17 @@ import type { FileAssignment } from '../protocol/session-protocol.ts';
 import type { ContentKind } from './content-spec.ts';
 import { invalid } from './manager-error.ts';
 
-/** Where secrets are, unless they say otherwise (moby `daemon/container/container.go`). */
+/** Default directory of a task's secrets (moby `daemon/container/container.go`). */
 const SECRETS_DIRECTORY = '/run/secrets';
-/** Read-only, as the docker CLI has it. */
+/** Default mode of a secret or config file: read-only, as in the docker CLI. */
 const MODE = 0o444;
-/** Permissions, and the set-user-id, set-group-id and sticky bits. */
+/** Mask of the permission, set-user-ID, set-group-ID and sticky bits. */
 const MODE_MASK = 0o7777;
 
 /**
- * The files in which a task finds its secrets and configs. Names that are not absolute lie in
- * /run/secrets, or in / for configs. A config that is a credential spec is in none.
+ * Lists the files that hold a task's secrets and configs. Relative names resolve against
+ * /run/secrets for secrets, and against / for configs. A config used as a credential spec has no
+ * file.
  */
 export function filesOf({ Secrets = [], Configs = [] }: ContainerSpec): FileAssignment[] {
   return [
@@ -50,8 +51,8 @@ function placeOf(
 }
 
 /**
- * Checks that each secret and config has a target, and no two the same (swarmkit
- * `controlapi/service.go`: validateSecretRefsSpec, validateConfigRefsSpec).
+ * Checks that each secret and config has a unique target path (swarmkit `controlapi/service.go`:
+ * validateSecretRefsSpec, validateConfigRefsSpec).
  *
  * @throws {ManagerError} INVALID
  */

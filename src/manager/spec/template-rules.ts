@@ -4,15 +4,15 @@ import { templateFault } from './templates.ts';
 /**
  * Checks that the templates in `texts` can be expanded.
  *
- * @param field - Their path, such as `TaskTemplate.ContainerSpec.Env`.
- * @throws {ManagerError} INVALID naming the field and the first fault
+ * @param field - Path of the field that holds `texts`, such as `TaskTemplate.ContainerSpec.Env`.
+ * @throws {ManagerError} INVALID naming the field and the first unsupported template
  */
 export function checkTemplates(field: string, texts: readonly string[]): void {
   for (const text of texts) {
     const fault = templateFault(text);
     if (fault === undefined) continue;
     throw invalid(
-      `Invalid ${field}: a template names one field such as {{.Service.Name}}, {{.Node.Hostname}} or {{.Task.Slot}}; ${JSON.stringify(fault)} was given`,
+      `Invalid ${field}: expected a template with a single field such as {{.Service.Name}}, {{.Node.Hostname}} or {{.Task.Slot}}; ${JSON.stringify(fault)} was given`,
       field,
     );
   }

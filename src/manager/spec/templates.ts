@@ -1,4 +1,4 @@
-/** What a task's templates can name (swarmkit `template/context.go`). */
+/** Values that templates in a task's spec can reference (swarmkit `template/context.go`). */
 export interface TemplateContext {
   readonly service: {
     readonly id: string;
@@ -29,9 +29,9 @@ const FIELDS: Readonly<Record<string, (context: TemplateContext) => string>> = {
 };
 
 /**
- * What the first action of `text` that cannot be expanded is; undefined if all can. Of Go's templates
- * there are the fields alone, and labels of the service by `.Service.Labels.NAME` or
- * `index .Service.Labels "NAME"`.
+ * Returns the first unsupported `{{…}}` action in `text`, or undefined if all actions are
+ * supported. weft supports only plain fields, `.Service.Labels.NAME` and `index .Service.Labels
+ * "NAME"`.
  */
 export function templateFault(text: string): string | undefined {
   for (const [whole, action = ''] of text.matchAll(ACTION)) {
@@ -41,12 +41,15 @@ export function templateFault(text: string): string | undefined {
   return rest.includes('{{') ? rest.slice(rest.indexOf('{{')) : undefined;
 }
 
-/** `text` with its actions expanded: those with a fault stay. A label that there is not is empty. */
+/**
+ * Expands the `{{…}}` actions in `text`. Unsupported actions stay unchanged, and a missing label
+ * becomes an empty string.
+ */
 export function expandTemplate(text: string, context: TemplateContext): string {
   return text.replaceAll(ACTION, (whole, action: string) => readAction(action)?.(context) ?? whole);
 }
 
-/** `NAME=value` with the value expanded (swarmkit `template/expand.go`). */
+/** Expands templates in the value part of `NAME=value` (swarmkit `template/expand.go`). */
 export function expandVariable(line: string, context: TemplateContext): string {
   const at = line.indexOf('=') + 1;
   return line.slice(0, at) + expandTemplate(line.slice(at), context);
