@@ -22,7 +22,6 @@ import type { ClusterState } from './state/cluster-state.ts';
 import type { NodeRecord } from './state/records.ts';
 import type { StateWriter } from './state/state-writer.ts';
 
-/** What a {@link Leader} works with. */
 export interface LeaderDeps {
   readonly state: ClusterState;
   readonly writer: StateWriter;
@@ -33,22 +32,22 @@ export interface LeaderDeps {
   readonly certificates: CertificateMaker;
   readonly schedule: Schedule;
   readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
-  /** `host:port` of every manager. */
+  /** Returns the `host:port` of every manager. */
   readonly managers: () => readonly string[];
   readonly isStateShared: () => boolean;
   readonly invite: Invite;
-  /** Answers what other managers hand on. */
+  /** Serves the Docker API requests that followers forward to the leader. */
   readonly api: (request: Request) => Response | Promise<Response>;
 }
 
 /**
- * What one manager of a cluster does at a time: it has the sessions of all nodes, and makes of services what
- * they ask for. For one term: who leads again makes another one.
+ * Components that only the leader runs: the dispatcher for node sessions, and the reconciler. An
+ * instance lasts for one leadership term.
  */
 export class Leader {
-  /** The routes of nodes, for the managers' TCP address: see session-protocol.ts. */
+  /** HTTP routes that nodes call on the managers' TCP port. See session-protocol.ts. */
   readonly sessionApi: Hono<{ Bindings: SessionBindings }>;
-  /** Logs on other nodes. */
+  /** Relay that fetches task logs from other nodes. */
   readonly logRelay: LogRelay;
   readonly #dispatcher: Dispatcher;
   readonly #reconciler: Reconciler;
@@ -56,7 +55,7 @@ export class Leader {
   constructor(deps: LeaderDeps) {
     this.logRelay = new LogRelay({
       ...deps,
-      tell: (nodeId, message) => this.#dispatcher.tell(nodeId, message),
+      sendLogMessage: (nodeId, message) => this.#dispatcher.sendLogMessage(nodeId, message),
     });
     this.#dispatcher = new Dispatcher({
       ...deps,
@@ -80,28 +79,34 @@ export class Leader {
     this.#reconciler.start();
   }
 
-  /** Ends sessions and plans; nodes go on with what they know, and look for who leads now. */
+  /**
+   * Closes all sessions and stops reconciling. Nodes keep their last assignments and look for the
+   * new leader.
+   */
   stop(): void {
     this.#reconciler.stop();
     this.#dispatcher.stop();
   }
 
-  /** Makes a node a member: see {@link Dispatcher.join}. */
+  /** Adds a node to the cluster. See {@link Dispatcher.join}. */
   async join(request: JoinRequest, nodeId?: string): Promise<JoinResponse> {
     return await this.#dispatcher.join(request, { kind: 'none' }, nodeId);
   }
 
-  /** Gives a member another certificate: see {@link Admission.renew}. */
+  /** Renews a node's certificate. See {@link Admission.renew}. */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
     return await this.#dispatcher.admission.renew(node, request);
   }
 
-  /** Gossip has lost a node: see {@link Dispatcher.nodeSuspected}. */
+  /**
+   * Shortens the heartbeat timeout of a node that gossip reports as failed. See
+   * {@link Dispatcher.nodeSuspected}.
+   */
   nodeSuspected(nodeId: string): void {
     this.#dispatcher.nodeSuspected(nodeId);
   }
 
-  /** How long reconciliation passes took: see {@link Reconciler.seconds}. */
+  /** Histogram of the durations of reconciliation passes. See {@link Reconciler.seconds}. */
   get reconcileSeconds(): HistogramCounts {
     return this.#reconciler.seconds;
   }

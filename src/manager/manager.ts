@@ -34,9 +34,8 @@ import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
 import type { NodeRecord, NodeState } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
 
-/** What a manager needs of the world. */
 export interface ManagerDeps {
-  /** Of a cluster that has been initialised; the manager does not close it. */
+  /** Store of an initialized cluster. The manager does not close the store. */
   readonly store: Store;
   readonly clock: Clock;
   readonly random: Random;
@@ -44,24 +43,37 @@ export interface ManagerDeps {
   readonly sha256: Sha256;
   readonly certificates: CertificateMaker;
   readonly schedule: Schedule;
-  /** Without it, ports that a process of this host holds are not refused. */
+  /**
+   * Lookup of the ports that this host's processes use. If absent, services may publish such ports.
+   */
   readonly portHolders?: PortHolders;
-  /** Without it, subnets are checked against each other only. */
+  /**
+   * Returns this host's routes. If absent, a new subnet is only checked against the cluster's other
+   * subnets.
+   */
   readonly hostRoutes?: () => Promise<readonly HostRoute[]>;
-  /** The store cannot be followed any more: another manager is to take this one's place. */
+  /**
+   * Reports that the store can no longer be watched. The owner must then replace this manager with
+   * a new instance.
+   */
   readonly onStateLost?: (error: unknown) => void;
-  /** Without it, nobody can become a manager beside this one. */
+  /**
+   * Gives a new manager access to the cluster store. If absent, no other node can become a manager.
+   */
   readonly invite?: Invite;
-  /** The logs on this host. Without it, this host's node is asked like any other. */
+  /**
+   * Reader of this host's task logs. If absent, local logs are fetched over the session, like
+   * remote logs.
+   */
   readonly taskLogs?: TaskLogs;
 }
 
-/** How the cluster is, counted: for metrics. */
+/** Object counts of the cluster, for metrics. */
 export interface ManagerSnapshot {
   readonly tasksByState: ReadonlyMap<TaskState, number>;
   readonly nodesByState: ReadonlyMap<NodeState, number>;
   readonly services: number;
-  /** Age of the key that gossip is sealed by; absent while it is not. */
+  /** Age of the primary gossip key. Absent while gossip is not encrypted. */
   readonly gossipKeyAgeMs?: number;
   readonly pools: readonly {
     readonly networkId: string;
@@ -72,11 +84,14 @@ export interface ManagerSnapshot {
 }
 
 /**
- * A manager of a cluster: it shows people what there is, and while it leads it changes that, and has the
- * sessions of nodes. It opens no sockets: both APIs are fetch handlers.
+ * A cluster manager. Every manager serves reads of the cluster state. The leader also changes the
+ * state and holds the nodes' sessions. The class opens no sockets: both APIs are fetch handlers.
  */
 export class Manager {
-  /** The Docker Engine API, for this host's unix socket. What changes anything is for the leader alone. */
+  /**
+   * Docker Engine API, served on this host's unix socket. Only the leader may handle requests that
+   * change state.
+   */
   readonly api: Hono;
   readonly #deps: ManagerDeps;
   readonly #local: LocalNode;
@@ -106,7 +121,7 @@ export class Manager {
   }
 
   /**
-   * Reads the store, and follows it: people can look from now on. Call once, before the API is served.
+   * Loads the cluster state and starts watching the store. Call once, before serving the API.
    *
    * @throws {ManagerError} UNAVAILABLE if the store holds no cluster
    */
@@ -118,7 +133,7 @@ export class Manager {
     );
   }
 
-  /** Begins to manage: no other manager does so now. */
+  /** Makes this manager the leader. The caller must ensure that no other manager leads. */
   lead(): void {
     this.#leader?.stop();
     this.#leader = new Leader({
@@ -127,20 +142,20 @@ export class Manager {
       writer: this.#writer,
       hostRoutes: this.#deps.hostRoutes,
       isStateShared: () => this.#local.isStateShared(),
-      invite: this.#deps.invite ?? inviteNobody,
+      invite: this.#deps.invite ?? refuseInvitation,
       managers: () => managerAddresses(this.#state, this.#local.leaderId()),
       api: (request) => this.api.fetch(request),
     });
     this.#leader.start();
   }
 
-  /** Leaves managing to another one; nodes go on with what they know. */
+  /** Makes this manager a follower. Nodes keep their last assignments. */
   follow(): void {
     this.#leader?.stop();
     this.#leader = undefined;
   }
 
-  /** Ends everything. */
+  /** Stops leading, closes the event streams and stops watching the store. */
   stop(): void {
     this.follow();
     this.#endEvents?.();
@@ -152,32 +167,40 @@ export class Manager {
     return this.#leader !== undefined;
   }
 
-  /** The routes of nodes, for the TCP address. @throws {ManagerError} UNAVAILABLE unless it leads */
+  /**
+   * HTTP routes that nodes call on the managers' TCP port.
+   *
+   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
+   */
   get sessionApi(): Hono<{ Bindings: SessionBindings }> {
     return this.#requireLeader().sessionApi;
   }
 
-  /** What is known of the cluster. Read only. */
+  /** Cached cluster state. Read-only. */
   get state(): ClusterState {
     return this.#state;
   }
 
-  /** The tokens by which nodes join. */
+  /** Returns the cluster's join tokens. */
   joinTokens(): JoinTokens {
     return joinTokensOf(clusterOf(this.#state), authorityOf(this.#state));
   }
 
-  /** Makes this host a member of the cluster that it leads: see {@link Leader.join}. */
+  /** Adds this host as a node to the cluster that it leads. See {@link Leader.join}. */
   async join(request: JoinRequest, nodeId?: string): Promise<JoinResponse> {
     return await this.#requireLeader().join(request, nodeId);
   }
 
-  /** Gives a member another certificate. @throws {ManagerError} UNAVAILABLE unless it leads */
+  /**
+   * Renews a node's certificate.
+   *
+   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
+   */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
     return await this.#requireLeader().renew(node, request);
   }
 
-  /** Makes this manager the only one: see {@link recoverCluster}. */
+  /** Makes this manager the cluster's only manager. See {@link recoverCluster}. */
   async recover(request: RecoveryRequest): Promise<Recovery> {
     const { clock, random } = this.#deps;
     return await this.#writer.write((draft) =>
@@ -185,12 +208,17 @@ export class Manager {
     );
   }
 
-  /** Gossip has lost a node: see {@link Leader.nodeSuspected}. */
+  /**
+   * Reports to the leader that gossip considers a node failed. See {@link Leader.nodeSuspected}.
+   */
   nodeSuspected(nodeId: string): void {
     this.#leader?.nodeSuspected(nodeId);
   }
 
-  /** Counts the cluster's objects; every state is listed, with 0 if there is none in it. */
+  /**
+   * Counts the cluster's objects. Every task state and node state is listed, even if its count is
+   * 0.
+   */
   snapshot(): ManagerSnapshot {
     const state = this.#state;
     const tasksByState = new Map<TaskState, number>(TASK_STATES.map((name) => [name, 0]));
@@ -209,7 +237,7 @@ export class Manager {
     return { tasksByState, nodesByState, services, pools, ...this.#gossipKeyAge() };
   }
 
-  /** How long reconciliation passes took; undefined unless it leads. */
+  /** Histogram of the durations of reconciliation passes. Undefined on a follower. */
   get reconcileSeconds(): HistogramCounts | undefined {
     return this.#leader?.reconcileSeconds;
   }
@@ -227,7 +255,7 @@ export class Manager {
   }
 }
 
-function inviteNobody(): never {
+function refuseInvitation(): never {
   throw new ManagerError({ code: 'UNAVAILABLE' }, 'this manager does not share its state');
 }
 

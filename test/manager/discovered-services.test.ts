@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { LABELLED_SERVICE_KEPT_MS } from '../../src/manager/objects/discovered-services.ts';
+import { DISCOVERED_SERVICE_KEPT_MS } from '../../src/manager/objects/discovered-services.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
@@ -11,7 +11,7 @@ import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts'
 
 type Body = Answer['body'];
 
-/** Time for a pass, and for what it changes to be told. */
+/** Delay that covers one reconciliation pass and sending its changes to the nodes. */
 const PASS_MS = 200;
 
 class World {
@@ -31,14 +31,14 @@ class World {
     return new World(lab, agents);
   }
 
-  /** Says what runs on a node, and waits until the manager has acted on it. */
+  /** Reports a node's discovered containers, and waits for the next reconciliation pass. */
   async report(at: number, labelled: readonly DiscoveredContainer[]): Promise<void> {
     const response = await this.agents[at]?.report([], { labelled });
     if (response?.status !== 200) throw new Error(`Report refused: ${await response?.text()}`);
     await this.lab.time.advance(PASS_MS);
   }
 
-  /** What a node's next heartbeat is told. */
+  /** Returns the label refusals in the response to a node's next heartbeat. */
   async refusals(at: number): Promise<readonly LabelRefusal[]> {
     const response = await this.agents[at]?.report([]);
     const answer = (await response?.json()) as StatusResponse | undefined;
@@ -71,14 +71,18 @@ async function startWorld(t: Test, networks?: readonly string[]): Promise<World>
   return world;
 }
 
-/** On how many networks a service has a VIP. */
+/** Counts the networks on which a service has a VIP. */
 function networksOf({ Endpoint }: Body): number {
   return new Set(Endpoint.VirtualIPs.map(({ NetworkID }: Body) => NetworkID)).size;
 }
 
 let made = 0;
 
-/** @param ports - As `weft.port` has them: `8080:80`. */
+/**
+ * Builds a discovered container.
+ *
+ * @param ports - Ports in the format of the `weft.port` label, such as `8080:80`.
+ */
 function container(service: string, ports = '', rest: Partial<DiscoveredContainer> = {}) {
   made += 1;
   return {
@@ -97,7 +101,7 @@ function container(service: string, ports = '', rest: Partial<DiscoveredContaine
   };
 }
 
-test('a service that labels name is made, with a VIP, its ports and a count of its containers', async (t) => {
+test('container labels create a service with VIPs, published ports and a replica count', async (t) => {
   const world = await startWorld(t);
   await world.report(0, [container('web', '8080:80')]);
   const service = await world.service('web');
@@ -109,9 +113,9 @@ test('a service that labels name is made, with a VIP, its ports and a count of i
   t.same(await world.published('web'), ['8080:80/tcp']);
   await world.report(1, [container('web', '80', { serves: false })]);
   t.equal(await world.replicas('web'), '1/2');
-  const told = world.agents[2]?.assignments?.services.find(({ name }) => name === 'web');
-  t.match(told, { id: service.ID, ports: [{ publishedPort: 8080, targetPort: 80 }] });
-  t.equal(told?.vips.length, 1);
+  const assigned = world.agents[2]?.assignments?.services.find(({ name }) => name === 'web');
+  t.match(assigned, { id: service.ID, ports: [{ publishedPort: 8080, targetPort: 80 }] });
+  t.equal(assigned?.vips.length, 1);
   t.same((await world.lab.get('/tasks')).body, [], 'no tasks');
   t.equal(
     (await world.service('web')).Version.Index,
@@ -120,7 +124,7 @@ test('a service that labels name is made, with a VIP, its ports and a count of i
   );
 });
 
-test('networks and ports follow what containers ask for', async (t) => {
+test("a discovered service's networks and ports follow the labels of its containers", async (t) => {
   const world = await startWorld(t, ['backend', 'front']);
   const [first, second] = [container('web', '8080:80'), container('web', '9090:90')];
   await world.report(0, [first]);
@@ -129,19 +133,19 @@ test('networks and ports follow what containers ask for', async (t) => {
   t.same(await world.published('web'), ['8080:80/tcp', '9090:90/tcp']);
   const { Endpoint } = await world.service('web');
   t.equal(networksOf({ Endpoint }), 3);
-  t.same(Endpoint.VirtualIPs[0], vip, 'what it had it keeps');
+  t.same(Endpoint.VirtualIPs[0], vip, 'the existing VIP is kept');
   await world.report(0, [{ ...second, network: 'front' }]);
   t.same(await world.published('web'), ['9090:90/tcp']);
   t.equal(networksOf(await world.service('web')), 2);
 });
 
-test('who has a port keeps it, and the other one is told', async (t) => {
+test('the first container to publish a port keeps it, and conflicting containers get a refusal', async (t) => {
   const world = await startWorld(t);
   await world.lab.post(
     '/services/create',
     serviceSpec('own', 1, { ports: [{ TargetPort: 80, PublishedPort: 8000 }] }),
   );
-  // It sorts after the other one, but it is there first.
+  // This container sorts last by ID, but is reported first.
   const first = container('web', '8080:80', { id: 'z' });
   const others = [
     container('web', '8080:81,8000:80', { id: 'a' }),
@@ -156,23 +160,23 @@ test('who has a port keeps it, and the other one is told', async (t) => {
       .map(({ containerId, message }) => `${containerId}: ${message}`)
       .sort(),
     [
-      'a: port 8000:80/tcp is not published: service own has it',
-      'a: port 8080:81/tcp is not published: of service web it leads to port 80 already',
-      'b: port 8080:80/tcp is not published: service web has it',
+      'a: port 8000:80/tcp is not published: service own already publishes it',
+      'a: port 8080:81/tcp is not published: service web already maps it to port 80',
+      'b: port 8080:80/tcp is not published: service web already publishes it',
     ],
   );
   t.same(await world.refusals(1), []);
-  t.equal(await world.replicas('web'), '2/2', 'it is behind the VIP all the same');
+  t.equal(await world.replicas('web'), '2/2', 'a container with a refused port is still a backend');
   await world.lab.restartManager();
   await world.agents[0]?.connect();
-  t.equal((await world.refusals(0)).length, 3, 'a new manager knows it');
+  t.equal((await world.refusals(0)).length, 3, 'refusals survive a manager restart');
   await world.lab.time.advance(PASS_MS);
   await world.agents[1]?.connect();
   await world.report(1, []);
-  t.same(await world.published('web'), ['8080:81/tcp'], 'free ports are given to who waits');
+  t.same(await world.published('web'), ['8080:81/tcp'], 'a waiting container gets the freed port');
 });
 
-test('what cannot be is refused by name, and comes when it can', async (t) => {
+test('invalid labels are refused with a reason, and take effect once their network exists', async (t) => {
   const world = await startWorld(t, []);
   const odd = [container('no such name!'), container('web', '', { network: 'ingress' })];
   await world.report(0, [container('web'), ...odd]);
@@ -180,7 +184,7 @@ test('what cannot be is refused by name, and comes when it can', async (t) => {
   t.same((await world.refusals(0)).map(({ message }) => message).sort(), [
     '"no such name!" cannot be the name of a service',
     'network backend not found',
-    'network ingress takes no containers',
+    'network ingress does not accept containers',
   ]);
   await world.lab.post('/networks/create', { Name: 'backend', Driver: 'overlay' });
   await world.lab.time.advance(PASS_MS);
@@ -188,7 +192,7 @@ test('what cannot be is refused by name, and comes when it can', async (t) => {
   t.equal((await world.refusals(0)).length, 2);
 });
 
-test('a service that others made takes containers in, and keeps its own ports', async (t) => {
+test('containers can join a user-created service but cannot add published ports', async (t) => {
   const world = await startWorld(t);
   const { body } = await world.lab.post(
     '/services/create',
@@ -203,7 +207,7 @@ test('a service that others made takes containers in, and keeps its own ports', 
   t.same(await world.published('web'), ['8080:80/tcp']);
   t.equal(await world.replicas('web'), '3/3');
   t.match(await world.refusals(0), [
-    { message: /^port 9090:90\/tcp is not published: service web was not made by labels/ },
+    { message: /^port 9090:90\/tcp is not published: service web was not created by labels/ },
   ]);
   t.equal((await world.lab.delete('/services/web')).status, 200);
   await world.lab.time.advance(PASS_MS);
@@ -212,32 +216,32 @@ test('a service that others made takes containers in, and keeps its own ports', 
   t.same((await world.published('web')).sort(), ['8080:80/tcp', '9090:90/tcp']);
 });
 
-test('the last container leaves the service behind for some minutes', async (t) => {
+test('a discovered service is removed five minutes after its last container', async (t) => {
   const world = await startWorld(t);
   const one = container('web', '8080:80');
   await world.report(0, [one]);
   const { ID, Endpoint } = await world.service('web');
   await world.report(0, []);
-  await world.lab.time.advance(LABELLED_SERVICE_KEPT_MS / 2);
+  await world.lab.time.advance(DISCOVERED_SERVICE_KEPT_MS / 2);
   t.equal((await world.service('web')).ID, ID);
   await world.report(0, [one]);
-  await world.lab.time.advance(LABELLED_SERVICE_KEPT_MS * 2);
+  await world.lab.time.advance(DISCOVERED_SERVICE_KEPT_MS * 2);
   t.same((await world.service('web')).Endpoint, Endpoint, 'the same VIPs');
   await world.report(0, []);
   await world.lab.restartManager();
-  await world.lab.time.advance(LABELLED_SERVICE_KEPT_MS - 2 * PASS_MS);
+  await world.lab.time.advance(DISCOVERED_SERVICE_KEPT_MS - 2 * PASS_MS);
   t.ok(await world.service('web'));
   await world.lab.time.advance(2 * PASS_MS);
   t.equal(await world.service('web'), undefined);
 });
 
-test('who asks to remove it is told that its containers are still there', async (t) => {
+test('removing a discovered service is refused while it has containers', async (t) => {
   const world = await startWorld(t);
   await world.report(0, [container('web')]);
   t.match(await world.lab.delete('/services/web'), {
     status: 400,
     body: {
-      message: /^.*service web is there for 1 container\(s\) with the label weft.service=web/,
+      message: /^.*service web exists for 1 container\(s\) with the label weft.service=web/,
     },
   });
   await world.report(0, []);
@@ -246,7 +250,7 @@ test('who asks to remove it is told that its containers are still there', async 
   t.equal(await world.service('web'), undefined);
 });
 
-test('a node that is down keeps its containers listed, one that is removed does not', async (t) => {
+test('containers of a down node stay listed until the node is removed', async (t) => {
   const world = await startWorld(t);
   await world.report(0, [container('web')]);
   await world.report(1, [container('web')]);
@@ -257,11 +261,11 @@ test('a node that is down keeps its containers listed, one that is removed does 
   await world.lab.time.advance(PASS_MS);
   t.equal(await world.replicas('web'), '1/1');
   await world.agents[0]?.request('POST', '/weft/v1/leave');
-  await world.lab.time.advance(PASS_MS + LABELLED_SERVICE_KEPT_MS);
+  await world.lab.time.advance(PASS_MS + DISCOVERED_SERVICE_KEPT_MS);
   t.equal(await world.service('web'), undefined);
 });
 
-test('what follows from labels is not changed by hand, all else is', async (t) => {
+test('users can update a discovered service, except for its replicas, ports and networks', async (t) => {
   const world = await startWorld(t, ['backend', 'front']);
   await world.report(0, [container('web', '8080:80')]);
   const update = async (change: object): Promise<Answer> => {
@@ -295,11 +299,11 @@ test('what follows from labels is not changed by hand, all else is', async (t) =
   });
   t.equal(adopted.status, 200, 'with an image it is a service like any other');
   await world.report(0, []);
-  await world.lab.time.advance(2 * LABELLED_SERVICE_KEPT_MS);
+  await world.lab.time.advance(2 * DISCOVERED_SERVICE_KEPT_MS);
   t.ok(await world.service('web'));
 });
 
-test('a full network is said to who asks, and a container comes in when there is room', async (t) => {
+test('a discovered service is refused when its network has no free address', async (t) => {
   const world = await startWorld(t, []);
   const Config = [{ Subnet: '10.90.0.0/30' }];
   await world.lab.post('/networks/create', {
@@ -315,7 +319,7 @@ test('a full network is said to who asks, and a container comes in when there is
   t.match(refusal?.message, /10\.90\.0\.0\/30|backend|address/);
 });
 
-/** What nodes may say next: which service, network and port each of some containers names. */
+/** Random node reports, each naming the service, network and ports of some containers. */
 const reports = fc.array(
   fc.record({
     at: fc.nat({ max: 2 }),
@@ -333,7 +337,7 @@ const reports = fc.array(
   { maxLength: 8 },
 );
 
-test('whatever nodes report: one holder for each port, and at the end nothing is left', async (t) => {
+test('random reports never publish a port twice and leak no service, port or address', async (t) => {
   const property = fc.asyncProperty(reports, async (steps) => {
     const world = await World.start(['backend', 'front']);
     try {
@@ -354,7 +358,7 @@ test('whatever nodes report: one holder for each port, and at the end nothing is
         await checkServices(world);
       }
       for (const at of [0, 1, 2]) await world.report(at, []);
-      await world.lab.time.advance(LABELLED_SERVICE_KEPT_MS + PASS_MS);
+      await world.lab.time.advance(DISCOVERED_SERVICE_KEPT_MS + PASS_MS);
       if ((await world.lab.get('/services')).body.length > 0) throw new Error('a service is left');
       const { entries } = await world.lab.store.list('ports/');
       if (entries.length > 0) throw new Error('a port is left');
@@ -368,7 +372,7 @@ test('whatever nodes report: one holder for each port, and at the end nothing is
   t.pass();
 });
 
-/** Compares what is there with what the containers that nodes have reported call for. */
+/** Checks that the services, VIPs and ports match the containers that the nodes reported. */
 async function checkServices(world: World): Promise<void> {
   const { entries } = await world.lab.store.list('labelled/');
   const containers = entries.flatMap(
@@ -390,7 +394,8 @@ async function checkServices(world: World): Promise<void> {
     const vips: Body[] = found.Endpoint.VirtualIPs;
     if (!vips.some(({ NetworkID }) => NetworkID === body.Id)) throw new Error('a VIP is missing');
     for (const { publishedPort } of ports) {
-      if (publishedPort > 0 && !held.has(publishedPort)) throw new Error('a port is nobody’s');
+      if (publishedPort > 0 && !held.has(publishedPort))
+        throw new Error('a requested port is not published');
     }
   }
 }

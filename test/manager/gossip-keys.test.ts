@@ -9,14 +9,14 @@ const MINUTE_MS = 60_000;
 const KEY_16 = Buffer.alloc(16, 1).toString('base64');
 const KEY_32 = Buffer.alloc(32, 2).toString('base64');
 
-/** The first 10 hexadecimal digits of a key's SHA-256. */
+/** Returns a key's ID: the first 10 hexadecimal digits of its SHA-256. */
 function idOf(key: string): string {
   return Buffer.from(sha256(Buffer.from(key, 'base64')))
     .toString('hex')
     .slice(0, 10);
 }
 
-/** A manager and agents that confirm the keys that they are told. */
+/** Starts a manager and `count` agents that confirm the gossip keys they receive. */
 async function start(count: number, gossip?: InitGossipOptions) {
   const lab = await ManagerLab.start(gossip === undefined ? {} : { cluster: { gossip } });
   const agents: FakeAgent[] = [];
@@ -34,13 +34,13 @@ async function keysOf(lab: ManagerLab) {
   return (await lab.get('/weft/gossip/keys')).body;
 }
 
-/** Keys by id and state, oldest first. */
+/** Returns the ID and state of each gossip key, oldest first. */
 async function states(lab: ManagerLab): Promise<readonly (readonly [string, string])[]> {
   const { keys } = await keysOf(lab);
   return keys.map((key: { id: string; state: string }) => [key.id, key.state]);
 }
 
-test('a new cluster has one key, which nodes are told when they join and when they connect', async (t) => {
+test('a new cluster has one gossip key, which nodes receive on join and in their session', async (t) => {
   const { lab, agents } = await start(2);
   t.teardown(() => lab.stop());
   const [first, second] = agents as [FakeAgent, FakeAgent];
@@ -64,7 +64,7 @@ test('a new cluster has one key, which nodes are told when they join and when th
   t.equal((await lab.get('/weft/gossip/keys?secret=1')).body.keys[0].key, key?.key);
 });
 
-test('a cluster is made with the settings that are asked for', async (t) => {
+test('a new cluster uses the requested gossip settings', async (t) => {
   const { lab, agents } = await start(1, {
     encryption: true,
     profile: 'wan',
@@ -98,7 +98,7 @@ for (const [gossip, message] of [
   [{ label: 'ü'.repeat(128) }, /^Invalid Gossip.Label: expected 1 to 255 bytes; 256 were given/],
   [{ keyRotationMs: 59_999 }, /^Invalid Gossip.KeyRotation: expected 0 or at least one minute/],
 ] as const) {
-  test(`no cluster is made with ${JSON.stringify(gossip)}`, async (t) => {
+  test(`cluster creation refuses the gossip settings ${JSON.stringify(gossip)}`, async (t) => {
     const store = new MemoryStore();
     const machine = { clock: new FakeTime(), random: seededRandom(1), sha256 };
     const options = { ...machine, certificates: FAKE_CERTIFICATES, gossip };
@@ -107,7 +107,7 @@ for (const [gossip, message] of [
   });
 }
 
-test('a rotation goes on when all nodes hold the key, and no sooner', async (t) => {
+test('a gossip key rotation waits until all nodes hold the new key', async (t) => {
   const { lab, agents } = await start(3);
   t.teardown(() => lab.stop());
   const [first, , slow] = agents as [FakeAgent, FakeAgent, FakeAgent];
@@ -116,8 +116,8 @@ test('a rotation goes on when all nodes hold the key, and no sooner', async (t) 
   const { status, body } = await lab.post('/weft/gossip/keys/rotate', undefined);
   t.equal(status, 200);
   await lab.time.advance(5_000);
-  const told = first.assignments?.gossipKeys?.keys.map(({ id }) => id);
-  t.same(told, [old, body.id], 'held, and not used');
+  const assigned = first.assignments?.gossipKeys?.keys.map(({ id }) => id);
+  t.same(assigned, [old, body.id], 'the new key is installed but not primary');
   t.match(await keysOf(lab), { changing: true, waiting: [{ id: slow.id, name: 'host3' }] });
   t.same(await states(lab), [
     [old, 'primary'],
@@ -134,7 +134,7 @@ test('a rotation goes on when all nodes hold the key, and no sooner', async (t) 
   t.match(await keysOf(lab), { changing: false, waiting: [] });
 });
 
-test('a node that does not confirm holds a rotation up for a minute per step, and is named', async (t) => {
+test('a node that does not confirm delays each rotation step by a minute and is logged', async (t) => {
   const warnings: Readonly<Record<string, unknown>>[] = [];
   const lines: string[] = [];
   const log = {
@@ -160,12 +160,16 @@ test('a node that does not confirm holds a rotation up for a minute per step, an
   await lab.time.advance(61_000);
   t.match(await keysOf(lab), { changing: false, waiting: [{ name: 'bad' }] });
   t.match(warnings, [{ nodeIds: [bad.id] }, { nodeIds: [bad.id] }]);
-  t.equal(bad.assignments?.gossipKeys?.keys[0]?.id, body.id, 'it has been told all the same');
+  t.equal(
+    bad.assignments?.gossipKeys?.keys[0]?.id,
+    body.id,
+    'the unconfirmed node still received the key',
+  );
   const { keys } = (await lab.get('/weft/gossip/keys?secret=1')).body;
   for (const { key } of keys) t.notOk(lines.join().includes(key), 'no key is in the log');
 });
 
-test('a node that is down is not waited for, and gets all keys when it comes back', async (t) => {
+test('a key rotation does not wait for a down node, which gets all keys when it returns', async (t) => {
   const { lab, agents } = await start(2);
   t.teardown(() => lab.stop());
   const away = agents[1] as FakeAgent;
@@ -188,7 +192,7 @@ test('a node that is down is not waited for, and gets all keys when it comes bac
   t.match(await keysOf(lab), { changing: false, nodes: 2, waiting: [], down: [] });
 });
 
-test('keys rotate by the clock, also when the manager was away', async (t) => {
+test('gossip keys rotate at the configured interval', async (t) => {
   const { lab } = await start(2, { keyRotationMs: 10 * MINUTE_MS });
   t.teardown(() => lab.stop());
   const primary = async () => (await states(lab)).find(([, state]) => state === 'primary')?.[0];
@@ -205,7 +209,7 @@ test('keys rotate by the clock, also when the manager was away', async (t) => {
   t.ok((lab.manager.snapshot().gossipKeyAgeMs ?? 0) < 62_000);
 });
 
-test('a manager that restarts in the middle of a rotation goes on with it', async (t) => {
+test('a restarted manager resumes a gossip key rotation', async (t) => {
   const { lab, agents } = await start(2);
   t.teardown(() => lab.stop());
   for (const agent of agents) agent.confirmsKeys = false;
@@ -216,7 +220,7 @@ test('a manager that restarts in the middle of a rotation goes on with it', asyn
   t.same(
     (await states(lab)).at(-1),
     [body.id, 'installing'],
-    'nodes that it has not heard of count',
+    'the rotation waits for nodes that have not reconnected',
   );
   for (const agent of agents) {
     agent.confirmsKeys = true;
@@ -226,7 +230,7 @@ test('a manager that restarts in the middle of a rotation goes on with it', asyn
   t.same((await states(lab)).at(-1), [body.id, 'primary']);
 });
 
-test('a cluster in plaintext is encrypted in steps', async (t) => {
+test('a plaintext cluster turns gossip encryption on in steps', async (t) => {
   const { lab, agents } = await start(2, { encryption: false, keyRotationMs: MINUTE_MS });
   t.teardown(() => lab.stop());
   const [first, second] = agents as [FakeAgent, FakeAgent];
@@ -259,7 +263,7 @@ test('a cluster in plaintext is encrypted in steps', async (t) => {
   t.equal(late.identity.gossipKeys?.mode, 'strict');
 });
 
-test('gossip is not encrypted over the head of an agent that knows no keys', async (t) => {
+test('turning gossip encryption on is refused while an agent lacks key support', async (t) => {
   const { lab } = await start(1, { encryption: false });
   t.teardown(() => lab.stop());
   const old = await FakeAgent.join(lab, 'old');
@@ -269,14 +273,14 @@ test('gossip is not encrypted over the head of an agent that knows no keys', asy
   ] as const) {
     const answer = await lab.post(`/weft/gossip/keys${path && '/'}${path}`, body);
     t.equal(answer.status, 400);
-    t.match(answer.body.message, /^Cannot encrypt gossip: the agent of node old has not said/);
+    t.match(answer.body.message, /^Cannot encrypt gossip: the agent of node old has not reported/);
   }
   old.kill();
   await lab.time.advance(20_000);
   t.equal((await lab.post('/weft/gossip/keys/rotate', undefined)).status, 200);
 });
 
-test('keys are installed, used and removed by hand', async (t) => {
+test('an operator can install, use and remove gossip keys', async (t) => {
   const { lab } = await start(2);
   t.teardown(() => lab.stop());
   const [[first] = ['']] = await states(lab);
@@ -286,7 +290,7 @@ test('keys are installed, used and removed by hand', async (t) => {
   await lab.time.advance(1_000);
   t.same((await states(lab)).at(-1), [idOf(KEY_16), 'installed']);
   const used = await lab.post(`/weft/gossip/keys/${idOf(KEY_16).slice(0, 4)}/use`, undefined);
-  t.same(used.body, { id: idOf(KEY_16) }, 'the start of an id will do');
+  t.same(used.body, { id: idOf(KEY_16) }, 'an ID prefix is enough');
   await lab.time.advance(1_000);
   t.same(await states(lab), [
     [first, 'installed'],
@@ -297,7 +301,7 @@ test('keys are installed, used and removed by hand', async (t) => {
   t.same(await states(lab), [[idOf(KEY_16), 'primary']]);
 });
 
-test('what cannot be done to keys is refused, with the reason', async (t) => {
+test('invalid gossip key operations are refused with a reason', async (t) => {
   const { lab, agents } = await start(1);
   t.teardown(() => lab.stop());
   const [[primary] = ['']] = await states(lab);
@@ -369,7 +373,7 @@ test('what cannot be done to keys is refused, with the reason', async (t) => {
   );
 });
 
-test('reports of keys that are none are refused', async (t) => {
+test('status reports with malformed gossip keys are refused', async (t) => {
   const { lab, agents } = await start(1);
   t.teardown(() => lab.stop());
   const agent = agents[0] as FakeAgent;
@@ -385,7 +389,7 @@ test('reports of keys that are none are refused', async (t) => {
   }
 });
 
-test('a cluster of before these settings is plaintext, and rotates nothing', async (t) => {
+test('a cluster record without gossip settings means plaintext gossip and no keys', async (t) => {
   const lab = await ManagerLab.start({ cluster: { gossip: { encryption: false } } });
   t.teardown(() => lab.stop());
   const { value, revision } = (await lab.store.get('cluster')) ?? { value: {}, revision: 0 };

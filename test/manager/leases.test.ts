@@ -13,7 +13,7 @@ async function startLab(t: Test, options?: LabOptions): Promise<ManagerLab> {
   return lab;
 }
 
-/** Makes an attachable network. @returns its id */
+/** Creates an attachable network and returns its ID. */
 async function makeNetwork(lab: ManagerLab, Name: string, fields: object = {}): Promise<string> {
   const { status, body } = await lab.post('/networks/create', {
     Name,
@@ -41,13 +41,13 @@ async function claim(
   return outcomes;
 }
 
-/** How many addresses of a network are in use. */
+/** Returns the number of a network's addresses that are in use. */
 async function used(lab: ManagerLab, network: string): Promise<number> {
   const { body } = await lab.get(`/networks/${network}`);
   return body.Status.IPAM.Subnets[body.IPAM.Config[0].Subnet].IPsInUse;
 }
 
-test('a claim gives a pair of addresses, the same one however often it is repeated', async (t) => {
+test('a repeated lease claim returns the same pair of addresses', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {
@@ -76,14 +76,14 @@ test('a claim gives a pair of addresses, the same one however often it is repeat
   t.equal(await used(lab, 'app'), 1);
   for (const other of [{ address: '10.5.0.9' }, { address6: 'fd00:5::9' }, { networkId: 'x' }]) {
     t.match(await claim(agent, { ...first, ...other }), [
-      { message: /^Cannot lease by id 0+1: it is of 10\.5\.0\.2 of network app already/ },
+      { message: /^Cannot lease by id 0+1: it already holds 10\.5\.0\.2 of network app/ },
     ]);
   }
   const stranger = await FakeAgent.join(lab, 'beta');
   t.match(await claim(stranger, first), [{ message: /another node has it/ }]);
 });
 
-test('certain addresses are given by either family, or refused with who has them', async (t) => {
+test('a specific IPv4 or IPv6 address is leased, or refused with the name of its holder', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const Config = [
@@ -112,7 +112,7 @@ test('certain addresses are given by either family, or refused with who has them
     `Cannot allocate ${address} of network app: ${who} has it`;
   await refusals({ address: '10.5.0.40' }, has('10.5.0.40', 'container db on node alpha'));
   await refusals({ address6: 'fd00:5::28' }, has('fd00:5::28', 'container db on node alpha'));
-  await refusals({ address: '10.5.0.41' }, has('10.5.0.41', 'the next container on node alpha'));
+  await refusals({ address: '10.5.0.41' }, has('10.5.0.41', 'a spare lease on node alpha'));
   await refusals({ address: '10.5.0.9' }, has('10.5.0.9', 'auxiliary address "nas"'));
   await refusals({ address: '10.5.0.128' }, has('10.5.0.128', 'the gateway'));
   await refusals({ address: '10.5.0.129' }, has('10.5.0.129', 'service web'));
@@ -128,16 +128,16 @@ test('certain addresses are given by either family, or refused with who has them
   await refusals({ address: '10.5.0' }, /"10\.5\.0".*\(network app\)$/);
   await refusals(
     { address6: 'fd00:5::1:0:0' },
-    /expected an address beside one of 10\.5\.0\.0\/24/,
+    /expected an address paired with a host of 10\.5\.0\.0\/24/,
   );
   await refusals({ address6: 'nonsense' }, /^Cannot allocate "nonsense": expected/);
   await refusals(
     { address: '10.5.0.50', address6: 'fd00:5::33' },
-    /"10\.5\.0\.50": fd00:5::33 is beside 10\.5\.0\.51/,
+    /"10\.5\.0\.50": fd00:5::33 is paired with 10\.5\.0\.51/,
   );
 });
 
-test('only networks that are attachable have addresses for containers', async (t) => {
+test('only attachable networks lease addresses to containers', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const { Id } = (await lab.post('/networks/create', { Name: 'closed' })).body;
@@ -153,7 +153,7 @@ test('only networks that are attachable have addresses for containers', async (t
   t.match(none, { message: /network nothing: it has been removed/ });
 });
 
-test('a container that labels make part of a service may be where its tasks are', async (t) => {
+test("a discovered container can lease an address on its service's network, even if not attachable", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const closed = await makeNetwork(lab, 'closed', { Attachable: false });
@@ -171,7 +171,7 @@ test('a container that labels make part of a service may be where its tasks are'
   );
 });
 
-test('a full network says so by name, and keeps its last addresses for who needs one', async (t) => {
+test('a network refuses spare leases when nearly full, and all leases when full', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'tiny', {
@@ -203,11 +203,11 @@ test('a full network says so by name, and keeps its last addresses for who needs
   t.match(
     claims,
     [{ leaseId: leaseId(23), address: /^10\.5/ }],
-    'what is given back is there first',
+    'releases are applied before claims',
   );
 });
 
-test('leases end by release, by the first report of a session, and with the node', async (t) => {
+test("a lease ends on release, when a session's first report omits it, or when its node is gone", async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -216,7 +216,7 @@ test('leases end by release, by the first report of a session, and with the node
   await claim(alpha, lease(1), lease(2), lease(3));
   await claim(beta, lease(4), lease(5));
   t.equal((await ask(beta, { releases: [leaseId(1)] })).status, 200);
-  t.equal(await used(lab, 'app'), 5, 'nobody gives back what another node has');
+  t.equal(await used(lab, 'app'), 5, 'a node cannot release the lease of another node');
   await ask(alpha, { releases: [leaseId(1)] });
   await ask(alpha, { releases: [leaseId(1)] });
   t.equal(await used(lab, 'app'), 4);
@@ -224,7 +224,7 @@ test('leases end by release, by the first report of a session, and with the node
   alpha.kill();
   await lab.time.advance(60_000);
   t.equal((await lab.get('/nodes/alpha')).body.Status.State, 'down');
-  t.equal(await used(lab, 'app'), 4, 'a node that is not heard of keeps its leases');
+  t.equal(await used(lab, 'app'), 4, 'a down node keeps its leases');
   await alpha.connect();
   await claim(alpha, lease(6));
   await alpha.report([], { leases: [leaseId(3), leaseId(77)] });
@@ -232,11 +232,11 @@ test('leases end by release, by the first report of a session, and with the node
   t.equal(
     await used(lab, 'app'),
     4,
-    'what it claimed since is its own, what it does not list is not',
+    'unlisted leases are released, except those claimed in this session',
   );
   t.match(kept, [{ address: String }, { address: String }]);
   await alpha.report([]);
-  t.equal(await used(lab, 'app'), 4, 'other reports say nothing of leases');
+  t.equal(await used(lab, 'app'), 4, 'a report without a lease list releases nothing');
 
   t.equal((await beta.request('POST', '/weft/v1/leave')).status, 204);
   t.equal(await used(lab, 'app'), 2);
@@ -246,7 +246,7 @@ test('leases end by release, by the first report of a session, and with the node
   t.same((await lab.store.list('leases/')).entries, []);
 });
 
-test('an address that was given back lately is not the next one', async (t) => {
+test('a recently released address is not reused immediately', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app');
@@ -257,7 +257,7 @@ test('an address that was given back lately is not the next one', async (t) => {
   t.match(second, { address: '10.0.1.3' });
 });
 
-test('a container keeps its network, spare addresses do not', async (t) => {
+test("a container's lease blocks the removal of its network, but a spare lease does not", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {
@@ -272,7 +272,11 @@ test('a container keeps its network, spare addresses do not', async (t) => {
     body: { message: /network app is in use by container db on node alpha$/ },
   });
   await claim(agent, late);
-  t.equal((await lab.delete('/networks/app')).status, 400, 'an older claim does not unname it');
+  t.equal(
+    (await lab.delete('/networks/app')).status,
+    400,
+    'a stale claim does not make the lease spare again',
+  );
   t.same((await lab.post('/networks/prune', {})).body.NetworksDeleted ?? [], []);
   await ask(agent, { releases: [leaseId(2)] });
   t.equal((await lab.delete('/networks/app')).status, 204);
@@ -281,7 +285,7 @@ test('a container keeps its network, spare addresses do not', async (t) => {
   t.match(
     agent.assignments?.networks.find(({ id }) => id === networkId),
     { removed: true, attachable: true },
-    'its nodes are told to give back what they have',
+    'nodes see the network as removed',
   );
   t.match(await claim(agent, { leaseId: leaseId(3), networkId, container: 'x' }), [
     { message: /network app: it has been removed/ },
@@ -297,7 +301,7 @@ test('a container keeps its network, spare addresses do not', async (t) => {
   t.equal((await lab.post('/networks/create', again)).status, 201, 'and its subnet is free');
 });
 
-test('requests for addresses are checked field by field', async (t) => {
+test('each field of a lease request is validated', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app');
@@ -317,7 +321,7 @@ test('requests for addresses are checked field by field', async (t) => {
   t.equal(await used(lab, 'app'), 0);
 });
 
-test('a node has so many leases and no more', async (t) => {
+test('a node can hold at most 4096 leases', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {

@@ -9,19 +9,19 @@ import { FakeTime, seededRandom } from '../support/manager-lab.ts';
 
 const NODE = { id: 'n1', state: 'ready', description: { hostname: 'alpha' } } as NodeRecord;
 
-function startRelay(): { relay: LogRelay; time: FakeTime; told: LogSessionMessage[] } {
+function startRelay(): { relay: LogRelay; time: FakeTime; sent: LogSessionMessage[] } {
   const time = new FakeTime();
-  const told: LogSessionMessage[] = [];
+  const sent: LogSessionMessage[] = [];
   const relay = new LogRelay({
     clock: time,
     random: seededRandom(1),
     schedule: time.schedule,
-    tell: (_, message) => {
-      told.push(message);
+    sendLogMessage: (_, message) => {
+      sent.push(message);
       return true;
     },
   });
-  return { relay, time, told };
+  return { relay, time, sent };
 }
 
 function body(...lines: readonly string[]): ReadableStream<Uint8Array> {
@@ -34,8 +34,8 @@ async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
   return items;
 }
 
-test('logs that are read at one time are limited, and an abort makes room', async (t) => {
-  const { relay, told } = startRelay();
+test('the log relay limits concurrent logs, and an aborted log frees its place', async (t) => {
+  const { relay, sent } = startRelay();
   const aborts = Array.from({ length: 500 }, () => new AbortController());
   const opening = aborts.map(({ signal }) => relay.open(NODE, 't', { follow: false, signal }));
   const ended = Promise.allSettled(opening);
@@ -43,14 +43,14 @@ test('logs that are read at one time are limited, and an abort makes room', asyn
   const options = { follow: true, tail: 7, signal };
   await t.rejects(relay.open(NODE, 'x', options), {
     detail: { code: 'LOG_UNAVAILABLE' },
-    message: 'node alpha is not asked: 500 logs are being read already',
+    message: 'node alpha was not contacted: 500 logs are already being read',
   });
-  t.equal(new Set(told.map(({ requestId }) => requestId)).size, 500, 'ids do not repeat');
+  t.equal(new Set(sent.map(({ requestId }) => requestId)).size, 500, 'ids do not repeat');
   aborts[3]!.abort();
   const opened = relay.open(NODE, 'x', options);
-  t.same(told[500], { kind: 'endLogs', requestId: told[3]!.requestId });
-  t.match(told[501], { kind: 'logs', taskId: 'x', follow: true, tail: 7 });
-  const { requestId } = told[501]!;
+  t.same(sent[500], { kind: 'endLogs', requestId: sent[3]!.requestId });
+  t.match(sent[501], { kind: 'logs', taskId: 'x', follow: true, tail: 7 });
+  const { requestId } = sent[501]!;
   const accepted = relay.accept(
     'n1',
     requestId,
@@ -64,13 +64,13 @@ test('logs that are read at one time are limited, and an abort makes room', asyn
     (await ended).map(({ status }) => status),
     Array(500).fill('rejected'),
   );
-  t.equal(told.length, 502, 'a node that ended its answer, or is gone, is told nothing');
+  t.equal(sent.length, 502, 'no endLogs follows a finished upload or a closed session');
   const gone = AbortSignal.abort();
   await t.rejects(relay.open(NODE, 'x', { follow: false, signal: gone }), { name: 'ManagerError' });
-  t.equal(told.length, 502);
+  t.equal(sent.length, 502);
 });
 
-test('an answer that is no log ends with a reason, and the node is told', async (t) => {
+test('a malformed log upload fails with a reason, and the node receives endLogs', async (t) => {
   for (const [line, reason] of [
     ['no json', /^node alpha broke off its answer: .*JSON/],
     ['{"timestampMs":1,"stream":"stdout"}', /expected a log record, received \{"timestampMs"/],
@@ -78,19 +78,19 @@ test('an answer that is no log ends with a reason, and the node is told', async 
     ['{"timestampMs":1,"stream":"other","line":""}', /expected a log record/],
     ['x'.repeat(200_000), /a line is too long: expected 131072 characters at most/],
   ] as const) {
-    const { relay, told } = startRelay();
+    const { relay, sent } = startRelay();
     const { signal } = new AbortController();
     const opened = relay.open(NODE, 't', { follow: false, signal });
-    const { requestId } = told[0]!;
+    const { requestId } = sent[0]!;
     const accepted = relay.accept('n1', requestId, body(line));
     await t.rejects(all(await opened), { message: reason });
     await accepted;
-    t.same(told[1], { kind: 'endLogs', requestId });
+    t.same(sent[1], { kind: 'endLogs', requestId });
     await t.rejects(relay.accept('n1', requestId, body()), { message: /log request .* not found/ });
   }
 });
 
-test('a session queues messages about logs up to a limit', async (t) => {
+test('a session queues log messages up to a limit', async (t) => {
   let ends = 0;
   const session = new Session({
     node: { id: 'n1', ingressAddress: '' } as NodeRecord,
@@ -113,17 +113,17 @@ test('a session queues messages about logs up to a limit', async (t) => {
     },
   });
   let taken = 0;
-  while (session.tell({ kind: 'endLogs', requestId: String(taken) })) taken += 1;
+  while (session.sendLogMessage({ kind: 'endLogs', requestId: String(taken) })) taken += 1;
   t.equal(taken, 503, 'the first message and 500 past the mark of 4');
   session.end();
-  t.notOk(session.tell({ kind: 'endLogs', requestId: 'late' }));
+  t.notOk(session.sendLogMessage({ kind: 'endLogs', requestId: 'late' }));
   session.end();
   t.equal(ends, 1);
   const lines = (await new Response(session.stream).text()).trimEnd().split('\n');
-  t.equal(lines.length, 504, 'and what it took is sent');
+  t.equal(lines.length, 504, 'all queued messages are sent');
 });
 
-test('lines are the same however their bytes are cut', async (t) => {
+test('readLines() returns the same lines for any chunking of the bytes', async (t) => {
   const line = fc.string({ unit: 'grapheme', maxLength: 20 }).map((text) => text.replace('\n', ''));
   await fc.assert(
     fc.asyncProperty(fc.array(line), fc.array(fc.nat(7), { minLength: 1 }), async (lines, cuts) => {

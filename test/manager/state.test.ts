@@ -28,7 +28,7 @@ async function writerOn(store: Store): Promise<{ state: ClusterState; writer: St
 
 function task(id: string, serviceId: string, nodeId?: string): TaskRecord {
   const node = nodeId === undefined ? {} : { nodeId };
-  return { id, serviceId, ...node } as TaskRecord; // The indexes look at nothing else.
+  return { id, serviceId, ...node } as TaskRecord; // The indexes read no other fields.
 }
 
 test('writers on one store lose none of each other’s updates', async (t) => {
@@ -41,7 +41,7 @@ test('writers on one store lose none of each other’s updates', async (t) => {
   for (const { state } of writers) t.equal(state.get(COUNTER), 60);
 });
 
-test('a draft that read what others have changed since does not commit', async (t) => {
+test('a draft does not commit if another writer changed a key that it read', async (t) => {
   const store = new MemoryStore();
   const { state } = await writerOn(store);
   const draft = new Draft(state);
@@ -52,7 +52,7 @@ test('a draft that read what others have changed since does not commit', async (
   t.match(await store.transact(conditions, ops), { ok: false, conflict: 'read' });
 });
 
-test('a writer gives up on a store that never stands still', async (t) => {
+test('a writer gives up after ten conflicting attempts', async (t) => {
   const store = new MemoryStore();
   const { writer } = await writerOn(store);
   let attempts = 0;
@@ -65,7 +65,7 @@ test('a writer gives up on a store that never stands still', async (t) => {
   t.equal(attempts, 10);
 });
 
-test('a failing build or store fails its own caller only', async (t) => {
+test('a write that throws rejects only its own caller', async (t) => {
   const store = new MemoryStore();
   const { state, writer } = await writerOn(store);
   const refused = writer.write(() => {
@@ -93,10 +93,10 @@ test('a cache that starts late, while others write, misses nothing', async (t) =
   t.equal(state.revisionOf(COUNTER), 6);
 });
 
-/** A store whose watches miss changes when a test wants it to, and say so later; its listings take their time. */
+/** A store with slow listings, whose watches can drop events and report the gap later. */
 class LossyStore extends MemoryStore {
-  /** From now on no watch hears anything, until {@link LossyStore.tell}. */
-  isDeaf = false;
+  /** True while watches drop all events. {@link LossyStore.reportGaps} resets the flag. */
+  isDropping = false;
   readonly #watches = new Set<{ isLost: boolean; readonly end: () => void }>();
 
   override watch(
@@ -105,7 +105,7 @@ class LossyStore extends MemoryStore {
     onGap = (): void => {},
   ): () => void {
     const stop = super.watch(prefix, (events) => {
-      watch.isLost ||= this.isDeaf;
+      watch.isLost ||= this.isDropping;
       if (!watch.isLost) onEvents(events);
     });
     const end = (): void => {
@@ -123,9 +123,9 @@ class LossyStore extends MemoryStore {
     return end;
   }
 
-  /** Ends the watches that have missed something. */
-  tell(): void {
-    this.isDeaf = false;
+  /** Ends the watches that dropped events, and reports the gap to each. */
+  reportGaps(): void {
+    this.isDropping = false;
     for (const watch of [...this.#watches]) if (watch.isLost) watch.end();
   }
 
@@ -137,7 +137,7 @@ class LossyStore extends MemoryStore {
   }
 }
 
-/** All that a state shows, in an order of its own. */
+/** Returns everything that a cache exposes, in a comparable order. */
 function shownBy(state: ClusterState, keys: readonly string[]): unknown {
   const ids = (records: Iterable<{ readonly id: string }>): string[] =>
     Array.from(records, ({ id }) => id).sort();
@@ -151,7 +151,7 @@ function shownBy(state: ClusterState, keys: readonly string[]): unknown {
   };
 }
 
-test('a cache that has missed changes becomes what a fresh one is, and tells what has changed', async (t) => {
+test('a cache that missed events catches up with the store and notifies subscribers of the differences', async (t) => {
   const TASK_KEYS = ['tasks/1', 'tasks/2', 'tasks/3'];
   const KEYS = [...TASK_KEYS, 'nodes/a', 'nodes/b', 'counter'];
   const change = fc.record({
@@ -161,10 +161,12 @@ test('a cache that has missed changes becomes what a fresh one is, and tells wha
     nodeId: fc.constantFrom('a', 'b'),
   });
   const transaction = fc.uniqueArray(change, { minLength: 1, selector: ({ key }) => key });
-  const step = fc.oneof(transaction, fc.constantFrom('miss', 'tell', 'breathe'));
+  const step = fc.oneof(transaction, fc.constantFrom('miss', 'report-gaps', 'breathe'));
   const property = fc.asyncProperty(fc.array(step, { maxLength: 30 }), async (steps) => {
     const store = new LossyStore();
-    const state = new ClusterState(store, (error) => t.fail('it can be followed', { error }));
+    const state = new ClusterState(store, (error) =>
+      t.fail('the cache must not lose the store', { error }),
+    );
     await state.start();
     const followed = new Map<string, number>();
     const seen = { nodes: { records: ',', changedAt: 0 }, tasks: { records: ',,', changedAt: 0 } };
@@ -185,12 +187,12 @@ test('a cache that has missed changes becomes what a fresh one is, and tells wha
       }
     });
     for (const next of steps) {
-      if (next === 'miss') store.isDeaf = true;
-      else if (next === 'tell') store.tell();
+      if (next === 'miss') store.isDropping = true;
+      else if (next === 'report-gaps') store.reportGaps();
       else if (next === 'breathe') await setImmediate();
       else await store.transact([], next.map(toOp));
     }
-    store.tell();
+    store.reportGaps();
     const { revision } = await store.list('');
     await state.reached(revision);
     const fresh = new ClusterState(store);
@@ -205,24 +207,24 @@ test('a cache that has missed changes becomes what a fresh one is, and tells wha
   await fc.assert(property, { numRuns: 300 });
   t.pass();
 
-  function toOp(wish: { key: string; isDeleted: boolean; serviceId: string; nodeId: string }) {
-    const { key, isDeleted, ...rest } = wish;
+  function toOp(change: { key: string; isDeleted: boolean; serviceId: string; nodeId: string }) {
+    const { key, isDeleted, ...rest } = change;
     const value = { id: key.slice(-1), ...rest };
     return (isDeleted ? { kind: 'delete', key } : { kind: 'put', key, value }) satisfies StoreOp;
   }
 });
 
-test('a cache that cannot catch up says so, unless nobody wants it any more', async (t) => {
+test('a cache that cannot catch up reports the error, unless it was stopped', async (t) => {
   for (const isStopped of [false, true]) {
     const store = new LossyStore();
     const lost: unknown[] = [];
     const state = new ClusterState(store, (error) => lost.push(error));
     await state.start();
-    store.isDeaf = true;
+    store.isDropping = true;
     await store.transact([], [{ kind: 'put', key: 'counter', value: 1 }]);
     const failure = new Error('no quorum');
     store.list = () => Promise.reject(failure);
-    store.tell();
+    store.reportGaps();
     if (isStopped) state.stop();
     await setImmediate();
     t.same(lost, isStopped ? [] : [failure]);
@@ -258,7 +260,7 @@ test('the indexes of tasks follow every change, in the cache and in drafts', asy
   t.equal(ids(state.tasksOfService('s1')), 'b');
 });
 
-test('WriteBatcher shares writes, and a failed one fails those who are in it', async (t) => {
+test('WriteBatcher batches items, and a failed write rejects all items of its batch', async (t) => {
   const batches: (readonly number[])[] = [];
   const batcher = new WriteBatcher<number>(async (items) => {
     batches.push(items);
@@ -316,7 +318,7 @@ test('a manager does not start without a cluster', async (t) => {
   manager.stop();
 });
 
-test('parseConstraint() reads what Swarm reads', async (t) => {
+test('parseConstraint() accepts the same syntax as Swarm', async (t) => {
   for (const [text, expected] of [
     ['node.role == manager', { attribute: 'node.role', equal: true, value: 'manager' }],
     ['node.hostname!=web-1', { attribute: 'node.hostname', equal: false, value: 'web-1' }],
@@ -371,20 +373,20 @@ test('parseSignal() takes names and numbers', async (t) => {
   }
 });
 
-// Heartbeats (h), suspicion (s) and the moment of each node's end, in seconds:
+// Timeline in seconds, with heartbeats (h), gossip suspicions (s) and each node's expiry:
 //   a: h0 ......................15 down
 //   b: expected at 0 ........................30 down
 //   c: h0, s1 ...5.5 down
 //   d: h0, s1, h3 ........18 down
-test('NodeLiveness expires nodes by what was heard and said of them', async (t) => {
+test('NodeLiveness expires nodes according to heartbeats and gossip suspicions', async (t) => {
   const liveness = new NodeLiveness(() => 5_000);
-  for (const node of ['a', 'c', 'd']) liveness.heard(node, 0);
+  for (const node of ['a', 'c', 'd']) liveness.recordHeartbeat(node, 0);
   liveness.expect('b', 0);
-  liveness.expect('a', 9_000); // Heard of before: it stays as it is.
+  liveness.expect('a', 9_000); // No effect: the node is already tracked.
   liveness.suspect('c');
   liveness.suspect('d');
   liveness.suspect('nobody');
-  liveness.heard('d', 3_000);
+  liveness.recordHeartbeat('d', 3_000);
   for (const [atMs, expired] of [
     [5_499, []],
     [5_500, ['c']],

@@ -26,7 +26,7 @@ import { ADDRESS_SPACE_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NetworkAddress, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** What a new network has been given. */
+/** Subnets, gateways and VNI allocated to a new network. */
 export interface NetworkRange {
   readonly subnet: string;
   readonly gateway: string;
@@ -41,18 +41,18 @@ export interface ClusterPools {
   readonly ipv6: readonly AddressPool[];
 }
 
-/** What a new network asks for. */
+/** Subnets and VNI that a new network requests. */
 export interface NetworkClaim {
   readonly ipv4: IpamConfig;
-  /** Of a dual-stack network; empty if any subnet will do. */
+  /** IPv6 configuration of a dual-stack network. An empty configuration accepts any subnet. */
   readonly ipv6: IpamConfig | undefined;
-  /** A certain VNI, in decimal. */
+  /** Specific VNI to allocate, in decimal. */
   readonly vni: string | undefined;
   readonly pools: ClusterPools;
   readonly hostRoutes: readonly HostRoute[];
 }
 
-/** The cluster's default address pools. */
+/** Returns the cluster's default address pools. */
 export function addressPoolsOf(
   cluster: Pick<ClusterRecord, 'addressPools' | 'addressPools6' | 'subnetPrefix'>,
 ): ClusterPools {
@@ -64,7 +64,7 @@ export function addressPoolsOf(
 }
 
 /**
- * Gives a network its subnets, gateways, VNI and pool of addresses.
+ * Allocates a network's subnets, gateways and VNI, and creates its address pool.
  *
  * @throws {IpamError} if the request cannot be met
  */
@@ -73,7 +73,7 @@ export function claimNetwork(draft: Draft, networkId: string, claim: NetworkClai
   const { hostRoutes, pools } = claim;
   const withSubnet = allocateSubnet(before, {
     networkId,
-    ...wantedSubnet(claim.ipv4),
+    ...requestedSubnet(claim.ipv4),
     pools: pools.ipv4,
     hostRoutes,
   });
@@ -81,7 +81,7 @@ export function claimNetwork(draft: Draft, networkId: string, claim: NetworkClai
     claim.ipv6 &&
     allocateSubnet(withSubnet.space, {
       networkId,
-      ...wantedSubnet(claim.ipv6),
+      ...requestedSubnet(claim.ipv6),
       pools: pools.ipv6,
       hostRoutes,
     });
@@ -100,11 +100,14 @@ export function claimNetwork(draft: Draft, networkId: string, claim: NetworkClai
   return { subnet, gateway, ...(ipv6 && { subnet6: ipv6.subnet, gateway6: ipv6.gateway }), vni };
 }
 
-function wantedSubnet({ Subnet }: IpamConfig): { readonly subnet?: string } {
+function requestedSubnet({ Subnet }: IpamConfig): { readonly subnet?: string } {
   return Subnet ? { subnet: Subnet } : {};
 }
 
-/** What is set apart in a subnet, in the words of IPAM. */
+/**
+ * Converts the gateway, IP range and auxiliary addresses of a Docker IPAM config to the IPAM
+ * module's format.
+ */
 function rangeOf(config: IpamConfig = {}): {
   readonly gateway?: string;
   readonly ipRange?: string;
@@ -117,7 +120,7 @@ function rangeOf(config: IpamConfig = {}): {
   };
 }
 
-/** Takes back all that {@link claimNetwork} gave. */
+/** Releases a network's subnets, VNI and address pool. Reverses {@link claimNetwork}. */
 export function releaseNetwork(draft: Draft, networkId: string): void {
   const space = draft.get(ADDRESS_SPACE_KEY);
   if (space !== undefined) {
@@ -127,9 +130,10 @@ export function releaseNetwork(draft: Draft, networkId: string): void {
 }
 
 /**
- * Gives `holder` an address on a network, one of each family on a dual-stack network.
+ * Allocates an address on a network to `request.holder`. A dual-stack network allocates one address
+ * per family.
  *
- * @throws {IpamError} POOL_EXHAUSTED, or what {@link allocateAddress} throws for a certain address
+ * @throws {IpamError} POOL_EXHAUSTED, or an error of {@link allocateAddress} for a specific address
  */
 export function claimAddress(
   draft: Draft,
@@ -141,7 +145,7 @@ export function claimAddress(
   return addresses;
 }
 
-/** Takes back all addresses of `holder` on a network; nothing happens if there are none. */
+/** Releases all addresses that `holder` has on a network, if any. */
 export function releaseAddresses(draft: Draft, networkId: string, holder: string): void {
   const pool = draft.get(poolKey(networkId));
   if (pool === undefined) return;
@@ -150,7 +154,7 @@ export function releaseAddresses(draft: Draft, networkId: string, holder: string
 }
 
 /**
- * Gives a task an address on each of its networks, or on none.
+ * Allocates an address on each of a task's networks, atomically.
  *
  * @throws {IpamError} POOL_EXHAUSTED; the draft is unchanged then
  */
@@ -163,19 +167,19 @@ export function claimTaskAddresses(draft: Draft, task: TaskRecord): NetworkAddre
   return claims.map(({ pool: _, ...addresses }) => addresses);
 }
 
-/** Takes back a task's addresses, if it holds any. */
+/** Releases a task's addresses, if it holds any. */
 export function releaseTaskAddresses(draft: Draft, task: TaskRecord): void {
   if (!task.holdsAddresses) return;
   for (const { networkId } of task.attachments) releaseAddresses(draft, networkId, task.id);
 }
 
-/** How full a network's pool is; undefined if there is no such network. */
+/** Returns the usage of a network's address pool, or undefined if the network does not exist. */
 export function poolUsage(view: StateView, networkId: string): PoolUsage | undefined {
   const pool = view.get(poolKey(networkId));
   return pool === undefined ? undefined : usage(pool);
 }
 
-/** What a refusal says to people, with the names of networks for their ids. */
+/** Formats an IPAM error for users, replacing the ID of a conflicting network with its name. */
 export function describeIpamError(view: StateView, error: IpamError): string {
   const { detail } = error;
   const networkId =
@@ -188,7 +192,7 @@ export function describeIpamError(view: StateView, error: IpamError): string {
   if (network === undefined || networkId === undefined) return error.message;
   const rest =
     network.isRemoved === true
-      ? ', which is removed, but has tasks or containers that are still to end'
+      ? ', which is removed, but has tasks or containers that have not stopped yet'
       : '';
   return error.message.replace(networkId, network.name + rest);
 }

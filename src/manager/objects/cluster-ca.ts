@@ -7,9 +7,9 @@ import { AUTHORITY_KEY } from '../state/record-keys.ts';
 import type { AuthorityRecord, NodeRole, Rotation, Signer } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** A wish for a certificate that the manager grants. */
+/** An approved certificate request, with the identity and validity period to certify. */
 export interface Grant {
-  /** PKCS #10, PEM. */
+  /** Certificate signing request (PKCS #10, PEM). */
   readonly request: string;
   readonly identity: NodeIdentity;
   /** Milliseconds since the Unix epoch. */
@@ -17,7 +17,11 @@ export interface Grant {
   readonly notAfterMs: number;
 }
 
-/** The cluster's authority. @throws {ManagerError} UNAVAILABLE before the cluster has been initialised */
+/**
+ * Returns the cluster's CA.
+ *
+ * @throws {ManagerError} UNAVAILABLE if the cluster is not initialized
+ */
 export function authorityOf(view: StateView): AuthorityRecord {
   const authority = view.get(AUTHORITY_KEY);
   if (authority === undefined) {
@@ -26,22 +30,23 @@ export function authorityOf(view: StateView): AuthorityRecord {
   return authority;
 }
 
-/** `root` with what others know it by. */
+/** Returns `root` with the digest, subject and public key of its certificate. */
 export function signerOf(root: RootAuthority, certificates: CertificateMaker): Signer {
   const { digest, subject, publicKey } = certificates.read(root.certificate);
   const hex = Array.from(digest, (byte) => byte.toString(16).padStart(2, '0')).join('');
   return { ...root, digest: hex, subject, publicKey };
 }
 
-/** Who signs now. */
+/** Returns the root that issues certificates. During a rotation, that is the new root. */
 export function issuerOf({ root, rotation }: AuthorityRecord): Signer {
   return rotation?.root ?? root;
 }
 
 /**
- * Issues a certificate that nodes accept which trust the present root, and those which trust the next one.
+ * Issues a node certificate. During a root rotation, the chain verifies against both the old and
+ * the new root.
  *
- * @throws {Error} if the request cannot be read
+ * @throws {Error} if the certificate request cannot be parsed
  */
 export async function certify(
   authority: AuthorityRecord,
@@ -53,7 +58,7 @@ export async function certify(
   return { certificate: [certificate, ...chain].join('\n'), trust: authority.root.certificate };
 }
 
-/** What a node is told of its certificate. */
+/** Returns the role, issuer and trusted root that a node's certificate must match. */
 export function certificateAssignment(
   authority: AuthorityRecord,
   role: NodeRole,
@@ -62,7 +67,10 @@ export function certificateAssignment(
   return { role, issuerPublicKey: publicKey, trust: authority.root.certificate };
 }
 
-/** Begins to change over to `next`; a change that is under way goes on from the root that all trust. */
+/**
+ * Prepares a rotation to the root `next`. The root that all nodes trust cross-signs `next`, even if
+ * another rotation is in progress.
+ */
 export async function rotationTo(
   next: RootAuthority,
   { root }: AuthorityRecord,
@@ -75,10 +83,11 @@ export async function rotationTo(
 }
 
 /**
- * Ends a change of roots once all nodes have certificates of the next one. Nodes that are down are waited
- * for, as in Swarm: afterwards theirs would be nobody's. Who left or is removed does not count.
+ * Completes a root rotation once every node has a certificate from the new root. As in Swarm, nodes
+ * that are down delay the rotation, because completing it would invalidate their certificates.
+ * Nodes that left or were removed do not count.
  *
- * @returns whether it has ended now
+ * @returns true if this call completed the rotation
  */
 export function driveRotation(draft: Draft): boolean {
   const authority = draft.get(AUTHORITY_KEY);

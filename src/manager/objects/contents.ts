@@ -12,7 +12,6 @@ import { nameKey } from '../state/record-keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** What a new secret or config depends on besides its spec. */
 export interface ContentContext {
   readonly random: Random;
   /** Milliseconds since the Unix epoch. */
@@ -22,7 +21,7 @@ export interface ContentContext {
 /**
  * Creates a secret or config.
  *
- * @throws {ManagerError} INVALID, or NAME_CONFLICT with one of its kind
+ * @throws {ManagerError} INVALID, or NAME_CONFLICT if an object of the same kind has the name
  */
 export function createContent(
   draft: Draft,
@@ -43,10 +42,11 @@ export function createContent(
 }
 
 /**
- * Changes the labels of a secret or config: tasks may have it already, so the rest is fixed.
+ * Updates the labels of a secret or config. Name and data are immutable, because tasks may already
+ * use them.
  *
- * @param content - As it is in `draft`.
- * @throws {ManagerError} INVALID if anything else is asked for
+ * @param content - Current record in `draft`.
+ * @throws {ManagerError} INVALID if the request changes the name or the data
  */
 export function updateContent(
   draft: Draft,

@@ -2,15 +2,15 @@ import { preconditionFailed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
-/** How many containers labels join to a service. */
+/** Numbers of discovered containers in one service. */
 export interface DiscoveredCount {
-  /** All that nodes have reported. */
+  /** Number of containers that nodes have reported. */
   readonly all: number;
-  /** Those that take flows, on nodes that are ready. */
+  /** Number of containers that are eligible backends on ready nodes. */
   readonly serving: number;
 }
 
-/** How many containers labels join to each service, by its name. */
+/** Counts the discovered containers of each service, keyed by service name. */
 export function labelledCounts(view: StateView): ReadonlyMap<string, DiscoveredCount> {
   const counts = new Map<string, DiscoveredCount>();
   for (const { id, containers } of view.all('labelled')) {
@@ -24,8 +24,8 @@ export function labelledCounts(view: StateView): ReadonlyMap<string, DiscoveredC
 }
 
 /**
- * A service that is there for containers cannot be removed while there are some: it would be made again
- * at once, with other addresses.
+ * Refuses the removal of a discovered service that still has containers. The next reconciliation
+ * would recreate the service with different addresses.
  *
  * @throws {ManagerError} PRECONDITION
  */
@@ -34,6 +34,6 @@ export function refuseIfLabelled(view: StateView, { labelled, spec }: ServiceRec
   const count = labelled === undefined ? 0 : (labelledCounts(view).get(name)?.all ?? 0);
   if (count === 0) return;
   throw preconditionFailed(
-    `service ${name} is there for ${count} container(s) with the label weft.service=${name}: remove them, or their nodes, first`,
+    `service ${name} exists for ${count} container(s) with the label weft.service=${name}: remove them, or their nodes, first`,
   );
 }

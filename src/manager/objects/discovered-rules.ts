@@ -4,39 +4,39 @@ import { runtimeOf } from '../spec/runtimes.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
 /**
- * Whether a service goes on to be there for containers alone once its spec is `asked`: with an image, or
- * as one of processes, it is a service like any other.
+ * Checks whether a discovered service remains one after an update to `requested`. An image or the
+ * process runtime turns it into an ordinary service.
  */
-export function staysLabelled({ labelled }: ServiceRecord, asked: ServiceSpec): boolean {
-  const { Image = '' } = asked.TaskTemplate.ContainerSpec;
-  return labelled !== undefined && Image === '' && runtimeOf(asked.Labels) === 'docker';
+export function staysDiscovered({ labelled }: ServiceRecord, requested: ServiceSpec): boolean {
+  const { Image = '' } = requested.TaskTemplate.ContainerSpec;
+  return labelled !== undefined && Image === '' && runtimeOf(requested.Labels) === 'docker';
 }
 
 /**
- * Checks that an update of a service that is there for containers leaves to them what follows from their
- * labels.
+ * Checks that an update of a discovered service leaves its replicas, ports and networks unchanged.
+ * The containers and their labels determine those.
  *
- * @param asked - With the ids of its networks.
+ * @param requested - New spec, with network IDs instead of names.
  * @throws {ManagerError} INVALID naming the field
  */
-export function checkLabelledUpdate({ spec }: ServiceRecord, asked: ServiceSpec): void {
+export function checkDiscoveredUpdate({ spec }: ServiceRecord, requested: ServiceSpec): void {
   const name = spec.Name ?? '';
-  const what = `service ${name} is there for containers with the label weft.service=${name}`;
-  if (replicasOf(asked) > 0) {
+  const what = `service ${name} exists for containers with the label weft.service=${name}`;
+  if (replicasOf(requested) > 0) {
     throw invalid(
-      `Cannot scale service ${name} to ${replicasOf(asked)}: ${what}, and has no image to run. Start more of them, or give it an image`,
+      `Cannot scale service ${name} to ${replicasOf(requested)}: ${what}, and has no image to run. Start more containers, or give the service an image`,
       'Mode.Replicated.Replicas',
     );
   }
-  if (endpointOf(asked) !== endpointOf(spec)) {
+  if (endpointOf(requested) !== endpointOf(spec)) {
     throw invalid(
-      `Cannot change how service ${name} is published: ${what}, and their label weft.port says it`,
+      `Cannot change how service ${name} is published: ${what}, and their label weft.port sets the ports`,
       'EndpointSpec',
     );
   }
-  if (networksOf(asked) !== networksOf(spec)) {
+  if (networksOf(requested) !== networksOf(spec)) {
     throw invalid(
-      `Cannot change the networks of service ${name}: ${what}, and their label weft.network says them`,
+      `Cannot change the networks of service ${name}: ${what}, and their label weft.network sets the networks`,
       'TaskTemplate.Networks',
     );
   }

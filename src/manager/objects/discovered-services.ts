@@ -17,56 +17,86 @@ import { portName, portOwner } from './port-allocation.ts';
 import { createDiscoveredService, deleteService, reshapeService } from './services.ts';
 
 /**
- * How long a service that labels made stays when its last container has gone, with its VIPs and ports: a
- * container that is made anew finds it as it was.
+ * Delay before a discovered service without containers is removed. A container that is recreated
+ * within the delay finds the same VIPs and ports.
  */
-export const LABELLED_SERVICE_KEPT_MS: number = 5 * 60 * 1_000;
-/** Ports that labels can publish of one service: as many as a spec may. */
+export const DISCOVERED_SERVICE_KEPT_MS: number = 5 * 60 * 1_000;
+/**
+ * Maximum number of ports that labels can publish for one service. A service spec has the same
+ * limit.
+ */
 const PORTS_MAX = 1_000;
 
-/** What a pass over labelled services goes by. */
+/** Inputs of one reconciliation pass over the discovered services. */
 export interface DiscoveryPass {
   /** Milliseconds since the Unix epoch. */
   readonly nowMs: number;
   readonly random: Random;
-  /** Asks for another pass. */
+  /** Schedules another pass. */
   readonly wakeAt: (atMs: number) => void;
 }
 
+/** A log message for operators, produced by a reconciliation pass. */
+export interface LabelNotice {
+  readonly message: string;
+  readonly fields: Readonly<Record<string, unknown>>;
+  readonly isWarning: boolean;
+}
+
 /**
- * Makes the services that labels of containers name, if nobody else did, with the networks and ports that
- * their containers ask for, and removes them some time after the last one has gone. Level-triggered, as
- * all of reconciliation. What cannot be done is noted beside the containers that ask for it.
+ * A discovered container and its node. The container's labels request a service, a network and
+ * ports.
  */
-export function driveLabelledServices(draft: Draft, pass: DiscoveryPass): LabelNotice[] {
+interface LabelRequest {
+  readonly nodeId: string;
+  readonly container: DiscoveredContainer;
+}
+
+/**
+ * A discovered service and the containers that name it. `service` is undefined until the service is
+ * created.
+ */
+interface NamedByLabels {
+  readonly name: string;
+  readonly service: ServiceRecord | undefined;
+  readonly requests: readonly LabelRequest[];
+}
+
+/**
+ * Creates and updates the services that container labels name, with the requested networks and
+ * ports. Leaves services created by users unchanged. Removes a discovered service some time after
+ * its last container is gone. Stores each refused request with its container. Level-triggered, like
+ * all reconciliation.
+ */
+export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): LabelNotice[] {
   const refusals = new LabelRefusals();
-  const wishes = wishesByService(draft);
+  const byService = requestsByService(draft);
   const notices: LabelNotice[] = [];
   for (const service of [...draft.all('services')]) {
-    if (service.labelled === undefined || wishes.has(service.spec.Name ?? '')) continue;
+    if (service.labelled === undefined || byService.has(service.spec.Name ?? '')) continue;
     notices.push(...keepEmpty(draft, service, service.labelled.emptySinceMs, pass));
   }
-  // Of two services that newly ask for one port the first by name has it.
-  for (const [name, asked] of [...wishes].sort(([a], [b]) => (a < b ? -1 : 1))) {
+  // If two services request the same free port, the first by name gets the port.
+  for (const [name, requests] of [...byService].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const service = serviceNamed(draft, name);
     if (service !== undefined && service.labelled === undefined) {
-      refuseOtherPorts(service, asked, refusals);
+      refuseOtherPorts(service, requests, refusals);
     } else {
-      notices.push(...shapeService(draft, { name, service, asked }, refusals, pass));
+      notices.push(...shapeService(draft, { name, service, requests }, refusals, pass));
     }
   }
   return [...notices, ...refusals.save(draft)];
 }
 
-/** The containers that name each service. The order is the same in each pass. */
-function wishesByService(view: StateView): ReadonlyMap<string, readonly LabelRequest[]> {
+/** Groups the discovered containers by service name. The order is the same in every pass. */
+function requestsByService(view: StateView): ReadonlyMap<string, readonly LabelRequest[]> {
   const nodes = [...view.all('labelled')].sort((a, b) => (a.id < b.id ? -1 : 1));
-  const wishes = nodes.flatMap(({ id: nodeId, containers }) =>
+  const requests = nodes.flatMap(({ id: nodeId, containers }) =>
     [...containers]
       .sort((a, b) => (a.id < b.id ? -1 : 1))
       .map((container) => ({ nodeId, container })),
   );
-  return Map.groupBy(wishes, ({ container }) => container.service);
+  return Map.groupBy(requests, ({ container }) => container.service);
 }
 
 function serviceNamed(draft: Draft, name: string): ServiceRecord | undefined {
@@ -80,11 +110,11 @@ function keepEmpty(
   emptySinceMs: number | undefined,
   { nowMs, wakeAt }: DiscoveryPass,
 ): LabelNotice[] {
-  const dueAtMs = (emptySinceMs ?? nowMs) + LABELLED_SERVICE_KEPT_MS;
+  const dueAtMs = (emptySinceMs ?? nowMs) + DISCOVERED_SERVICE_KEPT_MS;
   if (dueAtMs <= nowMs) {
     deleteService(draft, service, nowMs);
     const fields = { service: service.spec.Name };
-    return [{ message: 'service of labelled containers is removed', fields, isWarning: false }];
+    return [{ message: 'discovered service removed', fields, isWarning: false }];
   }
   wakeAt(dueAtMs);
   if (emptySinceMs === undefined) {
@@ -93,50 +123,46 @@ function keepEmpty(
   return [];
 }
 
-/** The ports of a service that people or stacks made are theirs to say. */
+/**
+ * Refuses label requests for ports that a user-created service does not already publish. Only the
+ * service's spec can add ports.
+ */
 function refuseOtherPorts(
   service: ServiceRecord,
-  asked: readonly LabelRequest[],
+  requests: readonly LabelRequest[],
   refusals: LabelRefusals,
 ): void {
   const own = new Set(service.ports.map(portText));
-  for (const wish of asked) {
-    for (const port of publishedOf(wish.container)) {
+  for (const request of requests) {
+    for (const port of publishedOf(request.container)) {
       if (own.has(portText(port))) continue;
       refusals.add(
-        wish,
-        `port ${portText(port)} is not published: service ${service.spec.Name} was not made by labels and has ports of its own`,
+        request,
+        `port ${portText(port)} is not published: service ${service.spec.Name} was not created by labels, so only its spec can publish ports`,
       );
     }
   }
 }
 
-/** A service that labels name and nobody else made: `service` is undefined while there is none. */
-interface NamedByLabels {
-  readonly name: string;
-  readonly service: ServiceRecord | undefined;
-  readonly asked: readonly LabelRequest[];
-}
-
 function shapeService(
   draft: Draft,
-  { name, service, asked }: NamedByLabels,
+  { name, service, requests }: NamedByLabels,
   refusals: LabelRefusals,
   { nowMs, random }: DiscoveryPass,
 ): LabelNotice[] {
   if (!nameSchema.safeParse(name).success) {
-    refusals.addAll(asked, `${JSON.stringify(name)} cannot be the name of a service`);
+    refusals.addAll(requests, `${JSON.stringify(name)} cannot be the name of a service`);
     return [];
   }
-  const { networkIds, placed } = chooseNetworks(draft, service, asked, refusals);
-  const ports = choosePorts(draft, { name, service, asked: placed }, refusals);
+  const { networkIds, placed } = chooseNetworks(draft, service, requests, refusals);
+  const ports = choosePorts(draft, { name, service, requests: placed }, refusals);
   if (networkIds.length === 0) return [];
   const spec = specFor(name, networkIds, ports, service?.spec);
   try {
     const context = { random, nowMs, heldPorts: new Set<never>() };
     if (service === undefined) {
       createDiscoveredService(draft, spec, context);
-      const message = 'service made for labelled containers';
+      const message = 'discovered service created';
       return [{ message, fields: { service: name }, isWarning: false }];
     }
     const isAsBefore = JSON.stringify(spec) === JSON.stringify(service.spec);
@@ -149,51 +175,57 @@ function shapeService(
   return [];
 }
 
-/** The networks that containers ask for: those that the service is on already come first, and in their order. */
+/**
+ * Chooses a discovered service's networks from its containers' labels. Networks that the service
+ * already uses come first and keep their order.
+ */
 function chooseNetworks(
   draft: Draft,
   service: ServiceRecord | undefined,
-  asked: readonly LabelRequest[],
+  requests: readonly LabelRequest[],
   refusals: LabelRefusals,
 ): { readonly networkIds: readonly string[]; readonly placed: readonly LabelRequest[] } {
   const byName = new Map(visibleNetworks(draft).map((network) => [network.name, network]));
   const wanted = new Set<string>();
   const placed: LabelRequest[] = [];
-  for (const wish of asked) {
-    const network: NetworkRecord | undefined = byName.get(wish.container.network);
+  for (const request of requests) {
+    const network: NetworkRecord | undefined = byName.get(request.container.network);
     if (network === undefined || network.ingress) {
       refusals.add(
-        wish,
-        `network ${wish.container.network} ${network ? 'takes no containers' : 'not found'}`,
+        request,
+        `network ${request.container.network} ${network ? 'does not accept containers' : 'not found'}`,
       );
       continue;
     }
     wanted.add(network.id);
-    placed.push(wish);
+    placed.push(request);
   }
   const kept = (service?.spec.TaskTemplate.Networks ?? []).map(({ Target }) => Target);
   const ordered = new Set([...kept.filter((id) => wanted.has(id)), ...wanted]);
   return { networkIds: [...ordered], placed };
 }
 
-/** The ports that containers ask for. Who has one keeps it as long as somebody asks for it. */
+/**
+ * Chooses a discovered service's published ports from its containers' labels. An existing mapping
+ * wins conflicts while any container still requests it.
+ */
 function choosePorts(
   draft: Draft,
-  { name, service, asked }: NamedByLabels,
+  { name, service, requests }: NamedByLabels,
   refusals: LabelRefusals,
 ): readonly PortConfig[] {
-  const wanted = new Set(asked.flatMap(({ container }) => publishedOf(container).map(portText)));
+  const wanted = new Set(requests.flatMap(({ container }) => publishedOf(container).map(portText)));
   const chosen = new Map<string, PortConfig>();
   for (const port of service?.spec.EndpointSpec?.Ports ?? []) {
     if (wanted.has(portText(port))) chosen.set(portName(port), port);
   }
-  for (const wish of asked) {
-    for (const port of publishedOf(wish.container)) {
+  for (const request of requests) {
+    for (const port of publishedOf(request.container)) {
       const known = chosen.get(portName(port));
       if (known !== undefined && known.TargetPort === port.TargetPort) continue;
       const problem = portProblem(draft, { name, service, port, known, count: chosen.size });
       if (problem === undefined) chosen.set(portName(port), port);
-      else refusals.add(wish, problem);
+      else refusals.add(request, problem);
     }
   }
   return [...chosen.values()];
@@ -205,19 +237,20 @@ function portProblem(
     readonly name: string;
     readonly service: ServiceRecord | undefined;
     readonly port: PortConfig;
-    /** Of the same service. */
+    /** The service's existing mapping of the same published port, if any. */
     readonly known: PortConfig | undefined;
-    /** Ports that it has. */
+    /** Number of ports that the service already publishes. */
     readonly count: number;
   },
 ): string | undefined {
   const { name, service, port, known, count } = ask;
   const text = `port ${portText(port)} is not published`;
   if (known !== undefined) {
-    return `${text}: of service ${name} it leads to port ${known.TargetPort} already`;
+    return `${text}: service ${name} already maps it to port ${known.TargetPort}`;
   }
   const owner = portOwner(draft, port, service?.id);
-  if (owner !== undefined) return `${text}: service ${owner.service.spec.Name} has it`;
+  if (owner !== undefined)
+    return `${text}: service ${owner.service.spec.Name} already publishes it`;
   return count < PORTS_MAX ? undefined : `${text}: service ${name} has ${PORTS_MAX} ports already`;
 }
 
@@ -234,12 +267,17 @@ function portConfig({ protocol, targetPort, publishedPort }: PortAssignment): Po
   };
 }
 
-/** `8080:80/tcp`, as labels have it. */
+/** Formats a port as in the `weft.port` label, such as `8080:80/tcp`. */
 function portText({ Protocol, TargetPort, PublishedPort }: PortConfig): string {
   return `${PublishedPort}:${TargetPort}/${Protocol}`;
 }
 
-/** @param before - What people may have changed of it stays. */
+/**
+ * Builds the spec of a discovered service.
+ *
+ * @param before - Current spec, if any. All fields except networks and ports are kept, because
+ *   users may have changed them.
+ */
 function specFor(
   name: string,
   networkIds: readonly string[],
@@ -261,22 +299,9 @@ function specFor(
   };
 }
 
-/** What a container of a node asks for by its labels. */
-export interface LabelRequest {
-  readonly nodeId: string;
-  readonly container: DiscoveredContainer;
-}
-
-/** Something that operators should hear of. */
-export interface LabelNotice {
-  readonly message: string;
-  readonly fields: Readonly<Record<string, unknown>>;
-  readonly isWarning: boolean;
-}
-
-/** What labels ask for and do not get, gathered over one pass. BOUNDED by the containers and their ports. */
-export class LabelRefusals {
-  /** By node. */
+/** Collects the label requests that one pass refuses. BOUNDED by the containers and their ports. */
+class LabelRefusals {
+  /** Refusals by node ID. */
   readonly #refusals = new Map<string, LabelRefusal[]>();
 
   add({ nodeId, container }: LabelRequest, message: string): void {
@@ -286,11 +311,15 @@ export class LabelRefusals {
     else refusals.push(refusal);
   }
 
-  addAll(wishes: readonly LabelRequest[], message: string): void {
-    for (const wish of wishes) this.add(wish, message);
+  addAll(requests: readonly LabelRequest[], message: string): void {
+    for (const request of requests) this.add(request, message);
   }
 
-  /** Notes them beside the containers. @returns what operators have not been told yet */
+  /**
+   * Stores the refusals in each node's record of discovered containers.
+   *
+   * @returns log messages for the refusals that are new
+   */
   save(draft: Draft): LabelNotice[] {
     return [...draft.all('labelled')].flatMap((record) => {
       const refusals = this.#refusals.get(record.id) ?? [];
@@ -301,7 +330,7 @@ export class LabelRefusals {
       return refusals
         .filter((refusal) => !known.has(JSON.stringify(refusal)))
         .map(({ containerId, message: reason }) => ({
-          message: 'a label of a container is refused',
+          message: 'container label refused',
           fields: { nodeId: record.id, container: names.get(containerId), containerId, reason },
           isWarning: true,
         }));

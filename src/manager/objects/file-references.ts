@@ -7,13 +7,14 @@ import type { StateView } from '../state/cluster-state.ts';
 import { recordKey } from '../state/record-keys.ts';
 
 /**
- * Checks that the secrets and configs of a service exist, under the names that it knows them by.
+ * Checks that every secret and config in a service spec exists under the given ID and name.
  *
  * @throws {ManagerError} INVALID
  */
 export function checkContents(view: StateView, spec: ServiceSpec): void {
   const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;
-  // Read one by one, as conditions: they must still exist when this is committed.
+  // Read each record by key, so that the transaction fails if the record is deleted before the
+  // commit.
   const isSecret = ({ SecretID, SecretName }: SecretReference): boolean =>
     view.get(recordKey('secrets', SecretID))?.spec.Name === SecretName;
   const isConfig = ({ ConfigID, ConfigName }: ConfigReference): boolean =>

@@ -1,65 +1,77 @@
 import type { GossipKeysAssignment, GossipKeysReport } from '../protocol/gossip-protocol.ts';
 import type { GossipKey, GossipKeyRing } from '../state/records.ts';
 
-/** Keys of a ring at rest: the one in use, and those that a late packet may be sealed by. */
+/**
+ * Maximum number of keys between rotations: the primary key, plus older keys that late packets may
+ * still use.
+ */
 export const GOSSIP_KEYS_MAX = 3;
-/** How long one step waits for nodes that are connected and do not confirm it. */
+/** Timeout for connected nodes to confirm one step of a key change. */
 export const STEP_MS_MAX = 60_000;
 /**
- * Seals by one key with random nonces of 96 bits, at which the chance that any two nonces are the same stays
- * below 2^-32 (NIST SP 800-38D, section 8.3). All nodes seal by the same key, so theirs count together.
+ * Maximum number of encryptions with one key and random 96-bit nonces. Up to this number, the
+ * probability of a nonce collision stays below 2^-32 (NIST SP 800-38D, section 8.3). All nodes
+ * share the key, so their encryptions add up.
  */
 const SEALS_MAX = 2 ** 32;
 /**
- * What a node seals in a second, if it is busy for all of a key's life: 60 packets of hastened gossip (120 with
- * the profile `local`), and a few probes, acks and comparisons.
+ * Estimated encryptions per second on a constantly busy node. Covers 60 packets of accelerated
+ * gossip (120 with the profile `local`), plus some probes, acks and anti-entropy messages.
  */
 const SEALS_PER_SECOND = 128;
 
 /** A node that should hold the ring's keys. */
 export interface KeyHolder {
   readonly nodeId: string;
-  /** What it has confirmed; absent if it has confirmed nothing yet, or its agent knows no keys. */
+  /**
+   * Keys that the node has confirmed. Absent before the first confirmation, and for agents without
+   * key support.
+   */
   readonly report?: GossipKeysReport | undefined;
 }
 
-/** What is to be done about a ring now. */
+/** Result of advancing a key change by one step. */
 export interface RingStep {
-  /** The same object if nothing is to be done. */
+  /** Next state of the key ring. The same object if nothing changes. */
   readonly ring: GossipKeyRing;
-  /** When to look again though nothing has changed; absent if never. */
+  /** Time at which to check again even if no report arrives. Absent if no timeout is pending. */
   readonly wakeAtMs?: number;
-  /** Nodes that this step waits for no longer. */
+  /** IDs of the nodes that did not confirm the step before the timeout. */
   readonly skipped: readonly string[];
 }
 
-/** What nodes are told: all keys, the one to seal by first. */
+/** Converts a key ring to the assignment that nodes receive, with the primary key first. */
 export function ringAssignment(ring: GossipKeyRing): GossipKeysAssignment {
   const keys = ring.keys.map(({ id, key }) => ({ id, key }));
   keys.sort((a, b) => Number(b.id === ring.primaryId) - Number(a.id === ring.primaryId));
   return { mode: ring.mode, keys };
 }
 
-/** Whether a node does what the ring says, by the same keys and in the same way. */
+/**
+ * Checks whether a node's report matches the key ring: the same mode, and the same keys in the same
+ * order.
+ */
 export function conforms(ring: GossipKeyRing, report: GossipKeysReport | undefined): boolean {
   if (report === undefined || report.mode !== ring.mode) return false;
-  const told = ringAssignment(ring).keys;
-  return told.length === report.ids.length && told.every(({ id }, at) => id === report.ids[at]);
+  const assigned = ringAssignment(ring).keys;
+  return (
+    assigned.length === report.ids.length && assigned.every(({ id }, at) => id === report.ids[at])
+  );
 }
 
 /**
- * The next step of a change, if it is time for it. A step is told to all nodes, and the next one
- * follows when all have confirmed it, so that at no time a node seals by a key that another one
- * does not hold, or takes no plaintext while another one still sends it:
+ * Advances a key change once all nodes have confirmed the current step. Thus no node encrypts with
+ * a key that another node lacks, or rejects plaintext that another node still sends. The steps are:
  *
- * 1. a new key is held by all, and nobody seals by it
- * 2. it is what all seal by; where nothing was sealed before, plaintext is still taken
- * 3. plaintext is not taken any more
- * 4. the oldest keys beyond {@link GOSSIP_KEYS_MAX} are gone
+ * 1. All nodes install the new key, but do not encrypt with it.
+ * 2. All nodes encrypt with the new key. A cluster that was unencrypted still accepts plaintext.
+ * 3. All nodes reject plaintext.
+ * 4. All nodes drop the oldest keys beyond {@link GOSSIP_KEYS_MAX}.
  *
- * A node that does not confirm holds up each step for {@link STEP_MS_MAX} and no longer.
+ * A node that does not confirm delays each step by at most {@link STEP_MS_MAX}.
  *
- * @param holders - All nodes but those that are down, which get the whole ring when they come back.
+ * @param holders - All nodes that are not down. The other nodes receive the whole ring when they
+ *   return.
  */
 export function stepRing(
   ring: GossipKeyRing,
@@ -100,10 +112,10 @@ function nextStep(ring: GossipKeyRing, nowMs: number): GossipKeyRing {
 }
 
 /**
- * When the primary key has done its time.
+ * Returns the time at which the primary key must be rotated.
  *
- * @param rotationMs - How long a key seals; 0 for ever.
- * @returns the time, in the past if it is due; undefined if none is
+ * @param rotationMs - Rotation interval. 0 disables rotation.
+ * @returns a time that may be in the past, or undefined if no rotation is scheduled
  */
 export function rotationDueMs(
   ring: GossipKeyRing,
@@ -112,29 +124,31 @@ export function rotationDueMs(
 ): number | undefined {
   const { primarySinceMs, mode, stepSinceMs } = ring;
   if (rotationMs === 0 || primarySinceMs === undefined) return undefined;
-  if (mode !== 'strict' || stepSinceMs !== undefined) return undefined; // a change is under way
-  // A primary of the future is what a clock leaves that was set back: its age is not known.
+  if (mode !== 'strict' || stepSinceMs !== undefined) return undefined; // A change is in progress.
+  // A primary key dated far in the future means that the clock was set back. Its age is unknown, so
+  // rotate now.
   return primarySinceMs - nowMs > rotationMs ? nowMs : primarySinceMs + rotationMs;
 }
 
 /**
- * How long a key seals in a cluster of so many nodes: as long as wanted, or shorter if they could seal more by
- * it than random nonces are good for. Of 12 h that takes more than 776 nodes; 4,096 get 2.3 h.
+ * Shortens the rotation interval if the nodes could otherwise exceed the safe number of random
+ * nonces. An interval of 12 h shrinks above 776 nodes, and reaches 2.3 h at 4,096 nodes.
  *
- * @param rotationMs - 0 for ever, whatever the number: whoever wants that changes keys by hand.
+ * @param rotationMs - Configured interval. 0 stays 0 at any cluster size, and the operator rotates
+ *   keys manually.
  */
 export function scaledRotationMs(rotationMs: number, nodes: number): number {
   const lifeMs = (SEALS_MAX / SEALS_PER_SECOND / Math.max(1, nodes)) * 1000;
   return Math.min(rotationMs, Math.floor(lifeMs));
 }
 
-/** A ring with one key, by which everything is sealed from the start. */
+/** Creates a key ring with one key, for a cluster that encrypts gossip from the start. */
 export function firstRing(key: GossipKey): GossipKeyRing {
   const { id, createdAtMs } = key;
   return { keys: [key], primaryId: id, primarySinceMs: createdAtMs, mode: 'strict' };
 }
 
-/** Adds a key, which nodes open by and do not seal by. */
+/** Adds a key that nodes accept for decryption but do not encrypt with. */
 export function withKey(
   ring: GossipKeyRing | undefined,
   key: GossipKey,
@@ -144,12 +158,14 @@ export function withKey(
   return { ...rest, keys: [...keys, key], stepSinceMs: nowMs };
 }
 
-/** Makes a key of the ring the primary one, once every node holds it. */
+/** Schedules a key of the ring to become primary once every node holds it. */
 export function withNext(ring: GossipKeyRing, id: string, nowMs: number): GossipKeyRing {
   return { ...ring, nextId: id, stepSinceMs: nowMs };
 }
 
-/** Takes a key out of the ring; it is not the primary one, nor about to be. */
+/**
+ * Removes a key from the ring. The key must be neither the primary key nor the next primary key.
+ */
 export function withoutKey(ring: GossipKeyRing, id: string, nowMs: number): GossipKeyRing {
   return { ...ring, keys: ring.keys.filter((key) => key.id !== id), stepSinceMs: nowMs };
 }

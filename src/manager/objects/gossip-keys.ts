@@ -25,16 +25,21 @@ import {
 } from './gossip-key-ring.ts';
 import type { Sha256 } from './join-tokens.ts';
 
-/** Swarm's number: swarmkit `manager/keymanager/keymanager.go`. */
+/**
+ * Interval between gossip key rotations by default, as in swarmkit
+ * `manager/keymanager/keymanager.go`.
+ */
 export const KEY_ROTATION_MS_DEFAULT: number = 12 * 3_600_000;
-/** A rotation takes three steps; one that comes sooner than a slow one ends helps nobody. */
+/**
+ * Minimum interval between key rotations. A rotation takes three steps, so a shorter interval could
+ * elapse before a slow rotation ends.
+ */
 export const KEY_ROTATION_MS_MIN = 60_000;
-/** AES-128, AES-192 and AES-256. */
+/** Key sizes of AES-128, AES-192 and AES-256. */
 const KEY_BYTES: readonly number[] = [16, 24, 32];
 const NEW_KEY_BYTES = 32;
 const ID_DIGITS = 10;
 
-/** What making and changing keys takes. */
 export interface KeyContext {
   readonly random: Random;
   readonly sha256: Sha256;
@@ -42,7 +47,7 @@ export interface KeyContext {
   readonly nowMs: number;
 }
 
-/** How the cluster gossips: as nodes are told it. */
+/** Returns the gossip settings that nodes receive. */
 export function gossipSettingsOf(view: StateView, cluster: ClusterRecord): GossipSettings {
   const { keyRotationMs: _, ...settings } = cluster.gossip ?? {
     ...GOSSIP_SETTINGS_BEFORE,
@@ -51,23 +56,23 @@ export function gossipSettingsOf(view: StateView, cluster: ClusterRecord): Gossi
   return { ...settings, encryption: view.get(GOSSIP_KEYS_KEY)?.mode === 'strict' };
 }
 
-/** The keys as nodes are told them; undefined if the cluster has never had any. */
+/** Returns the gossip keys that nodes receive, or undefined if the cluster never had keys. */
 export function gossipKeysOf(view: StateView): GossipKeysAssignment | undefined {
   const ring = view.get(GOSSIP_KEYS_KEY);
   return ring && ringAssignment(ring);
 }
 
-/** A random key of 32 bytes. */
+/** Generates a random gossip key of 32 bytes. */
 export function newGossipKey({ random, sha256, nowMs }: KeyContext): GossipKey {
   return keyOf(random.bytes(NEW_KEY_BYTES), sha256, nowMs);
 }
 
 /**
- * A key that somebody gives.
+ * Parses a gossip key that a user supplied. Error messages never include the key.
  *
- * @param text - In base64.
- * @param field - What it is called in the request. Refusals do not repeat the key.
- * @throws {ManagerError} INVALID if it is no key
+ * @param text - Key in base64.
+ * @param field - Name of the request field, for error messages.
+ * @throws {ManagerError} INVALID if `text` is not a valid key
  */
 export function readGossipKey(text: string, field: string, context: KeyContext): GossipKey {
   const bytes = parseBase64(text);
@@ -87,14 +92,20 @@ function keyOf(bytes: Uint8Array, sha256: Sha256, nowMs: number): GossipKey {
   return { id, key: toBase64(bytes), createdAtMs: nowMs };
 }
 
-/** The nodes that must confirm a change: one that is down gets all keys when it comes back. */
-export function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
+/**
+ * Lists the nodes that must confirm a key change. Omits nodes that are down, which receive all keys
+ * when they return.
+ */
+function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
   return [...nodes]
     .filter(({ state }) => state !== 'down')
     .map(({ id, gossipKeys }) => ({ nodeId: id, report: gossipKeys }));
 }
 
-/** What {@link driveGossipKeys} has done, to be logged once it is stored. No key is in it. */
+/**
+ * A log message from {@link driveGossipKeys}, to write after the commit. Contains key IDs but no
+ * keys.
+ */
 export interface KeyProgress {
   readonly message: string;
   readonly fields: Readonly<Record<string, unknown>>;
@@ -102,9 +113,9 @@ export interface KeyProgress {
 }
 
 /**
- * Takes the cluster's keys one step further, or begins a rotation that is due.
+ * Advances the current gossip key change by one step, or starts a rotation that is due.
  *
- * @returns what was done, and when to look again
+ * @returns log messages, and the time of the next check
  */
 export function driveGossipKeys(
   draft: Draft,
@@ -139,9 +150,9 @@ function describeStep(
   const { primaryId, mode } = after;
   const fields = { keyId: primaryId, mode, keys: after.keys.map(({ id }) => id) };
   const isDone = after.stepSinceMs === undefined;
-  const message = isDone ? 'gossip keys are as they should be' : 'gossip keys: next step';
+  const message = isDone ? 'gossip key change completed' : 'gossip keys: next step';
   const unconfirmed: KeyProgress = {
-    message: 'nodes did not confirm the gossip keys in time, going on without them',
+    message: 'nodes did not confirm the gossip keys in time, continuing without them',
     fields: { nodeIds: skipped, keys: before.keys.map(({ id }) => id) },
     isWarning: true,
   };
@@ -150,9 +161,10 @@ function describeStep(
 }
 
 /**
- * Adds a key that a serf agent may use, too.
+ * Installs a given gossip key, for example a key shared with serf agents.
  *
- * @throws {ManagerError} PRECONDITION if the ring is full or has it, or an agent knows no keys
+ * @throws {ManagerError} PRECONDITION if the ring is full or already has the key, or an agent lacks
+ *   key support
  */
 export function installGossipKey(draft: Draft, key: GossipKey, nowMs: number): void {
   const ring = draft.get(GOSSIP_KEYS_KEY);
@@ -170,14 +182,15 @@ export function installGossipKey(draft: Draft, key: GossipKey, nowMs: number): v
 }
 
 /**
- * Begins to replace the primary key by a new one. Where gossip was plaintext it is encrypted then.
+ * Starts replacing the primary key with a new random key. Turns encryption on if gossip was
+ * plaintext.
  *
- * @returns the id of the new key
- * @throws {ManagerError} PRECONDITION while another change is under way
+ * @returns the ID of the new key
+ * @throws {ManagerError} PRECONDITION while another key change is in progress
  */
 export function rotateGossipKey(draft: Draft, context: KeyContext): string {
   const ring = draft.get(GOSSIP_KEYS_KEY);
-  requireAtRest(ring, 'rotate the gossip key');
+  requireNoKeyChange(ring, 'rotate the gossip key');
   requireKeyAgents(draft, ring);
   const key = newGossipKey(context);
   const { nowMs } = context;
@@ -186,9 +199,9 @@ export function rotateGossipKey(draft: Draft, context: KeyContext): string {
 }
 
 /**
- * Makes an installed key the one that is sealed by; nothing happens if it is.
+ * Starts making an installed key the primary key. Does nothing if the key is already primary.
  *
- * @throws {ManagerError} NOT_FOUND, or PRECONDITION while another key is about to be primary
+ * @throws {ManagerError} NOT_FOUND, or PRECONDITION while another key is about to become primary
  */
 export function useGossipKey(draft: Draft, reference: string, nowMs: number): string {
   const { ring, key } = findKey(draft, reference);
@@ -205,9 +218,9 @@ export function useGossipKey(draft: Draft, reference: string, nowMs: number): st
 }
 
 /**
- * Takes a key out of the ring.
+ * Removes a key from the ring.
  *
- * @throws {ManagerError} NOT_FOUND, or PRECONDITION if nodes seal by it, or a change is under way
+ * @throws {ManagerError} NOT_FOUND, or PRECONDITION for the primary key or during a key change
  */
 export function removeGossipKey(draft: Draft, reference: string, nowMs: number): string {
   const { ring, key } = findKey(draft, reference);
@@ -216,12 +229,12 @@ export function removeGossipKey(draft: Draft, reference: string, nowMs: number):
       `Cannot remove gossip key ${key.id}: it is the primary one, use another one first ("weft gossip key use")`,
     );
   }
-  requireAtRest(ring, `remove gossip key ${key.id}`);
+  requireNoKeyChange(ring, `remove gossip key ${key.id}`);
   draft.put(GOSSIP_KEYS_KEY, withoutKey(ring, key.id, nowMs));
   return key.id;
 }
 
-/** A key by its id, or the start of it that only one has. */
+/** Finds a gossip key by ID or unique ID prefix. */
 function findKey(
   draft: Draft,
   reference: string,
@@ -233,33 +246,39 @@ function findKey(
     throw notFound('gossip key', reference);
   }
   if (found.length === 1) return { ring, key };
-  throw invalid(`gossip key ${reference} is ambiguous: ${found.length} keys begin so`, 'id');
-}
-
-function requireAtRest(ring: GossipKeyRing | undefined, what: string): void {
-  if (ring?.stepSinceMs === undefined) return;
-  throw preconditionFailed(
-    `Cannot ${what}: another change of the keys is under way, try again when it is done ("weft gossip key list" shows it)`,
+  throw invalid(
+    `gossip key ${reference} is ambiguous: ${found.length} keys have this prefix`,
+    'id',
   );
 }
 
-/** An agent of before there were keys would be cut off by the first one. */
+function requireNoKeyChange(ring: GossipKeyRing | undefined, what: string): void {
+  if (ring?.stepSinceMs === undefined) return;
+  throw preconditionFailed(
+    `Cannot ${what}: another change of the keys is in progress, try again when it is done ("weft gossip key list" shows it)`,
+  );
+}
+
+/**
+ * Refuses to turn encryption on while a node's agent lacks key support. Encryption would cut that
+ * node off.
+ */
 function requireKeyAgents(draft: Draft, ring: GossipKeyRing | undefined): void {
   if (ring !== undefined && ring.mode !== 'accept') return;
   for (const { state, gossipKeys, description } of draft.all('nodes')) {
     if (state === 'down' || gossipKeys !== undefined) continue;
     throw preconditionFailed(
-      `Cannot encrypt gossip: the agent of node ${description.hostname} has not said that it knows keys, upgrade it first`,
+      `Cannot encrypt gossip: the agent of node ${description.hostname} has not reported support for gossip keys, upgrade it first`,
     );
   }
 }
 
-/** Whether a node has said that it holds `key`. */
+/** Checks whether a node has reported that it holds `key`. */
 export function holdsKey(node: NodeRecord, key: GossipKey): boolean {
   return node.gossipKeys?.ids.includes(key.id) === true;
 }
 
-/** Whether a node has confirmed all that the ring says now. */
+/** Checks whether a node has confirmed the current state of the key ring. */
 export function hasConfirmed(node: NodeRecord, ring: GossipKeyRing): boolean {
   return conforms(ring, node.gossipKeys);
 }

@@ -36,43 +36,49 @@ import { lockManagers } from './swarm.ts';
 
 /** IANA's port for VXLAN. */
 const DATA_PATH_PORT = 4_789;
-/** Prefix length of the subnets that pools are cut into, as in Docker Swarm. */
+/** Default prefix length of the subnets allocated from IPv4 pools, as in Docker Swarm. */
 const SUBNET_PREFIX = 24;
 const INGRESS_NAME = 'ingress';
 
-/** How a cluster is set up; what is left out is as in Docker Swarm. */
+/** Maximum length of a gossip label, in UTF-8 bytes (memberlist `label.go`). */
+const LABEL_BYTES_MAX = 255;
+
+/** Settings of a new cluster. Omitted settings default to Docker Swarm's values. */
 export interface InitClusterOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly sha256: Sha256;
   readonly certificates: CertificateMaker;
-  /** Labels, and how tasks are kept and nodes watched. */
+  /** Cluster spec, with settings such as labels, task history limit and heartbeat interval. */
   readonly spec?: ClusterSpecRequest;
-  /** By default encrypted by a random key, with memberlist's LAN profile, compressed, with no label. */
+  /**
+   * Gossip settings. The defaults are a random key, memberlist's LAN profile, compression and no
+   * label.
+   */
   readonly gossip?: InitGossipOptions;
   /**
-   * Subnets of either family. Without an IPv4 one it is 10.0.0.0/8, without an IPv6 one a /48 of
-   * unique local addresses made by chance (RFC 4193).
+   * Default address pools of both families. The IPv4 default is 10.0.0.0/8. The IPv6 default is a
+   * random /48 of unique local addresses (RFC 4193).
    */
   readonly addressPools?: readonly string[];
-  /** Prefix length of the subnets that IPv4 ones are cut into; 24 by default. IPv6 ones are /64. */
+  /**
+   * Prefix length of the subnets allocated from IPv4 pools, 24 by default. IPv6 subnets are always
+   * /64.
+   */
   readonly subnetPrefix?: number;
   /** UDP port of VXLAN on every node; 4789 by default. */
   readonly dataPathPort?: number;
-  /** Blocks that the ingress network must not overlap; none by default. */
+  /** Host routes that the ingress network must not overlap. The default is none. */
   readonly hostRoutes?: readonly HostRoute[];
 }
 
-/** How the cluster is to gossip. */
+/** Gossip settings of a new cluster. */
 export interface InitGossipOptions extends Partial<GossipSettings> {
-  /** The first key, 16, 24 or 32 bytes in base64: one that serf agents have. */
+  /** Initial gossip key, such as the key of existing serf agents: 16, 24 or 32 bytes in base64. */
   readonly key?: string;
-  /** How long a key seals, 12 h by default; 0 for ever. */
+  /** Interval between key rotations, 12 h by default. 0 disables rotation. */
   readonly keyRotationMs?: number;
 }
-
-/** UTF-8 bytes of a label (memberlist `label.go`). */
-const LABEL_BYTES_MAX = 255;
 
 /**
  * Creates a cluster in an empty store: its record, its join tokens and the ingress network.
@@ -140,7 +146,7 @@ function newCluster(options: InitClusterOptions, spec: ClusterSpec, nowMs: numbe
   return cluster;
 }
 
-/** Undefined if nothing is to be encrypted. */
+/** Returns the cluster's initial gossip key, or undefined if encryption is off. */
 function firstKey(options: InitClusterOptions, nowMs: number): GossipKey | undefined {
   const { random, sha256, gossip = {} } = options;
   const context = { random, sha256, nowMs };
@@ -150,8 +156,8 @@ function firstKey(options: InitClusterOptions, nowMs: number): GossipKey | undef
   throw invalid('Invalid Gossip.Key: a key was given, and encryption is off', 'Gossip.Key');
 }
 
-function clusterGossip(wish: InitGossipOptions): ClusterGossip {
-  const { profile, compression, label, keyRotationMs = KEY_ROTATION_MS_DEFAULT } = wish;
+function clusterGossip(options: InitGossipOptions): ClusterGossip {
+  const { profile, compression, label, keyRotationMs = KEY_ROTATION_MS_DEFAULT } = options;
   if (label !== undefined) {
     const bytes = new TextEncoder().encode(label).length;
     if (bytes < 1 || bytes > LABEL_BYTES_MAX) {

@@ -3,46 +3,54 @@ import { ManagerError } from '../spec/manager-error.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
 import type { AuthorityRecord, ClusterRecord, NodeRole } from '../state/records.ts';
 
-/** SHA-256 of some bytes: 32 bytes. */
+/** Computes the 32-byte SHA-256 digest of `data`. */
 export type Sha256 = (data: Uint8Array) => Uint8Array;
 
-/** `SWMTKN-1-<digest>-<secret>`: swarmkit `ca/config.go`. */
+/**
+ * Prefix of a join token, whose format is `SWMTKN-1-<digest>-<secret>` (swarmkit `ca/config.go`).
+ */
 const TOKEN_PREFIX = 'SWMTKN-1';
 const TOKEN_PATTERN = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})$/;
 const DIGEST_BYTES = 32;
-/** 256 bits in base36. */
+/** Length of a token's digest: 256 bits in base36. */
 const DIGEST_LENGTH = 50;
 
-/** Docker's words for what is no token at all, and for one that has been rotated or is of another cluster. */
+/**
+ * Docker's error messages for a malformed token, and for a token that is rotated or belongs to
+ * another cluster.
+ */
 const MALFORMED_TOKEN = 'invalid join token';
 const WRONG_TOKEN = 'A valid join token is necessary to join this cluster';
 
-/** The tokens by which nodes join a cluster. */
+/** Join tokens of a cluster, one per role. */
 export interface JoinTokens {
   readonly worker: string;
   readonly manager: string;
 }
 
-/** The secrets of a cluster's two tokens. */
+/** Secret parts of a cluster's two join tokens. */
 export interface TokenSecrets {
   readonly worker: string;
   readonly manager: string;
 }
 
-/** Fresh secrets for both tokens; the old tokens stop working once these are stored. */
+/** Generates secrets for both join tokens. Storing the secrets invalidates the old tokens. */
 export function newTokenSecrets(random: Random): TokenSecrets {
   return { worker: newSecret(random), manager: newSecret(random) };
 }
 
-/** The part of a token by which a host knows that it talks to a manager of that cluster. */
+/**
+ * Returns the digest part of a join token. A joining host verifies the cluster's root certificate
+ * against this digest.
+ */
 function rootDigest({ root }: AuthorityRecord): string {
   return BigInt(`0x${root.digest}`).toString(36).padStart(DIGEST_LENGTH, '0');
 }
 
 /**
- * SHA-256 of the root certificate that `token` names.
+ * Extracts the SHA-256 of the root certificate from a join token.
  *
- * @returns 32 bytes; undefined if `token` is none
+ * @returns 32 bytes, or undefined if the token is malformed
  */
 export function digestOfToken(token: string): Uint8Array | undefined {
   const [, digest] = TOKEN_PATTERN.exec(token) ?? [];
@@ -56,7 +64,7 @@ export function digestOfToken(token: string): Uint8Array | undefined {
   );
 }
 
-/** The join tokens of `cluster`. */
+/** Returns the join tokens of `cluster`. */
 export function joinTokensOf(cluster: ClusterRecord, authority: AuthorityRecord): JoinTokens {
   const digest = rootDigest(authority);
   return {
@@ -66,9 +74,9 @@ export function joinTokensOf(cluster: ClusterRecord, authority: AuthorityRecord)
 }
 
 /**
- * The role that `token` gives in `cluster`.
+ * Verifies a join token and returns the role that it grants.
  *
- * @throws {ManagerError} UNAUTHENTICATED if the token is malformed, of another cluster or rotated
+ * @throws {ManagerError} UNAUTHENTICATED if the token is malformed, rotated or from another cluster
  */
 export function roleOfToken(
   token: string,
@@ -82,7 +90,7 @@ export function roleOfToken(
   if (!equalInConstantTime(digest, rootDigest(authority))) {
     throw refused(WRONG_TOKEN);
   }
-  // Both are compared whichever fits, so that the time taken tells nothing.
+  // Always compare both secrets, so that timing does not reveal which one matched.
   const isWorker = equalInConstantTime(secret, cluster.tokenSecrets.worker);
   const isManager = equalInConstantTime(secret, cluster.tokenSecrets.manager);
   if (isManager) return 'manager';

@@ -9,20 +9,25 @@ import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
 
-/** Addresses that one node may have leased: more than containers that fit on a host. */
+/**
+ * Maximum number of leases per node. The limit exceeds the number of containers that fit on a host.
+ */
 export const LEASES_PER_NODE_MAX = 4_096;
-/** The share of a network's addresses that are not given in advance, so that who needs one finds one. */
-const UNSPARED_SHARE = 1 / 4;
+/**
+ * Share of a network's addresses that is never leased as spares, so that immediate requests still
+ * find an address.
+ */
+const RESERVED_SHARE = 1 / 4;
 
-/** What became of one claim. */
+/** Result of one claim: the leased addresses or a refusal. */
 type ClaimOutcome = AddressResponse['claims'][number];
 
 /**
- * Takes addresses back from a node, and gives it others. A claim that cannot be met is answered by a
- * sentence, and keeps none of the others from being met.
+ * Releases and grants a node's leases. A refused claim gets an error message and does not affect
+ * the other claims.
  *
  * @param nowMs - Milliseconds since the Unix epoch.
- * @throws {ManagerError} UNAUTHENTICATED if the node is no member any more
+ * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
  */
 export function applyAddressRequest(
   draft: Draft,
@@ -53,7 +58,10 @@ export function applyAddressRequest(
   return { claims };
 }
 
-/** Takes back what a node has leased, but for `kept`; also after the node has been removed. */
+/**
+ * Releases all leases of a node, except those for which `kept` returns true. Also works for a
+ * removed node.
+ */
 export function releaseLeases(
   draft: Draft,
   nodeId: string,
@@ -64,7 +72,10 @@ export function releaseLeases(
   }
 }
 
-/** The container that has an address on a network, such as `container db on node beta`; spares do not count. */
+/**
+ * Describes a container that has a lease on a network, such as `container db on node beta`. Ignores
+ * spare leases.
+ */
 export function containerOn(view: StateView, networkId: string): string | undefined {
   for (const lease of view.all('leases')) {
     if (lease.networkId === networkId && lease.container !== undefined) {
@@ -74,7 +85,7 @@ export function containerOn(view: StateView, networkId: string): string | undefi
   return undefined;
 }
 
-/** Whether addresses of a network are leased, be they spare. */
+/** Checks whether a network has any leases, including spare leases. */
 export function hasLeases(view: StateView, networkId: string): boolean {
   for (const lease of view.all('leases')) if (lease.networkId === networkId) return true;
   return false;
@@ -89,7 +100,10 @@ function release(draft: Draft, lease: LeaseRecord): void {
   draft.drop('leases', lease.id);
 }
 
-/** Answers as before. What is new about the container is noted; that there was none before does not come back. */
+/**
+ * Handles a repeated claim by returning the same addresses. Stores a new container name, but never
+ * turns a used lease back into a spare.
+ */
 function repeat(
   draft: Draft,
   lease: LeaseRecord,
@@ -108,7 +122,7 @@ function repeat(
     const name = draft.find('networks', networkId)?.name ?? networkId;
     return refuse(
       claim,
-      `Cannot lease by id ${leaseId}: it is of ${address} of network ${name} already, expected the same claim or a new id`,
+      `Cannot lease by id ${leaseId}: it already holds ${address} of network ${name}, expected the same claim or a new id`,
     );
   }
   const { container = lease.container } = claim;
@@ -118,7 +132,7 @@ function repeat(
   return { leaseId, address, ...(address6 === undefined ? {} : { address6 }) };
 }
 
-/** An address in the form in which it is stored. */
+/** Normalizes an IP address to its stored form. Returns invalid text unchanged. */
 function canonical(text: string | undefined): string | undefined {
   if (text === undefined) return undefined;
   try {
@@ -164,7 +178,10 @@ function grant(draft: Draft, node: NodeRecord, claim: LeaseClaim, nowMs: number)
   }
 }
 
-/** Whether tasks of a service are on a network: containers that are part of it by labels may be, too. */
+/**
+ * Checks whether a service uses a network. The service's discovered containers may then attach to
+ * the network, too.
+ */
 function isNetworkOf(
   draft: Draft,
   service: string | undefined,
@@ -180,7 +197,10 @@ function refuse({ leaseId }: LeaseClaim, message: string): ClaimOutcome {
   return { leaseId, message };
 }
 
-/** Why no container that weft did not start may be on a network; undefined if it may. */
+/**
+ * Returns the reason that containers not started by weft may not attach to a network. Returns
+ * undefined if they may.
+ */
 export function attachRefusal({ name, ingress, spec }: NetworkRecord): string | undefined {
   if (ingress)
     return `Cannot attach to network ${name}: the routing mesh is on it, and nothing else`;
@@ -195,7 +215,7 @@ function isSpare({ container, address, address6 }: LeaseClaim): boolean {
 function scarcity(view: StateView, { id, name, subnet }: NetworkRecord): string | undefined {
   const { capacity, used } = poolUsage(view, id) ?? { capacity: 0, used: 0 };
   const free = capacity - used;
-  if (free > capacity * UNSPARED_SHARE) return undefined;
+  if (free > capacity * RESERVED_SHARE) return undefined;
   return `Cannot lease an address of network ${name} in advance: ${free} of ${capacity} in ${subnet} are free`;
 }
 
@@ -212,7 +232,11 @@ function describeRefusal(view: StateView, network: NetworkRecord, error: IpamErr
   }
 }
 
-/** @param holder - As an {@link IpamError} has it: a kind and an id. */
+/**
+ * Describes the holder of an address for an error message.
+ *
+ * @param holder - Kind and ID, as in an {@link IpamError}.
+ */
 function describeHolder(view: StateView, holder: string): string {
   const [, kind, id = ''] = /^(vip|task|node|lease) (\w+)$/.exec(holder) ?? [];
   const task = kind === 'task' ? view.find('tasks', id) : undefined;
@@ -224,7 +248,7 @@ function describeHolder(view: StateView, holder: string): string {
 }
 
 function describeLease(view: StateView, { container, nodeId }: LeaseRecord): string {
-  return `${container === undefined ? 'the next container' : `container ${container}`}${onNode(view, nodeId)}`;
+  return `${container === undefined ? 'a spare lease' : `container ${container}`}${onNode(view, nodeId)}`;
 }
 
 function onNode(view: StateView, nodeId: string | undefined): string {

@@ -5,13 +5,16 @@ import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/record-keys.ts';
 import { recoveriesOf } from './recover-cluster.ts';
 
-/** Tables of the objects that people create, change and remove. */
+/** Tables of the objects that users create, update and remove. */
 const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
 
-/** Origin and objects of a recovered cluster. A superseded manager compares its own state with them. */
+/**
+ * Recovery history and objects of a recovered cluster. A superseded manager compares its own state
+ * with this inventory.
+ */
 export interface Inventory {
   readonly recoveries: readonly Recovery[];
-  /** Objects that the cluster has from before its last recovery. */
+  /** Objects that were created before the cluster's last recovery. */
   readonly objects: readonly {
     readonly table: NamedTable;
     readonly id: string;
@@ -43,7 +46,10 @@ export function inventoryOf(view: StateView): Inventory {
   return { recoveries: recoveriesOf(cluster), objects };
 }
 
-/** Names the changes of `state` that a recovered cluster lacks: `services: web, db`, `removal of secrets: key`. */
+/**
+ * Lists the changes in `state` that a recovered cluster lacks, such as `services: web, db` or
+ * `removal of secrets: key`.
+ */
 export function lostChanges(state: ClusterState, recovered: Inventory): readonly string[] {
   const own = recoveriesOf(clusterOf(state));
   const theirs = without(recovered.recoveries, own);

@@ -2,19 +2,22 @@ import { formatHostPort } from '../../core/ip.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 
-/** Where a node listens as a manager: `host:port`. */
+/** Returns the `host:port` at which a node listens when it is a manager. */
 export function managerAddress({ advertiseAddress, managerPort }: NodeRecord): string {
   return formatHostPort(advertiseAddress, managerPort);
 }
 
-/** The cluster's managers, in the order of their ids. */
+/** Returns the cluster's managers, sorted by ID. */
 export function managersOf(view: StateView): readonly NodeRecord[] {
   return [...view.all('nodes')]
     .filter(({ role, hasLeft }) => role === 'manager' && hasLeft !== true)
     .sort((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-/** Where nodes find managers: the one that leads comes first, and those that are down last. */
+/**
+ * Returns the `host:port` of every manager. The leader comes first, and managers that are down come
+ * last.
+ */
 export function managerAddresses(view: StateView, leaderId: string | undefined): readonly string[] {
   const rank = ({ id, state }: NodeRecord): number =>
     Number(id !== leaderId) + 2 * Number(state === 'down');
@@ -23,7 +26,10 @@ export function managerAddresses(view: StateView, leaderId: string | undefined):
     .map(managerAddress);
 }
 
-/** State of a manager as people see it. `unknown`: no manager leads, so the records may be out of date. */
+/**
+ * Status of a manager as shown to users. `unknown` means that the cluster has no leader, so the
+ * records may be stale.
+ */
 export type ManagerStatus =
   | 'leading'
   | 'reachable'

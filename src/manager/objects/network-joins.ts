@@ -10,66 +10,69 @@ import { attachRefusal } from './leases.ts';
 import { createNetwork, type NetworkContext, refuseKinds } from './networks.ts';
 
 /**
- * The network of a name, for a node that wants to have containers of its own on it: the one that there
- * is, if it is as asked, or a new one.
+ * Returns the named network for a node that wants to attach its own containers. Creates the network
+ * if it does not exist.
  *
- * @param wish - What it is to be; undefined if it must exist, whatever it is.
- * @throws {ManagerError} NOT_FOUND, FORBIDDEN if no such container may be on it, MISMATCH if it is another
- *   than is asked, or what {@link createNetwork} throws
+ * @param spec - Required settings. If undefined, the network must exist and may have any settings.
+ * @throws {ManagerError} NOT_FOUND, FORBIDDEN if the network is not attachable, MISMATCH if it
+ *   differs from `spec`, or an error of {@link createNetwork}
  */
 export function joinNetwork(
   draft: Draft,
   name: string,
-  wish: NetworkCreate | undefined,
+  spec: NetworkCreate | undefined,
   context: NetworkContext,
 ): NetworkRecord {
   const id = draft.get(nameKey('networks', name));
   const network = id === undefined ? undefined : draft.find('networks', id);
   if (network === undefined) {
-    if (wish === undefined) throw notFound('network', name);
-    return createNetwork(draft, wish, context);
+    if (spec === undefined) throw notFound('network', name);
+    return createNetwork(draft, spec, context);
   }
   const refusal = attachRefusal(network);
   if (refusal !== undefined) throw new ManagerError({ code: 'FORBIDDEN' }, refusal);
-  if (wish !== undefined) requireFit(draft, network, wish);
+  if (spec !== undefined) requireFit(draft, network, spec);
   return network;
 }
 
-/** One thing that a network is, and that it is asked to be; undefined: whatever it is. */
-type Aspect = readonly [name: string, asked: string | undefined, is: string | undefined];
+/**
+ * One network setting, with its requested and actual value. An undefined requested value matches
+ * anything.
+ */
+type Aspect = readonly [name: string, requested: string | undefined, is: string | undefined];
 
-function requireFit(draft: Draft, network: NetworkRecord, wish: NetworkCreate): void {
-  refuseKinds(draft, wish);
-  for (const [name, asked, is] of aspectsOf(network, wish)) {
-    if (asked === undefined || asked === is) continue;
+function requireFit(draft: Draft, network: NetworkRecord, spec: NetworkCreate): void {
+  refuseKinds(draft, spec);
+  for (const [name, requested, is] of aspectsOf(network, spec)) {
+    if (requested === undefined || requested === is) continue;
     throw new ManagerError(
       { code: 'MISMATCH', kind: 'network', field: name },
-      `Cannot join network ${network.name}: ${name} ${asked} was given, expected ${is ?? 'none'}: the network exists already`,
+      `Cannot join network ${network.name}: ${name} ${requested} was given, expected ${is ?? 'none'}: the network exists already`,
     );
   }
 }
 
-function aspectsOf(network: NetworkRecord, wish: NetworkCreate): readonly Aspect[] {
-  const asked = configsOf(wish);
+function aspectsOf(network: NetworkRecord, spec: NetworkCreate): readonly Aspect[] {
+  const requested = configsOf(spec);
   const { ipv4, ipv6 } = ipamConfigsOf(network.spec);
   const isDual = network.subnet6 !== undefined;
   return [
-    ['IPv6', wish.EnableIPv6 === true ? 'true' : undefined, String(isDual)],
-    ['internal', String(wish.Internal ?? false), String(network.spec.Internal ?? false)],
-    ['subnet', cidr(asked.ipv4.Subnet), network.subnet],
-    ['gateway', address(asked.ipv4.Gateway), network.gateway],
-    ['IP range', cidr(asked.ipv4.IPRange), cidr(ipv4.IPRange)],
-    ['IPv6 subnet', cidr(asked.ipv6?.Subnet), network.subnet6],
-    ['IPv6 gateway', address(asked.ipv6?.Gateway), network.gateway6],
-    ['IPv6 range', cidr(asked.ipv6?.IPRange), cidr(ipv6?.IPRange)],
-    ['VXLAN network identifier', wish.Options?.[VNI_OPTION], String(network.vni)],
-    ['encrypted', isEncrypted(wish) ? 'true' : undefined, String(isEncrypted(network.spec))],
+    ['IPv6', spec.EnableIPv6 === true ? 'true' : undefined, String(isDual)],
+    ['internal', String(spec.Internal ?? false), String(network.spec.Internal ?? false)],
+    ['subnet', cidr(requested.ipv4.Subnet), network.subnet],
+    ['gateway', address(requested.ipv4.Gateway), network.gateway],
+    ['IP range', cidr(requested.ipv4.IPRange), cidr(ipv4.IPRange)],
+    ['IPv6 subnet', cidr(requested.ipv6?.Subnet), network.subnet6],
+    ['IPv6 gateway', address(requested.ipv6?.Gateway), network.gateway6],
+    ['IPv6 range', cidr(requested.ipv6?.IPRange), cidr(ipv6?.IPRange)],
+    ['VXLAN network identifier', spec.Options?.[VNI_OPTION], String(network.vni)],
+    ['encrypted', isEncrypted(spec) ? 'true' : undefined, String(isEncrypted(network.spec))],
   ];
 }
 
-function configsOf(wish: NetworkCreate): ReturnType<typeof ipamConfigsOf> {
+function configsOf(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> {
   try {
-    return ipamConfigsOf(wish);
+    return ipamConfigsOf(spec);
   } catch (error) {
     if (!(error instanceof RangeError)) throw error;
     throw invalid(error.message, 'IPAM.Config', error);
@@ -84,7 +87,7 @@ function address(text: string | undefined): string | undefined {
   return readAs((given) => formatIp(parseIp(given)), text);
 }
 
-/** `text` in the form in which it is stored; undefined if there is none. */
+/** Normalizes `text` to its stored form with `read`. Returns undefined for empty text. */
 function readAs(read: (text: string) => string, text: string | undefined): string | undefined {
   if (!text) return undefined;
   try {

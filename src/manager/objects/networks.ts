@@ -14,24 +14,24 @@ import { isFinished, isLive } from '../state/task-states.ts';
 import { addressPoolsOf, claimNetwork, describeIpamError, releaseNetwork } from './addresses.ts';
 import { containerOn, hasLeases } from './leases.ts';
 
-/** Networks that every Docker engine has: the names mean something else there. */
+/** Network names that every Docker Engine reserves. */
 const PREDEFINED_NAMES: readonly string[] = ['bridge', 'host', 'none', 'default'];
 
-/** What a new network depends on besides its spec. */
 export interface NetworkContext {
   readonly random: Random;
   /** Milliseconds since the Unix epoch. */
   readonly nowMs: number;
-  /** Blocks that hosts reach without weft. */
+  /** Host routes that a new subnet must not overlap. */
   readonly hostRoutes: readonly HostRoute[];
 }
 
 /**
  * Creates a network with its subnets, gateways and VNI.
  *
- * @throws {ManagerError} NAME_CONFLICT, FORBIDDEN for a name of Docker's own, INVALID if the subnet, an
- *   address or the VNI cannot be given, INGRESS_EXISTS for a second ingress network, or NOT_AVAILABLE
- *   for what is no overlay
+ * @throws {ManagerError} NAME_CONFLICT, or FORBIDDEN for a name that Docker reserves
+ * @throws {ManagerError} INVALID if the subnet, an address or the VNI cannot be allocated
+ * @throws {ManagerError} INGRESS_EXISTS for a second ingress network, or NOT_AVAILABLE for an
+ *   unsupported kind
  */
 export function createNetwork(
   draft: Draft,
@@ -68,7 +68,11 @@ export function createNetwork(
   return record;
 }
 
-/** Refuses networks that are something else than an overlay. @throws {ManagerError} INVALID, INGRESS_EXISTS or NOT_AVAILABLE */
+/**
+ * Refuses a second ingress network, config-only networks and the MTU option.
+ *
+ * @throws {ManagerError} INVALID, INGRESS_EXISTS or NOT_AVAILABLE
+ */
 export function refuseKinds(view: StateView, spec: NetworkCreate): void {
   if (spec.Ingress === true) {
     if (spec.Attachable === true) {
@@ -83,7 +87,9 @@ export function refuseKinds(view: StateView, spec: NetworkCreate): void {
   if (spec.ConfigOnly === true || spec.ConfigFrom?.Network) {
     const field =
       spec.ConfigOnly === true ? 'ConfigOnly (--config-only)' : 'ConfigFrom (--config-from)';
-    throw notAvailable(`${field} is for networks of one host: weft makes those of the cluster`);
+    throw notAvailable(
+      `${field} is for networks of one host: weft creates only cluster-wide networks`,
+    );
   }
   if (spec.Options?.[MTU_OPTION] !== undefined) {
     throw notAvailable(
@@ -125,12 +131,12 @@ function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> 
 }
 
 /**
- * Deletes a network that nothing uses. Tasks that are to end do not use it (swarmkit
- * `manager/controlapi/network.go`), nor do addresses that nodes have spare: while there are some, it is
- * only not seen any more, and {@link dropRemovedNetworks} does the rest. Its nodes give back what they
- * have spare; a container that took one just then keeps its address to itself until it is gone.
+ * Deletes an unused network. Stopping tasks (swarmkit `manager/controlapi/network.go`) and spare
+ * leases do not count as use. While any of them remain, the network is only hidden, and
+ * {@link dropRemovedNetworks} deletes it later. Nodes then release their spare leases. A container
+ * that has just taken a spare lease keeps its address until the container is gone.
  *
- * @throws {ManagerError} FORBIDDEN for the ingress network, PRECONDITION if it is in use
+ * @throws {ManagerError} FORBIDDEN for the ingress network, PRECONDITION if the network is in use
  */
 export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
   if (network.ingress) {
@@ -148,7 +154,10 @@ export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
   else dropNetwork(draft, network);
 }
 
-/** Frees what removed networks have kept for tasks and containers that have ended by now. */
+/**
+ * Deletes the removed networks that no longer have tasks or leases, and releases their subnets and
+ * VNIs.
+ */
 export function dropRemovedNetworks(draft: Draft): void {
   for (const network of [...draft.all('networks')]) {
     if (network.isRemoved === true && !isAttached(draft, network)) dropNetwork(draft, network);
@@ -160,7 +169,9 @@ function dropNetwork(draft: Draft, { id }: NetworkRecord): void {
   draft.drop('networks', id);
 }
 
-/** Whether a task on it may still run, though it be to end, or a node has an address of it. */
+/**
+ * Checks whether a network has a lease or an unfinished task, including tasks that are stopping.
+ */
 function isAttached(view: StateView, { id }: NetworkRecord): boolean {
   for (const { status, networkIds } of view.all('tasks')) {
     if (!isFinished(status.state) && networkIds.includes(id)) return true;
@@ -168,14 +179,15 @@ function isAttached(view: StateView, { id }: NetworkRecord): boolean {
   return hasLeases(view, id);
 }
 
-/** The networks that people see. */
+/** Returns the networks that users see, which excludes removed networks. */
 export function visibleNetworks(view: StateView): NetworkRecord[] {
   return [...view.all('networks')].filter(({ isRemoved }) => isRemoved !== true);
 }
 
 /**
- * What keeps a network from being removed, such as `service web` or `container db on node beta`;
- * undefined if nothing does. Tasks that are to end do not (swarmkit `controlapi/network.go`).
+ * Describes an object that blocks a network's removal, such as `service web` or `container db on
+ * node beta`. Returns undefined if there is none. Stopping tasks do not block removal (swarmkit
+ * `controlapi/network.go`).
  */
 export function userOf(view: StateView, network: NetworkRecord): string | undefined {
   if (network.ingress) return 'the routing mesh';
@@ -191,7 +203,9 @@ export function userOf(view: StateView, network: NetworkRecord): string | undefi
   return containerOn(view, network.id);
 }
 
-/** The network of the routing mesh; every cluster has one from its first moment. */
+/**
+ * Returns the ingress network, which carries the routing mesh. Every initialized cluster has one.
+ */
 export function ingressNetworkOf(view: StateView): NetworkRecord {
   for (const network of view.all('networks')) {
     if (network.ingress) return network;

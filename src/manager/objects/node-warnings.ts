@@ -6,10 +6,13 @@ import type { NodeRecord } from '../state/records.ts';
 import { managerAddress } from './managers.ts';
 import { possibleRivals } from './recover-cluster.ts';
 
-/** Lists the nodes that need an administrator, each with the command that helps. */
+/**
+ * Returns warnings about the nodes that need an operator's attention. Each warning suggests a fix.
+ */
 export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
-  // A host whose address another node has taken cannot return.
+  // Warn only about nodes that can still return. A node cannot return once another node has taken
+  // its address.
   const absent = new Set(possibleRivals(view));
   return Array.from(view.all('nodes'))
     .filter(({ hasLeft }) => hasLeft !== true)

@@ -13,23 +13,22 @@ import type {
   NodeState,
 } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { takesRoom } from '../state/task-states.ts';
+import { occupiesNode } from '../state/task-states.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
 import { ingressNetworkOf } from './networks.ts';
 import { orphanTask } from './task-lifecycle.ts';
 
-/** Why a node is down, in Swarm's words. */
+/** Swarm's status message for a node that missed its heartbeats. */
 export const HEARTBEAT_FAILURE = 'heartbeat failure';
-/** Why a node that left by itself is down. */
-export const NODE_LEFT = 'node left the cluster';
+/** Status message for a node that left the cluster. */
+const NODE_LEFT = 'node left the cluster';
 
-/** What a node's admission depends on besides its request. */
 export interface JoinContext {
   readonly id: string;
   readonly role: NodeRole;
-  /** Of its certificate: SubjectPublicKeyInfo in base64. */
+  /** Public key of the node's certificate, as SubjectPublicKeyInfo in base64. */
   readonly certifiedKey: string;
   readonly cluster: ClusterRecord;
   /** Milliseconds since the Unix epoch. */
@@ -37,12 +36,14 @@ export interface JoinContext {
 }
 
 /**
- * Makes a node a member: it has an identity and an address on the ingress network from then on, and
- * becomes ready with its first session.
+ * Creates the record of a joining node and allocates its address on the ingress network. The node
+ * becomes ready when it opens its first session.
  *
- * @throws {ManagerError} INVALID if it cannot be reached at its address, or the ingress network is
- *   full; PRECONDITION if its address is of another family than those of the other nodes;
- *   UNAUTHENTICATED if another node has joined by the same key: the request is a repetition
+ * @throws {ManagerError} INVALID if the advertised address is malformed or the ingress network is
+ *   full
+ * @throws {ManagerError} PRECONDITION if the address family differs from that of the other nodes
+ * @throws {ManagerError} UNAUTHENTICATED if another node has the same key, which indicates a
+ *   replayed request
  */
 export function admitNode(draft: Draft, request: JoinRequest, context: JoinContext): NodeRecord {
   const advertised = parseAdvertiseAddress(request.advertiseAddress);
@@ -74,7 +75,9 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
   return node;
 }
 
-/** Who has seen a request to join cannot join by it. */
+/**
+ * Refuses a key that another node already uses, so that a captured join request cannot be replayed.
+ */
 function requireOwnKey(draft: Draft, key: string): void {
   for (const { certifiedKey, description } of draft.all('nodes')) {
     if (certifiedKey !== key) continue;
@@ -85,7 +88,10 @@ function requireOwnKey(draft: Draft, key: string): void {
   }
 }
 
-/** Nodes reach each other by gossip and VXLAN: addresses of two families would not. */
+/**
+ * Refuses an address whose family differs from the other nodes' addresses. Gossip and VXLAN cannot
+ * cross address families.
+ */
 function requireFamily(draft: Draft, address: Ip): void {
   for (const { advertiseAddress, description } of draft.all('nodes')) {
     if (isSameFamily(parseIp(advertiseAddress), address)) continue;
@@ -120,7 +126,7 @@ function claimIngressAddress(draft: Draft, nodeId: string): AddressPair {
   }
 }
 
-/** Records that a node is in another state; nothing happens if it is in it, for the same reason. */
+/** Sets a node's state and message. Writes nothing if both are unchanged. */
 export function setNodeState(
   draft: Draft,
   node: NodeRecord,
@@ -133,8 +139,8 @@ export function setNodeState(
 }
 
 /**
- * Takes a node's leave: it has stopped its tasks, its leases and its credential end. The node stays
- * listed as down until it is removed.
+ * Records that a node has left: orphans its tasks, releases its leases and invalidates its
+ * certificate. The node stays listed as down until it is removed.
  */
 export function releaseNode(draft: Draft, node: NodeRecord, nowMs: number): void {
   endTasksOf(draft, node.id, nowMs);
@@ -151,9 +157,11 @@ export function releaseNode(draft: Draft, node: NodeRecord, nowMs: number): void
 }
 
 /**
- * Removes a node with its credential and its addresses; its tasks count as gone.
+ * Removes a node, releases its addresses and orphans its tasks. The node's certificate is no longer
+ * accepted.
  *
- * @param options - `force` removes a worker that is not down; `localNodeId` is the manager's own node.
+ * @param options - `force` removes a worker that is not down; `localNodeId` is the manager's own
+ *   node.
  * @throws {ManagerError} PRECONDITION if the node must not be removed
  */
 export function removeNode(
@@ -182,22 +190,22 @@ export function removeNode(
 
 function endTasksOf(draft: Draft, nodeId: string, nowMs: number): void {
   for (const task of [...draft.tasksOfNode(nodeId)]) {
-    if (takesRoom(task)) orphanTask(draft, task, nowMs);
+    if (occupiesNode(task)) orphanTask(draft, task, nowMs);
   }
 }
 
 /**
- * Changes what an operator decides about a node. One whose role changes hears of it by its session, gets a
- * certificate that says so, and begins or ends to be a manager.
+ * Updates a node's availability, labels and role. A node learns of a new role through its session.
+ * The node then renews its certificate and starts or stops its manager.
  *
- * @param wish - `isShared`: other hosts can reach the cluster's state.
- * @throws {ManagerError} PRECONDITION for the demotion of the only manager, NOT_AVAILABLE for a second
- *   one that could not reach the cluster's state
+ * @param change - `isShared` is true if other hosts can reach the cluster store.
+ * @throws {ManagerError} PRECONDITION for demoting the last manager, NOT_AVAILABLE for a promotion
+ *   while the store is not shared
  */
 export function updateNode(
   draft: Draft,
   node: NodeRecord,
-  wish: {
+  change: {
     readonly availability: NodeAvailability;
     readonly labels: Readonly<Record<string, string>>;
     readonly role: NodeRole;
@@ -205,10 +213,10 @@ export function updateNode(
   },
   nowMs: number,
 ): void {
-  const { availability, labels, role } = wish;
+  const { availability, labels, role } = change;
   checkReservedLabels('node', labels, node.labels);
   if (role !== node.role) {
-    if (role === 'manager') requireSharedState(wish.isShared);
+    if (role === 'manager') requireSharedState(change.isShared);
     else if (managersOf(draft).every(({ id }) => id === node.id)) {
       throw preconditionFailed('attempting to demote the last manager of the swarm');
     }
@@ -216,7 +224,11 @@ export function updateNode(
   draft.save('nodes', { ...node, availability, labels, role, updatedAtMs: nowMs });
 }
 
-/** @throws {ManagerError} NOT_AVAILABLE while the cluster's state is in one manager's own file */
+/**
+ * Refuses a second manager unless other hosts can reach the cluster store.
+ *
+ * @throws {ManagerError} NOT_AVAILABLE while the store is a local file of one manager
+ */
 export function requireSharedState(isShared: boolean): void {
   if (isShared) return;
   throw notAvailable(

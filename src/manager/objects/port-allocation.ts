@@ -10,24 +10,33 @@ import { publishedPortKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** Ports given when a service does not ask for one (swarmkit `portallocator.go`). */
+/**
+ * Minimum port that is allocated when a service requests no published port (swarmkit
+ * `portallocator.go`).
+ */
 export const AUTOMATIC_PORT_MIN = 30_000;
-/** The last of them. */
+/** Maximum port that is allocated when a service requests no published port. */
 export const AUTOMATIC_PORT_MAX = 32_767;
 
-/** The name of a port's published side. */
+/** A service that publishes a port, with the service's configuration of that port. */
+interface PortOwner {
+  readonly service: ServiceRecord;
+  readonly other: PortConfig;
+}
+
+/** Returns the protocol and number of a published port, such as `tcp/80`. */
 export function portName(port: Pick<PortConfig, 'Protocol' | 'PublishedPort'>): PortName {
   return `${port.Protocol}/${port.PublishedPort}`;
 }
 
 /**
- * The ports of a service with every published port known: as asked, as before the update, or the
- * lowest free one.
+ * Fills in the ingress ports that a service spec leaves open. Each such port keeps its number from
+ * before the update, or gets the lowest free number.
  *
- * @param view - Where to look for what is taken.
- * @param request - `previous` is the service as it is, when it is being updated; `avoid` holds ports
- *   that are taken by something else than a service.
- * @throws {ManagerError} INVALID if a port is given twice, or another service has it
+ * @param view - Cluster state, with the ports of other services.
+ * @param request - `previous` is the current service during an update. `avoid` lists ports that
+ *   host processes use.
+ * @throws {ManagerError} INVALID if a port appears twice or another service publishes it
  */
 export function resolvePorts(
   view: StateView,
@@ -38,11 +47,11 @@ export function resolvePorts(
   },
 ): PortConfig[] {
   const { spec, previous, avoid } = request;
-  const asked = spec.EndpointSpec?.Ports ?? [];
+  const requested = spec.EndpointSpec?.Ports ?? [];
   const mine = new Set<PortName>();
   const taken =
-    asked.length === 0 ? new Map<PortName, PortOwner[]>() : takenPorts(view, previous?.id);
-  for (const port of asked) {
+    requested.length === 0 ? new Map<PortName, PortOwner[]>() : takenPorts(view, previous?.id);
+  for (const port of requested) {
     if (port.PublishedPort === 0) continue;
     const name = portName(port);
     if (mine.has(name)) {
@@ -51,7 +60,7 @@ export function resolvePorts(
     mine.add(name);
     refuseIfTaken(port, taken.get(name) ?? []);
   }
-  return asked.map((port) => {
+  return requested.map((port) => {
     if (port.PublishedPort !== 0 || !isIngressPort(port)) return port;
     const before = previous?.ports.find(
       (old) => isSameTarget(old, port) && isIngressPort(old) && !mine.has(portName(old)),
@@ -65,7 +74,7 @@ export function resolvePorts(
   });
 }
 
-/** Makes the ingress ports of `next` its own, and those of `previous` that it gave up free. */
+/** Reserves the ingress ports of `next`, and releases the ports that only `previous` used. */
 export function claimPorts(
   draft: Draft,
   next: ServiceRecord,
@@ -82,7 +91,7 @@ export function claimPorts(
   }
 }
 
-/** Makes a service's ingress ports free. */
+/** Releases a service's ingress ports. */
 export function releasePorts(draft: Draft, service: ServiceRecord): void {
   for (const port of service.ports.filter(isIngressPort)) {
     draft.delete(publishedPortKey(port.Protocol, port.PublishedPort));
@@ -93,7 +102,10 @@ function isSameTarget(a: PortConfig, b: PortConfig): boolean {
   return a.Protocol === b.Protocol && a.TargetPort === b.TargetPort;
 }
 
-/** Two services may publish one port in host mode: on different nodes, which the scheduler sees to. */
+/**
+ * Refuses a port that conflicts with another service. Two services may share a host-mode port,
+ * because the scheduler places their tasks on different nodes.
+ */
 function refuseIfTaken(port: PortConfig, owners: readonly PortOwner[]): void {
   const owner = owners.find(({ other }) => isConflict(port, other));
   if (owner === undefined) return;
@@ -105,7 +117,7 @@ function refuseIfTaken(port: PortConfig, owners: readonly PortOwner[]): void {
   );
 }
 
-/** The service that keeps `port` from the one with the id `ownId`, and the port of its that does. */
+/** Finds a service other than `ownId` whose published port conflicts with `port`. */
 export function portOwner(
   view: StateView,
   port: PortConfig,
@@ -119,23 +131,22 @@ export function portOwner(
   return undefined;
 }
 
-/** A service that publishes a port, and the port as the service has it. */
-interface PortOwner {
-  readonly service: ServiceRecord;
-  readonly other: PortConfig;
-}
-
-/** Tells whether two services cannot both have these ports, which have the same name. */
+/**
+ * Checks whether two services' uses of the same published port conflict. Only two host-mode ports
+ * can coexist.
+ */
 function isConflict(port: PortConfig, other: PortConfig): boolean {
   return isIngressPort(port) || isIngressPort(other);
 }
 
-/** Reads the ports of all services but one, once for any number of ports that are asked for. */
+/**
+ * Indexes the published ports of all services except `ownId`, so that one scan serves many lookups.
+ */
 function takenPorts(
   view: StateView,
   ownId: string | undefined,
 ): ReadonlyMap<PortName, readonly PortOwner[]> {
-  const taken = new Map<PortName, PortOwner[]>(); // BOUNDED by the ports of all services
+  const taken = new Map<PortName, PortOwner[]>(); // BOUNDED by the ports of all services.
   for (const service of view.all('services')) {
     if (service.id === ownId) continue;
     for (const other of service.ports) {

@@ -8,25 +8,28 @@ import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts'
 import type { Draft } from '../state/state-writer.ts';
 import { managerAddress, managersOf } from './managers.ts';
 
-/** Timeout for a worker to return to a restored cluster. An administrator may have to run `weft join` on the worker. */
+/**
+ * Timeout for a worker to return to a restored cluster. An operator may have to run `weft join` on
+ * the worker.
+ */
 export const RETURN_TIMEOUT_MS = 600_000;
 /** Maximum number of removed nodes that the cluster's record keeps from earlier recoveries. */
 const REMOVED_NODES_MAX = 1_000;
 /** Maximum number of earlier recoveries in the cluster's record. */
 const RECOVERIES_MAX = 64;
 
-/** Facts of the host that goes on without the other managers. */
+/** Details of a recovery, supplied by the host that becomes the only manager. */
 export interface RecoveryRequest extends Pick<Recovery, 'kind' | 'hostname' | 'revision'> {
-  /** Id of the host's node; absent if the host has none yet. */
+  /** ID of the host's node. Absent if the host is not a node yet. */
   readonly nodeId?: string;
-  /** Last recovery that the host knows of, in this cluster or beside it. */
+  /** Latest recovery that the host knows of, in this fork of the cluster or in another fork. */
   readonly known?: Recovery | undefined;
 }
 
 /**
- * Makes one manager the only one of a cluster, and notes the recovery. The other managers are lost, or they manage the
- * cluster as it was before. They may give addresses to tasks until they hear of the recovery. So each side searches for
- * free addresses, subnets and VNIs in a part of its own.
+ * Makes one node the cluster's only manager and records the recovery. The other managers may still
+ * run the original cluster, and allocate addresses until they learn of the recovery. To avoid
+ * collisions, each fork allocates addresses, subnets and VNIs from a different part of each range.
  */
 export function recoverCluster(
   draft: Draft,
@@ -51,7 +54,8 @@ export function recoverCluster(
     if (node.id === nodeId) draft.save('nodes', { ...node, role: 'manager' });
     else if (node.hasLeft !== true) draft.save('nodes', awaitedNode(node, facts.kind, nowMs));
   }
-  // The side that goes on as before has the first part. A restored cluster, whose host is no manager yet, has the last.
+  // The original cluster allocates from the first part of each range. A restored cluster whose host
+  // is not yet a manager uses the last part.
   const index = managers.findIndex((node) => node.id === nodeId);
   skipAllAddresses(draft, ((index < 0 ? managers.length : index) + 1) / (managers.length + 2));
   return recovery;
@@ -65,7 +69,7 @@ export function recoveriesOf({
   return recovery === undefined ? [] : [...earlierRecoveries, recovery];
 }
 
-/** Describes the cluster to a node, which need not be a member. */
+/** Describes this fork of the cluster for a node, which need not belong to the cluster. */
 export function sideFor(view: StateView, nodeId: string, managers: readonly string[]): ClusterSide {
   const { recovery } = clusterOf(view);
   if (recovery === undefined) return { managers };
@@ -102,7 +106,7 @@ function formerRole({ awaited, role }: NodeRecord): NodeRecord['role'] {
   return awaited?.role ?? role;
 }
 
-/** Makes a node a worker that gets no new tasks until its next session. */
+/** Returns `node` as a worker that gets no new tasks until its next session. */
 function awaitedNode(node: NodeRecord, kind: Recovery['kind'], nowMs: number): NodeRecord {
   const role = formerRole(node);
   if (node.state === 'down') return { ...node, role: 'worker', awaited: { role } };

@@ -6,31 +6,33 @@ import type { RegistryAuth, ServiceRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
 
 /**
- * By what the images of a service's next tasks are pulled: by what the request brought, which may be
- * nothing, or by what the service, or its previous form, has.
+ * Source of the registry credentials for a service's new tasks. `given` uses the request's
+ * credentials, if any. `kept` reuses the credentials of the current or previous spec.
  */
 export type RegistryAuthChange =
   | { readonly kind: 'given'; readonly value: string | undefined }
   | { readonly kind: 'kept'; readonly from: 'current' | 'previous' };
 
 /**
- * The credentials of a service that is made or changed. The same credentials keep their id.
+ * Chooses the registry credentials of a new or updated service. Unchanged credentials keep their
+ * ID.
  *
- * @param service - As it is; undefined if it is made.
- * @throws {ManagerError} PRECONDITION if those of a previous form are wanted, and there is none
+ * @param service - Current service, or undefined for a new service.
+ * @throws {ManagerError} PRECONDITION if the previous spec's credentials are requested but there is
+ *   no previous spec
  */
 export function chooseRegistryAuth(
   service: ServiceRecord | undefined,
-  wish: RegistryAuthChange,
+  change: RegistryAuthChange,
   random: Random,
 ): RegistryAuth | undefined {
   const known = service?.registryAuths ?? [];
-  if (wish.kind === 'given') {
-    const { value } = wish;
+  if (change.kind === 'given') {
+    const { value } = change;
     if (value === undefined) return undefined;
     return known.find((auth) => auth.value === value) ?? { id: newId(random), value };
   }
-  if (wish.from === 'current') return known.find(({ id }) => id === service?.registryAuthId);
+  if (change.from === 'current') return known.find(({ id }) => id === service?.registryAuthId);
   if (service?.previous === undefined) {
     throw preconditionFailed('service does not have a previous spec');
   }
@@ -39,8 +41,9 @@ export function chooseRegistryAuth(
 }
 
 /**
- * `service` with `own` as the credentials of its next tasks. It keeps those of its previous form and of its
- * tasks, and no others: BOUNDED by the forms of it that have tasks.
+ * Returns `service` with `own` as the registry credentials for new tasks. Keeps other credentials
+ * only if the previous spec or an active task uses them. BOUNDED by the spec versions that still
+ * have tasks.
  */
 export function withRegistryAuth(
   view: StateView,

@@ -5,38 +5,40 @@ import { invalid, preconditionFailed } from '../spec/manager-error.ts';
 import type { AuthorityRecord, Signer } from '../state/records.ts';
 import { rotationTo, signerOf } from './cluster-ca.ts';
 
-/** What a request says of the root certificate. */
+/** Root CA settings in a request to update the cluster. */
 export interface RootCaRequest {
   readonly config: NonNullable<ClusterSpecRequest['CAConfig']>;
-  /** The request's counter of changes is another one than the cluster's. */
+  /** True if the request's `ForceRotate` counter differs from the cluster's counter. */
   readonly isForced: boolean;
   /** Milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 
 /**
- * What a request makes of the cluster's authority, by the rules of swarmkit `manager/controlapi/ca_rotation.go`: the
- * nodes change over to a given root, or to a new one if the counter says so. The present root, given again, ends a
- * change that is under way.
+ * Computes the CA that a cluster update requests, following swarmkit
+ * `manager/controlapi/ca_rotation.go`. A given root starts a rotation to that root. Without a given
+ * root, a changed `ForceRotate` counter starts a rotation to a generated root. Giving the current
+ * root cancels a rotation in progress.
  *
  * @returns undefined if nothing changes
- * @throws {ManagerError} INVALID if what is given cannot be a root, PRECONDITION if the present one vouches for no other
+ * @throws {ManagerError} INVALID if the given root is unusable, PRECONDITION if the current root
+ *   cannot cross-sign
  */
 export async function wantedAuthority(
   present: AuthorityRecord,
-  wish: RootCaRequest,
+  request: RootCaRequest,
   certificates: CertificateMaker,
 ): Promise<AuthorityRecord | undefined> {
-  const { SigningCACert = '', SigningCAKey = '' } = wish.config;
+  const { SigningCACert = '', SigningCAKey = '' } = request.config;
   const { root, rotation } = present;
   if (SigningCACert === '') {
     if (SigningCAKey !== '') {
       throw refused('if a signing CA key is provided, the signing CA cert must also be provided');
     }
-    if (!wish.isForced) return undefined;
-    return await changeTo(await certificates.newRoot(wish.nowMs), present, certificates);
+    if (!request.isForced) return undefined;
+    return await changeTo(await certificates.newRoot(request.nowMs), present, certificates);
   }
-  const given = readRoot(wish, certificates);
+  const given = readRoot(request, certificates);
   if (given.digest === root.digest) return rotation === undefined ? undefined : { root };
   if (given.publicKey === root.publicKey) {
     throw refused('Cannot update to a cert with an identical key');
@@ -75,7 +77,7 @@ async function changeTo(
   }
 }
 
-/** In the words of swarmkit, which names no field. */
+/** Creates an INVALID error with swarmkit's wording, which does not name the field. */
 function refused(reason: string, cause?: unknown): Error {
   return invalid(reason, 'CAConfig.SigningCACert', cause);
 }

@@ -39,7 +39,10 @@ const WEAVES = [
   'velvet',
 ] as const;
 
-/** A free name for a service that was given none: `quiet_linen`, with a number when that is taken. */
+/**
+ * Generates a free name for an unnamed service, such as `quiet_linen`. Appends a number if the name
+ * is taken.
+ */
 export function randomServiceName(view: StateView, random: Random): string {
   const pick = (words: readonly string[]): string =>
     words[Math.floor(random.next() * words.length)] ?? '';

@@ -23,7 +23,7 @@ import { nameKey, recordKey } from '../state/record-keys.ts';
 import type { NetworkAddress, ServiceRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
-import { checkLabelledUpdate, staysLabelled } from './discovered-rules.ts';
+import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
 import { ingressNetworkOf } from './networks.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
@@ -31,32 +31,40 @@ import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from '.
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
 
-/** What a new or changed service depends on besides its spec. */
+/** The label by which Docker's clients and weft mark the objects of a stack. */
+export const STACK_LABEL = 'com.docker.stack.namespace';
+
+const KEPT: RegistryAuthChange = { kind: 'kept', from: 'current' };
+
 export interface ServiceContext {
   readonly random: Random;
   /** Milliseconds since the Unix epoch. */
   readonly nowMs: number;
-  /** Ports that something else than a service holds on this node. */
+  /** Ports on this node that something other than a service uses. */
   readonly heldPorts: ReadonlySet<PortName>;
-  /** Credentials for the registry of its image; those that it has if absent. A rollback has its own. */
+  /**
+   * Registry credentials for the image. If absent, the service keeps its credentials. A rollback
+   * ignores this field.
+   */
   readonly registryAuth?: RegistryAuthChange;
 }
 
-const KEPT: RegistryAuthChange = { kind: 'kept', from: 'current' };
+/** Fields of a service record that are derived from its spec. */
+type ServiceParts = Pick<ServiceRecord, 'spec' | 'ports' | 'vips' | 'networkIds'>;
 
 /**
- * Creates a service with its VIPs and published ports. Its tasks follow by reconciliation.
+ * Creates a service with its VIPs and published ports. The reconciler creates the tasks later.
  *
  * @throws {ManagerError} NAME_CONFLICT, NOT_FOUND for a network, or INVALID
  */
 export function createService(
   draft: Draft,
-  asked: ServiceSpec,
+  requested: ServiceSpec,
   context: ServiceContext,
 ): ServiceRecord {
-  refuseUnknownNames(asked);
-  checkServiceSpec(asked);
-  return addService(draft, asked, context);
+  refuseUnknownNames(requested);
+  checkServiceSpec(requested);
+  return addService(draft, requested, context);
 }
 
 /**
@@ -74,12 +82,12 @@ export function createDiscoveredService(
 
 function addService(
   draft: Draft,
-  asked: ServiceSpec,
+  requested: ServiceSpec,
   context: ServiceContext,
   mark: Pick<ServiceRecord, 'labelled'> = {},
 ): ServiceRecord {
   const { nowMs } = context;
-  const name = asked.Name || randomServiceName(draft, context.random);
+  const name = requested.Name || randomServiceName(draft, context.random);
   if (draft.get(nameKey('services', name)) !== undefined) {
     throw new ManagerError(
       { code: 'NAME_CONFLICT', kind: 'service', name },
@@ -93,8 +101,8 @@ function addService(
     createdAtMs: nowMs,
     updatedAtMs: nowMs,
     taskVersion: 1,
-    ...claimParts(draft, { id, vips: [] }, storedSpec(asked, name), context),
-    ...(isJob(asked) ? { job: { iteration: 0, startedAtMs: nowMs } } : {}),
+    ...claimParts(draft, { id, vips: [] }, storedSpec(requested, name), context),
+    ...(isJob(requested) ? { job: { iteration: 0, startedAtMs: nowMs } } : {}),
     ...mark,
   };
   const record = withRegistryAuth(draft, created, auth);
@@ -105,33 +113,34 @@ function addService(
 }
 
 /**
- * Replaces a service's spec. Tasks are replaced only when what they run has changed, not for another
- * number of them; a job begins another execution. An update that is under way ends here.
+ * Replaces a service's spec and ends any update in progress. Tasks are replaced only if their
+ * definition changed, not for a new replica count. A job starts a new execution.
  *
- * @param service - The service as it is in `draft`.
- * @throws {ManagerError} INVALID, NOT_FOUND for a network, or NOT_SUPPORTED for a change of its name
- *   or mode
+ * @param service - Current record in `draft`.
+ * @throws {ManagerError} INVALID, NOT_FOUND for a network, or NOT_SUPPORTED for a change of name or
+ *   mode
  */
 export function updateService(
   draft: Draft,
   service: ServiceRecord,
-  asked: ServiceSpec,
+  requested: ServiceSpec,
   context: ServiceContext,
 ): ServiceRecord {
-  refuseUnknownNames(asked, service.spec);
-  const isLabelled = staysLabelled(service, asked);
-  if (!isLabelled) checkServiceSpec(asked);
-  checkServiceUpdate(service, asked);
+  refuseUnknownNames(requested, service.spec);
+  const isDiscovered = staysDiscovered(service, requested);
+  if (!isDiscovered) checkServiceSpec(requested);
+  checkServiceUpdate(service, requested);
   const { previous, update: _, labelled, ...kept } = service;
-  const { registryAuth: wish = KEPT, random } = context;
-  const registryAuth = chooseRegistryAuth(service, wish, random);
-  const spec = storedSpec(asked, service.spec.Name ?? '');
-  if (isLabelled) checkLabelledUpdate(service, withNetworkIds(draft, spec));
-  const mark = isLabelled && labelled !== undefined ? { labelled } : {};
+  const { registryAuth: authChange = KEPT, random } = context;
+  const registryAuth = chooseRegistryAuth(service, authChange, random);
+  const spec = storedSpec(requested, service.spec.Name ?? '');
+  if (isDiscovered) checkDiscoveredUpdate(service, withNetworkIds(draft, spec));
+  const mark = isDiscovered && labelled !== undefined ? { labelled } : {};
   const changed = { ...kept, ...mark, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
-  // Who takes an update back by another one keeps the tasks that it has not reached.
+  // An update back to the previous spec reuses the previous task version. Tasks that the reverted
+  // update had not reached then keep running.
   const isAsBefore =
     !isAsNow && previous !== undefined && !needsNewTasks({ ...service, ...previous }, changed);
   const newVersion = isAsBefore ? previous.taskVersion : lastTaskVersion + 1;
@@ -140,18 +149,19 @@ export function updateService(
     ...changed,
     taskVersion,
     lastTaskVersion: Math.max(lastTaskVersion, taskVersion),
-    previous: formOf(service),
+    previous: rollbackTargetOf(service),
   };
   return saveChange(draft, service, context, withRegistryAuth(draft, record, registryAuth));
 }
 
 /**
- * Makes a service what it was before its last update (swarmkit `controlapi/service.go`). By hand the
- * present spec becomes the previous one; by itself an update is rolled back once, and not again.
+ * Rolls a service back to its previous spec (swarmkit `controlapi/service.go`). A manual rollback
+ * keeps the replaced spec as the new previous spec. An automatic rollback discards the replaced
+ * spec, so it cannot repeat.
  *
- * @param service - The service as it is in `draft`, which is unchanged when this throws.
- * @throws {ManagerError} PRECONDITION if nothing is known to go back to, or INVALID or NOT_FOUND if
- *   something that it needs is not there any more
+ * @param service - Current record in `draft`. The draft is unchanged if this function throws.
+ * @throws {ManagerError} PRECONDITION without a previous spec, INVALID or NOT_FOUND if that spec
+ *   needs something that is no longer available
  */
 export function revertService(
   draft: Draft,
@@ -178,15 +188,15 @@ export function revertService(
     ...parts,
     taskVersion: previous.taskVersion,
     lastTaskVersion: Math.max(kept.lastTaskVersion ?? 0, service.taskVersion),
-    ...(isManual ? { previous: formOf(service) } : {}),
+    ...(isManual ? { previous: rollbackTargetOf(service) } : {}),
     ...(service.job === undefined ? { update: rollback } : {}),
   };
   const auth = chooseRegistryAuth(service, { kind: 'kept', from: 'previous' }, context.random);
   return saveChange(draft, service, context, withRegistryAuth(draft, record, auth));
 }
 
-/** What a rollback goes back to. */
-function formOf(service: ServiceRecord): NonNullable<ServiceRecord['previous']> {
+/** Returns the parts of a service that a later rollback restores. */
+function rollbackTargetOf(service: ServiceRecord): NonNullable<ServiceRecord['previous']> {
   const { spec, taskVersion, registryAuthId } = service;
   return { spec, taskVersion, ...(registryAuthId === undefined ? {} : { registryAuthId }) };
 }
@@ -210,9 +220,9 @@ function saveChange(
 }
 
 /**
- * Gives a service that has no tasks other networks and ports.
+ * Changes the networks and ports of a discovered service, which has no tasks.
  *
- * @param service - As it is in `draft`, but for its mark.
+ * @param service - Current record in `draft`, except that `labelled` may differ.
  * @throws {ManagerError} INVALID or NOT_FOUND; nothing is written then
  */
 export function reshapeService(
@@ -227,7 +237,9 @@ export function reshapeService(
   draft.save('services', record);
 }
 
-/** Deletes a service: its name, ports and VIPs are free at once, its tasks end and go. */
+/**
+ * Deletes a service. Releases its name, ports and VIPs at once, and marks its tasks for removal.
+ */
 export function deleteService(draft: Draft, service: ServiceRecord, nowMs: number): void {
   for (const task of [...draft.tasksOfService(service.id)]) {
     retireTask(draft, task, 'remove', nowMs);
@@ -238,20 +250,17 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
   draft.drop('services', service.id);
 }
 
-/** What of a record follows from its spec. */
-type ServiceParts = Pick<ServiceRecord, 'spec' | 'ports' | 'vips' | 'networkIds'>;
-
 /**
- * Gives a service what `asked` calls for, and takes back what it does not. All that can be refused is
- * looked at before anything is written.
+ * Resolves the networks, ports and VIPs that the spec `requested` needs, and releases unneeded
+ * VIPs. A refused spec leaves nothing allocated.
  */
 function claimParts(
   draft: Draft,
   service: Pick<ServiceRecord, 'id' | 'vips'> & Partial<ServiceRecord>,
-  asked: ServiceSpec,
+  requested: ServiceSpec,
   context: ServiceContext,
 ): ServiceParts {
-  const spec = withNetworkIds(draft, asked);
+  const spec = withNetworkIds(draft, requested);
   checkContents(draft, spec);
   const previous =
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
@@ -261,7 +270,9 @@ function claimParts(
   return { spec, ports, vips, networkIds };
 }
 
-/** `spec` with the ids of its networks: names may be given to other networks later. */
+/**
+ * Returns `spec` with network names replaced by IDs, because another network may take a name later.
+ */
 function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
   const networks = spec.TaskTemplate.Networks;
   if (networks === undefined) return spec;
@@ -273,7 +284,8 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
         'TaskTemplate.Networks',
       );
     }
-    // Read as a condition: the network must still exist when this is committed.
+    // Read the network by key, so that the transaction fails if the network is deleted before the
+    // commit.
     draft.get(recordKey('networks', network.id));
     return { ...attachment, Target: network.id };
   });
@@ -287,15 +299,13 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } };
 }
 
-/** The label by which Docker's clients and weft mark the objects of a stack. */
-export const STACK_LABEL = 'com.docker.stack.namespace';
-
 /**
- * The service's own networks, or else the ingress network, if its tasks need one. Published ports need no
- * interface on the ingress network: the mesh leads them to the first network of the tasks.
+ * Returns the networks of a service's tasks: the service's own networks, or else the ingress
+ * network if the tasks need one. Published ports need no interface on the ingress network, because
+ * the routing mesh forwards to the tasks' first network.
  *
- * Networks of the service's stack come first. Tasks look names up in this order, so `db` is the `db` of their own
- * stack, also where another stack on a shared network has one.
+ * Networks of the service's stack come first, and tasks resolve names in this order. Thus `db`
+ * resolves within the task's own stack, even if another stack on a shared network has a `db`.
  */
 function networkIdsOf(draft: Draft, spec: ServiceSpec): readonly string[] {
   if (usesIngress(spec)) return [ingressNetworkOf(draft).id];
@@ -307,17 +317,19 @@ function networkIdsOf(draft: Draft, spec: ServiceSpec): readonly string[] {
   return ids.toSorted((a, b) => Number(isForeign(a)) - Number(isForeign(b)));
 }
 
-/** Keeps, claims and releases VIPs so that the service has one on each network that calls for it. */
+/**
+ * Allocates and releases VIPs so that the service has exactly one on each network that needs one.
+ */
 function claimVips(
   draft: Draft,
   serviceId: string,
-  wish: {
+  request: {
     readonly spec: ServiceSpec;
     readonly ports: readonly PortConfig[];
     readonly previous: readonly NetworkAddress[];
   },
 ): NetworkAddress[] {
-  const { spec, ports, previous } = wish;
+  const { spec, ports, previous } = request;
   const own = (spec.TaskTemplate.Networks ?? []).map((attachment) => attachment.Target);
   const ingress = ports.some(isIngressPort) ? [ingressNetworkOf(draft).id] : [];
   const wanted = spec.EndpointSpec?.Mode === 'dnsrr' ? [] : [...own, ...ingress];

@@ -10,18 +10,18 @@ import type { Draft } from '../state/state-writer.ts';
 import { authorityOf } from './cluster-ca.ts';
 import { newTokenSecrets } from './join-tokens.ts';
 
-/** What an unlock key begins with, and its bytes (swarmkit `manager/encryption/encryption.go`). */
+/** Prefix and length of an unlock key (swarmkit `manager/encryption/encryption.go`). */
 const UNLOCK_KEY_PREFIX = 'SWMKEY-1-';
 const UNLOCK_KEY_BYTES = 32;
 
-/** What becomes of a cluster. */
+/** An update of the cluster's settings, join tokens and keys. */
 export interface ClusterChange {
   readonly spec: ClusterSpec;
-  /** The join tokens that are to end; new ones take their place. */
+  /** Roles whose join tokens are rotated. */
   readonly rotatedTokens: readonly NodeRole[];
-  /** Managers are to lock their state by another key. */
+  /** True to replace the unlock key with a new key. */
   readonly rotatesUnlockKey: boolean;
-  /** In place of the present one: nodes are to change over to another root, or not any more. */
+  /** New CA record, which starts or cancels a root rotation. Undefined keeps the current record. */
   readonly authority?: AuthorityRecord | undefined;
   readonly random: Random;
   /** Milliseconds since the Unix epoch. */
@@ -29,9 +29,11 @@ export interface ClusterChange {
 }
 
 /**
- * Changes the cluster's settings, tokens and keys; nodes hear of the first with their next heartbeat.
+ * Updates the cluster's settings, join tokens and keys. Nodes learn the new settings with their
+ * next heartbeat.
  *
- * @throws {ManagerError} PRECONDITION if its root is not the one any more that vouches for the next
+ * @throws {ManagerError} PRECONDITION if the trusted root changed after `change.authority` was
+ *   computed
  */
 export function updateCluster(draft: Draft, change: ClusterChange): void {
   const cluster = clusterOf(draft);
@@ -56,7 +58,7 @@ export function updateCluster(draft: Draft, change: ClusterChange): void {
   lockManagers(draft, change);
 }
 
-/** Makes the unlock key that a cluster with autolock has, and drops that of one without. */
+/** Creates or rotates the unlock key if autolock is on. Deletes the key if autolock is off. */
 export function lockManagers(
   draft: Draft,
   { spec, rotatesUnlockKey, random }: Pick<ClusterChange, 'spec' | 'rotatesUnlockKey' | 'random'>,

@@ -2,40 +2,40 @@ import type { Random } from '../../core/capabilities.ts';
 import { newId } from '../state/ids.ts';
 import type { DesiredState, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { isFinished, isNodeBound, wasHandedOut, withStatus } from '../state/task-states.ts';
+import { isFinished, isNodeBound, wasDispatched, withStatus } from '../state/task-states.ts';
 import { releaseTaskAddresses } from './addresses.ts';
 
-/** Where a new task goes, and what it follows. */
+/** Slot of a new task, and the task's relation to its predecessor. */
 export interface TaskPlace {
-  /** 0 for the task of a global service or job, which has a node instead. */
+  /** Slot number. 0 for a global service or job, whose tasks have a `nodeId` instead. */
   readonly slot: number;
   readonly nodeId?: string;
   readonly startAtMs?: number;
-  /** The id of the task whose end it should wait for. */
+  /** ID of the task that must finish before the new task starts. */
   readonly replaces?: string;
   readonly restartsAtMs?: readonly number[];
-  /** The round of updates that makes it. */
+  /** Update round that creates the task. */
   readonly round?: number;
 }
 
-/** The slot that `task` is in. */
+/** Returns the slot of `task`, for placing its successor. */
 export function placeOf(task: TaskRecord): Pick<TaskPlace, 'slot' | 'nodeId'> {
   if (!isNodeBound(task) || task.nodeId === undefined) return { slot: task.slot };
   return { slot: task.slot, nodeId: task.nodeId };
 }
 
 /**
- * The id of the task whose end the one after `task` should wait for: `task`, if it may run, or what it
- * has waited for itself, if it never was to start.
+ * Returns the ID of the task that the successor of `task` must wait for. That is `task` itself if
+ * it may still run. A task that is still waiting to start passes on its own predecessor.
  *
- * @returns undefined if there is none
+ * @returns undefined if the successor need not wait
  */
 export function predecessorFor(task: TaskRecord): string | undefined {
   if (task.desiredState === 'ready') return task.replaces;
   return isFinished(task.status.state) ? undefined : task.id;
 }
 
-/** Creates a task of `service` as it is now. */
+/** Creates a task from the service's current spec. */
 export function createTask(
   draft: Draft,
   service: ServiceRecord,
@@ -84,8 +84,8 @@ function goalOf(service: ServiceRecord): DesiredState {
 }
 
 /**
- * Ends a task: its agent stops it, and it stays as history (`shutdown`) or goes away (`remove`). One
- * that no agent has heard of ends here and now.
+ * Sets a task's desired state to `shutdown`, which keeps it as history, or to `remove`. The task's
+ * agent then stops the task. A task that was never sent to an agent ends immediately.
  */
 export function retireTask(
   draft: Draft,
@@ -93,7 +93,7 @@ export function retireTask(
   desiredState: 'shutdown' | 'remove',
   nowMs: number,
 ): void {
-  if (wasHandedOut(task) || isFinished(task.status.state)) {
+  if (wasDispatched(task) || isFinished(task.status.state)) {
     draft.save('tasks', { ...task, desiredState, updatedAtMs: nowMs });
   } else if (desiredState === 'remove') {
     deleteTask(draft, task);
@@ -103,20 +103,20 @@ export function retireTask(
   }
 }
 
-/** Saves a task whose status says that it has ended, and frees its addresses. */
+/** Saves a task that has reached a terminal state, and releases its addresses. */
 export function finishTask(draft: Draft, task: TaskRecord): void {
   releaseTaskAddresses(draft, task);
   draft.save('tasks', { ...task, holdsAddresses: false });
 }
 
-/** Deletes a task with all it holds. */
-export function deleteTask(draft: Draft, task: TaskRecord): void {
-  releaseTaskAddresses(draft, task);
-  draft.drop('tasks', task.id);
-}
-
-/** Ends a task whose node will not tell any more how it went. */
+/** Marks a task as orphaned, because its node will never report the task's final state. */
 export function orphanTask(draft: Draft, task: TaskRecord, nowMs: number): void {
   const status = { ...task.status, state: 'orphaned', message: 'node is gone' } as const;
   finishTask(draft, withStatus(task, status, nowMs));
+}
+
+/** Deletes a task and releases its addresses. */
+export function deleteTask(draft: Draft, task: TaskRecord): void {
+  releaseTaskAddresses(draft, task);
+  draft.drop('tasks', task.id);
 }

@@ -1,33 +1,44 @@
 import { portName } from '../objects/port-allocation.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
-import { isLive, stateOrder, takesRoom } from '../state/task-states.ts';
+import { isLive, occupiesNode, stateOrder } from '../state/task-states.ts';
 import { type GenericPool, genericPool, takeAssigned } from './generic-resources.ts';
 
-/** How long a failure counts against a node (swarmkit `scheduler.go`: monitorFailures). */
+/**
+ * Period for which a task failure counts against its node (swarmkit `scheduler.go`:
+ * monitorFailures).
+ */
 const FAILURE_WINDOW_MS = 5 * 60 * 1_000;
 
-/** What the scheduler knows of a node; kept up while it assigns. */
+/**
+ * The scheduler's view of a node's load and free resources. Updated as the scheduler assigns tasks.
+ */
 export interface Candidate {
   readonly node: NodeRecord;
-  /** Those that are wanted; the same by service. BOUNDED by the node's tasks, as are all below. */
+  /**
+   * Number of tasks that should run on the node, in total and per service. All collections here are
+   * BOUNDED by the node's tasks.
+   */
   tasks: number;
   readonly tasksByService: Map<string, number>;
-  /** By {@link failureKey}: a changed service begins anew. */
+  /**
+   * Recent task failures by {@link failureKey}. The count restarts when a service's task version
+   * changes.
+   */
   readonly failures: Map<string, number>;
-  /** `tcp/80`. */
+  /** Host-mode ports in use, such as `tcp/80`. */
   readonly hostPorts: Set<string>;
-  /** What is not reserved; below 0 if the node has become smaller. */
+  /** Unreserved CPU and memory. Negative if the node now has less than its tasks reserve. */
   nanoCpus: number;
   memoryBytes: number;
   generic: GenericPool;
 }
 
-/** What failures are counted by: the form of a service that failed. */
+/** Returns the key under which a task's failure is counted: its service and task version. */
 export function failureKey(task: TaskRecord): string {
   return `${task.serviceId}/${task.taskVersion}`;
 }
 
-/** The node as it is with the tasks that it has. */
+/** Builds the scheduler's view of a node from the node's tasks. */
 export function candidateOf(
   node: NodeRecord,
   tasks: readonly TaskRecord[],
@@ -44,8 +55,9 @@ export function candidateOf(
     generic: genericPool(node.description.genericResources ?? []),
   };
   for (const task of tasks) {
-    // A global service's task names its node before it is scheduled: it takes no room yet.
-    if (takesRoom(task) && stateOrder(task.status.state) >= stateOrder('assigned')) {
+    // A global service's task has a node ID before it is scheduled, but occupies no resources until
+    // then.
+    if (occupiesNode(task) && stateOrder(task.status.state) >= stateOrder('assigned')) {
       occupy(candidate, task);
     } else if (hasFailedSince(task, nowMs - FAILURE_WINDOW_MS)) {
       increment(candidate.failures, failureKey(task));
@@ -59,7 +71,10 @@ function hasFailedSince(task: TaskRecord, sinceMs: number): boolean {
   return (state === 'failed' || state === 'rejected') && appliedAtMs >= sinceMs;
 }
 
-/** Takes what `task` holds of the node. */
+/**
+ * Subtracts a task's host ports and reservations from a node's free resources, and counts the task
+ * as load.
+ */
 export function occupy(candidate: Candidate, task: TaskRecord): void {
   for (const port of task.hostPorts) {
     if (port.PublishedPort !== 0) candidate.hostPorts.add(portName(port));
@@ -69,7 +84,7 @@ export function occupy(candidate: Candidate, task: TaskRecord): void {
   candidate.memoryBytes -= MemoryBytes;
   const { generic } = candidate;
   candidate.generic = takeAssigned(generic, task.genericResources ?? []) ?? generic;
-  // A task on its way out does not count as load, but still holds all the above.
+  // A stopping task still holds its ports and reservations, but does not count as load.
   if (!isLive(task)) return;
   candidate.tasks += 1;
   increment(candidate.tasksByService, task.serviceId);

@@ -6,12 +6,12 @@ import { genericPool, takeAssigned } from './generic-resources.ts';
 import { isMisplaced } from './slots.ts';
 
 /**
- * The tasks that must leave their nodes because these are not any more what they were: a label was
- * taken away, or there is less of a resource than the tasks reserve (swarmkit
- * `orchestrator/constraintenforcer`). Nodes that are paused keep what they have, and those that drain
- * or are down lose all tasks anyway. Of tasks that do not fit together the oldest stay.
+ * Finds the tasks whose nodes no longer meet their constraints or reservations (swarmkit
+ * `orchestrator/constraintenforcer`). Skips paused nodes, which keep their tasks. Also skips
+ * draining and down nodes, which lose all tasks anyway. On an overcommitted node, the oldest tasks
+ * stay.
  *
- * @returns their ids
+ * @returns the IDs of the tasks to evict
  */
 export function evictedTasks(
   draft: Draft,

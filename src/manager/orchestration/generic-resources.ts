@@ -1,13 +1,18 @@
 import type { GenericResourceSpec } from '../../core/service-spec.ts';
 import type { GenericResource } from '../protocol/session-protocol.ts';
 
-/** What of one kind is free: so many, or these by name (swarmkit `api/genericresource`). */
+/**
+ * Free generic resources of one kind: a count, or a list of names (swarmkit `api/genericresource`).
+ */
 export type FreeOfKind = { readonly count: number } | { readonly names: readonly string[] };
 
-/** What is free on a node, by kind. Never changed in place. */
+/** Free generic resources of a node, by kind. Immutable. */
 export type GenericPool = ReadonlyMap<string, FreeOfKind>;
 
-/** All that a node has, as it tells it. A kind of which one is named is a kind of names. */
+/**
+ * Builds a pool from the generic resources that a node reports. If a kind has both names and
+ * counts, the counts are ignored.
+ */
 export function genericPool(resources: readonly GenericResource[]): GenericPool {
   const pool = new Map<string, FreeOfKind>();
   for (const resource of resources) {
@@ -22,17 +27,17 @@ export function genericPool(resources: readonly GenericResource[]): GenericPool 
   return pool;
 }
 
-/** What a task gets, and what it leaves. */
+/** Generic resources assigned to a task, and the pool that remains. */
 export interface GenericClaim {
   readonly assigned: readonly GenericResourceSpec[];
   readonly left: GenericPool;
 }
 
 /**
- * Takes what a task reserves out of `pool`: so many of a kind, which are picked by name where the node
- * names them, or a certain one.
+ * Takes a task's reservations from `pool`. A reservation requests a count or a specific name. If
+ * the node names its resources, a count is satisfied with that many names.
  *
- * @returns undefined if there is not enough
+ * @returns undefined if the pool lacks the resources
  */
 export function claimGeneric(
   pool: GenericPool,
@@ -45,7 +50,7 @@ export function claimGeneric(
     const free = left.get(kind);
     if (free === undefined) return undefined;
     if ('count' in free) {
-      const count = discrete?.Value ?? Number.POSITIVE_INFINITY; // Nothing here has a name.
+      const count = discrete?.Value ?? Number.POSITIVE_INFINITY; // A name never matches a count.
       if (count > free.count) return undefined;
       left.set(kind, { count: free.count - count });
       assigned.push({ DiscreteResourceSpec: { Kind: kind, Value: count } });
@@ -61,9 +66,9 @@ export function claimGeneric(
 }
 
 /**
- * Takes what a task has been given out of `pool`.
+ * Subtracts the resources already assigned to a task from `pool`.
  *
- * @returns what is left; undefined if some of it is not there, or somebody else has it
+ * @returns the remaining pool, or undefined if a resource is missing or taken
  */
 export function takeAssigned(
   pool: GenericPool,

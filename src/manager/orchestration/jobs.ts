@@ -7,9 +7,9 @@ import { type Slot, slotsOf } from './slots.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 
 /**
- * Brings a job one step on: tasks of earlier executions go, those that failed or lost their node are
- * started again by the restart policy, and new ones are created as others complete (swarmkit
- * `orchestrator/jobs`).
+ * Reconciles the tasks of a job (swarmkit `orchestrator/jobs`). Removes tasks of earlier
+ * executions. Applies the restart policy to tasks that failed or lost their node. Creates new tasks
+ * as others complete.
  */
 export function planJob(plan: Planning, service: ServiceRecord): void {
   const { draft, pass } = plan;
@@ -24,7 +24,7 @@ export function planJob(plan: Planning, service: ServiceRecord): void {
     const reason = holder === undefined ? undefined : reasonToReplace(plan, holder);
     if (holder === undefined || reason === undefined) continue;
     const leavesNode = reason !== 'finished' && isGlobal(service.spec);
-    // A task of this node cannot move: it is created anew when the node is fit again.
+    // A global job's task cannot move. A new task is created when the node is eligible again.
     if (leavesNode) retireTask(draft, holder, 'shutdown', pass.nowMs);
     else replaceTask(plan, service, holder, reason);
   }
@@ -43,7 +43,7 @@ function fillNumbers(
   const isDone = ({ holder }: Slot): boolean =>
     holder?.isFinal === true || holder?.status.state === 'complete';
   let room = MaxConcurrent - held.filter((slot) => !isDone(slot)).length;
-  // Slots begin at 0, where those of services begin at 1: the docker CLI counts on it.
+  // Job slots start at 0, unlike service slots, which start at 1. The docker CLI relies on this.
   for (let slot = 0; slot < TotalCompletions && room > 0; slot += 1) {
     if (slots.get(String(slot))?.holder !== undefined) continue;
     if (!plan.pass.takeCreation()) return;

@@ -7,14 +7,17 @@ import type { TaskRecord } from '../state/records.ts';
 import type { Candidate } from './candidates.ts';
 import { claimGeneric } from './generic-resources.ts';
 
-/** One thing that a node must have for a task. */
+/** One requirement that a node must meet to run a task. */
 interface NodeFilter {
   readonly fits: (candidate: Candidate, task: TaskRecord) => boolean;
-  /** Says that `nodes` nodes do not fit; worded as swarmkit does. */
+  /**
+   * Describes the nodes that failed the filter, in swarmkit's wording. `nodes` is text such as `2
+   * nodes`.
+   */
   readonly explain: (nodes: string, task: TaskRecord) => string;
 }
 
-/** All filters in the order in which they are looked at (swarmkit `scheduler/pipeline.go`). */
+/** Scheduling filters, in evaluation order (swarmkit `scheduler/pipeline.go`). */
 const FILTERS: readonly NodeFilter[] = [
   {
     fits: ({ node }) =>
@@ -43,7 +46,8 @@ function hasResources(candidate: Candidate, { spec }: TaskRecord): boolean {
   const reservations = spec.Resources?.Reservations;
   if (reservations === undefined) return true;
   const { NanoCPUs = 0, MemoryBytes = 0, GenericResources = [] } = reservations;
-  // What is not reserved is not looked at, as the node may have become too small for its tasks.
+  // Check only the resources that the task reserves, because an overcommitted node has negative
+  // free resources.
   if (NanoCPUs > 0 && NanoCPUs > candidate.nanoCpus) return false;
   if (MemoryBytes > 0 && MemoryBytes > candidate.memoryBytes) return false;
   return claimGeneric(candidate.generic, GenericResources) !== undefined;
@@ -62,18 +66,18 @@ function isPlatform({ OS = '', Architecture = '' }: Platform, os: string, arch: 
   return isArchitecture && (OS === '' || OS === os);
 }
 
-/** Two architectures have two names each. */
+/** Normalizes an architecture to Docker's name: `x86_64` to `amd64`, and `aarch64` to `arm64`. */
 function nameOf(architecture: string): string {
   if (architecture === 'x86_64') return 'amd64';
   return architecture === 'aarch64' ? 'arm64' : architecture;
 }
 
 function hasRoomForReplica({ tasksByService }: Candidate, task: TaskRecord): boolean {
-  const replicasMax = task.spec.Placement?.MaxReplicas ?? 0; // 0: no limit
+  const replicasMax = task.spec.Placement?.MaxReplicas ?? 0; // 0 means no limit.
   return replicasMax === 0 || (tasksByService.get(task.serviceId) ?? 0) < replicasMax;
 }
 
-/** Which filters refused nodes for a task, and how many. */
+/** Runs the scheduling filters for one task, and counts the nodes that each filter rejects. */
 export class Refusals {
   readonly #task: TaskRecord;
   readonly #counts: number[] = FILTERS.map(() => 0);
@@ -82,7 +86,10 @@ export class Refusals {
     this.#task = task;
   }
 
-  /** Whether the task can run on a node; if not, the first filter that says so is counted. */
+  /**
+   * Checks whether the task can run on a node. Counts a rejection against the first filter that
+   * fails.
+   */
   accepts(candidate: Candidate): boolean {
     const at = FILTERS.findIndex((filter) => !filter.fits(candidate, this.#task));
     if (at < 0) return true;
@@ -90,7 +97,9 @@ export class Refusals {
     return false;
   }
 
-  /** `no suitable node (…)`: the commonest reason first. */
+  /**
+   * Returns the task's error message, `no suitable node (…)`, with the most common reason first.
+   */
   explain(): string {
     const reasons = FILTERS.map((filter, at) => ({ filter, nodes: this.#counts[at] ?? 0 }))
       .filter(({ nodes }) => nodes > 0)

@@ -8,23 +8,22 @@ import type { ReplacementReason } from './restart.ts';
 import { rollUpdate } from './rolling-update.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
-import { judgeUpdate } from './update-failures.ts';
+import { checkUpdateFailures } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
 /**
- * Brings the tasks of a service to what its spec wants: surplus slots go, tasks that ended or lost
- * their node are replaced by the restart policy, outdated ones by the update policy, missing ones
- * are created. Only tasks and the course of an update are written; where tasks run is the scheduler's
- * to say.
+ * Reconciles a service's tasks with its spec. Removes surplus slots and creates missing tasks.
+ * Applies the restart policy to tasks that finished or lost their node, and the update policy to
+ * outdated tasks. The scheduler assigns nodes later.
  */
 export function planService(plan: Planning, recorded: ServiceRecord): void {
   if (isJob(recorded.spec)) {
     planJob(plan, recorded);
     return;
   }
-  const service = judgeUpdate(plan, recorded);
+  const service = checkUpdateFailures(plan, recorded);
   const slots = slotsOf(plan.draft.tasksOfService(service.id), service);
-  for (const slot of slots.values()) thinOut(plan, service, slot);
+  for (const slot of slots.values()) stopExtraTasks(plan, service, slot);
   const global = isGlobal(service.spec);
   const kept = global
     ? keepEligibleNodes(plan, service, slots)
@@ -43,7 +42,10 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
   else fillReplicas(plan, service);
 }
 
-/** Whether what an update has broken is the rollback's to replace: that is no restart. */
+/**
+ * Checks whether a finished task is outdated during a rollback. The rollback replaces such a task,
+ * instead of the restart policy.
+ */
 function isRolledBack(
   plan: Planning,
   service: ServiceRecord,
@@ -58,10 +60,10 @@ function isRolledBack(
 }
 
 /**
- * Shuts down the tasks of a slot besides its holder: at once where tasks are stopped first, and where
- * they are started first when the holder runs, or when their node is lost to them.
+ * Shuts down the tasks of a slot other than its holder. With `stop-first` order, they stop at once.
+ * With `start-first` order, each stops when the holder runs or when it must be replaced anyway.
  */
-function thinOut(plan: Planning, service: ServiceRecord, slot: Slot): void {
+function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): void {
   const { holder, others } = slot;
   if (others.length === 0) return;
   const awaited =
@@ -74,7 +76,7 @@ function thinOut(plan: Planning, service: ServiceRecord, slot: Slot): void {
   }
 }
 
-/** Removes the slots beyond the replicas that are wanted; returns those that stay. */
+/** Removes the slots that exceed the replica count, and returns the remaining slots. */
 function keepReplicas(
   plan: Planning,
   service: ServiceRecord,
@@ -91,8 +93,8 @@ function keepReplicas(
 }
 
 /**
- * Chooses which slots a smaller service gives up: first those that do not run, then those on the
- * node with the most of them, and of these the highest number.
+ * Chooses the slots to remove when a service scales down. Prefers slots without a running task,
+ * then slots on the node with the most replicas, then the highest slot number.
  */
 function pickSurplus(slots: readonly Slot[], count: number): Slot[] {
   if (count <= 0) return [];
@@ -117,7 +119,7 @@ function pickSurplus(slots: readonly Slot[], count: number): Slot[] {
   return picked;
 }
 
-/** Shuts down a global service's tasks on nodes that may not hold them; returns the other slots. */
+/** Shuts down a global service's tasks on ineligible nodes, and returns the remaining slots. */
 function keepEligibleNodes(
   plan: Planning,
   service: ServiceRecord,
@@ -126,7 +128,7 @@ function keepEligibleNodes(
   return [...slots.values()].filter(({ holder, others }) => {
     if (holder === undefined) return false;
     if (mayStay(plan, service, holder)) return true;
-    // A task of this node cannot move: it is created anew when the node is fit again.
+    // A global service's task cannot move. A new task is created when the node is eligible again.
     for (const task of [holder, ...others]) {
       retireTask(plan.draft, { ...task, isFinal: false }, 'shutdown', plan.pass.nowMs);
     }
@@ -134,7 +136,10 @@ function keepEligibleNodes(
   });
 }
 
-/** Paused nodes keep what they have, and a task whose policy has ended is not to run again. */
+/**
+ * Checks whether a global service's task may keep its slot. Paused nodes keep their tasks. A task
+ * that must not be restarted keeps its slot even on a down or draining node.
+ */
 function mayStay(plan: Planning, service: ServiceRecord, holder: TaskRecord): boolean {
   const node = nodeOf(plan, holder);
   const { Placement } = service.spec.TaskTemplate;
@@ -145,8 +150,8 @@ function mayStay(plan: Planning, service: ServiceRecord, holder: TaskRecord): bo
 }
 
 /**
- * Placement and restart policy hold for the tasks that are there, without new ones being made, if
- * these are where they may be.
+ * Copies a changed placement or restart policy into an existing task, without replacing the task.
+ * Skips outdated tasks, which the update replaces.
  */
 function adoptPolicies(plan: Planning, service: ServiceRecord, task: TaskRecord): void {
   const { TaskTemplate } = service.spec;
@@ -157,7 +162,10 @@ function adoptPolicies(plan: Planning, service: ServiceRecord, task: TaskRecord)
 
 type TaskSpec = TaskRecord['spec'];
 
-/** What policies say, by the spec that they are in: records do not change, and passes are many. */
+/**
+ * Cache of each task spec's serialized placement and restart policy. Specs are immutable, and every
+ * pass compares them.
+ */
 const POLICIES = new WeakMap<TaskSpec, string>();
 
 function policiesOf(spec: TaskSpec): string {
@@ -169,7 +177,10 @@ function policiesOf(spec: TaskSpec): string {
   return text;
 }
 
-/** Final tasks whose slots a rollback fills again are history from then on. */
+/**
+ * Clears `isFinal` on the tasks whose slots a rollback refills, which turns those tasks into
+ * history.
+ */
 function endRevived(plan: Planning, service: ServiceRecord): void {
   for (const task of [...plan.draft.tasksOfService(service.id)]) {
     if (!task.isFinal || task.desiredState === 'remove' || holdsSlot(task, service)) continue;

@@ -6,16 +6,16 @@ import {
   isLive,
   isNodeBound,
   newestFirst,
+  occupiesNode,
   slotKeyOf,
-  takesRoom,
 } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import type { ServiceInputs } from './unchanged-services.ts';
 
-/** A node that is down for so long is taken to be gone with its tasks (swarmkit dispatcher). */
-export const ORPHAN_AFTER_MS: number = 24 * 60 * 60 * 1_000;
+/** Timeout after which the tasks of a down node are orphaned, as in swarmkit's dispatcher. */
+const ORPHAN_AFTER_MS: number = 24 * 60 * 60 * 1_000;
 
-/** Ends the tasks on nodes that have been down for too long: their addresses become free. */
+/** Orphans the tasks on nodes that have been down for too long, which releases their addresses. */
 export function orphanTasks(
   draft: Draft,
   nodes: ReadonlyMap<string, NodeRecord>,
@@ -23,7 +23,7 @@ export function orphanTasks(
 ): void {
   for (const node of nodes.values()) {
     if (node.state !== 'down') continue;
-    const held = [...draft.tasksOfNode(node.id)].filter(takesRoom);
+    const held = [...draft.tasksOfNode(node.id)].filter(occupiesNode);
     if (held.length === 0) continue;
     const dueAtMs = node.stateSinceMs + ORPHAN_AFTER_MS;
     if (dueAtMs > pass.nowMs) pass.wakeAt(dueAtMs);
@@ -32,10 +32,14 @@ export function orphanTasks(
 }
 
 /**
- * Deletes tasks of a service that are over: those to be removed once their agent has confirmed the end, those that
- * went with their node, and of each slot's history all but the newest. What an update has made of a
- * slot is kept until the next update, which it tells how the last one went. A slot that is a node's has
- * no history once the node is gone: nodes come and go without end.
+ * Deletes a service's obsolete tasks, like swarmkit's task reaper:
+ * - tasks marked for removal, once their agent has confirmed the stop
+ * - orphaned tasks
+ * - finished tasks beyond each slot's history limit, oldest first
+ * - tasks of a global service or job whose node was removed, because node churn is unbounded
+ *
+ * The history limit spares the tasks of the latest update round, which record that update's
+ * progress.
  */
 export function reapTasks(
   draft: Draft,
@@ -45,10 +49,10 @@ export function reapTasks(
 ): void {
   const history = new Map<string, TaskRecord[]>();
   for (const task of all) {
-    if (takesRoom(task)) continue;
-    const isHomeless = isNodeBound(task) && !nodes.has(task.nodeId ?? '');
-    if (isLive(task) && !isHomeless) continue;
-    if (isHomeless || task.desiredState === 'remove' || task.status.state === 'orphaned') {
+    if (occupiesNode(task)) continue;
+    const isNodeRemoved = isNodeBound(task) && !nodes.has(task.nodeId ?? '');
+    if (isLive(task) && !isNodeRemoved) continue;
+    if (isNodeRemoved || task.desiredState === 'remove' || task.status.state === 'orphaned') {
       deleteTask(draft, task);
     } else if (!task.isFinal && isFinished(task.status.state)) {
       if (task.round !== undefined && task.round === service?.round) continue;

@@ -2,15 +2,35 @@ import type { Random } from '../../core/capabilities.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** New tasks in one transaction; the rest follows in the next one. */
+/** Maximum number of tasks created in one pass. The next pass creates the rest. */
 const CREATIONS_PER_PASS_MAX = 200;
 
-/** What the stages of one reconciliation share. */
+/**
+ * Runs `task` once, at `atMs` or soon after, and never synchronously. Lets callers inject timers.
+ *
+ * @param atMs - Time on the monotonic clock (`Clock.nowMs`).
+ */
+export type Schedule = (atMs: number, task: () => void) => CancelSchedule;
+
+/** Cancels a scheduled callback. Does nothing if the callback has already run. */
+export type CancelSchedule = () => void;
+
+/** Inputs for reconciling services in one pass. */
+export interface Planning {
+  readonly draft: Draft;
+  /** All nodes, by ID. */
+  readonly nodes: ReadonlyMap<string, NodeRecord>;
+  /** IDs of the tasks that must leave their nodes. See evictions.ts. */
+  readonly evicted: ReadonlySet<string>;
+  readonly pass: ReconcilePass;
+}
+
+/** State shared by the stages of one reconciliation pass. */
 export class ReconcilePass {
-  /** Milliseconds since the Unix epoch: the same moment for all stages. */
+  /** Time of the pass, in milliseconds since the Unix epoch. All stages use this same time. */
   readonly nowMs: number;
   readonly random: Random;
-  /** Finished tasks kept per slot. */
+  /** Maximum number of finished tasks kept per slot. */
   readonly historyLimit: number;
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
@@ -25,12 +45,15 @@ export class ReconcilePass {
     this.historyLimit = options.historyLimit;
   }
 
-  /** Asks for another pass at `atMs`, at the latest. */
+  /** Schedules another pass no later than `atMs`. */
   wakeAt(atMs: number): void {
     this.#nextAtMs = Math.min(this.#nextAtMs, atMs);
   }
 
-  /** Runs `work`, and says when it asked to be woken; infinite if it did not. */
+  /**
+   * Runs `work` and returns the earliest time that it passed to `wakeAt`, or infinity if it passed
+   * none.
+   */
   wakesOf(work: () => void): number {
     const othersAtMs = this.#nextAtMs;
     this.#nextAtMs = Number.POSITIVE_INFINITY;
@@ -40,12 +63,18 @@ export class ReconcilePass {
     return ownAtMs;
   }
 
-  /** When the next pass is due though nothing changes; undefined if never. */
+  /**
+   * Time at which the next pass is due even without a state change. Undefined if no deadline is
+   * pending.
+   */
   get nextAtMs(): number | undefined {
     return Number.isFinite(this.#nextAtMs) ? this.#nextAtMs : undefined;
   }
 
-  /** Whether one more task may be created in this pass; if not, another pass follows at once. */
+  /**
+   * Counts one new task against this pass's limit. At the limit, returns false and schedules
+   * another pass immediately.
+   */
   takeCreation(): boolean {
     if (this.#creationsLeft > 0) {
       this.#creationsLeft -= 1;
@@ -56,28 +85,7 @@ export class ReconcilePass {
   }
 }
 
-/** What a pass plans with. */
-export interface Planning {
-  readonly draft: Draft;
-  /** All nodes, by id. */
-  readonly nodes: ReadonlyMap<string, NodeRecord>;
-  /** The ids of tasks that must leave their nodes: see evictions.ts. */
-  readonly evicted: ReadonlySet<string>;
-  readonly pass: ReconcilePass;
-}
-
-/** The node that `task` is on; undefined if it has none, or its node is gone. */
+/** Returns a task's node, or undefined if the task is unassigned or its node was removed. */
 export function nodeOf(plan: Planning, task: TaskRecord): NodeRecord | undefined {
   return task.nodeId === undefined ? undefined : plan.nodes.get(task.nodeId);
 }
-
-/** Takes back what was scheduled; harmless once it has run. */
-export type CancelSchedule = () => void;
-
-/**
- * Runs `task` once, at `atMs` or soon after, never before and never within the call itself: timers as
- * an argument.
- *
- * @param atMs - On the monotonic clock (`Clock.nowMs`).
- */
-export type Schedule = (atMs: number, task: () => void) => CancelSchedule;

@@ -2,35 +2,37 @@ import type { RestartPolicy } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../spec/common-spec.ts';
 import type { TaskRecord } from '../state/records.ts';
 
-/** Delay before a task that ended is started again (swarmkit `api/defaults/service.go`). */
-export const RESTART_DELAY_MS = 5_000;
+/** Delay before a finished task is restarted, by default (swarmkit `api/defaults/service.go`). */
+const RESTART_DELAY_MS = 5_000;
 
-/** Why a task must give way to another one in its slot. */
+/** Reason for replacing the task in a slot. */
 export type ReplacementReason =
-  /** It ended by itself. */
+  /** The task exited or failed on its own. */
   | 'finished'
-  /** Its node is down or removed. */
+  /** The task's node is down or removed. */
   | 'node-lost'
-  /** Its node drains, does not meet the constraints any more, or has too little left for it. */
+  /**
+   * The task's node is draining, no longer meets the constraints, or lacks the reserved resources.
+   */
   | 'evicted';
 
-/** What the restart policy makes of a task that must give way. */
+/** Decision of the restart policy about a task that must be replaced. */
 export type RestartDecision =
   | { readonly kind: 'give-up' }
   | {
       readonly kind: 'restart';
-      /** The new task must not start earlier. */
+      /** Earliest start time of the new task. */
       readonly startAtMs: number;
-      /** For the new task's record. */
+      /** Times of recent restarts, to store in the new task's record. */
       readonly restartsAtMs: readonly number[];
     };
 
 /**
- * Applies a task's restart policy (swarmkit `manager/orchestrator/restart`). The delay slows down
- * crash loops: it does not hold up a task whose node went away under it. A job's task that has run to
- * its end is never started again, whatever the policy says.
+ * Applies a task's restart policy (swarmkit `manager/orchestrator/restart`). The delay only slows
+ * crash loops, so it does not apply after a node loss or an eviction. A job's completed task is
+ * never restarted, regardless of the policy.
  *
- * @param policy - The service's, as it is now.
+ * @param policy - The service's current restart policy.
  * @param nowMs - Milliseconds since the Unix epoch.
  */
 export function decideRestart(
@@ -46,8 +48,8 @@ export function decideRestart(
   if (reason !== 'finished') {
     return { kind: 'restart', startAtMs: nowMs, restartsAtMs: task.restartsAtMs };
   }
-  const attemptsMax = policy.MaxAttempts ?? 0; // 0: no limit
-  const windowMs = millisecondsOf(policy.Window ?? 0); // 0: all the time there is
+  const attemptsMax = policy.MaxAttempts ?? 0; // 0 means no limit.
+  const windowMs = millisecondsOf(policy.Window ?? 0); // 0 means an unbounded window.
   const since = windowMs === 0 ? Number.NEGATIVE_INFINITY : nowMs - windowMs;
   const recent = task.restartsAtMs.filter((atMs) => atMs > since);
   if (attemptsMax > 0 && recent.length >= attemptsMax) return { kind: 'give-up' };

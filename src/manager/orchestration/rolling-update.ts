@@ -8,10 +8,10 @@ import { newUpdate } from './update-failures.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
 /**
- * Takes an update or rollback one step on: replaces outdated slots while fewer than the policy allows
- * are worked at, and marks its begin and its end (swarmkit `orchestrator/update/updater.go`). Each
- * round takes a slot once. All that it goes by is in the records of the service and its tasks, so
- * that another manager can go on at any point.
+ * Advances a rolling update or rollback (swarmkit `orchestrator/update/updater.go`). Replaces
+ * outdated slots up to the policy's parallelism, and records the update's start and completion.
+ * Each round updates a slot once. All progress is stored in the service and task records, so a new
+ * leader can resume at any point.
  */
 export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   const { draft, pass } = plan;
@@ -29,12 +29,12 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   if (outdated.length === 0 && !isInProgress(update)) return;
   if (!isInProgress(update) || update.slots === undefined) {
     begin(plan, service, outdated.length);
-    return; // What follows needs the record that this makes.
+    return; // begin() calls this function again with the updated record.
   }
   const policy = updatePolicyOf(service);
   const busy = countBusy(plan, [...touched.values(), ...leftBehind(tasks, service)], policy);
   let room = policy.parallelism - busy;
-  // Those that do not run cost nothing: they go first.
+  // Update the slots without a running task first, because replacing them costs no availability.
   outdated.sort((a, b) => Number(isRunning(a)) - Number(isRunning(b)) || a.number - b.number);
   for (const slot of outdated) {
     if (room <= 0 || !pass.takeCreation()) break;
@@ -48,7 +48,7 @@ function isInProgress(update: UpdateRecord | undefined): update is UpdateRecord 
   return update?.state === 'updating' || update?.state === 'rollback_started';
 }
 
-/** By slot, the newest task that this round of updates has made. */
+/** Returns the newest task that the current update round created in each slot. */
 function newestOfRound(
   tasks: readonly TaskRecord[],
   { round }: ServiceRecord,
@@ -72,7 +72,8 @@ function isDue(
   const { holder } = slot;
   if (holder === undefined || touched.has(slot.nodeId ?? String(slot.number))) return false;
   const node = nodeOf(plan, holder);
-  // A paused node keeps its task of a global service: it would not take another one.
+  // A paused node keeps its task of a global service, because the node would not accept a
+  // replacement.
   if (isGlobal(service.spec) && node?.availability !== 'active') return false;
   return isOutdated(holder, node, service);
 }
@@ -91,7 +92,10 @@ function begin(plan: Planning, service: ServiceRecord, slots: number): void {
   }
 }
 
-/** What an earlier round has made of the service as it is again, and that was never up. */
+/**
+ * Returns the tasks from earlier update rounds that match the current task version but have not
+ * started yet.
+ */
 function leftBehind(tasks: readonly TaskRecord[], service: ServiceRecord): TaskRecord[] {
   return tasks.filter(
     ({ round, upAtMs, taskVersion }) =>
@@ -103,8 +107,8 @@ function leftBehind(tasks: readonly TaskRecord[], service: ServiceRecord): TaskR
 }
 
 /**
- * Slots whose new task is not up yet, or came up less than the delay ago. One that came up in the future
- * did so before the clock was set back: it is not waited for.
+ * Counts the slots whose new task has not started, or started less than the update delay ago. A
+ * start time in the future means that the clock was set back, so that slot does not count.
  */
 function countBusy(
   plan: Planning,
@@ -124,7 +128,10 @@ function countBusy(
   return busy;
 }
 
-/** Gives a slot a new task, beside the old one or in its place. */
+/**
+ * Creates a slot's updated task. Shuts down the old task now, unless the order is `start-first` and
+ * the old task runs.
+ */
 function renew(plan: Planning, service: ServiceRecord, slot: Slot, policy: UpdatePolicy): void {
   const { draft, pass } = plan;
   const { holder, others } = slot;
@@ -153,7 +160,7 @@ function isRunning({ holder }: Slot): boolean {
   return holder?.status.state === 'running';
 }
 
-/** All slots are done: the tasks are watched for some time, and then the update is complete. */
+/** Completes an update once the monitor period after its last slot has passed. */
 function watch(
   plan: Planning,
   service: ServiceRecord,
@@ -163,7 +170,7 @@ function watch(
   const { draft, pass } = plan;
   const { nowMs } = pass;
   const fromMs = update.watchedFromMs ?? nowMs;
-  const wasSetBack = fromMs > nowMs; // The clock: the time that has passed is not known any more.
+  const wasSetBack = fromMs > nowMs; // The clock was set back, so the elapsed time is unknown.
   if (wasSetBack || fromMs + watchMs <= nowMs) {
     draft.save('services', completed(service, nowMs));
     return;

@@ -8,8 +8,15 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 
 /**
- * Assigns pending tasks to nodes: each to the fitting node with the fewest tasks of its service, then
- * with the fewest tasks. A task that fits nowhere stays pending and says why.
+ * Number of a service's recent failures on a node at which the scheduler avoids that node (swarmkit
+ * `scheduler.go`: maxFailures).
+ */
+const FAILURES_MAX = 5;
+
+/**
+ * Assigns pending tasks to nodes. Prefers the eligible node with the fewest tasks of the same
+ * service, then with the fewest tasks overall. A task without an eligible node stays pending with
+ * an error message.
  */
 export function scheduleTasks(
   draft: Draft,
@@ -48,7 +55,10 @@ function spread(
   else assign(draft, task, best, 'scheduler assigned task to node', pass);
 }
 
-/** Looks whether a task can run on the node that it is made for; one that is gone is not there. */
+/**
+ * Assigns a task to its preassigned node if that node exists and passes the filters. Otherwise the
+ * task stays pending.
+ */
 function confirm(
   draft: Draft,
   task: TaskRecord,
@@ -84,22 +94,19 @@ function assign(
 
 function postpone(draft: Draft, task: TaskRecord, refusals: Refusals, pass: ReconcilePass): void {
   const err = refusals.explain();
-  if (task.status.err === err) return; // Said already: an endless loop otherwise.
+  if (task.status.err === err) return; // Saving again would trigger passes forever.
   const status = { state: 'pending', message: 'pending task scheduling', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));
 }
 
-/** Failures of a service on a node from which on they decide (swarmkit `scheduler.go`: maxFailures). */
-const FAILURES_MAX = 5;
-
 /**
- * Chooses a node for a task: by its placement preferences, each spreading the tasks of the service
- * evenly over the values of a label and the first one counting most, and then the best node.
+ * Chooses a node for a task. Each placement preference, in order, spreads the service's tasks
+ * evenly over the values of a label. The best of the remaining nodes wins.
  *
- * @param fitting - The nodes that can take the task; not empty.
- * @param all - Those and all others: their tasks count for the values of labels, too.
+ * @param fitting - Nodes that can run the task.
+ * @param all - All nodes. Tasks on ineligible nodes also count toward the load of a label value.
  */
-export function chooseNode(
+function chooseNode(
   task: TaskRecord,
   fitting: readonly Candidate[],
   all: Iterable<Candidate>,
@@ -122,7 +129,10 @@ export function chooseNode(
   );
 }
 
-/** The value with the fewest tasks of the service, among those of nodes that can take one more. */
+/**
+ * Returns the label value with the fewest tasks of the service. Considers only values that an
+ * eligible node has.
+ */
 function leastLoaded(
   serviceId: string,
   eligible: readonly Candidate[],
@@ -139,7 +149,10 @@ function leastLoaded(
   return least?.[0];
 }
 
-/** The order of preference among nodes that can take a task; total, so that a run can be replayed. */
+/**
+ * Checks whether node `a` is a better choice for a task than node `b`. The order is total, so
+ * scheduling is deterministic.
+ */
 function isBetter(a: Candidate, b: Candidate, task: TaskRecord): boolean {
   const key = failureKey(task);
   const failuresOf = ({ failures }: Candidate): number => {

@@ -3,24 +3,29 @@ import { meetsPlacement } from '../spec/constraints.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
 
-/** One of the places of a service: a number for replicated services, a node for global ones. */
+/**
+ * One replica position of a service: a number for replicated services, a node for global services.
+ */
 export interface Slot {
-  /** 0 for global services. */
+  /** Slot number. 0 for global services. */
   readonly number: number;
-  /** Of global services only. */
+  /** Node of the slot. Present only for global services. */
   readonly nodeId?: string;
-  /** The task that fills the slot: one that is wanted, or the last one if its policy has ended. */
+  /**
+   * Task that occupies the slot: the task that should run, or the last task if the restart policy
+   * gave up.
+   */
   readonly holder: TaskRecord | undefined;
-  /** Wanted besides `holder`: what an update that starts first leaves running for a while. */
+  /** Other tasks that should still run, such as the old task during a `start-first` update. */
   readonly others: readonly TaskRecord[];
-  /** All else, whose end is settled; in no particular order. */
+  /** Remaining tasks of the slot, which are shut down or shutting down. Unordered. */
   readonly history: readonly TaskRecord[];
 }
 
 /**
- * Groups a service's tasks by slot, keyed by number or node id. Slots may be empty of holders. Of
- * several tasks that are wanted one of the service's present form is the holder, or else one that runs,
- * or the newest.
+ * Groups a service's tasks by slot, keyed by slot number or node ID. A slot may have no holder. If
+ * several tasks should run, the holder is the task with the current version, else a running task,
+ * else the newest.
  */
 export function slotsOf(
   tasks: Iterable<TaskRecord>,
@@ -52,15 +57,19 @@ export function slotsOf(
   return slots;
 }
 
-/** Whether a slot with `task` in it is filled: the task is wanted, or its restart policy has ended. */
+/**
+ * Checks whether `task` occupies its slot: the task should run, or the restart policy gave up on
+ * it.
+ */
 export function holdsSlot(task: TaskRecord, service: ServiceRecord): boolean {
   if (task.desiredState === 'remove') return false;
   return isLive(task) || (task.isFinal && !isRevived(task, service));
 }
 
 /**
- * Whether a task whose restart policy has ended must not keep its slot filled, since a rollback to its
- * own form of the service is to bring back all tasks (swarmkit `restart.go`: UpdatableTasksInSlot).
+ * Checks whether a rollback must refill the slot of a task that the restart policy gave up on. A
+ * rollback to the task's own version restores all replicas (swarmkit `restart.go`:
+ * UpdatableTasksInSlot).
  */
 function isRevived(task: TaskRecord, { update, taskVersion }: ServiceRecord): boolean {
   return (
@@ -71,10 +80,11 @@ function isRevived(task: TaskRecord, { update, taskVersion }: ServiceRecord): bo
 }
 
 /**
- * Whether `task` is not what the service asks for now: it is made by another form of it, or runs
- * where the service, since it was changed, may not (swarmkit `orchestrator/task.go`: IsTaskDirty).
+ * Checks whether an update must replace `task` (swarmkit `orchestrator/task.go`: IsTaskDirty). A
+ * task is outdated if its version differs from the service's, or its node violates the service's
+ * new constraints.
  *
- * @param node - The task's; undefined if it has none, or is gone.
+ * @param node - The task's node. Undefined if the task is unassigned or its node was removed.
  */
 export function isOutdated(
   task: TaskRecord,
@@ -85,9 +95,9 @@ export function isOutdated(
 }
 
 /**
- * Whether a task's node meets the constraints that the task was made by, and not those that its
- * service has got since: an update has to move it. If the node does not meet the task's own ones, it
- * is the node that has changed.
+ * Checks whether a task's node meets the task's own constraints but not the service's current
+ * constraints. An update must then move the task. If the node also fails the task's own
+ * constraints, the node has changed, and the task is evicted instead.
  */
 export function isMisplaced(
   task: TaskRecord,

@@ -4,11 +4,14 @@ import { isFinished } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
 
-/** Why the holder of a slot must give way, if it must; updates are not looked at here. */
+/**
+ * Returns the reason to replace a slot's task, or undefined if there is none. Ignores rolling
+ * updates.
+ */
 export function reasonToReplace(plan: Planning, holder: TaskRecord): ReplacementReason | undefined {
   if (holder.isFinal) return undefined;
   const { state } = holder.status;
-  if (holder.desiredState === 'complete' && state === 'complete') return undefined; // A job's: done.
+  if (holder.desiredState === 'complete' && state === 'complete') return undefined; // A job's task is done.
   if (state === 'orphaned') return 'node-lost';
   if (isFinished(state)) return 'finished';
   if (holder.nodeId === undefined) return undefined;
@@ -18,7 +21,7 @@ export function reasonToReplace(plan: Planning, holder: TaskRecord): Replacement
   return leaves ? 'evicted' : undefined;
 }
 
-/** Shuts a task down and creates the one that follows it, if the restart policy wants one. */
+/** Shuts a task down and creates its successor, if the restart policy allows one. */
 export function replaceTask(
   plan: Planning,
   service: ServiceRecord,
@@ -33,11 +36,12 @@ export function replaceTask(
     return;
   }
   if (!pass.takeCreation()) return;
-  // What takes the place of an update's task before it was up is what the update waits for.
-  const isHeir = holder.round !== undefined && holder.upAtMs === undefined;
+  // If an update's task is replaced before it starts, the update waits for the replacement instead.
+  const passesOnRound = holder.round !== undefined && holder.upAtMs === undefined;
   const { round, ...rest } = holder;
-  retireTask(draft, isHeir ? rest : holder, 'shutdown', pass.nowMs);
-  // What never was to start hands on what it has waited for.
+  retireTask(draft, passesOnRound ? rest : holder, 'shutdown', pass.nowMs);
+  // A task that was still waiting to start passes its start time and predecessor on to its
+  // successor.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
   const replaces = waits || reason === 'evicted' ? predecessorFor(holder) : undefined;
@@ -49,7 +53,7 @@ export function replaceTask(
       startAtMs: waits ? Math.max(startAtMs, decision.startAtMs) : decision.startAtMs,
       ...(replaces === undefined ? {} : { replaces }),
       restartsAtMs: decision.restartsAtMs,
-      ...(isHeir && round !== undefined ? { round } : {}),
+      ...(passesOnRound && round !== undefined ? { round } : {}),
     },
     pass,
   );

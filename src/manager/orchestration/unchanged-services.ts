@@ -1,65 +1,71 @@
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 
-/** All that it depends on whether a service needs anything, but for the time. */
+/** A service and its tasks: the per-service inputs of reconciliation. */
 export interface ServiceInputs {
-  /** Also of one that is gone, and has left tasks. */
+  /** ID of the service, which may be deleted while its tasks remain. */
   readonly serviceId: string;
-  /** Undefined if it is gone. */
+  /** Service record. Undefined if the service was deleted. */
   readonly service: ServiceRecord | undefined;
-  /** All of its tasks. */
+  /** All tasks of the service. */
   readonly tasks: readonly TaskRecord[];
 }
 
-interface Quiet extends ServiceInputs {
+interface CacheEntry extends ServiceInputs {
   readonly untilMs: number;
 }
 
 /**
- * The services for which a pass had nothing to do, with all that it went by, so that the next passes
- * need not look at them. These compare what is there now, and no changes are counted or awaited:
- * a pass does the same with an empty memory, only slower. Records are never changed in place: one
- * that is the same object says the same. BOUNDED by the services, and those that have left tasks.
+ * Cache of the services that needed no work in an earlier pass, so that later passes can skip them.
+ * Each entry holds the input records, which are immutable and compared by identity. A pass with an
+ * empty cache gives the same result, only slower. BOUNDED by the services, including deleted
+ * services that still have tasks.
  */
 export class UnchangedServices {
-  readonly #quiet = new Map<string, Quiet>();
+  readonly #entries = new Map<string, CacheEntry>();
   #nodes: ReadonlyMap<string, NodeRecord> = new Map();
   #historyLimit = 0;
   #nowMs = 0;
 
-  /** Begins a pass: what all services depend on. A clock that was set back brings no time nearer. */
+  /**
+   * Starts a pass. Clears the cache if a node or the history limit changed, or if the clock was set
+   * back.
+   */
   begin(
     nodes: ReadonlyMap<string, NodeRecord>,
     { historyLimit, nowMs }: { readonly historyLimit: number; readonly nowMs: number },
   ): void {
     const isSame = historyLimit === this.#historyLimit && isSameMap(nodes, this.#nodes);
-    if (!isSame || nowMs < this.#nowMs) this.#quiet.clear();
+    if (!isSame || nowMs < this.#nowMs) this.#entries.clear();
     this.#nowMs = nowMs;
     this.#nodes = nodes;
     this.#historyLimit = historyLimit;
   }
 
-  /** Until when nothing is to be done for a service, unless its inputs change; undefined if it must be looked at. */
+  /**
+   * Returns the time until which a service needs no work, or undefined if the service must be
+   * reconciled now.
+   */
   untilMs({ serviceId, service, tasks }: ServiceInputs, nowMs: number): number | undefined {
-    const known = this.#quiet.get(serviceId);
+    const known = this.#entries.get(serviceId);
     if (known === undefined) return undefined;
     const isSame =
       known.service === service &&
       known.tasks.length === tasks.length &&
       known.tasks.every((task, index) => task === tasks[index]);
     if (isSame && nowMs < known.untilMs) return known.untilMs;
-    this.#quiet.delete(serviceId);
+    this.#entries.delete(serviceId);
     return undefined;
   }
 
-  /** Nothing was to be done for a service, and if it stays as it is nothing will be until `untilMs`. */
+  /** Records that a service needs no work until `untilMs`, as long as its inputs stay the same. */
   remember(inputs: ServiceInputs, untilMs: number): void {
-    this.#quiet.set(inputs.serviceId, { ...inputs, untilMs });
+    this.#entries.set(inputs.serviceId, { ...inputs, untilMs });
   }
 
-  /** Ends a pass: forgets the services of which nothing is left. */
+  /** Ends a pass. Drops the entries of deleted services that have no tasks left. */
   end(isLeft: (serviceId: string) => boolean): void {
-    for (const serviceId of this.#quiet.keys()) {
-      if (!isLeft(serviceId)) this.#quiet.delete(serviceId);
+    for (const serviceId of this.#entries.keys()) {
+      if (!isLeft(serviceId)) this.#entries.delete(serviceId);
     }
   }
 }

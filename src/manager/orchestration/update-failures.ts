@@ -6,13 +6,13 @@ import type { Planning } from './reconcile-pass.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
 /**
- * Counts the tasks of an update that failed while they were watched, and pauses it or rolls it back
- * when there are too many of them (swarmkit `orchestrator/update/updater.go`). Call it before failed
- * tasks are replaced.
+ * Counts an update's tasks that failed within the monitor period (swarmkit
+ * `orchestrator/update/updater.go`). Pauses or rolls back the update if the failure ratio exceeds
+ * the limit. Call this before replacing failed tasks.
  *
- * @returns the service as it is now; with another spec if it was rolled back
+ * @returns the current service record, which has the previous spec after a rollback
  */
-export function judgeUpdate(plan: Planning, service: ServiceRecord): ServiceRecord {
+export function checkUpdateFailures(plan: Planning, service: ServiceRecord): ServiceRecord {
   const { update } = service;
   if (update?.state !== 'updating' && update?.state !== 'rollback_started') return service;
   const policy = updatePolicyOf(service);
@@ -30,7 +30,10 @@ export function judgeUpdate(plan: Planning, service: ServiceRecord): ServiceReco
   return culprit === undefined ? save(plan, judged) : act(plan, judged, culprit, policy);
 }
 
-/** Tasks that were told to stop have not failed, whatever they make of it. */
+/**
+ * Checks whether a task is a new failure of the current update. Tasks that the orchestrator stopped
+ * never count, whatever their exit status.
+ */
 function hasFailedUpdate(
   task: TaskRecord,
   service: ServiceRecord,
@@ -88,7 +91,7 @@ function save(plan: Planning, service: ServiceRecord): ServiceRecord {
   return service;
 }
 
-/** A new update, of which all that is known is when it began. */
+/** Creates the record of an update that starts at `nowMs`. */
 export function newUpdate(state: UpdateState, message: string, nowMs: number): UpdateRecord {
   return { state, message, startedAtMs: nowMs, roundAtMs: nowMs, failures: 0 };
 }

@@ -2,38 +2,44 @@ import type { UpdateConfig } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../spec/common-spec.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
-/** What an update does unless its service says otherwise (swarmkit `api/defaults/service.go`). */
+/** Default settings of a rolling update (swarmkit `api/defaults/service.go`). */
 export const UPDATE_DEFAULTS = {
   parallelism: 1,
   monitorMs: 5_000,
   failureAction: 'pause',
   order: 'stop-first',
 } as const;
-/** How much longer than the delay tasks are watched, if that is the longer time (swarmkit `updater.go`). */
+/**
+ * Margin by which the final monitor period exceeds the update delay, if the delay is at least
+ * `Monitor` (swarmkit `updater.go`).
+ */
 const WATCH_AFTER_DELAY_MS = 1_000;
 
-/** How the tasks of a service are replaced: its configuration with defaults filled in. */
+/** A service's update or rollback configuration, with defaults filled in. */
 export interface UpdatePolicy {
-  /** Slots that are worked at, at a time. */
+  /** Maximum number of slots that are updated at once. */
   readonly parallelism: number;
-  /** A slot counts as worked at for so long after its new task came up. */
+  /** Delay after a slot's new task starts, before the slot counts as updated. */
   readonly delayMs: number;
-  /** A task that ends so soon after it came up has failed. */
+  /** Period after a task's start within which an exit counts as an update failure. */
   readonly monitorMs: number;
-  /** How long tasks are watched when the last slot is done. */
+  /** Period for monitoring tasks after the last slot is updated, before the update completes. */
   readonly watchMs: number;
   readonly failureAction: 'pause' | 'continue' | 'rollback';
   readonly maxFailureRatio: number;
   readonly startsFirst: boolean;
 }
 
-/** The policy of what a service does now: an update, or a rollback. */
+/**
+ * Returns the service's rollback policy during or after a rollback, and its update policy
+ * otherwise.
+ */
 export function updatePolicyOf(service: ServiceRecord): UpdatePolicy {
   const config = isRollback(service) ? service.spec.RollbackConfig : service.spec.UpdateConfig;
   return resolve(config ?? {});
 }
 
-/** Whether the last thing that happened to a service is a rollback. */
+/** Checks whether the service's latest update is a rollback. */
 export function isRollback({ update }: ServiceRecord): boolean {
   return update?.state.startsWith('rollback_') ?? false;
 }

@@ -1,21 +1,28 @@
-/** What a manager tells nodes about gossip: part of the messages of session-protocol.ts. */
+/**
+ * Gossip settings and keys that the leader sends to nodes, as part of the messages in
+ * session-protocol.ts.
+ */
 
-/** memberlist's and serf's profiles: how fast failures are found, at how many packets. */
+/**
+ * Timing profiles of memberlist and serf. A profile trades failure detection time against packet
+ * rate.
+ */
 export const GOSSIP_PROFILES = ['lan', 'wan', 'local'] as const;
-/** One of {@link GOSSIP_PROFILES}. */
 export type GossipProfile = (typeof GOSSIP_PROFILES)[number];
 
-/** How the cluster gossips: chosen when it is made, and the same on every node. */
+/**
+ * Gossip settings of a cluster. They are chosen at cluster creation and are the same on every node.
+ */
 export interface GossipSettings {
-  /** Whether a node that has no key yet must not gossip. */
+  /** True if a node must not gossip until it has a key. */
   readonly encryption: boolean;
   readonly profile: GossipProfile;
   readonly compression: boolean;
-  /** What every packet and stream begins with, 1 to 255 bytes of UTF-8; none if absent. */
+  /** Label that prefixes every packet and stream: 1 to 255 bytes of UTF-8. Absent for no label. */
   readonly label?: string;
 }
 
-/** What holds in a cluster, and for a node, of before there were settings. */
+/** Settings that apply to clusters and nodes whose weft version had no gossip settings. */
 export const GOSSIP_SETTINGS_BEFORE: GossipSettings = {
   encryption: false,
   profile: 'lan',
@@ -23,31 +30,32 @@ export const GOSSIP_SETTINGS_BEFORE: GossipSettings = {
 };
 
 /**
- * What is done by the keys. `accept`: opens what is sealed by any of them, takes plaintext, and
- * seals nothing. `seal`: also seals by the first one. `strict`: also takes no plaintext.
+ * Stages of gossip encryption:
+ * - `accept`: decrypts with any key, accepts plaintext and sends plaintext
+ * - `seal`: like `accept`, but encrypts with the first key
+ * - `strict`: like `seal`, but rejects plaintext
  */
 export const GOSSIP_KEY_MODES = ['accept', 'seal', 'strict'] as const;
-/** One of {@link GOSSIP_KEY_MODES}. */
 export type GossipKeyMode = (typeof GOSSIP_KEY_MODES)[number];
 
-/** A key as nodes are told it: a secret. */
+/** A gossip key as the leader sends it to nodes. Secret. */
 export interface GossipKeyAssignment {
-  /** The first 10 hexadecimal digits of the key's SHA-256: no secret. */
+  /** First 10 hexadecimal digits of the key's SHA-256. The ID is not secret. */
   readonly id: string;
-  /** 16, 24 or 32 bytes (AES-128, AES-192, AES-256) in base64. */
+  /** Key of 16, 24 or 32 bytes (AES-128, AES-192, AES-256) in base64. */
   readonly key: string;
 }
 
-/** The keys that a node must hold: all of them, and no others. */
+/** Exact set of gossip keys that a node must hold. */
 export interface GossipKeysAssignment {
   readonly mode: GossipKeyMode;
-  /** The one to seal by comes first. */
+  /** Keys, starting with the primary key, which encrypts outgoing messages. */
   readonly keys: readonly GossipKeyAssignment[];
 }
 
-/** What a node does by which keys now. */
+/** Encryption mode and gossip keys that a node currently uses. */
 export interface GossipKeysReport {
   readonly mode: GossipKeyMode;
-  /** Ids, in the order of the assignment. */
+  /** Key IDs, in the order of the assignment. */
   readonly ids: readonly string[];
 }

@@ -1,37 +1,46 @@
 import { z } from 'zod';
 
 /**
- * A recovery of a cluster from the loss of its managers: by `--force-new-cluster` or by `--restore`. Each recovery leads
- * to a cluster beside the one before, with the same id. The cluster that was recovered last counts.
+ * A recovery of a cluster from the loss of its managers, by `--force-new-cluster` or `--restore`.
+ * Each recovery forks the cluster, and both forks keep the cluster ID. The most recently recovered
+ * fork wins.
  */
 export interface Recovery {
-  /** Time of the recovery in milliseconds since the Unix epoch; later than all recoveries that the host knew. */
+  /**
+   * Time of the recovery, in milliseconds since the Unix epoch. Always later than every recovery
+   * that the host knew.
+   */
   readonly atMs: number;
-  /** Random text that tells two recoveries of one time apart. */
+  /** Random text that distinguishes two recoveries with the same time. */
   readonly id: string;
   readonly kind: 'force' | 'restore';
-  /** Name of the host on which the administrator gave the command. */
+  /** Name of the host on which the operator ran the recovery. */
   readonly hostname: string;
-  /** Last revision of the state that the recovered cluster has in common with the one before. */
+  /** Last store revision that the recovered cluster shares with the original cluster. */
   readonly revision: number;
 }
 
-/** A cluster as its managers tell it from those before a recovery. */
+/**
+ * Description of one fork of a cluster. Managers compare these to find the most recently recovered
+ * fork.
+ */
 export interface ClusterSide {
   /** Last recovery of the cluster; absent if there was none. */
   readonly recovery?: Recovery;
   /** `host:port` of the managers. */
   readonly managers: readonly string[];
-  /** True if the cluster had the asking node at a recovery, and has removed the node since. */
+  /**
+   * True if the requesting node belonged to the cluster at a recovery and has been removed since.
+   */
   readonly isRemoved?: true;
 }
 
-/** A cluster that was recovered. */
+/** Description of a cluster fork that has been recovered at least once. */
 export type RecoveredSide = Required<Pick<ClusterSide, 'recovery' | 'managers'>>;
 
-/** Latest time that a `Date` can hold. */
+/** Maximum time that a `Date` can hold. */
 const TIME_MS_MAX = 8_640_000_000_000_000;
-/** Maximum number of managers that one host tells another one. */
+/** Maximum number of manager addresses in one message. */
 const MANAGERS_MAX = 64;
 
 export const recoverySchema: z.ZodType<Recovery> = z.object({
@@ -55,7 +64,10 @@ export const recoveredSideSchema: z.ZodType<RecoveredSide> = z.object({
   managers: managersSchema,
 });
 
-/** Says if the cluster of `recovery` is an earlier one than that of `other`. Undefined: it was never recovered. */
+/**
+ * Checks whether `recovery` precedes `other`. Undefined stands for a cluster that was never
+ * recovered, and precedes every recovery.
+ */
 export function isBefore(recovery: Recovery | undefined, other: Recovery | undefined): boolean {
   if (other === undefined) return false;
   if (recovery === undefined) return true;
@@ -63,7 +75,7 @@ export function isBefore(recovery: Recovery | undefined, other: Recovery | undef
   return recovery.id < other.id;
 }
 
-/** Describes a recovery for people: `restored on host1 at 2026-01-31T12:00:00Z`. */
+/** Formats a recovery for users, such as `restored on host1 at 2026-01-31T12:00:00Z`. */
 export function describeRecovery({ kind, hostname, atMs }: Recovery): string {
   const verb = kind === 'restore' ? 'restored' : 'forced';
   return `${verb} on ${hostname} at ${new Date(atMs).toISOString().replace(/\.\d+Z$/, 'Z')}`;

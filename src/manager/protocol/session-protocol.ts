@@ -1,40 +1,50 @@
 /**
- * What a manager and an agent say to each other on the manager's TCP address (2377), all JSON over
- * HTTP:
+ * Protocol between agents and managers: JSON over HTTP on the managers' TCP port (2377).
  *
- * - `POST /weft/v1/join` {@link JoinRequest} -> {@link JoinResponse}; the token is the credential
- * - `GET  /weft/v1/session` -> newline-delimited {@link SessionMessage}, open until either side ends it
- * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}; also the heartbeat
- * - `POST /weft/v1/logs/<requestId>` newline-delimited {@link LogRecord} -> 204; the answer to a
- *   `logs` message, sent as the log grows. It ends when the log does, with a {@link LogRefusal} if
- *   that is too early, or when the manager says so: by `endLogs`, or by its answer
- * - `POST /weft/v1/logs/<requestId>/refusal` {@link LogRefusal} -> 204; the other answer
- * - `POST /weft/v1/addresses` {@link AddressRequest} -> {@link AddressResponse}; of containers that
- *   weft did not start
- * - `POST /weft/v1/networks` {@link NetworkRequest} -> {@link NetworkAssignment}; 404 if there is none of
- *   that name and none is to be made, 409 if there is one that is not as asked, 403 if containers that
- *   weft did not start may not be on it
+ * - `POST /weft/v1/join` {@link JoinRequest} -> {@link JoinResponse}. The join token is the
+ *   credential.
+ * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
+ *   the stream.
+ * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
+ *   heartbeat.
+ * - `POST /weft/v1/logs/<requestId>` newline-delimited {@link LogRecord} -> 204. Streams the log
+ *   that a `logs` message requested. The upload ends with the log, or early with a
+ *   {@link LogRefusal}. The manager can stop the upload by sending `endLogs` or by responding.
+ * - `POST /weft/v1/logs/<requestId>/refusal` {@link LogRefusal} -> 204. Refuses a `logs` message.
+ * - `POST /weft/v1/addresses` {@link AddressRequest} -> {@link AddressResponse}. Leases addresses
+ *   for containers that weft did not start.
+ * - `POST /weft/v1/networks` {@link NetworkRequest} -> {@link NetworkAssignment}. 404 if the
+ *   network does not exist and the request does not create it. 409 if the existing network differs
+ *   from the request. 403 if the network is not attachable.
  * - `POST /weft/v1/certificate` {@link CertificateRequest} -> {@link CertificateResponse}
  * - `POST /weft/v1/leave` -> 204
- * - `GET  /weft/v1/recovery` -> {@link ClusterSide}; also for a node that the cluster does not know
- * - `POST /weft/v1/recovery` {@link RecoveredSide} -> 204; from a recovered cluster to a manager of an earlier one
- * - `GET  /weft/v1/recovery/inventory` -> {@link Inventory}; for managers of this cluster and of an earlier one
- * - `POST /weft/v1/invitation` -> what a node that has become a manager needs for that; for managers alone
- * - `/weft/v1/api/…`: a request of people that another manager hands on; for managers alone
+ * - `GET /weft/v1/recovery` -> {@link ClusterSide}. Also open to nodes that the cluster does not
+ *   know.
+ * - `POST /weft/v1/recovery` {@link RecoveredSide} -> 204. A recovered cluster sends this to a
+ *   manager of an earlier fork.
+ * - `GET /weft/v1/recovery/inventory` -> {@link Inventory}. For managers of this fork and of
+ *   earlier forks.
+ * - `POST /weft/v1/invitation` -> the data that a new manager needs to reach the cluster store.
+ *   Managers only.
+ * - `/weft/v1/api/…`: a user's Docker API request, forwarded by a follower. Managers only.
  *
- * Refusals are `{"message": …}`: 401 for a certificate or token that does not count, 403 for a worker
- * where only managers are let in, 409 for a status without an open session, 404 for a log that the manager
- * did not ask of this node or does not wait for any more, 400 for a malformed message.
+ * Errors have the body `{"message": …}`:
+ * - 400: malformed message
+ * - 401: invalid certificate or token
+ * - 403: a worker called a route that is for managers only
+ * - 404: a log that the manager did not request from this node, or no longer waits for
+ * - 409: a status report without an open session
  *
- * The connection is TLS, and who asks is who its certificate says: see `src/pki`. Only a join needs none.
- * A manager that hands a request on to the one that leads names in `weft-peer` whose it is.
+ * Connections use TLS, and the client certificate identifies the node (`src/io/pki`). Only a join
+ * needs no certificate. A follower that forwards a request to the leader names the original client
+ * in the `weft-peer` header.
  */
 
 import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
 
-/** The last moment that a Date can hold (ECMA-262, time values): no message names a later one. */
+/** Maximum timestamp in a message: the latest time that a Date can hold (ECMA-262, time values). */
 export const TIMESTAMP_MS_MAX = 8_640_000_000_000_000;
 
 /** Task states in Swarm's order (swarmkit `api/types.proto`): a task only ever moves forward. */
@@ -54,77 +64,85 @@ export const TASK_STATES = [
   'remove',
   'orphaned',
 ] as const;
-/** One of {@link TASK_STATES}. */
 export type TaskState = (typeof TASK_STATES)[number];
 
-/** What a node tells about itself. */
+/** Description that a node reports about itself. */
 export interface NodeDescription {
   readonly hostname: string;
   readonly platform: { readonly architecture: string; readonly os: string };
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
-  /** weft's own version. */
+  /** Version of weft on the node. */
   readonly agentVersion: string;
-  /** X25519 key of its encrypted channels: 32 bytes in base64. The private half never leaves the node. */
+  /**
+   * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
+   * leaves the node.
+   */
   readonly publicKey?: string;
-  /** What the node says about itself for `engine.labels.*` constraints. */
+  /** Labels that `engine.labels.*` constraints match. */
   readonly labels?: Readonly<Record<string, string>>;
-  /** Kinds of tasks that it can run; absent from agents of before, which run processes. */
+  /** Runtimes that the node supports. Absent from older agents, which only run processes. */
   readonly runtimes?: readonly RuntimeKind[];
-  /** Its Docker engine, while that answers. */
+  /** The node's Docker Engine. Absent while the engine is unreachable. */
   readonly engine?: {
     readonly version: string;
-    /** `Log`, `Network` and `Volume` plugins that it has. */
+    /** Installed `Log`, `Network` and `Volume` plugins. */
     readonly plugins: readonly { readonly type: string; readonly name: string }[];
   };
-  /** What it has beside processors and memory, as its operator says (`gpu`: 2). */
+  /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
   readonly genericResources?: readonly GenericResource[];
-  /** Whom it trusts, and who has signed its own certificate; absent in its request to join. */
+  /** Trusted root and certificate issuer of the node. Absent in a join request. */
   readonly tls?: NodeTls;
 }
 
-/** What a node says of its certificate (Docker `TLSInfo`). */
+/** Trusted root and certificate issuer of a node (Docker `TLSInfo`). */
 export interface NodeTls {
-  /** The root certificate that it trusts, PEM. */
+  /** Root certificate that the node trusts, in PEM. */
   readonly trustRoot: string;
-  /** DER in base64, both. */
+  /** Subject and public key of the issuer, each as DER in base64. */
   readonly issuerSubject: string;
   readonly issuerPublicKey: string;
 }
 
-/** How a task is run: as a process of the host, or as a container of its engine. */
+/** Runtime of a task: a process on the host, or a container in the host's Docker Engine. */
 export type RuntimeKind = 'process' | 'docker';
 
-/** So many of something that a task may reserve, or one of it by name (Docker `GenericResources`). */
+/**
+ * A resource that tasks can reserve: either a count or a single named item (Docker
+ * `GenericResources`).
+ */
 export type GenericResource =
   | { readonly kind: string; readonly count: number }
   | { readonly kind: string; readonly name: string };
 
-/** How a host asks to become a node. */
+/** Request of a host to join the cluster as a node. */
 export interface JoinRequest {
-  /** `SWMTKN-1-<digest>-<secret>`. */
+  /** Join token: `SWMTKN-1-<digest>-<secret>`. */
   readonly token: string;
   readonly description: NodeDescription;
-  /** The address, without port, at which other nodes reach this one: VTEP and gossip. */
+  /** IP address at which other nodes reach this node, for VXLAN and gossip. */
   readonly advertiseAddress: string;
   readonly gossipPort: number;
-  /** TCP port on which it takes sessions if it is, or becomes, a manager. */
+  /** TCP port on which the node accepts sessions while it is a manager. */
   readonly managerPort: number;
   readonly availability: 'active' | 'pause' | 'drain';
-  /** PKCS #10, PEM: for the node's certificate. Its key is the node's for good, and nobody else's. */
+  /**
+   * Certificate signing request (PKCS #10, PEM). The leader refuses a key that another node already
+   * uses.
+   */
   readonly certificateRequest: string;
 }
 
-/** A node's wish for a certificate in place of its present one. */
+/** Request of a node to renew its certificate. */
 export interface CertificateRequest {
-  /** PKCS #10, PEM. */
+  /** Certificate signing request (PKCS #10, PEM). */
   readonly certificateRequest: string;
 }
 
-/** What a node proves itself by, and whom it believes. */
+/** A node's certificate and the root certificate that the node must trust. */
 export interface CertificateResponse {
-  /** PEM, with intermediates. It says the node's role, too. */
+  /** Node certificate with its intermediates, in PEM. The certificate includes the node's role. */
   readonly certificate: string;
-  /** The cluster's root, PEM. */
+  /** Root certificate of the cluster, in PEM. */
   readonly trust: string;
 }
 
@@ -135,9 +153,12 @@ export interface JoinResponse extends CertificateResponse {
   readonly role: 'worker' | 'manager';
   /** UDP port of VXLAN, the same on every node of the cluster. */
   readonly dataPathPort: number;
-  /** Absent from a manager of before there were settings. */
+  /** Gossip settings. Absent from older managers. */
   readonly gossip?: GossipSettings;
-  /** What the node must hold before its first packet; absent while the cluster has no keys. */
+  /**
+   * Gossip keys that the node needs before it sends its first packet. Absent while the cluster has
+   * no keys.
+   */
   readonly gossipKeys?: GossipKeysAssignment;
 }
 
@@ -147,47 +168,53 @@ export interface NetworkAssignment {
   readonly name: string;
   /** VXLAN network identifier, in [4096, 2^24). */
   readonly vni: number;
-  /** `a.b.c.d/n`. */
+  /** IPv4 subnet, as `a.b.c.d/n`. */
   readonly subnet: string;
   readonly gateway: string;
-  /** Both are present on a dual-stack network. */
+  /** IPv6 subnet and gateway. Both are present on a dual-stack network. */
   readonly subnet6?: string;
   readonly gateway6?: string;
-  /** True for the routing mesh's own network. */
+  /** True for the ingress network, which carries the routing mesh. */
   readonly ingress: boolean;
-  /** Nothing of it crosses the underlay unsealed. */
+  /** True if all traffic of the network must be encrypted on the underlay. */
   readonly encrypted?: boolean;
-  /** Containers on it have no way out of the cluster by it (Docker `Internal`). */
+  /** True if the network gives its containers no route out of the cluster (Docker `Internal`). */
   readonly internal?: boolean;
-  /** Hosts reach what is on it by its addresses and names. Absent from a manager of before: they do not. */
+  /**
+   * True if hosts can reach the network's endpoints by address and name. Older managers omit the
+   * field, which means false.
+   */
   readonly hostReach?: boolean;
   /**
-   * Containers that weft did not start may be on it (Docker `Attachable`): it was created so, or by a
-   * {@link NetworkRequest}. Absent: only tasks are.
+   * True if containers that weft did not start may attach (Docker `Attachable`). Always true for a
+   * network that a {@link NetworkRequest} created. If absent, only tasks may attach.
    */
   readonly attachable?: boolean;
   /**
-   * It has been removed, and goes with the last of its addresses: nothing new is to be on it, and nodes
-   * give back what they have spare. Another one may have its name.
+   * True if the network is removed but still has allocated addresses. Nodes must attach nothing new
+   * and must release their spare leases. Another network may already use the name.
    */
   readonly removed?: boolean;
 }
 
-/** A node that the manager vouches for: whoever owns this key is that node. */
+/**
+ * Identity of a node for encrypted channels. The owner of the matching private key is authenticated
+ * as that node.
+ */
 export interface NodeAssignment {
   readonly id: string;
-  /** X25519, 32 bytes in base64. */
+  /** X25519 public key: 32 bytes in base64. */
   readonly publicKey: string;
-  /** Its VTEP. */
+  /** Address of the node's VTEP. */
   readonly address: string;
   readonly dataPathPort: number;
 }
 
-/** What a service or a task is reached by on one network. */
+/** Addresses of a service or task on one network. */
 export interface AddressAssignment {
   readonly networkId: string;
   readonly address: string;
-  /** On a dual-stack network. */
+  /** IPv6 address, on a dual-stack network. */
   readonly address6?: string;
 }
 
@@ -195,67 +222,73 @@ export interface AddressAssignment {
 export interface PortAssignment {
   readonly protocol: 'tcp' | 'udp';
   readonly targetPort: number;
-  /** 0 where the node is to choose one, in `hostPorts` alone. */
+  /** Port that clients connect to. In `hostPorts` only, 0 lets the node choose the port. */
   readonly publishedPort: number;
 }
 
-/** A service that the node's mesh must balance: every node gets every service. */
+/** A service that the node must load-balance. Every node receives every service. */
 export interface ServiceAssignment {
   readonly id: string;
   readonly name: string;
-  /** Its VIPs on the networks of its tasks. */
+  /** VIPs of the service on the networks of its tasks. */
   readonly vips: readonly AddressAssignment[];
-  /** Its VIP on the ingress network; absent when it publishes nothing. */
+  /** VIP on the ingress network. Absent if the service publishes no port in ingress mode. */
   readonly ingressVip?: string;
-  /** The IPv6 one; absent if the first network of its tasks has no IPv6, too: nobody would answer. */
+  /**
+   * IPv6 VIP on the ingress network. Also absent if the tasks' first network lacks IPv6, because no
+   * backend could respond.
+   */
   readonly ingressVip6?: string;
   /** Ports published in `ingress` mode. */
   readonly ports: readonly PortAssignment[];
-  /** What it is found by on each of its networks, with or without a VIP there; absent from a manager of before. */
+  /**
+   * DNS names of the service on each of its networks, including networks without a VIP. Absent from
+   * older managers.
+   */
   readonly names?: readonly ServiceNames[];
 }
 
 /** Names of a service on one network. */
 export interface ServiceNames {
   readonly networkId: string;
-  /** Besides the service's own name. */
+  /** DNS names in addition to the service's own name. */
   readonly aliases: readonly string[];
 }
 
 /**
- * A command whose exit code says whether a task is healthy: 0 if so (Docker `HealthConfig`). Defaults
- * are filled in; there is none at all where a service turns its check off.
+ * Health check of a task (Docker `HealthConfig`), with defaults filled in. Exit code 0 means
+ * healthy. A service that disables its health check has no such assignment.
  */
 export interface HealthCheckAssignment {
-  /** The whole argument vector; a shell's, where the service gives a command line. */
+  /** Complete argument vector. A `CMD-SHELL` command is already wrapped in a shell call. */
   readonly argv: readonly string[];
   readonly intervalMs: number;
-  /** A check that takes longer has failed. */
+  /** Timeout after which a running check counts as failed. */
   readonly timeoutMs: number;
-  /** So many failures in a row make a task unhealthy. */
+  /** Number of consecutive failures that make a task unhealthy. */
   readonly retries: number;
-  /** In this time after the start failures do not count. */
+  /** Period after the task's start during which failed checks do not count. */
   readonly startPeriodMs: number;
-  /** Between checks of that time. */
+  /** Interval between checks during the start period. */
   readonly startIntervalMs: number;
 }
 
-/** What a task may use at most; what is absent has no limit. */
+/** Resource limits of a task. An absent field means no limit. */
 export interface LimitsAssignment {
-  /** Of processor time: 10^9 is one processor. */
+  /** CPU limit. 10^9 equals one CPU. */
   readonly nanoCpus?: number;
   readonly memoryBytes?: number;
   readonly pids?: number;
 }
 
-/** A secret or config that a task finds in a file. */
+/** A secret or config that a task receives as a file. */
 export interface FileAssignment {
   readonly kind: 'secret' | 'config';
-  /** Of the {@link ContentAssignment} that is in it. */
+  /** ID of the {@link ContentAssignment} that holds the file's data. */
   readonly contentId: string;
-  /** As its service knows it. */
+  /** Name of the secret or config in the service spec. */
   readonly name: string;
-  /** An absolute path. */
+  /** Absolute path of the file inside the task. */
   readonly path: string;
   readonly uid: number;
   readonly gid: number;
@@ -263,85 +296,108 @@ export interface FileAssignment {
   readonly mode: number;
 }
 
-/** What is in a secret or config that tasks of this node use, or what they pull by. Secret: not to be kept on a disk. */
+/**
+ * Data of a secret, a config or registry credentials that this node's tasks use. Secret: never
+ * write it to disk.
+ */
 export interface ContentAssignment {
-  /** Of the secret, config or credentials; the content of an id never changes. */
+  /** ID of the secret, config or credentials. The data of an ID never changes. */
   readonly id: string;
-  /** In base64. */
+  /** Data in base64. */
   readonly data: string;
 }
 
-/** A soft and a hard limit of a process, as setrlimit(2) has them; -1 is no limit. */
+/** Soft and hard resource limit of a process, as in setrlimit(2). -1 means no limit. */
 export interface UlimitAssignment {
-  /** Such as `nofile`. */
+  /** Name of the resource, such as `nofile`. */
   readonly name: string;
   readonly soft: number;
   readonly hard: number;
 }
 
-/** How names are found, as resolv.conf(5) has it (Docker `DNSConfig`). */
+/** Resolver configuration of a task, as in resolv.conf(5) (Docker `DNSConfig`). */
 export interface ResolverAssignment {
-  /** Addresses. */
+  /** IP addresses of the name servers. */
   readonly nameservers: readonly string[];
   readonly search: readonly string[];
   readonly options: readonly string[];
 }
 
-/** One task for this node, with all that is needed to run it while no manager answers. */
+/**
+ * A task for this node, with everything that the node needs to run it while no manager is
+ * reachable.
+ */
 export interface TaskAssignment {
   readonly id: string;
   readonly serviceId: string;
   readonly serviceName: string;
   readonly slot: number;
-  /** `<service>.<slot>.<id>`. */
+  /** Task name: `<service>.<slot>.<id>`. */
   readonly name: string;
   readonly desiredState: 'running' | 'shutdown' | 'remove';
   readonly runtime: RuntimeKind;
-  /** The whole argument vector: command, then arguments. Empty at most for a container: its image's. */
+  /**
+   * Command and arguments. Only a container's vector may be empty, and the image's command then
+   * runs.
+   */
   readonly argv: readonly string[];
-  /** `NAME=value` lines. */
+  /** Environment variables, as `NAME=value`. */
   readonly env: readonly string[];
   readonly directory?: string;
   /** User name or `uid[:gid]`. */
   readonly user?: string;
   readonly hostname?: string;
-  /** Signal name, such as SIGTERM. A container's may be its image's: see {@link ContainerAssignment}. */
+  /**
+   * Stop signal, such as SIGTERM. A container may use its image's signal instead: see
+   * {@link ContainerAssignment}.
+   */
   readonly stopSignal: string;
   readonly stopGraceMs: number;
-  /** First attachment is `eth0`. */
+  /** Addresses of the task on each network. The first attachment is `eth0`. */
   readonly attachments: readonly AddressAssignment[];
-  /** Ports of this node that lead to this task (PublishMode `host`); absent if none do. */
+  /** Ports that the task publishes in host mode. Absent if there are none. */
   readonly hostPorts?: readonly PortAssignment[];
-  /** Absent for a task that is healthy as long as it runs, and for a container: its engine checks it. */
+  /**
+   * Health check of a process task. Without one, a running task counts as healthy. Absent for
+   * containers, which the engine checks.
+   */
   readonly healthCheck?: HealthCheckAssignment;
   readonly limits?: LimitsAssignment;
   readonly ulimits?: readonly UlimitAssignment[];
-  /** Secrets and configs; absent if it has none. */
+  /** Secrets and configs of the task. Absent if there are none. */
   readonly files?: readonly FileAssignment[];
-  /** Of a process, where its service says so: a container's stands in its {@link ContainerAssignment}. */
+  /**
+   * Resolver configuration of a process task, if its service sets one. For containers, see
+   * {@link ContainerAssignment}.
+   */
   readonly dns?: ResolverAssignment;
-  /** What only a container has; present if `runtime` is `docker`. */
+  /** Container settings. Present if `runtime` is `docker`. */
   readonly container?: ContainerAssignment;
 }
 
 /**
- * How a task's container is made. What a task of any runtime has (`env`, `user`, `limits`, …) stands in
- * its {@link TaskAssignment} and is not repeated here, but for command, arguments, stop signal and health
- * check: what is absent of these is the image's. Templates are expanded.
+ * Settings of a task's container, with templates expanded. Settings common to all runtimes (`env`,
+ * `user`, `limits`, …) are in {@link TaskAssignment}. Command, arguments, stop signal and health
+ * check are repeated here, because an absent value selects the image's default.
  */
 export interface ContainerAssignment {
-  /** As the service names it, with a digest if the client resolved one. */
+  /** Image reference from the service spec, with a digest if the client resolved one. */
   readonly image: string;
-  /** Id of the {@link ContentAssignment} with the value of `X-Registry-Auth` to pull by; absent if it has none. */
+  /**
+   * ID of the {@link ContentAssignment} that holds the `X-Registry-Auth` value for the pull. Absent
+   * without credentials.
+   */
   readonly registryAuthId?: string;
-  /** Entry point. */
+  /** Entry point of the container, which overrides the image's entry point. */
   readonly command?: readonly string[];
   readonly args?: readonly string[];
-  /** Signal name, such as SIGTERM. */
+  /** Signal that stops the container, such as SIGTERM. */
   readonly stopSignal?: string;
-  /** Of the container; those that name its service and task are the runtime's business. */
+  /**
+   * Container labels from the spec. The runtime adds the labels that identify the service and task.
+   */
   readonly labels: Readonly<Record<string, string>>;
-  /** As the service has it: the engine runs it. */
+  /** Health check from the service spec. The engine runs the check. */
   readonly healthCheck?: HealthConfig;
   readonly groups?: readonly string[];
   readonly tty?: boolean;
@@ -358,53 +414,65 @@ export interface ContainerAssignment {
   readonly capabilityAdd?: readonly string[];
   readonly capabilityDrop?: readonly string[];
   readonly privileges?: Privileges;
-  /** Docker `LogConfig`; the engine's own default if absent. */
+  /** Log driver (Docker `LogConfig`). If absent, the engine uses its default. */
   readonly logDriver?: {
     readonly name: string;
     readonly options: Readonly<Record<string, string>>;
   };
-  /** Of memory; in bytes. */
+  /** Memory reservation, in bytes. */
   readonly reservedMemoryBytes?: number;
   readonly swapBytes?: number;
   readonly memorySwappiness?: number;
 }
 
-/** Everything a node must know, in one piece: it replaces what was known before. */
+/** Complete assignments of a node. The set replaces all earlier assignments. */
 export interface AssignmentSet {
   readonly clusterId: string;
   readonly nodeId: string;
   /** This node's own address on the ingress network, `a.b.c.d`. */
   readonly ingressAddress: string;
-  /** Absent if that network has no IPv6. */
+  /** This node's IPv6 address on the ingress network. Absent if the ingress network has no IPv6. */
   readonly ingressAddress6?: string;
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
   readonly tasks: readonly TaskAssignment[];
-  /** What the files of `tasks` hold, and what they pull by, each once. Secret; absent from a manager of before. */
+  /**
+   * Secrets, configs and registry credentials that `tasks` use, each listed once. Secret. Absent
+   * from older managers.
+   */
   readonly contents?: readonly ContentAssignment[];
-  /** All nodes that may have encrypted channels, this one among them. */
+  /** All nodes that can use encrypted channels, including this node. */
   readonly nodes: readonly NodeAssignment[];
   /** `host:port` of every manager. */
   readonly managers: readonly string[];
-  /** What its certificate is to be like: one that is not is renewed at once. */
+  /**
+   * Required properties of the node's certificate. The node renews a mismatching certificate at
+   * once.
+   */
   readonly certificate: CertificateAssignment;
-  /** `host:port` of gossip members to join by. */
+  /** `host:port` of the members through which the node joins gossip. */
   readonly gossipSeeds: readonly string[];
-  /** Absent from a manager of before there were settings. */
+  /** Gossip settings. Absent from older managers. */
   readonly gossip?: GossipSettings;
-  /** Secret: not to be kept with the rest. Absent while the cluster has no keys. */
+  /**
+   * Gossip keys. Secret: do not save them with the other assignments. Absent while the cluster has
+   * no keys.
+   */
   readonly gossipKeys?: GossipKeysAssignment;
-  /** Last recovery of the cluster; absent if there was none. A node follows no cluster of before the recovery. */
+  /**
+   * Last recovery of the cluster, if any. A node does not follow managers whose cluster predates
+   * this recovery.
+   */
   readonly recovery?: Recovery;
 }
 
-/** How a node's certificate is to be. */
+/** Required properties of a node's certificate. */
 export interface CertificateAssignment {
-  /** What the node is there for. */
+  /** Role that the certificate must state. */
   readonly role: 'worker' | 'manager';
-  /** Public key of who is to have signed it: DER in base64. */
+  /** Public key of the required issuer, as DER in base64. */
   readonly issuerPublicKey: string;
-  /** The root to trust, PEM. */
+  /** Root certificate that the node must trust, in PEM. */
   readonly trust: string;
 }
 
@@ -414,7 +482,10 @@ export interface AssignmentChange {
   readonly services: readonly ServiceAssignment[];
   readonly tasks: readonly TaskAssignment[];
   readonly nodes: readonly NodeAssignment[];
-  /** Those that are new; what no task uses any more is to be forgotten without a word. */
+  /**
+   * New secrets, configs and credentials. Removals are not sent: the node discards data that no
+   * task uses.
+   */
   readonly contents?: readonly ContentAssignment[];
   readonly removedNetworks: readonly string[];
   readonly removedServices: readonly string[];
@@ -423,214 +494,245 @@ export interface AssignmentChange {
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
-  /** Present if they changed. */
+  /** Gossip settings. This field and the next two are present only if they changed. */
   readonly gossip?: GossipSettings;
   readonly gossipKeys?: GossipKeysAssignment;
   readonly recovery?: Recovery;
 }
 
-/** One line of the session stream. The first one is always `complete`. */
+/** One line of the session stream. The first message is always `complete`. */
 export type SessionMessage =
   | { readonly kind: 'complete'; readonly sequence: number; readonly assignments: AssignmentSet }
   | { readonly kind: 'change'; readonly sequence: number; readonly change: AssignmentChange }
-  /** Sent every few seconds, so that a dead connection is noticed. */
+  /** Keepalive, sent every few seconds so that the node detects a dead connection. */
   | { readonly kind: 'ping'; readonly sequence: number }
-  /** Another session of this node has been opened, so this one ends: the newer agent owns the node. */
+  /**
+   * Notice that a newer session of the same node replaces this session. The newer agent owns the
+   * node.
+   */
   | { readonly kind: 'superseded'; readonly sequence: number }
-  /** The node has been removed from the cluster: stop all tasks and forget it. */
+  /**
+   * Notice that the node was removed from the cluster. The agent must stop all tasks and forget the
+   * cluster.
+   */
   | { readonly kind: 'removed'; readonly sequence: number }
   | (LogSessionMessage & { readonly sequence: number });
 
-/** What a session says about logs. The requests of a session end with it. */
+/** Session messages that request or cancel a task log. Log requests end with their session. */
 export type LogSessionMessage =
   | {
       readonly kind: 'logs';
-      /** Names the answer; unguessable. */
+      /** Unguessable ID that pairs the node's upload with this request. */
       readonly requestId: string;
       readonly taskId: string;
-      /** Go on with what is written from now on, until the task ends. */
+      /** True to keep streaming new output until the task exits. */
       readonly follow: boolean;
-      /** Records to begin with, from the end; all if absent. */
+      /** Number of most recent records to send first. If absent, the node sends all records. */
       readonly tail?: number;
     }
-  /** Nobody reads that log any more. */
+  /** Request to stop an upload, because the log has no reader any more. */
   | { readonly kind: 'endLogs'; readonly requestId: string };
 
-/** One line of a task's output, or a piece of one. */
+/** One line of a task's output, or part of a line. */
 export interface LogRecord {
   /** Milliseconds since the Unix epoch. */
   readonly timestampMs: number;
   readonly stream: 'stdout' | 'stderr';
-  /** Without its newline. */
+  /** Text without the trailing newline. */
   readonly line: string;
 }
 
-/** Why a node sends no log, or no more of it. */
+/** Reason for a node to refuse a log request or to end the upload early. */
 export interface LogRefusal {
-  /** As it goes on after the node's name: `it does not have the log of this task`. */
+  /** Reason, shown after the node's name, such as `it does not have the log of this task`. */
   readonly message: string;
 }
 
-/** The state of one task, as its node sees it. */
+/** Observed state of one task, as its node reports it. */
 export interface TaskStatusReport {
   readonly taskId: string;
   readonly state: TaskState;
   readonly message: string;
-  /** Why the task failed or was rejected. */
+  /** Reason for the task's failure or rejection. */
   readonly error?: string;
   readonly pid?: number;
   readonly exitCode?: number;
-  /** The engine's id of its container; absent for a task without one. */
+  /** Engine's ID of the task's container. Absent if the task has no container. */
   readonly containerId?: string;
-  /** Ports of the node that lead to the task, each of its `hostPorts` with a number; absent if none do. */
+  /**
+   * Host-mode ports of the task, with the port numbers that the node chose. Absent if there are
+   * none.
+   */
   readonly ports?: readonly PortAssignment[];
   /** Milliseconds since the Unix epoch. */
   readonly timestampMs: number;
 }
 
-/** What changed on a node; without news it is just a heartbeat. */
+/** States of a node's own manager. `none`: the node runs no manager. `unreachable`: the manager has lost the store. */
+export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
+
+export type ReportedManagerState = (typeof MANAGER_STATES)[number];
+
+/** Changes on a node since its last report. A report without changes is a plain heartbeat. */
 export interface StatusReport {
-  /** Absent from older agents. */
+  /** State of the node's own manager. Absent from older agents. */
   readonly managerState?: ReportedManagerState;
   /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
   readonly clockOffsetMs?: number;
-  /** Statuses that changed since the last report; all of them in the first one of a session. */
+  /**
+   * Task statuses that changed since the last report. The first report of a session includes all
+   * tasks.
+   */
   readonly tasks: readonly TaskStatusReport[];
-  /** Present when it changed, and in the first report of a session. */
+  /** Node description. Present in the first report of a session and after each change. */
   readonly description?: NodeDescription;
   /** The node's address for other nodes, in the first report of a session; absent from older agents. */
   readonly advertised?: AdvertisedAddress;
-  /** Published ports that this node cannot serve, and what holds them. */
+  /** Published ports that this node cannot serve, each with its current holder. */
   readonly portConflicts: readonly {
     readonly protocol: 'tcp' | 'udp';
     readonly port: number;
     readonly holder: string;
   }[];
-  /** The keys that this node gossips by; absent from agents that know none. */
+  /** Gossip keys that this node uses. Absent from agents without key support. */
   readonly gossipKeys?: GossipKeysReport;
   /**
-   * Ids of all leases that the node holds or has claimed without an answer yet, in the first report of a
-   * session: the manager takes back what is not among them and was not claimed since the session was
-   * opened. Absent from agents that know of no leases.
+   * IDs of all leases that the node holds or has requested. Sent in the first report of a session.
+   * The leader releases the node's other leases, except those claimed during this session. Absent
+   * from agents without lease support.
    */
   readonly leases?: readonly string[];
   /**
-   * Containers whose labels name a service: all of them, when one changed and in a session's first report.
-   * Absent: they are as they were.
+   * Complete list of the node's discovered containers. Sent in the first report of a session and
+   * after each change. Absent if nothing changed.
    */
   readonly labelled?: readonly DiscoveredContainer[];
+}
+
+/** Confirmation that the leader has stored a status report. */
+export interface StatusResponse {
+  /** The leader's time, in milliseconds since the Unix epoch; absent from older managers. */
+  readonly nowMs?: number;
+  /** Maximum delay until the node's next report, in milliseconds. */
+  readonly heartbeatMs: number;
+  /**
+   * Refused label requests of this node's containers, as of the last reconciliation. Absent if
+   * there are none.
+   */
+  readonly labelRefusals?: readonly LabelRefusal[];
 }
 
 /** The address at which other nodes reach a node. */
 export interface AdvertisedAddress {
   /** IP address without port. */
   readonly address: string;
-  /** No interface of the node has the address now: other nodes cannot reach the node. */
+  /**
+   * True if no interface of the node has the address, so that other nodes cannot reach the node.
+   */
   readonly isMissing: boolean;
 }
 
 /** A container that weft did not start, and the service that its labels name. */
 export interface DiscoveredContainer {
-  /** The container's id. */
   readonly id: string;
-  /** What the engine calls it, for people. */
+  /** Container name in the engine, for display. */
   readonly name: string;
-  /** Of `weft.service`. */
+  /** Service name from the `weft.service` label. */
   readonly service: string;
-  /** Of `weft.network`, by name. */
+  /** Network name from the `weft.network` label. */
   readonly network: string;
-  /** Of `weft.port`: where it listens, and as what that is published if it is (`publishedPort` above 0). */
+  /**
+   * Ports from the `weft.port` label. A `publishedPort` of 0 means that the port is not published.
+   */
   readonly ports: readonly PortAssignment[];
-  /** Whether it takes new flows: it runs, is not paused, and is healthy if it has a check. */
+  /**
+   * True if the container may get new flows: it is running, not paused, and passes its health
+   * check, if any.
+   */
   readonly serves: boolean;
 }
 
-/** What a container's labels ask for and do not get; it is a part of its service all the same where it can be. */
+/**
+ * A request in a container's labels that the leader refused. The container still joins its service
+ * where possible.
+ */
 export interface LabelRefusal {
   readonly containerId: string;
-  /** A whole sentence. */
+  /** Reason for the refusal, as a complete sentence. */
   readonly message: string;
 }
 
 /**
- * Addresses that a node gives back, and those that it asks for then: leases. They are the node's, whether
- * or not it can be reached, until it gives them back, leaves or is removed. It may ask for them before it
- * has a session.
+ * Request of a node to release address leases and then to claim new ones. A lease lasts until the
+ * node releases it, leaves or is removed, even while the node is unreachable. A node may send this
+ * request before it has a session.
  */
 export interface AddressRequest {
   readonly claims: readonly LeaseClaim[];
-  /** Ids of leases; one that the node does not have is given back already. */
+  /** IDs of the leases to release. The leader ignores IDs that the node does not hold. */
   readonly releases: readonly string[];
 }
 
-/** One address, or a pair of them on a dual-stack network. */
+/** Request for one address, or for an address pair on a dual-stack network. */
 export interface LeaseClaim {
   /**
-   * 128 bits of chance in hexadecimal, chosen by the node: a claim that is repeated has the same answer.
-   * Repeated with its addresses, it is also met by a manager that has lost it, as long as nobody else has
-   * them.
+   * Random 128-bit ID in hexadecimal, chosen by the node. Repeating a claim returns the same
+   * addresses. If the leader has lost the lease, a repeated claim that names its addresses succeeds
+   * while they are free.
    */
   readonly leaseId: string;
-  /** Of a network that is attachable, or of one that `service` is on. */
+  /** ID of an attachable network, or of a network that `service` uses. */
   readonly networkId: string;
-  /** A certain one; any if absent. The one of the other family follows from it. */
+  /**
+   * Specific address to lease. If absent, any address fits. The address of the other family is
+   * derived from this one.
+   */
   readonly address?: string;
   readonly address6?: string;
   /**
-   * Name of the container that has it, or what else the node can say of it. Absent: it is spare, which does
-   * not keep a network from being removed, and is not given where few are left. Once a container has taken
-   * a spare one, the node repeats the claim with its name.
+   * Name or description of the container that uses the lease. Absent for a spare lease. Spare
+   * leases do not block a network's removal, and are refused when few addresses are free. When a
+   * container takes a spare lease, the node repeats the claim with the container's name.
    */
   readonly container?: string;
-  /** Name of the service that the container is to be part of by its labels: it may be where its tasks are. */
+  /**
+   * Name of the service that the container joins by its labels. The container may attach to that
+   * service's networks.
+   */
   readonly service?: string;
 }
 
-/** What became of each claim, in order. */
+/** Result of each claim, in the order of the request. */
 export interface AddressResponse {
   readonly claims: readonly (
     | { readonly leaseId: string; readonly address: string; readonly address6?: string }
-    /** Why there is no address: a whole sentence. */
+    /** A refused claim, with the reason as a complete sentence. */
     | { readonly leaseId: string; readonly message: string }
   )[];
 }
 
-/** A network by name, to be made if there is none. */
+/** Request for a network by name, optionally creating the network if it does not exist. */
 export interface NetworkRequest {
   readonly name: string;
-  /** Absent: it must exist. */
+  /** Settings for creating the network. If absent, the network must already exist. */
   readonly create?: NetworkChoice;
 }
 
-/** How a network is to be. What is left open may be anything. */
+/** Required settings of a network. An absent field matches any value. */
 export interface NetworkChoice {
   readonly subnet?: string;
   readonly gateway?: string;
   readonly ipRange?: string;
-  /** Addresses that nobody is to be given; a network that there is may give them. */
+  /** Addresses to exclude from allocation. An existing network ignores this list. */
   readonly apart?: readonly string[];
-  /** True: there must be IPv6; false leaves it open where there is a network. */
+  /** True if the network must have IPv6. False also matches an existing network with IPv6. */
   readonly ipv6: boolean;
   readonly subnet6?: string;
   readonly gateway6?: string;
   readonly apart6?: readonly string[];
   readonly internal: boolean;
-  /** Of an overlay: those of `docker network create -d overlay`. */
+  /** Driver options, as in `docker network create -d overlay`. */
   readonly options: Readonly<Record<string, string>>;
-  /** Of a network that is made: one that there is keeps its own. */
+  /** Labels for a new network. An existing network keeps its own labels. */
   readonly labels: Readonly<Record<string, string>>;
 }
-
-/** The manager has stored the report. */
-export interface StatusResponse {
-  /** The leader's time, in milliseconds since the Unix epoch; absent from older managers. */
-  readonly nowMs?: number;
-  /** When the next report is due at the latest, in milliseconds from now. */
-  readonly heartbeatMs: number;
-  /** What labels of this node's containers do not get, as of the last reconciliation; absent if that is nothing. */
-  readonly labelRefusals?: readonly LabelRefusal[];
-}
-
-/** States of a node's own manager. `none`: the node runs no manager. `unreachable`: the manager has lost the store. */
-export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
-export type ReportedManagerState = (typeof MANAGER_STATES)[number];

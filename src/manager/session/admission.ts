@@ -20,7 +20,6 @@ import { newId } from '../state/ids.ts';
 import type { NodeRecord, NodeRole } from '../state/records.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 
-/** What {@link Admission} works with. */
 export interface AdmissionDeps {
   readonly state: ClusterState;
   readonly writer: StateWriter;
@@ -28,11 +27,14 @@ export interface AdmissionDeps {
   readonly random: Random;
   readonly log: Log;
   readonly certificates: CertificateMaker;
-  /** Whether other hosts can reach the cluster's state: it takes that to have several managers. */
+  /** Returns true if other hosts can reach the cluster store, which a second manager requires. */
   readonly isStateShared: () => boolean;
 }
 
-/** Who is a node of the cluster: lets nodes in by a token, and knows them by the certificates that it gives them. */
+/**
+ * Admits nodes to the cluster by join token, issues their certificates and authenticates their
+ * requests.
+ */
 export class Admission {
   readonly #deps: AdmissionDeps;
 
@@ -41,12 +43,12 @@ export class Admission {
   }
 
   /**
-   * Makes a node a member. One that proves to be a member already, if only by a certificate that has expired,
-   * stays the node that it is.
+   * Adds a node to the cluster. An existing node that presents its certificate keeps its ID and
+   * role, even if the certificate has expired.
    *
-   * @param nodeId - What a new node is to be known by.
-   * @throws {ManagerError} UNAUTHENTICATED if the token is not right or the request is a repetition, INVALID
-   *   if its address or its request for a certificate is not
+   * @param nodeId - ID to give a new node.
+   * @throws {ManagerError} UNAUTHENTICATED for a wrong token or a replayed request, INVALID for a
+   *   bad address or certificate request
    */
   async join(
     request: JoinRequest,
@@ -76,9 +78,9 @@ export class Admission {
   }
 
   /**
-   * Gives a member another certificate, which says what its role is now.
+   * Issues a new certificate that states the node's current role.
    *
-   * @throws {ManagerError} INVALID if its request cannot be read
+   * @throws {ManagerError} INVALID if the certificate request cannot be parsed
    */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
     const { state, writer, clock, log } = this.#deps;
@@ -95,10 +97,12 @@ export class Admission {
   }
 
   /**
-   * The node that a request comes from.
+   * Returns the node that sent a request.
    *
-   * @throws {ManagerError} UNAUTHENTICATED if its certificate does not count, or it is no member any more: it gives
-   *   up its tasks then. FORBIDDEN if only the time is wrong, its own or this manager's
+   * @throws {ManagerError} UNAUTHENTICATED if the certificate is invalid or the node no longer
+   *   belongs to the cluster. The node then stops its tasks.
+   * @throws {ManagerError} FORBIDDEN if the certificate is only outside its validity period, which
+   *   a wrong clock on either side can cause
    */
   authenticate(peer: Peer): NodeRecord {
     const { state } = this.#deps;
@@ -118,8 +122,8 @@ export class Admission {
   }
 
   /**
-   * Checks that a request comes from a host with a certificate of this cluster. The cluster may not know the node: it
-   * can have joined after the backup from which the cluster was restored.
+   * Checks that a request comes from a host with a certificate of this cluster. The node may be
+   * unknown, because it may have joined after the restored backup was taken.
    *
    * @throws {ManagerError} UNAUTHENTICATED
    */
@@ -142,7 +146,7 @@ export class Admission {
   }
 
   /**
-   * The manager that a request comes from.
+   * Returns the manager node that sent a request.
    *
    * @throws {ManagerError} UNAUTHENTICATED, or FORBIDDEN for a worker
    */
@@ -153,7 +157,10 @@ export class Admission {
     throw new ManagerError({ code: 'FORBIDDEN' }, `node ${node.id} is not a manager`);
   }
 
-  /** The member whose certificate a connection has shown, expired or not. */
+  /**
+   * Returns the cluster node whose certificate the client presented, even if the certificate has
+   * expired.
+   */
   #memberBehind(peer: Peer): NodeRecord | undefined {
     if (peer.kind === 'none' || peer.identity === undefined) return undefined;
     const { state } = this.#deps;
@@ -162,7 +169,10 @@ export class Admission {
     return isMember ? node : undefined;
   }
 
-  /** Returns the id of a node that a recovered cluster lacks: the node joined the cluster before the recovery. */
+  /**
+   * Returns the client's node ID if the node joined before a recovery but is missing from the
+   * recovered state.
+   */
   #forgottenId(peer: Peer): string | undefined {
     const { state } = this.#deps;
     const { id, recovery, formerNodes = [] } = clusterOf(state);
@@ -214,7 +224,10 @@ export class Admission {
   }
 }
 
-/** Why a connection proves no membership; undefined if it may. */
+/**
+ * Returns the reason that a connection has no valid certificate of this cluster, or undefined if it
+ * has one.
+ */
 function refusalOf(peer: Peer, clusterId: string): string | undefined {
   if (peer.kind === 'none') return 'it has shown no certificate';
   if (peer.kind === 'refused') return peer.reason;

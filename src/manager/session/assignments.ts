@@ -32,13 +32,13 @@ import type {
   ServiceRecord,
   TaskRecord,
 } from '../state/records.ts';
-import { isFinished, isLive, wasHandedOut } from '../state/task-states.ts';
+import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
 import { portAssignment, taskAssignment } from './task-assignment.ts';
 
-/** Members that a node is told to join by: any one of them would do. */
+/** Maximum number of gossip seeds sent to a node. One reachable seed is enough to join. */
 const GOSSIP_SEEDS_MAX = 8;
 
-/** An assignment set by id, so that two of them can be compared. */
+/** A node's assignments, indexed by ID so that two sets can be compared. */
 export interface Assignments {
   readonly networks: ReadonlyMap<string, NetworkAssignment>;
   readonly services: ReadonlyMap<string, ServiceAssignment>;
@@ -54,36 +54,39 @@ export interface Assignments {
 }
 
 /**
- * Makes the assignments of nodes from the state. What is the same for a record is made once and kept
- * as long as the record is, so that sets of many nodes share it and compare by identity.
+ * Builds the assignments of nodes from the cluster state. Caches the assignment of each record, so
+ * that all nodes share one object and comparisons can use identity.
  */
 export class AssignmentBuilder {
   readonly #view: ClusterState;
-  /** What all nodes are told, by table; anew when that has changed. */
+  /**
+   * Assignments that are the same for all nodes, by table. An entry is rebuilt when its table
+   * changes.
+   */
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
-  /** What the assignments of networks were made by. */
+  /** Cluster-wide host reach setting with which the cached network assignments were built. */
   #hostReach: boolean | undefined;
   readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
   readonly #tasks = new WeakMap<TaskRecord, TaskAssignment>();
   readonly #nodes = new WeakMap<NodeRecord, NodeAssignment>();
   readonly #contents = new WeakMap<ContentRecord, ContentAssignment>();
   readonly #auths = new WeakMap<RegistryAuth, ContentAssignment>();
-  /** Seeds for all nodes, as of a change of the table of nodes. */
+  /** Cached gossip seeds, with the revision of the node table that they were computed from. */
   #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
 
-  /** @param managers - Says `host:port` of every manager. */
+  /** @param managers - Returns the `host:port` of every manager. */
   constructor(view: ClusterState, managers: () => readonly string[]) {
     this.#view = view;
     this.#managers = managers;
   }
 
-  /** What `node` must know now. */
+  /** Returns the current assignments of `node`. */
   build(node: NodeRecord): Assignments {
     const cluster = this.#view.get(CLUSTER_KEY);
     this.#noteHostReach(hostReachOf(cluster));
-    const records = [...this.#view.tasksOfNode(node.id)].filter(wasHandedOut);
+    const records = [...this.#view.tasksOfNode(node.id)].filter(wasDispatched);
     const tasks = mapOf(records, (record) =>
       memoise(this.#tasks, record, (task) => taskAssignment(task, node)),
     );
@@ -104,7 +107,7 @@ export class AssignmentBuilder {
       tasks,
       contents: this.#contentsOf(records),
       nodes: this.#table('nodes', (nodes) =>
-        mapOf([...nodes].filter(isVouchedFor), (record) =>
+        mapOf([...nodes].filter(hasChannelKey), (record) =>
           memoise(this.#nodes, record, nodeAssignment),
         ),
       ),
@@ -127,7 +130,7 @@ export class AssignmentBuilder {
       .map((other) => formatHostPort(other.advertiseAddress, other.gossipPort));
   }
 
-  /** Networks that leave it to the cluster whether hosts reach them change with it. */
+  /** Clears the cached network assignments when the cluster's default for host reach changes. */
   #noteHostReach(hostReach: boolean): void {
     if (hostReach === this.#hostReach) return;
     this.#hostReach = hostReach;
@@ -136,8 +139,8 @@ export class AssignmentBuilder {
   }
 
   /**
-   * What tasks that may still be started have in files, and pull their images by: no node gets more
-   * secrets than that.
+   * Collects the secrets, configs and registry credentials of the tasks that may still start or
+   * run. A node receives no other secrets.
    */
   #contentsOf(tasks: readonly TaskRecord[]): ReadonlyMap<string, ContentAssignment> {
     const contents = new Map<string, ContentAssignment>();
@@ -160,14 +163,14 @@ export class AssignmentBuilder {
     return registryAuths.find(({ id }) => id === registryAuthId);
   }
 
-  /** The same map for all nodes, for as long as the table is the same. */
+  /** Returns the assignments of a whole table. All nodes share the map until the table changes. */
   #table<N extends TableName, A>(
     table: N,
     make: (records: Iterable<Tables[N]>) => ReadonlyMap<string, A>,
   ): ReadonlyMap<string, A> {
     const changedAt = this.#view.changedAt(table);
     const known = this.#shared.get(table);
-    // Each table has one maker.
+    // The cast is safe: each table is always built by the same function.
     if (known?.changedAt === changedAt) return known.assignments as ReadonlyMap<string, A>;
     const assignments = make(this.#view.all(table));
     this.#shared.set(table, { changedAt, assignments });
@@ -175,7 +178,7 @@ export class AssignmentBuilder {
   }
 }
 
-/** The assignments of a table that are the same for all nodes, and as of which change of it. */
+/** Cached assignments of one table, with the table revision that they were built from. */
 interface SharedTable {
   readonly changedAt: number;
   readonly assignments: ReadonlyMap<string, unknown>;
@@ -197,7 +200,7 @@ function memoise<R extends object, A>(known: WeakMap<R, A>, record: R, make: (re
   return assignment;
 }
 
-/** What nodes are told of a network. */
+/** Converts a network record to the assignment that nodes receive. */
 export function networkAssignment(
   network: NetworkRecord,
   cluster: ClusterRecord | undefined,
@@ -222,8 +225,8 @@ export function networkAssignment(
   };
 }
 
-/** Whether the node is a member that has told its key: one that has left is none any more. */
-function isVouchedFor({ hasLeft, description }: NodeRecord): boolean {
+/** Checks whether a node has reported its public key and has not left the cluster. */
+function hasChannelKey({ hasLeft, description }: NodeRecord): boolean {
   return hasLeft !== true && description.publicKey !== undefined;
 }
 
@@ -271,14 +274,17 @@ function aliasesOf({ spec }: ServiceRecord, networkId: string): readonly string[
   return Networks.find(({ Target }) => Target === networkId)?.Aliases ?? [];
 }
 
-/** A session is opened by a record that may be older than the node's promotion. */
+/**
+ * Returns a node's current role. The record with which a session opened may predate a promotion.
+ */
 function currentRole(view: StateView, node: NodeRecord): NodeRole {
   return view.find('nodes', node.id)?.role ?? node.role;
 }
 
 /**
- * Lists members that may be alive: managers first, then ready nodes. Older nodes come first, so that a join leaves
- * a full list as it is. The list has one spare entry, because no node is its own seed.
+ * Lists candidates for gossip seeds: ready nodes first, and managers before workers. Older nodes
+ * come first, so that a join does not change a full list. The list has one spare entry, because no
+ * node is its own seed.
  */
 function gossipSeeds(view: StateView): readonly NodeRecord[] {
   const rank = (node: NodeRecord): number =>
@@ -289,7 +295,7 @@ function gossipSeeds(view: StateView): readonly NodeRecord[] {
     .slice(0, GOSSIP_SEEDS_MAX + 1);
 }
 
-/** The message form of `assignments`. */
+/** Converts `assignments` to the payload of a `complete` message. */
 export function completeSet(
   assignments: Assignments,
   node: NodeRecord,
@@ -313,7 +319,7 @@ export function completeSet(
   };
 }
 
-/** What is there of both. */
+/** Returns the gossip fields of a message, omitting undefined values. */
 function gossipPart(
   gossip: GossipSettings | undefined,
   gossipKeys: GossipKeysAssignment | undefined,
@@ -324,7 +330,7 @@ function gossipPart(
   };
 }
 
-/** What leads from one set to the next; undefined if they are the same. */
+/** Computes the difference between two assignment sets. Returns undefined if they are equal. */
 export function changeBetween(
   before: Assignments,
   after: Assignments,
@@ -382,7 +388,10 @@ function removed(
   return before === after ? [] : [...before.keys()].filter((id) => !after.has(id));
 }
 
-/** Both come from the same code, field by field: equal values serialise alike. */
+/**
+ * Compares two values by their JSON. The same code builds both values, so their field order
+ * matches.
+ */
 function isEqual(a: unknown, b: unknown): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
 }

@@ -18,23 +18,35 @@ import { Admission, type AdmissionDeps } from './admission.ts';
 import { AssignmentBuilder, type Assignments, changeBetween, completeSet } from './assignments.ts';
 import { LeaseRequests } from './lease-requests.ts';
 import { NodeLiveness } from './node-liveness.ts';
-import { applyReport, isNews } from './status-reports.ts';
+import { applyReport, hasChanges } from './status-reports.ts';
 
-/** Changes that come within this time go to the nodes in one message (swarmkit: 100 ms). */
+/** Delay for batching state changes into one assignment message (swarmkit: 100 ms). */
 const ASSIGNMENT_BATCH_MS = 50;
-/** Each heartbeat is asked for up to this much early, so that nodes do not report in step. */
+/**
+ * Maximum jitter subtracted from the heartbeat interval, so that nodes do not report in lockstep.
+ */
 const HEARTBEAT_EPSILON_MS = 500;
-/** After a failure of the store. */
+/** Delay before retrying a failed write to the store. */
 const RETRY_MS = 1_000;
-/** Maximum delay of a timer on a manager that keeps up with its work. */
+/** Maximum lateness of a timer. A later timer indicates that this manager is overloaded. */
 const TIMER_DELAY_MS_MAX = 250;
 
-/** What a {@link Dispatcher} needs. */
+/**
+ * Maximum number of messages queued for a slow node. Further changes are merged until the node
+ * catches up.
+ */
+const QUEUED_MESSAGES_MAX = 4;
+
+/**
+ * Maximum number of additional log messages queued for a slow node: one per concurrent log request.
+ */
+const LOG_MESSAGES_MAX = 500;
+
 export interface DispatcherDeps extends AdmissionDeps {
   readonly schedule: Schedule;
-  /** `host:port` of every manager. */
+  /** Returns the `host:port` of every manager. */
   readonly managers: () => readonly string[];
-  /** Told of every session that ends, for whatever reason. */
+  /** Reports the end of a node's session, whatever the cause. */
   readonly onSessionEnd: (nodeId: string) => void;
 }
 
@@ -44,24 +56,24 @@ interface QueuedReport {
 }
 
 /**
- * The managers' side of the sessions with nodes: what they must do, and how they are.
- * {@link module:session-protocol} says what travels.
+ * Leader's side of the node sessions, like swarmkit's dispatcher. Sends assignments, stores status
+ * reports and marks silent nodes as down. {@link module:session-protocol} defines the messages.
  */
 export class Dispatcher {
-  /** Who the nodes are. */
+  /** Admission and authentication of nodes. */
   readonly admission: Admission;
-  /** What nodes ask of addresses. */
+  /** Handler of the nodes' requests for address leases. */
   readonly leases: LeaseRequests;
   readonly #deps: DispatcherDeps;
   readonly #builder: AssignmentBuilder;
   readonly #liveness = new NodeLiveness(() => this.#heartbeatMs);
-  /** By node: one each. BOUNDED by the nodes of the cluster. */
+  /** Open sessions by node ID. BOUNDED by the nodes of the cluster. */
   readonly #sessions = new Map<string, Session>();
   readonly #reports: WriteBatcher<QueuedReport>;
   readonly #cancels = new Map<'update' | 'ping' | 'liveness', CancelSchedule>();
   #endSubscription: (() => void) | undefined;
   #stopped = false;
-  /** The period of the pings that are planned. */
+  /** Interval with which the next ping was scheduled. */
   #pingMs = 0;
 
   constructor(deps: DispatcherDeps) {
@@ -80,8 +92,8 @@ export class Dispatcher {
   }
 
   /**
-   * Waits for the nodes of before: what they are is unknown to a manager that has just started, so
-   * they get twice the usual time.
+   * Starts the timers and waits for the known nodes to reconnect. A new leader does not know their
+   * state, so they get twice the usual timeout.
    */
   start(): void {
     const { state, clock } = this.#deps;
@@ -94,7 +106,7 @@ export class Dispatcher {
     this.#planLivenessCheck();
   }
 
-  /** Ends all sessions: the nodes go on by themselves, and look for another manager. */
+  /** Closes all sessions. The nodes keep running their tasks and look for another manager. */
   stop(): void {
     this.#stopped = true;
     this.#endSubscription?.();
@@ -103,7 +115,10 @@ export class Dispatcher {
     this.#sessions.clear();
   }
 
-  /** Makes a node a member, see {@link Admission.join}, and waits for its session. */
+  /**
+   * Adds a node to the cluster (see {@link Admission.join}) and starts the timeout for its first
+   * session.
+   */
   async join(request: JoinRequest, peer?: Peer, nodeId?: string): Promise<JoinResponse> {
     const joined = await this.admission.join(request, peer, nodeId);
     this.#liveness.expect(joined.nodeId, this.#deps.clock.nowMs());
@@ -111,11 +126,13 @@ export class Dispatcher {
     return joined;
   }
 
-  /** Opens a node's session; one that is open already ends, and the node counts as ready. */
+  /**
+   * Opens a node's session and marks the node as ready. Closes the node's previous session, if any.
+   */
   async openSession(nodeId: string, request?: AbortSignal): Promise<ReadableStream<Uint8Array>> {
     const { state, writer, clock } = this.#deps;
-    // A sign of life, though it may take time to note it: the node must not count as silent meanwhile.
-    this.#liveness.heard(nodeId, clock.nowMs());
+    // Count the request as a heartbeat now, so that the node cannot time out during a slow write.
+    this.#liveness.recordHeartbeat(nodeId, clock.nowMs());
     const node = await writer.write((draft) => {
       const known = draft.find('nodes', nodeId);
       if (known === undefined || known.hasLeft === true) throw nodeRemoved();
@@ -124,7 +141,7 @@ export class Dispatcher {
     });
     // A late request must not replace the session that the node has opened since.
     if (this.#stopped || request?.aborted === true) {
-      throw new ManagerError({ code: 'UNAVAILABLE' }, 'the session has ended before its start');
+      throw new ManagerError({ code: 'UNAVAILABLE' }, 'the session was cancelled before it opened');
     }
     this.#sessions.get(nodeId)?.end('superseded');
     const session = new Session({
@@ -139,16 +156,16 @@ export class Dispatcher {
     });
     this.leases.sessionOpened(nodeId);
     this.#sessions.set(nodeId, session);
-    this.#liveness.heard(nodeId, clock.nowMs());
+    this.#liveness.recordHeartbeat(nodeId, clock.nowMs());
     this.#planLivenessCheck();
     return session.stream;
   }
 
   /**
-   * Takes a node's report; the answer comes once it is durable. Reports that arrive during a write
-   * share the next one.
+   * Stores a node's status report and resolves once the report is durable. Reports that arrive
+   * during a write share the next write.
    *
-   * @throws {ManagerError} NO_SESSION if the node must open one first
+   * @throws {ManagerError} NO_SESSION if the node has no open session
    */
   async report(node: NodeRecord, report: StatusReport): Promise<StatusResponse> {
     if (!this.#sessions.has(node.id)) {
@@ -157,8 +174,8 @@ export class Dispatcher {
         `node ${node.id} has no session: open one before reporting`,
       );
     }
-    this.#liveness.heard(node.id, this.#deps.clock.nowMs());
-    if (isNews(this.#deps.state, node, report))
+    this.#liveness.recordHeartbeat(node.id, this.#deps.clock.nowMs());
+    if (hasChanges(this.#deps.state, node, report))
       await this.#reports.add({ nodeId: node.id, report });
     const earlyMs = Math.floor(this.#deps.random.next() * HEARTBEAT_EPSILON_MS);
     const labelRefusals = this.#deps.state.find('labelled', node.id)?.refusals ?? [];
@@ -169,7 +186,7 @@ export class Dispatcher {
     };
   }
 
-  /** Takes a node's leave. */
+  /** Records that a node has left the cluster, and closes its session. */
   async leave(nodeId: string): Promise<void> {
     const { writer, clock, log } = this.#deps;
     await writer.write((draft) => {
@@ -180,15 +197,21 @@ export class Dispatcher {
     log.info({ nodeId }, 'node left');
   }
 
-  /** Gossip has lost the node: its next heartbeat decides, instead of the third one. */
+  /**
+   * Shortens the timeout of a node that gossip reports as failed, from three missed heartbeats to
+   * one.
+   */
   nodeSuspected(nodeId: string): void {
     this.#liveness.suspect(nodeId);
     this.#planLivenessCheck();
   }
 
-  /** Sends a message on a node's session; false if there is none, or it cannot take more. */
-  tell(nodeId: string, message: LogSessionMessage): boolean {
-    return this.#sessions.get(nodeId)?.tell(message) ?? false;
+  /**
+   * Sends a log message on a node's session. Returns false if the node has no session or the
+   * session's queue is full.
+   */
+  sendLogMessage(nodeId: string, message: LogSessionMessage): boolean {
+    return this.#sessions.get(nodeId)?.sendLogMessage(message) ?? false;
   }
 
   #drop(nodeId: string): Session | undefined {
@@ -205,7 +228,7 @@ export class Dispatcher {
   #stateChanged(): void {
     this.#planUpdate();
     if (this.#pingMs === this.#heartbeatMs) return;
-    // Nodes that are told of a shorter period expect to hear from here as often.
+    // Nodes that receive a shorter heartbeat interval expect pings at that interval, too.
     this.#planPing();
     this.#planLivenessCheck();
   }
@@ -234,7 +257,8 @@ export class Dispatcher {
     this.#cancels.get('liveness')?.();
     this.#cancels.delete('liveness');
     if (deadlineMs === undefined) return;
-    // Deadlines move on with each report: to earlier ones only if the period has become shorter.
+    // Check within one timeout at the latest. After the heartbeat interval shrinks, a report can
+    // move a deadline earlier.
     const latestMs = this.#deps.clock.nowMs() + this.#liveness.downAfterMs;
     this.#plan('liveness', Math.min(deadlineMs, latestMs), () => this.#markSilentNodes());
   }
@@ -251,20 +275,20 @@ export class Dispatcher {
     void this.#markDown(silent);
   }
 
-  /** Tries again until it is done. Never rejects. */
+  /** Marks silent nodes as down in the store, retrying until the write succeeds. Never rejects. */
   async #markDown(silent: readonly string[]): Promise<void> {
     const { clock, writer, log, schedule } = this.#deps;
     try {
       await writer.write((draft) => {
         for (const nodeId of silent) {
           const node = draft.find('nodes', nodeId);
-          // One that has come back meanwhile has a session again.
+          // Skip a node that has opened a new session in the meantime.
           if (node === undefined || node.state === 'down' || this.#sessions.has(nodeId)) continue;
           setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, clock.epochMs());
         }
       });
     } catch (error) {
-      if (this.#stopped) return; // The store may be closed already.
+      if (this.#stopped) return; // After stop(), errors from a closed store are expected.
       log.error({ err: error, silent }, 'cannot mark nodes as down, will try again');
       schedule(clock.nowMs() + RETRY_MS, () => {
         if (!this.#stopped) void this.#markDown(silent);
@@ -278,8 +302,9 @@ export class Dispatcher {
     const cancel = this.#deps.schedule(atMs, () => {
       this.#cancels.delete(name);
       if (this.#deps.clock.nowMs() - dueMs > TIMER_DELAY_MS_MAX) {
-        // Reports may be waiting in this manager's own queues (compare Lifeguard's local health).
-        for (const nodeId of this.#sessions.keys()) this.#liveness.excuse(nodeId);
+        // This manager is overloaded, so heartbeats may be waiting in its own queues. Extend the
+        // nodes' timeouts (compare Lifeguard's local health).
+        for (const nodeId of this.#sessions.keys()) this.#liveness.extendTimeout(nodeId);
       }
       task();
     });
@@ -287,28 +312,25 @@ export class Dispatcher {
   }
 }
 
-/** Messages that wait for a slow reader; later changes are merged until it has caught up. */
-const QUEUED_MESSAGES_MAX = 4;
-/** Messages that may wait besides: one for each log of this node that people ask for at one time. */
-const TOLD_MESSAGES_MAX = 500;
-
-/** A message before it has its place in the stream. */
+/** A session message without its sequence number. */
 type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 
-/** Whose session it is, and where its contents come from. */
 export interface SessionOptions {
   readonly node: NodeRecord;
   readonly clusterId: string;
-  /** What the node must know now; read whenever something is sent. */
+  /** Returns the node's current assignments. Called for every update. */
   readonly assignments: () => Assignments;
-  /** Called once: when the reader goes away, or when {@link Session.end} is called. */
+  /**
+   * Reports the end of the session. Called once, when the node disconnects or {@link Session.end}
+   * runs.
+   */
   readonly onEnd: () => void;
 }
 
 /**
- * The stream of one node's session: newline-delimited {@link SessionMessage}. The complete set comes
- * first, then what changed since the message before. Memory is BOUNDED: while the reader is slow
- * no change is queued, and one later says what all of them would have said.
+ * Stream of one node's session, as newline-delimited {@link SessionMessage}. The complete
+ * assignment set comes first, followed by changes. Memory is BOUNDED: no changes are queued for a
+ * slow node, and one later message covers them all.
  */
 export class Session {
   readonly stream: ReadableStream<Uint8Array>;
@@ -332,7 +354,7 @@ export class Session {
         if (this.#isBehind) this.update();
       },
       cancel: () => {
-        // It is called after end(), too, if the reader goes before it has read everything.
+        // cancel() also runs after end() if the node disconnects before reading everything.
         if (this.#controller === undefined) return;
         this.#controller = undefined;
         options.onEnd();
@@ -341,7 +363,7 @@ export class Session {
     this.stream = new ReadableStream(source, { highWaterMark: QUEUED_MESSAGES_MAX });
   }
 
-  /** Sends what changed since the last message, now or once the reader has caught up. */
+  /** Sends the assignment changes since the last message, now or once a slow node has caught up. */
   update(): void {
     if (this.#controller === undefined) return;
     this.#isBehind = (this.#controller.desiredSize ?? 0) <= 0;
@@ -352,26 +374,30 @@ export class Session {
     if (change !== undefined) this.#send({ kind: 'change', change });
   }
 
-  /** Shows that the connection is alive; a reader that is behind has that proof already. */
+  /**
+   * Sends a keepalive ping, unless the queue is full. Queued messages already show that the
+   * connection is alive.
+   */
   ping(): void {
     if ((this.#controller?.desiredSize ?? 0) > 0) this.#send({ kind: 'ping' });
   }
 
   /**
-   * Sends what no later message would say.
+   * Queues a log message. Unlike assignment changes, log messages cannot be merged into a later
+   * message.
    *
-   * @returns false if that cannot be done: the session has ended, or its reader is far behind
+   * @returns false if the session has ended or its queue is full
    */
-  tell(message: LogSessionMessage): boolean {
-    if ((this.#controller?.desiredSize ?? -Infinity) <= -TOLD_MESSAGES_MAX) return false;
+  sendLogMessage(message: LogSessionMessage): boolean {
+    if ((this.#controller?.desiredSize ?? -Infinity) <= -LOG_MESSAGES_MAX) return false;
     this.#send(message);
     return true;
   }
 
   /**
-   * Ends the stream.
+   * Closes the session stream.
    *
-   * @param reason - What the node is told; nothing if it should just open another session.
+   * @param reason - Final message for the node. Omit it if the node should simply reconnect.
    */
   end(reason?: 'superseded' | 'removed'): void {
     if (this.#controller === undefined) return;

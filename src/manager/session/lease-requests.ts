@@ -5,11 +5,11 @@ import type { AddressRequest, AddressResponse } from '../protocol/session-protoc
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 
-/** Of each in one request. */
+/** Maximum number of claims in one request. */
 const CLAIMS_MAX = 256;
 const RELEASES_MAX = LEASES_PER_NODE_MAX;
 
-/** A lease's id: no object of the cluster has one like it. */
+/** Schema of a lease ID. The format cannot collide with the IDs of other cluster objects. */
 export const leaseIdSchema: z.ZodString = z
   .string('expected a string')
   .regex(/^[0-9a-f]{32}$/, 'expected 32 hexadecimal digits');
@@ -19,7 +19,6 @@ const addressSchema = z
   .max(64, 'expected an address')
   .exactOptional();
 
-/** Reads an {@link AddressRequest}. */
 export const addressRequestSchema: z.ZodType<AddressRequest> = z.object({
   claims: z
     .array(
@@ -28,7 +27,8 @@ export const addressRequestSchema: z.ZodType<AddressRequest> = z.object({
         networkId: z.string('expected the id of a network').max(64, 'expected the id of a network'),
         address: addressSchema,
         address6: addressSchema,
-        // What is longer is cut: a name is for people.
+        // Truncate a long container name instead of rejecting it, because the name is only for
+        // display.
         container: z
           .string('expected a string')
           .transform((name) => name.slice(0, 256))
@@ -43,15 +43,18 @@ export const addressRequestSchema: z.ZodType<AddressRequest> = z.object({
 const NONE: ReadonlySet<string> = new Set();
 
 /**
- * Answers what nodes ask of addresses, one transaction for a request and the same one for several that
- * come together. It remembers what a node claims in its session: a report that was made before would
- * seem to say that the node does not have it.
+ * Handles the nodes' requests for address leases. Each request is atomic, and concurrent requests
+ * share a transaction. Remembers the leases claimed during each session, because a report built
+ * before a claim does not list that lease.
  */
 export class LeaseRequests {
   readonly #state: ClusterState;
   readonly #writer: StateWriter;
   readonly #clock: Clock;
-  /** By node with a session. BOUNDED by the leases that a node may have. */
+  /**
+   * IDs of the leases claimed during each node's current session. BOUNDED by the lease limit per
+   * node.
+   */
   readonly #claimed = new Map<string, Set<string>>();
 
   constructor(deps: {
@@ -65,26 +68,29 @@ export class LeaseRequests {
     this.#clock = clock;
   }
 
-  /** A node's first report is to come, and lists what it had claimed by then. */
+  /**
+   * Starts tracking a node's claims. The node's first report will list only the leases claimed
+   * before it was built.
+   */
   sessionOpened(nodeId: string): void {
     this.#claimed.set(nodeId, new Set());
   }
 
-  /** No report of a node is to come. */
+  /** Stops tracking the claims of a node whose session has ended. */
   sessionEnded(nodeId: string): void {
     this.#claimed.delete(nodeId);
   }
 
-  /** Leases that a node has claimed since its session was opened, and has not given back. */
+  /** Returns the leases that a node has claimed during its current session and has not released. */
   claimedBy(nodeId: string): ReadonlySet<string> {
     return this.#claimed.get(nodeId) ?? NONE;
   }
 
   /**
-   * Takes back and gives.
+   * Releases and grants the leases in a node's request.
    *
-   * @returns once it is durable
-   * @throws {ManagerError} UNAUTHENTICATED if the node is no member any more
+   * @returns the response, once the changes are durable
+   * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
    */
   async answer(nodeId: string, request: AddressRequest): Promise<AddressResponse> {
     const claimed = this.#claimed.get(nodeId);
@@ -92,7 +98,7 @@ export class LeaseRequests {
     const response = await this.#writer.write((draft) =>
       applyAddressRequest(draft, nodeId, request, this.#clock.epochMs()),
     );
-    // What was refused, and what was given back.
+    // Stop tracking the leases that were refused or released.
     for (const leaseId of [...request.releases, ...request.claims.map((claim) => claim.leaseId)]) {
       if (this.#state.find('leases', leaseId) === undefined) claimed?.delete(leaseId);
     }

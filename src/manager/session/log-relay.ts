@@ -13,11 +13,17 @@ import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { TaskLogOptions } from './log-stream.ts';
 
-/** A node that has not begun to answer by then counts as silent. */
+/** Timeout for a node to start responding to a log request. */
 const ANSWER_TIMEOUT_MS = 10_000;
-/** Logs that are read at one time. Each takes a connection and up to two chunks of 64 KiB. */
+/**
+ * Maximum number of logs relayed at once. Each log uses a connection and up to two chunks of 64
+ * KiB.
+ */
 const LOGS_MAX = 500;
-/** A record on one line: the agents' longest is 16 KiB of text, up to six times that when escaped. */
+/**
+ * Maximum length of one encoded log record. Agents send up to 16 KiB of text, which escaping can
+ * grow sixfold.
+ */
 const LINE_CHARS_MAX = 128 * 1024;
 
 const recordSchema: z.ZodType<LogRecord> = z.object({
@@ -26,30 +32,29 @@ const recordSchema: z.ZodType<LogRecord> = z.object({
   line: z.string(),
 });
 
-/** Also as the last line of an answer. */
+/** Schema of a log refusal, which can also be the last line of a log upload. */
 export const logRefusalSchema: z.ZodType<LogRefusal> = z.object({
   message: z.string('expected a string').max(1_024, 'expected 1024 characters at most'),
 });
 const lineSchema = z.union([recordSchema, logRefusalSchema]);
 
-/** What a {@link LogRelay} needs. */
 export interface LogRelayDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly schedule: Schedule;
-  /** Sends a message on a node's session; false if that cannot be done now. */
-  readonly tell: (nodeId: string, message: LogSessionMessage) => boolean;
+  /** Sends a message on a node's session. Returns false if the message cannot be sent now. */
+  readonly sendLogMessage: (nodeId: string, message: LogSessionMessage) => boolean;
 }
 
 /**
- * The logs of tasks on other nodes. A node opens all connections itself, so it is asked on its
- * session and answers with a post, which this class pairs with the request. Nothing is stored between
- * the two: the post is read at the pace of who reads the log, and TCP tells the node to wait. BOUNDED
- * by {@link LOGS_MAX}. A log lives no longer than the session on which it was asked for.
+ * Relays task logs from other nodes. Nodes open all connections, so the leader requests a log over
+ * the session, and the node uploads it by POST. This class pairs each upload with its request.
+ * Nothing is buffered: TCP backpressure slows the node to the reader's pace. A log ends with the
+ * session that requested it. BOUNDED by {@link LOGS_MAX}.
  */
 export class LogRelay {
   readonly #deps: LogRelayDeps;
-  /** By request id: unguessable, so that only who was asked can answer. */
+  /** Open logs by request ID. The ID is unguessable, so only the addressed node can respond. */
   readonly #logs = new Map<string, RelayedLog>();
 
   constructor(deps: LogRelayDeps) {
@@ -57,26 +62,27 @@ export class LogRelay {
   }
 
   /**
-   * Asks a node for the log of one of its tasks.
+   * Requests the log of a task from its node.
    *
-   * @param options - Its signal ends the log, without an error if the log is open by then.
-   * @returns once the node answers; the records throw LOG_UNAVAILABLE if the answer breaks off
-   * @throws {ManagerError} LOG_UNAVAILABLE with the reason, which begins with the node's name
+   * @param options - Aborting `signal` ends the log, without an error if the log is already open.
+   * @returns the records, once the node responds. Iteration throws LOG_UNAVAILABLE if the upload
+   *   breaks off.
+   * @throws {ManagerError} LOG_UNAVAILABLE with a reason that begins with the node's name
    */
   async open(
     node: NodeRecord,
     taskId: string,
     { follow, tail, signal }: TaskLogOptions,
   ): Promise<AsyncIterable<LogRecord>> {
-    const { clock, random, schedule, tell } = this.#deps;
+    const { clock, random, schedule, sendLogMessage } = this.#deps;
     const name = `node ${node.description.hostname}`;
     if (signal.aborted) throw readerGone();
     if (this.#logs.size >= LOGS_MAX) {
-      throw logUnavailable(`${name} is not asked: ${LOGS_MAX} logs are being read already`);
+      throw logUnavailable(`${name} was not contacted: ${LOGS_MAX} logs are already being read`);
     }
     const requestId = newSecret(random);
     const about = { requestId, taskId, follow, ...(tail === undefined ? {} : { tail }) };
-    if (!tell(node.id, { kind: 'logs', ...about })) {
+    if (!sendLogMessage(node.id, { kind: 'logs', ...about })) {
       throw logUnavailable(`${name} is ${node.state === 'down' ? 'down' : 'not connected'}`);
     }
     const atMs = clock.nowMs() + ANSWER_TIMEOUT_MS;
@@ -89,7 +95,7 @@ export class LogRelay {
       onClose: (isEnded) => {
         this.#logs.delete(requestId);
         signal.removeEventListener('abort', cancel);
-        if (!isEnded) tell(node.id, { kind: 'endLogs', requestId });
+        if (!isEnded) sendLogMessage(node.id, { kind: 'endLogs', requestId });
       },
     });
     const cancel = (): void => log.close(readerGone());
@@ -100,27 +106,27 @@ export class LogRelay {
   }
 
   /**
-   * Takes a node's answer to a request.
+   * Accepts a node's upload of a requested log.
    *
    * @param body - Newline-delimited {@link LogRecord}.
-   * @returns once the answer has been read, or nobody wants the rest of it
-   * @throws {ManagerError} NOT_FOUND if this node is not waited for to answer it
+   * @returns once the upload has been read, or the reader has closed the log
+   * @throws {ManagerError} NOT_FOUND if no such request to this node is pending
    */
   async accept(nodeId: string, requestId: string, body: ReadableStream<Uint8Array>): Promise<void> {
     await this.#waiting(nodeId, requestId).accept(body);
   }
 
   /**
-   * Takes the news that a node cannot answer a request.
+   * Fails a log request that the node has refused.
    *
-   * @param reason - In the words of the node: `it does not have the log of this task`.
+   * @param reason - The node's explanation, such as `it does not have the log of this task`.
    * @throws {ManagerError} NOT_FOUND as {@link accept} does
    */
   refuse(nodeId: string, requestId: string, reason: string): void {
     this.#waiting(nodeId, requestId).refuse(reason);
   }
 
-  /** A node's session has ended, and with it the logs that were asked for on it. */
+  /** Fails all logs of a node whose session has ended. */
   sessionEnded(nodeId: string): void {
     for (const log of this.#logs.values()) if (log.nodeId === nodeId) log.lost();
   }
@@ -136,11 +142,14 @@ export class LogRelay {
 
 interface RelayedLogHooks {
   readonly cancelTimeout: CancelSchedule;
-  /** @param isEnded - Whether the node needs not be told that nothing more is wanted of it. */
+  /**
+   * @param isEnded - True if the node has already stopped sending, so that no `endLogs` message is
+   *   needed.
+   */
   readonly onClose: (isEnded: boolean) => void;
 }
 
-/** One log on its way: asked for, then open, then closed. */
+/** One relayed log. A log is first requested, then open, then closed. */
 class RelayedLog {
   readonly nodeId: string;
   readonly #name: string;
@@ -158,7 +167,9 @@ class RelayedLog {
     this.#hooks = hooks;
   }
 
-  /** Resolves when the node answers; rejects if it does not. */
+  /**
+   * Promise that resolves when the node starts its upload, and rejects if the request fails first.
+   */
   get answered(): Promise<void> {
     return this.#answered.promise;
   }
@@ -167,7 +178,7 @@ class RelayedLog {
     return this.#reader !== undefined;
   }
 
-  /** The node's answer has come. @returns when it may be closed */
+  /** Starts reading the node's upload. Resolves when the log is closed. */
   accept(body: ReadableStream<Uint8Array>): Promise<void> {
     this.#reader = body.getReader();
     this.#hooks.cancelTimeout();
@@ -180,16 +191,16 @@ class RelayedLog {
     this.close(logUnavailable(`${this.#name} says: ${reason}`));
   }
 
-  /** The node cannot be told anything any more. */
+  /** Fails the log because the node's session has ended. */
   lost(): void {
     this.#isEnded = true;
     this.close(logUnavailable(`${this.#name} has lost its connection`));
   }
 
   /**
-   * Ends the log; harmless when repeated.
+   * Closes the log. Safe to call more than once.
    *
-   * @param failure - What the reader is told, unless it is the reader who ends it.
+   * @param failure - Error to throw to the reader, unless the reader itself aborted.
    */
   close(failure?: ManagerError): void {
     if (this.#isClosed) return;
@@ -198,12 +209,16 @@ class RelayedLog {
     this.#hooks.cancelTimeout();
     this.#hooks.onClose(this.#isEnded);
     if (failure !== undefined) this.#answered.reject(failure);
-    // A read that is under way ends with it. That the post has failed already is no news.
+    // Cancelling also ends a pending read. Ignore the error of an upload that has already failed.
     this.#reader?.cancel().catch(() => {});
     this.#closed.resolve();
   }
 
-  /** The records as they come. @param signal - Tells that the reader has ended the log itself. */
+  /**
+   * Yields the log records as they arrive.
+   *
+   * @param signal - Aborted if the reader cancelled the log, which suppresses the error.
+   */
   async *records(signal: AbortSignal): AsyncGenerator<LogRecord, void> {
     const reader = this.#reader;
     if (reader === undefined) return;
@@ -213,7 +228,7 @@ class RelayedLog {
         if ('message' in line) this.refuse(line.message);
         else yield line;
       }
-      // The end that close() makes looks like the end of the log.
+      // close() also ends the loop above, and must not be mistaken for the end of the upload.
       this.#isEnded ||= !this.#isClosed;
     } catch (error) {
       this.close(logUnavailable(`${this.#name} broke off its answer: ${(error as Error).message}`));
@@ -231,5 +246,5 @@ function parseLine(text: string): LogRecord | LogRefusal {
 }
 
 function readerGone(): ManagerError {
-  return logUnavailable('nobody waits for the log any more');
+  return logUnavailable('the log request was cancelled');
 }

@@ -5,17 +5,17 @@ import { isLogUnavailable } from '../spec/manager-error.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 
-/** Which part of a log is wanted. */
+/** Selection of the records to read from a task's log. */
 export interface TaskLogOptions {
-  /** Go on with what is written from now on, until the task ends or `signal` aborts. */
+  /** True to keep streaming new output until the task exits or `signal` aborts. */
   readonly follow: boolean;
-  /** Records to begin with, from the end; all by default. */
+  /** Number of most recent records to start with. The default is all records. */
   readonly tail?: number;
   readonly signal: AbortSignal;
 }
 
 /**
- * Reads the log of one task. A capability: logs are files of the node that ran the task.
+ * Reads a task's log from this host. Logs are files on the node that ran the task.
  *
  * @returns undefined if this host does not have that task's log
  */
@@ -24,29 +24,34 @@ export type TaskLogs = (
   options: TaskLogOptions,
 ) => AsyncIterable<LogRecord> | undefined;
 
-/** What a request for logs wants to see. */
+/** Parameters of a Docker API request for logs. */
 export interface LogRequest {
   readonly follow: boolean;
   readonly tail?: number;
   readonly stdout: boolean;
   readonly stderr: boolean;
   readonly timestamps: boolean;
-  /** Whether each line says which task wrote it. */
+  /** True to prefix each line with the IDs of its node, service and task. */
   readonly details: boolean;
-  /** Milliseconds since the Unix epoch; 0 for all. */
+  /**
+   * Earliest timestamp to include, in milliseconds since the Unix epoch. 0 includes all records.
+   */
   readonly sinceMs: number;
 }
 
-/** A task's log, open or about to be. LOG_UNAVAILABLE, now or later, says why no more can be read. */
+/**
+ * A task's log, which may still be opening. Opening or reading throws LOG_UNAVAILABLE if the log
+ * cannot be read.
+ */
 export interface TaskLog {
   readonly task: TaskRecord;
   readonly records: AsyncIterable<LogRecord> | Promise<AsyncIterable<LogRecord>>;
 }
 
 /**
- * The logs of some tasks as one stream in Docker's multiplexed format (Engine API, "attach"), each
- * line as it comes. The reader sets the pace: one frame of each log is read ahead, no more. A log that
- * cannot be read is replaced by a line on stderr that says why, whatever streams are asked for.
+ * Merges task logs into one stream in Docker's multiplexed format (Engine API, "attach"), in order
+ * of arrival. The reader sets the pace: only one frame of each log is read ahead. An unreadable log
+ * yields a line with the reason on stderr, even if stderr was not requested.
  *
  * @param abort - Ends the readers of `logs` when the stream is cancelled or fails.
  */
@@ -97,7 +102,7 @@ function frameOf(record: LogRecord, task: TaskRecord, request: LogRequest): Uint
   return encodeFrame(record.stream, `${time}${details}${record.line}\n`);
 }
 
-/** Docker's log attributes, which its client turns into `service.slot.id@node`. */
+/** Formats Docker's log attributes, which the docker CLI shows as `service.slot.id@node`. */
 function detailsOf(task: TaskRecord): string {
   const attributes = {
     'com.docker.swarm.node.id': task.nodeId ?? '',
@@ -109,7 +114,7 @@ function detailsOf(task: TaskRecord): string {
     .join(',');
 }
 
-/** `[stream type, 0, 0, 0, length as 32 bits big-endian]`, then the text. */
+/** Encodes one log frame: `[stream type, 0, 0, 0, 32-bit big-endian length]`, then the text. */
 function encodeFrame(stream: 'stdout' | 'stderr', text: string): Uint8Array {
   const payload = new TextEncoder().encode(text);
   const frame = new Uint8Array(8 + payload.length);
@@ -125,11 +130,11 @@ type Arrival<T> =
   | { readonly error: unknown };
 
 /**
- * Yields what any of `sources` yields, in the order of arrival. (Not by `Promise.race`, which would
- * leave a reaction on a silent source for each line of the others.)
+ * Yields the values of all `sources` in order of arrival. Avoids `Promise.race`, which would leak a
+ * callback on an idle source for every line of the other sources.
  */
 async function* merge<T>(sources: readonly AsyncIterator<T>[]): AsyncGenerator<T, void> {
-  /** BOUNDED: one arrival of each source. */
+  /** BOUNDED: the queue holds at most one arrival per source. */
   const arrived: Arrival<T>[] = [];
   let wake = (): void => {};
   const readNext = (source: AsyncIterator<T>): void => {

@@ -11,17 +11,17 @@ import type { StateWriter } from '../state/state-writer.ts';
 import { networkAssignment } from './assignments.ts';
 
 const text = z.string('expected a string').max(256, 'expected 256 characters at most');
-/** Of options or labels: who reads them says what may be in them. */
+/** Schema of options or labels. The network create schema checks their contents later. */
 const texts = z.record(z.string(), z.string('expected a string'));
 
-/** Of one subnet. */
-const APART_MAX = 256;
+/** Maximum number of excluded addresses per subnet. */
+const EXCLUDED_ADDRESSES_MAX = 256;
 const apart = z
   .array(text)
-  .max(APART_MAX, `expected ${APART_MAX} addresses at most`)
+  .max(EXCLUDED_ADDRESSES_MAX, `expected ${EXCLUDED_ADDRESSES_MAX} addresses at most`)
   .exactOptional();
 
-/** Reads a {@link NetworkRequest}: shapes only. */
+/** Schema of a {@link NetworkRequest}. Checks only the structure, not the addresses or options. */
 export const networkRequestSchema: z.ZodType<NetworkRequest> = z.object({
   name: text.min(1, 'expected the name of a network'),
   create: z
@@ -41,16 +41,18 @@ export const networkRequestSchema: z.ZodType<NetworkRequest> = z.object({
     .exactOptional(),
 });
 
-/** What {@link NetworkRequests} needs. */
 export interface NetworkRequestsDeps {
   readonly writer: StateWriter;
   readonly clock: Clock;
   readonly random: Random;
-  /** Blocks that this host reaches without weft; none are looked at if absent. */
+  /**
+   * Returns this host's routes, which a new subnet must not overlap. If undefined, routes are not
+   * checked.
+   */
   readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
 }
 
-/** Finds or makes networks for nodes, as people make theirs by the API. */
+/** Finds or creates networks on request of nodes, with the same rules as the Docker API. */
 export class NetworkRequests {
   readonly #deps: NetworkRequestsDeps;
 
@@ -59,9 +61,10 @@ export class NetworkRequests {
   }
 
   /**
-   * The network that a node asks for. Several that ask for the same name get the same network.
+   * Returns the requested network, creating it if the request allows. Concurrent requests for one
+   * name get the same network.
    *
-   * @throws {ManagerError} NOT_FOUND, FORBIDDEN, MISMATCH, or as for a network that people create
+   * @throws {ManagerError} NOT_FOUND, FORBIDDEN, MISMATCH, or any error of creating a network
    */
   async answer(request: NetworkRequest): Promise<NetworkAssignment> {
     const { writer, clock, random } = this.#deps;
@@ -70,8 +73,8 @@ export class NetworkRequests {
     const context = { random, nowMs: clock.epochMs(), hostRoutes };
     return await writer.write((draft) => {
       const exists = draft.get(nameKey('networks', request.name)) !== undefined;
-      const wish = wishOf(exists ? withoutEmptyUnknownOptions(request) : request);
-      const network = joinNetwork(draft, request.name, wish, context);
+      const spec = createRequestOf(exists ? withoutEmptyUnknownOptions(request) : request);
+      const network = joinNetwork(draft, request.name, spec, context);
       return networkAssignment(network, draft.get(CLUSTER_KEY));
     });
   }
@@ -89,17 +92,22 @@ function withoutEmptyUnknownOptions({ name, create }: NetworkRequest): NetworkRe
   return { name, create: { ...create, options: Object.fromEntries(kept) } };
 }
 
-/** A request as people would make it. @throws {ManagerError} MALFORMED naming the field */
-function wishOf({ name, create }: NetworkRequest): NetworkCreate | undefined {
+/**
+ * Converts a node's request to a Docker network create request. Returns undefined if the request
+ * creates no network.
+ *
+ * @throws {ManagerError} MALFORMED naming the field
+ */
+function createRequestOf({ name, create }: NetworkRequest): NetworkCreate | undefined {
   if (create === undefined) return undefined;
   const { subnet, gateway, ipRange, ipv6, subnet6, gateway6, internal, options, labels } = create;
   const ipv4Config = {
     Subnet: subnet,
     Gateway: gateway,
     IPRange: ipRange,
-    ...apartNames(create.apart),
+    ...auxiliaryAddressesOf(create.apart),
   };
-  const ipv6Config = { Subnet: subnet6, Gateway: gateway6, ...apartNames(create.apart6) };
+  const ipv6Config = { Subnet: subnet6, Gateway: gateway6, ...auxiliaryAddressesOf(create.apart6) };
   const Config = [ipv4Config, ipv6Config].map(definedOf).filter((config) => !isEmpty(config));
   return parseValue(networkCreateSchema, {
     Name: name,
@@ -113,8 +121,11 @@ function wishOf({ name, create }: NetworkRequest): NetworkCreate | undefined {
   });
 }
 
-/** Their names stay with the engine: each is called by its address. */
-function apartNames(addresses: readonly string[] = []): object {
+/**
+ * Converts excluded addresses to `AuxiliaryAddresses`. Only the engine knows their names, so each
+ * address serves as its own name.
+ */
+function auxiliaryAddressesOf(addresses: readonly string[] = []): object {
   if (addresses.length === 0) return {};
   return { AuxiliaryAddresses: Object.fromEntries(addresses.map((one) => [one, one])) };
 }

@@ -1,80 +1,94 @@
-/** Missed heartbeats after which a node counts as down. */
+/** Maximum number of missed heartbeats. At this count, a node is marked as down. */
 const HEARTBEATS_MISSED_MAX = 3;
-/** When gossip has lost a node too, one heartbeat and this much are enough. */
+/**
+ * Margin added to one heartbeat interval to get the timeout of a node that gossip reports as
+ * failed.
+ */
 const SUSPECT_EPSILON_MS = 500;
-/** For nodes that have not been heard of since they joined, or since this manager started. */
-const UNKNOWN_FACTOR = 2;
-/** Maximum factor of the timeout while the manager itself is overloaded. */
+/**
+ * Timeout multiplier for nodes that have not connected since their join or since this leader
+ * started.
+ */
+const FIRST_CONTACT_FACTOR = 2;
+/** Timeout multiplier while the manager itself is overloaded. */
 const OVERLOAD_FACTOR = 4;
 
 interface Watched {
-  heardAtMs: number;
+  lastSeenMs: number;
   graceMs: number;
 }
 
 /**
- * Which nodes have been silent for too long. Pure bookkeeping: all times are arguments, on the
- * monotonic clock. BOUNDED by the nodes of the cluster.
+ * Tracks the heartbeat deadline of each node. Has no timers: callers pass times from the monotonic
+ * clock. BOUNDED by the nodes of the cluster.
  */
 export class NodeLiveness {
   readonly #nodes = new Map<string, Watched>();
   readonly #heartbeatMs: () => number;
 
-  /** @param heartbeatMs - Says how often nodes report. */
+  /** @param heartbeatMs - Returns the current heartbeat interval. */
   constructor(heartbeatMs: () => number) {
     this.#heartbeatMs = heartbeatMs;
   }
 
-  /** Starts to wait for a node that has not been heard of yet; nothing happens if it is watched. */
+  /**
+   * Starts the timeout for a node's first heartbeat. Does nothing if the node is already tracked.
+   */
   expect(nodeId: string, nowMs: number): void {
     if (this.#nodes.has(nodeId)) return;
-    this.#nodes.set(nodeId, { heardAtMs: nowMs, graceMs: this.downAfterMs * UNKNOWN_FACTOR });
+    this.#nodes.set(nodeId, {
+      lastSeenMs: nowMs,
+      graceMs: this.downAfterMs * FIRST_CONTACT_FACTOR,
+    });
   }
 
-  /** A sign of life. */
-  heard(nodeId: string, nowMs: number): void {
-    this.#nodes.set(nodeId, { heardAtMs: nowMs, graceMs: this.downAfterMs });
+  /** Records a node's heartbeat and restarts its timeout. */
+  recordHeartbeat(nodeId: string, nowMs: number): void {
+    this.#nodes.set(nodeId, { lastSeenMs: nowMs, graceMs: this.downAfterMs });
   }
 
-  /** Somebody else lost the node: shortens the wait until it is heard of again. */
+  /**
+   * Shortens the timeout of a node that gossip reports as failed. The next heartbeat restores the
+   * usual timeout.
+   */
   suspect(nodeId: string): void {
     const watched = this.#nodes.get(nodeId);
     if (watched === undefined) return;
     watched.graceMs = Math.min(watched.graceMs, this.#heartbeatMs() + SUSPECT_EPSILON_MS);
   }
 
-  /** Waits longer for a node's next report, unless gossip has lost the node. */
-  excuse(nodeId: string): void {
+  /** Extends the timeout for a node's next heartbeat, unless gossip reports the node as failed. */
+  extendTimeout(nodeId: string): void {
     const watched = this.#nodes.get(nodeId);
     if (watched === undefined || watched.graceMs < this.downAfterMs) return;
     watched.graceMs = this.downAfterMs * OVERLOAD_FACTOR;
   }
 
-  /** Stops watching a node. */
+  /** Stops tracking a node. */
   forget(nodeId: string): void {
     this.#nodes.delete(nodeId);
   }
 
-  /** The nodes that are down by `nowMs`; they are not watched any more. */
+  /** Returns the nodes whose timeout has expired at `nowMs`, and stops tracking them. */
   takeExpired(nowMs: number): string[] {
     const expired: string[] = [];
-    for (const [nodeId, { heardAtMs, graceMs }] of this.#nodes) {
-      if (heardAtMs + graceMs <= nowMs) expired.push(nodeId);
+    for (const [nodeId, { lastSeenMs, graceMs }] of this.#nodes) {
+      if (lastSeenMs + graceMs <= nowMs) expired.push(nodeId);
     }
     for (const nodeId of expired) this.#nodes.delete(nodeId);
     return expired;
   }
 
-  /** When the next node expires if nothing is heard; undefined if none is watched. */
+  /** Earliest heartbeat deadline of all nodes. Undefined if no node is tracked. */
   get nextDeadlineMs(): number | undefined {
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const { heardAtMs, graceMs } of this.#nodes.values()) {
-      nextMs = Math.min(nextMs, heardAtMs + graceMs);
+    for (const { lastSeenMs, graceMs } of this.#nodes.values()) {
+      nextMs = Math.min(nextMs, lastSeenMs + graceMs);
     }
     return Number.isFinite(nextMs) ? nextMs : undefined;
   }
 
-  /** A ready node that has not been heard of for this long is down. */
+  /** Timeout after which a ready node without heartbeats is down. */
   get downAfterMs(): number {
     return this.#heartbeatMs() * HEARTBEATS_MISSED_MAX;
   }

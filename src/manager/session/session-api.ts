@@ -25,22 +25,25 @@ import { addressRequestSchema, leaseIdSchema } from './lease-requests.ts';
 import { type LogRelay, logRefusalSchema } from './log-relay.ts';
 import { type NetworkRequests, networkRequestSchema } from './network-requests.ts';
 
-/** A report about some ten thousand tasks; a longer one is no report. */
+/** Maximum size of a request body: enough for a status report on about ten thousand tasks. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024;
 const TASKS_MAX = 10_000;
 const PORT_CONFLICTS_MAX = 1_000;
-/** As many as a service may have. */
+/** Maximum number of ports in a task's status. Equals the port limit of a service. */
 const TASK_PORTS_MAX = 1_000;
-/** More than a ring has, also while it changes. */
+/**
+ * Maximum number of gossip keys in a report. A key ring never has this many, even during a
+ * rotation.
+ */
 const GOSSIP_KEYS_MAX = 16;
-/** Containers of one node whose labels name services; what there are more is not heard. */
-const LABELLED_MAX = 4_096;
-/** Of one container; agents allow as many. */
-const LABELLED_PORTS_MAX = 64;
-/** More than a node may have. */
+/** Maximum number of discovered containers per node. Further containers are ignored. */
+const DISCOVERED_CONTAINERS_MAX = 4_096;
+/** Maximum number of ports per discovered container. Agents use the same limit. */
+const DISCOVERED_PORTS_MAX = 64;
+/** Maximum number of lease IDs in a report. Exceeds the lease limit per node. */
 const LEASES_MAX = 10_000;
 
-/** States that an agent may report: the others are the manager's to set. */
+/** Task states that an agent may report. Only the leader sets the other states. */
 const REPORTED_STATES = TASK_STATES.filter(
   (state): state is Exclude<TaskState, 'new' | 'pending' | 'assigned' | 'orphaned'> =>
     !['new', 'pending', 'assigned', 'orphaned'].includes(state),
@@ -48,7 +51,10 @@ const REPORTED_STATES = TASK_STATES.filter(
 
 const text = (lengthMax: number) =>
   z.string('expected a string').max(lengthMax, `expected ${lengthMax} characters at most`);
-/** What is longer is cut, here and below: a node whose reports are refused would look dead. */
+/**
+ * Returns a string schema that truncates long values instead of rejecting them. A node whose
+ * reports were rejected would appear to be down.
+ */
 const cutText = (lengthMax: number) =>
   z.string('expected a string').transform((value) => value.slice(0, lengthMax));
 const count = z.number('expected a number').min(0, 'expected 0 or more');
@@ -120,7 +126,7 @@ const taskStatusSchema = z.object({
   timestampMs: z.number().min(0).max(TIMESTAMP_MS_MAX),
 });
 
-const labelledSchema = z.object({
+const discoveredContainerSchema = z.object({
   id: text(64),
   name: cutText(255),
   service: cutText(255),
@@ -133,7 +139,7 @@ const labelledSchema = z.object({
         publishedPort: z.int().min(0).max(65_535),
       }),
     )
-    .transform((ports) => ports.slice(0, LABELLED_PORTS_MAX)),
+    .transform((ports) => ports.slice(0, DISCOVERED_PORTS_MAX)),
   serves: z.boolean('expected true or false'),
 });
 
@@ -160,21 +166,23 @@ const reportSchema: z.ZodType<StatusReport> = z.object({
     })
     .exactOptional(),
   labelled: z
-    .array(labelledSchema)
-    .transform((containers) => containers.slice(0, LABELLED_MAX))
+    .array(discoveredContainerSchema)
+    .transform((containers) => containers.slice(0, DISCOVERED_CONTAINERS_MAX))
     .exactOptional(),
   leases: z.array(leaseIdSchema).max(LEASES_MAX).exactOptional(),
 });
 
-/** Lets a node be a manager. @returns what it needs to get at the cluster's state: secret */
+/**
+ * Prepares a node to become a manager. Returns the secret data that the node needs to reach the
+ * cluster store.
+ */
 export type Invite = (nodeId: string) => Promise<Json>;
 
-/** What answers the requests of agents. */
 export interface SessionApiDeps {
   readonly dispatcher: Dispatcher;
   readonly logRelay: LogRelay;
   readonly networkRequests: NetworkRequests;
-  /** The API for people, as other managers hand it on. */
+  /** Serves the Docker API requests that followers forward to the leader. */
   readonly api: (request: Request) => Response | Promise<Response>;
   readonly invite: Invite;
   readonly side: (nodeId: string) => ClusterSide;
@@ -182,35 +190,36 @@ export interface SessionApiDeps {
   readonly log: Log;
 }
 
-/** What the server knows of a request's connection. */
+/** Connection details that the server passes with each request. */
 export interface SessionBindings {
   readonly peer: Peer;
 }
 
-/** Names whose a request is that another manager hands on: a {@link Peer} as JSON. */
+/** Header in which a forwarding manager names the original client, as a {@link Peer} in JSON. */
 export const PEER_HEADER = 'weft-peer';
-/** What comes behind it is a request of people to another manager. */
+/** Path prefix of the Docker API requests that a follower forwards to the leader. */
 export const API_PREFIX = '/weft/v1/api';
 
-/** The routes that agents use, for the managers' TCP address: see session-protocol.ts. */
+/** Builds the HTTP routes that agents call on the managers' TCP port. See session-protocol.ts. */
 export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindings }> {
   const { dispatcher, logRelay, networkRequests, log } = deps;
   const { admission } = dispatcher;
   const app = new Hono<{ Bindings: SessionBindings }>();
   answerErrors(app, log);
   const peerOf = ({ req, env }: Context<{ Bindings: SessionBindings }>): Peer => {
-    const handedOn = req.header(PEER_HEADER);
-    if (handedOn === undefined) return env.peer;
+    const forwarded = req.header(PEER_HEADER);
+    if (forwarded === undefined) return env.peer;
     try {
       admission.authenticateManager(env.peer);
     } catch (error) {
       throw refusalOfRelay(env.peer, error);
     }
-    return JSON.parse(handedOn) as Peer; // managers say only what they know by their own connections
+    return JSON.parse(forwarded) as Peer; // A manager forwards only peers that it has verified.
   };
   const nodeOf = (context: Context<{ Bindings: SessionBindings }>): NodeRecord =>
     admission.authenticate(peerOf(context));
-  // Before the limit, which would read it to its end: a log has any length, and is read as it comes.
+  // This route precedes the body limit, which would buffer the whole upload. A log has no size
+  // limit and is streamed.
   app.post('/weft/v1/logs/:requestId', async (context) => {
     const node = nodeOf(context);
     const body = context.req.raw.body ?? new Blob([]).stream();
@@ -277,8 +286,9 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
 }
 
 /**
- * What a manager that is none any more is told of a request that it hands on: the answer goes to the node behind it,
- * which must not take for its own what is wrong with that manager. Strangers and workers that try it are told so.
+ * Chooses the error for a forwarded request whose sender is not a manager. A former manager gets
+ * UNAVAILABLE, because the original node receives the response and must not conclude that it was
+ * itself removed. Unauthenticated clients and workers get the original error.
  */
 function refusalOfRelay(peer: Peer, cause: unknown): unknown {
   const identity = peer.kind === 'none' ? undefined : peer.identity;

@@ -9,19 +9,17 @@ import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, stateOrder, withReportedStatus } from '../state/task-states.ts';
 
-/** What a report means depends on this, too. */
 export interface ReportContext {
   /** Milliseconds since the Unix epoch. */
   readonly nowMs: number;
-  /** Ids of the leases that the node has claimed in this session. */
+  /** IDs of the leases that the node has claimed in this session. */
   readonly claimed: ReadonlySet<string>;
 }
 
 /**
- * Writes what a node reports. Tasks only move forward: a report that is older than what is known,
- * about an unknown task or about another node's changes nothing.
- * Leases that a node does not list are taken back, but for those that it may have claimed after it made the
- * list.
+ * Applies a node's status report to the cluster state. Ignores task statuses that are stale, or
+ * that concern an unknown task or another node's task. Releases the leases that the report does not
+ * list, except those claimed during the session.
  */
 export function applyReport(
   draft: Draft,
@@ -30,9 +28,9 @@ export function applyReport(
   { nowMs, claimed }: ReportContext,
 ): void {
   const node = draft.find('nodes', nodeId);
-  // Removed, or gone by itself, while the report was on its way.
+  // The node may have left or been removed while the report was in flight.
   if (node === undefined || node.hasLeft === true) return;
-  if (describesAnew(node, report))
+  if (changesNodeRecord(node, report))
     draft.save('nodes', { ...described(node, report), updatedAtMs: nowMs });
   const current = draft.find('nodes', nodeId);
   if (current !== undefined) setNodeState(draft, current, 'ready', '', nowMs);
@@ -48,13 +46,16 @@ export function applyReport(
   for (const status of report.tasks) applyTaskStatus(draft, nodeId, status, nowMs);
 }
 
-/** Whether `report` says something that the records do not say: most heartbeats do not. */
-export function isNews(view: StateView, node: NodeRecord, report: StatusReport): boolean {
+/**
+ * Checks whether `report` may change the cluster state. Most heartbeats change nothing and need no
+ * write.
+ */
+export function hasChanges(view: StateView, node: NodeRecord, report: StatusReport): boolean {
   return (
-    report.leases !== undefined || // Whether so is looked at when it is written.
+    report.leases !== undefined || // applyReport() compares the leases.
     report.tasks.length > 0 ||
     node.state !== 'ready' ||
-    describesAnew(node, report) ||
+    changesNodeRecord(node, report) ||
     hasOtherContainers(view, node.id, report)
   );
 }
@@ -65,7 +66,10 @@ function hasOtherContainers(view: StateView, nodeId: string, { labelled }: Statu
   return JSON.stringify(known) !== JSON.stringify(labelled);
 }
 
-/** Reads the node's address from a report. The nodes of a cluster have addresses of one family. */
+/**
+ * Reads the node's address from a report. Ignores an address of another family, because all nodes
+ * must share one family.
+ */
 function addressFields(
   { advertiseAddress, isAddressMissing }: NodeRecord,
   { advertised }: StatusReport,
@@ -106,7 +110,7 @@ function described(node: NodeRecord, report: StatusReport): NodeRecord {
   };
 }
 
-function describesAnew(node: NodeRecord, report: StatusReport): boolean {
+function changesNodeRecord(node: NodeRecord, report: StatusReport): boolean {
   const { description = node.description, portConflicts, gossipKeys } = report;
   const { advertiseAddress, isAddressMissing } = addressFields(node, report);
   return (

@@ -16,11 +16,22 @@ import { expandTemplate, expandVariable, type TemplateContext } from '../spec/te
 import { taskName } from '../state/lookup.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 
-/** What every container engine sends first (Docker's default stop signal and grace). */
+/** Docker's default stop signal and stop grace period. */
 const STOP_SIGNAL = 'SIGTERM';
 const STOP_GRACE_MS = 10_000;
 
-/** What `node` must know to run `task`. Templates are expanded. */
+/** Default settings of a health check (moby `daemon/health.go`). */
+const HEALTH_DEFAULTS = {
+  intervalMs: 30_000,
+  timeoutMs: 30_000,
+  startIntervalMs: 5_000,
+  retries: 3,
+} as const;
+
+/** Shell that runs `CMD-SHELL` health checks, as in Docker. */
+const SHELL = ['/bin/sh', '-c'] as const;
+
+/** Builds the assignment that `node` needs to run `task`, with templates expanded. */
 export function taskAssignment(task: TaskRecord, node: NodeRecord): TaskAssignment {
   const container = task.spec.ContainerSpec;
   const files = filesOf(container);
@@ -34,7 +45,7 @@ export function taskAssignment(task: TaskRecord, node: NodeRecord): TaskAssignme
     serviceName: task.serviceName,
     slot: task.slot,
     name: taskName(task),
-    desiredState: wantedState(task),
+    desiredState: assignedState(task),
     runtime,
     argv: argvOf(task.spec),
     env: (container.Env ?? []).map((line) => expandVariable(line, templates)),
@@ -67,11 +78,11 @@ function templateContext(task: TaskRecord, { id, description }: NodeRecord): Tem
   };
 }
 
-function wantedState({ desiredState }: TaskRecord): TaskAssignment['desiredState'] {
+function assignedState({ desiredState }: TaskRecord): TaskAssignment['desiredState'] {
   return desiredState === 'shutdown' || desiredState === 'remove' ? desiredState : 'running';
 }
 
-/** A published port, in the words of the session. */
+/** Converts a port of a service spec to the session protocol's format. */
 export function portAssignment({
   Protocol,
   TargetPort,
@@ -81,13 +92,10 @@ export function portAssignment({
 }
 
 /**
- * How the container of a task is made. Templates are expanded in the fields in which swarmkit does so
- * (`template/expand.go`); what a task of any runtime has stands in its own assignment.
+ * Builds the container settings of a task assignment. Expands templates in the same fields as
+ * swarmkit (`template/expand.go`).
  */
-export function containerAssignment(
-  task: TaskRecord,
-  templates: TemplateContext,
-): ContainerAssignment {
+function containerAssignment(task: TaskRecord, templates: TemplateContext): ContainerAssignment {
   const { spec, registryAuthId } = task;
   const container = spec.ContainerSpec;
   return {
@@ -105,7 +113,7 @@ export function containerAssignment(
       readOnly: container.ReadOnly,
       mounts: unlessEmpty(container.Mounts)?.map((mount) => expandMount(mount, templates)),
       hosts: unlessEmpty(container.Hosts),
-      dns: dnsOf(container),
+      dns: resolverOf(container),
       init: container.Init,
       isolation: container.Isolation || undefined,
       oomScoreAdj: container.OomScoreAdj,
@@ -143,19 +151,12 @@ function expandMount(mount: Mount, templates: TemplateContext): Mount {
   };
 }
 
-/** Undefined if nothing is said: the engine decides then. */
-function dnsOf({ DNSConfig }: ContainerSpec): ContainerAssignment['dns'] | undefined {
-  const { Nameservers = [], Search = [], Options = [] } = DNSConfig ?? {};
-  if (Nameservers.length + Search.length + Options.length === 0) return undefined;
-  return { nameservers: Nameservers, search: Search, options: Options };
-}
-
 function logDriverOf({ LogDriver }: TaskSpec): ContainerAssignment['logDriver'] | undefined {
   const { Name: name = '', Options: options = {} } = LogDriver ?? {};
   return name === '' ? undefined : { name, options };
 }
 
-/** `fields` without those that are undefined. */
+/** Returns `fields` without the undefined values. */
 function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   const kept = Object.entries(fields).filter(([, value]) => value !== undefined);
   return Object.fromEntries(kept) as { [K in keyof T]?: Exclude<T[K], undefined> };
@@ -173,20 +174,11 @@ function unlessEmpty<T>(items: readonly T[] | undefined): readonly T[] | undefin
   return items === undefined || items.length === 0 ? undefined : items;
 }
 
-/** What a health check is, unless it says otherwise (moby `daemon/health.go`). */
-const HEALTH_DEFAULTS = {
-  intervalMs: 30_000,
-  timeoutMs: 30_000,
-  startIntervalMs: 5_000,
-  retries: 3,
-} as const;
-/** Runs command lines, as in Docker. */
-const SHELL = ['/bin/sh', '-c'] as const;
-
-/** How a task is checked and limited: what there is of it. */
-export function settingsOf(
-  spec: TaskSpec,
-): Pick<TaskAssignment, 'healthCheck' | 'limits' | 'ulimits'> {
+/**
+ * Returns the health check, resource limits and ulimits of a task. Omits those that the spec does
+ * not set.
+ */
+function settingsOf(spec: TaskSpec): Pick<TaskAssignment, 'healthCheck' | 'limits' | 'ulimits'> {
   const healthCheck = healthCheckOf(spec.ContainerSpec.HealthCheck ?? {});
   const limits = limitsOf(spec);
   const ulimits = (spec.ContainerSpec.Ulimits ?? []).map(({ Name, Soft, Hard }) => ({
@@ -201,14 +193,21 @@ export function settingsOf(
   };
 }
 
-/** How a task finds names; undefined if its service leaves that open. */
-export function resolverOf({ DNSConfig = {} }: ContainerSpec): ResolverAssignment | undefined {
-  const { Nameservers: nameservers = [], Search: search = [], Options: options = [] } = DNSConfig;
+/** Returns a task's resolver configuration, or undefined if its service sets none. */
+function resolverOf({ DNSConfig }: ContainerSpec): ResolverAssignment | undefined {
+  const {
+    Nameservers: nameservers = [],
+    Search: search = [],
+    Options: options = [],
+  } = DNSConfig ?? {};
   if (nameservers.length + search.length + options.length === 0) return undefined;
   return { nameservers, search, options };
 }
 
-/** Undefined where there is no command to run, and where the image's would be run: a process has none. */
+/**
+ * Converts a health check and fills in defaults. Returns undefined if the check is disabled or
+ * inherits from the image, which a process lacks.
+ */
 function healthCheckOf(config: HealthConfig): HealthCheckAssignment | undefined {
   const [kind, ...command] = config.Test ?? [];
   if (kind !== 'CMD' && kind !== 'CMD-SHELL') return undefined;
@@ -223,7 +222,7 @@ function healthCheckOf(config: HealthConfig): HealthCheckAssignment | undefined 
   };
 }
 
-/** 0 stands for no limit. */
+/** Returns a task's resource limits. In the spec, 0 means no limit. */
 function limitsOf({ Resources }: TaskSpec): LimitsAssignment | undefined {
   const { NanoCPUs = 0, MemoryBytes = 0, Pids = 0 } = Resources?.Limits ?? {};
   if (NanoCPUs === 0 && MemoryBytes === 0 && Pids === 0) return undefined;

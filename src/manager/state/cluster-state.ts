@@ -2,27 +2,29 @@ import type { Store, StoreEntry, StoreEvent } from '../../core/store.ts';
 import { type Key, type TableName, type Tables, tableOfKey } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
-/** Read access to the cluster's objects: the cache itself, or a transaction in the making. */
+/**
+ * Read access to the cluster's objects, through the cache or through an uncommitted transaction.
+ */
 export interface StateView {
-  /** The value under `key`. */
+  /** Returns the value stored under `key`. */
   get<T>(key: Key<T>): T | undefined;
-  /** The object `id` of `table`. */
+  /** Returns the object of `table` with the given ID. */
   find<N extends TableName>(table: N, id: string): Tables[N] | undefined;
-  /** Every object of `table`, in no particular order. */
+  /** Lists every object of `table`, in no particular order. */
   all<N extends TableName>(table: N): Iterable<Tables[N]>;
-  /** The tasks of a service, in no particular order; also those of a service that is gone. */
+  /** Lists the tasks of a service, in no particular order. Also works for a deleted service. */
   tasksOfService(serviceId: string): Iterable<TaskRecord>;
-  /** The tasks assigned to a node, in no particular order. */
+  /** Lists the tasks assigned to a node, in no particular order. */
   tasksOfNode(nodeId: string): Iterable<TaskRecord>;
 }
 
-/** Tasks by one of their fields. BOUNDED by the tasks in the store. */
+/** Index of tasks by service ID or node ID. BOUNDED by the tasks in the store. */
 type TaskIndex = Map<string, Map<string, TaskRecord>>;
 
 /**
- * Everything in the store, in memory: reads are synchronous and cost nothing, writes go to the store
- * and come back through its watch. Records are never changed in place, so that callers may compare
- * them by identity. BOUNDED by what the store holds.
+ * In-memory cache of the whole cluster store. Reads are synchronous. Writes go to the store and
+ * reach the cache through a watch. Records are immutable, so callers may compare them by identity.
+ * BOUNDED by the size of the store.
  */
 export class ClusterState implements StateView {
   readonly #store: Store;
@@ -38,24 +40,24 @@ export class ClusterState implements StateView {
     labelled: new Map(),
     leases: new Map(),
   };
-  /** Of each table, the revision of the last transaction that changed it. */
+  /** Revision of the last transaction that changed each table. */
   readonly #changedAt = new Map<TableName, number>();
   readonly #tasksByService: TaskIndex = new Map();
   readonly #tasksByNode: TaskIndex = new Map();
   readonly #subscribers = new Set<(changes: readonly StoreEvent[]) => void>();
-  /** BOUNDED by the writers in flight: each waits for its own revision. */
+  /** Writers that wait for the cache to reach their revision. BOUNDED by the writes in flight. */
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #revision = 0;
   #endWatch: (() => void) | undefined;
   #isStopped = false;
 
-  /** @param onLost - Told that the store cannot be followed any more: this cache is of no use then. */
+  /** @param onLost - Called when the store can no longer be watched. The cache is then unusable. */
   constructor(store: Store, onLost: (error: unknown) => void = () => {}) {
     this.#store = store;
     this.#onLost = onLost;
   }
 
-  /** Reads the store and follows it from there. Call once, before anything else. */
+  /** Loads the store and starts watching it. Call once, before any other method. */
   async start(): Promise<void> {
     await this.#follow((entries, revision) => {
       for (const entry of entries) this.#put(entry);
@@ -63,7 +65,11 @@ export class ClusterState implements StateView {
     });
   }
 
-  /** @param take - Makes what is listed the state. */
+  /**
+   * Starts a watch and lists the whole store.
+   *
+   * @param take - Applies the listed entries to the cache.
+   */
   async #follow(take: (entries: readonly StoreEntry[], revision: number) => void): Promise<void> {
     // The watch comes first, so that no transaction falls between the listing and the watch.
     const early: (readonly StoreEvent[])[] = [];
@@ -79,7 +85,9 @@ export class ClusterState implements StateView {
     for (const events of early) this.#applyTransaction(events);
   }
 
-  /** After a gap in what the store told: what is different now counts as one transaction. */
+  /**
+   * Reloads the store after the watch missed events. Applies all differences as one transaction.
+   */
   async #catchUp(): Promise<void> {
     try {
       await this.#follow((entries, revision) => {
@@ -105,7 +113,7 @@ export class ClusterState implements StateView {
     ];
   }
 
-  /** Ends the watch; waiting writers are let go, since nothing will come any more. */
+  /** Stops the watch and unblocks waiting writers, because no further revision will arrive. */
   stop(): void {
     this.#isStopped = true;
     this.#endWatch?.();
@@ -118,7 +126,10 @@ export class ClusterState implements StateView {
     return this.#revision;
   }
 
-  /** The revision of the last transaction that changed `table`: while it is the same, so are its objects. */
+  /**
+   * Returns the revision of the last transaction that changed `table`. Equal revisions imply equal
+   * objects.
+   */
   changedAt(table: TableName): number {
     return this.#changedAt.get(table) ?? 0;
   }
@@ -130,7 +141,7 @@ export class ClusterState implements StateView {
   }
 
   /**
-   * Calls `onChange` after each transaction has been applied, with what it did.
+   * Calls `onChange` with the events of each transaction, after the cache has applied them.
    *
    * @returns a function that ends the subscription
    */
@@ -139,12 +150,11 @@ export class ClusterState implements StateView {
     return () => this.#subscribers.delete(onChange);
   }
 
-  /** The revision at which `key` was last written; 0 if it does not exist. */
+  /** Returns the revision at which `key` was last written, or 0 if the key does not exist. */
   revisionOf(key: string): number {
     return this.#entries.get(key)?.revision ?? 0;
   }
 
-  /** Whether `key` exists. */
   has(key: string): boolean {
     return this.#entries.has(key);
   }
@@ -170,7 +180,7 @@ export class ClusterState implements StateView {
   }
 
   #applyTransaction(events: readonly StoreEvent[], revision = revisionOf(events)): void {
-    if (revision <= this.#revision) return; // The listing held it already.
+    if (revision <= this.#revision) return; // The listing already included this transaction.
     for (const event of events) {
       if (event.kind === 'put') this.#put(event.entry);
       else this.#remove(event.key, event.revision);
@@ -192,7 +202,8 @@ export class ClusterState implements StateView {
     this.#entries.set(entry.key, entry);
     const table = tableOfKey(entry.key);
     if (table === undefined) return;
-    // Only StateWriter writes these keys, and it writes nothing else under them.
+    // The cast is safe: only StateWriter writes a table's keys, and it writes only that table's
+    // records.
     const record = entry.value as unknown as Tables[TableName];
     this.#markChanged(table, entry.revision);
     (this.#tables[table] as Map<string, Tables[TableName]>).set(record.id, record);
@@ -211,7 +222,7 @@ export class ClusterState implements StateView {
     if (table === 'tasks') this.#unindex(record as TaskRecord);
   }
 
-  /** The listing at the start comes in the order of keys. */
+  /** Records a table's highest revision. The initial listing is ordered by key, not by revision. */
   #markChanged(table: TableName, revision: number): void {
     this.#changedAt.set(table, Math.max(revision, this.changedAt(table)));
   }
@@ -227,7 +238,7 @@ export class ClusterState implements StateView {
   }
 }
 
-/** Of a transaction: all of its events have the same one. */
+/** Returns the revision of a transaction, which all of its events share. */
 function revisionOf([first]: readonly StoreEvent[]): number {
   if (first === undefined) return 0;
   return first.kind === 'put' ? first.entry.revision : first.revision;

@@ -5,10 +5,13 @@ import type { StateView } from './cluster-state.ts';
 import { CLUSTER_KEY } from './record-keys.ts';
 import type { ClusterRecord, NodeRecord } from './records.ts';
 
+/** Runtimes assumed for older agents, which do not report theirs. */
+const DEFAULT_RUNTIMES: readonly RuntimeKind[] = ['process'];
+
 /**
- * The cluster's own record.
+ * Returns the cluster record.
  *
- * @throws {ManagerError} UNAVAILABLE before the cluster has been initialised
+ * @throws {ManagerError} UNAVAILABLE if the cluster is not initialized
  */
 export function clusterOf(view: StateView): ClusterRecord {
   const cluster = view.get(CLUSTER_KEY);
@@ -21,20 +24,20 @@ export function clusterOf(view: StateView): ClusterRecord {
   return cluster;
 }
 
-/** How often nodes of `cluster` report. */
+/** Returns the interval between the heartbeats of the cluster's nodes. */
 export function heartbeatMsOf(cluster: Pick<ClusterRecord, 'heartbeatMs'> | undefined): number {
   return cluster?.heartbeatMs ?? HEARTBEAT_MS;
 }
 
-/** Whether hosts of `cluster` reach what is on its networks, unless a network says otherwise. */
+/**
+ * Checks whether hosts can reach the endpoints on the cluster's networks by default. A network can
+ * override the default.
+ */
 export function hostReachOf(cluster: Pick<ClusterRecord, 'labels'> | undefined): boolean {
   return cluster?.labels?.[HOST_REACH_LABEL] !== 'off';
 }
 
-/** What agents run that do not tell. */
-const DEFAULT_RUNTIMES: readonly RuntimeKind[] = ['process'];
-
-/** Whether `node` can run such tasks. */
+/** Checks whether `node` can run tasks of the given runtime. */
 export function hasRuntime({ description }: NodeRecord, runtime: RuntimeKind): boolean {
   return (description.runtimes ?? DEFAULT_RUNTIMES).includes(runtime);
 }

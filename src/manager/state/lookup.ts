@@ -11,10 +11,10 @@ import type {
 } from './records.ts';
 import { slotKeyOf } from './task-states.ts';
 
-/** Maximum number of IDs that the refusal of an ambiguous reference lists. */
+/** Maximum number of IDs listed in the error for an ambiguous reference. */
 const LISTED_IDS_MAX = 10;
 
-/** The node with this id, hostname, or unique beginning of an id. */
+/** Finds a node by ID, hostname or unique ID prefix. */
 export function findNode(view: StateView, reference: string): NodeRecord {
   return resolve(view, {
     table: 'nodes',
@@ -25,16 +25,19 @@ export function findNode(view: StateView, reference: string): NodeRecord {
   });
 }
 
-/** Finds the only node with this hostname that is down. A replaced host is listed twice. */
+/**
+ * Finds the node with this hostname that is down, if there is exactly one. A replaced host leaves
+ * two nodes with the same hostname.
+ */
 export function findDownNode(view: StateView, hostname: string): NodeRecord | undefined {
-  if (view.find('nodes', hostname) !== undefined) return undefined; // An ID comes before a name.
+  if (view.find('nodes', hostname) !== undefined) return undefined; // An ID takes precedence.
   const down = [...view.all('nodes')].filter(
     ({ description, state }) => description.hostname === hostname && state === 'down',
   );
   return down.length === 1 ? down[0] : undefined;
 }
 
-/** The network with this id, name, or unique beginning of an id; none that has been removed. */
+/** Finds a network by ID, name or unique ID prefix. Ignores removed networks. */
 export function findNetwork(view: StateView, reference: string): NetworkRecord {
   return resolve(view, {
     table: 'networks',
@@ -45,7 +48,7 @@ export function findNetwork(view: StateView, reference: string): NetworkRecord {
   });
 }
 
-/** The service with this id, name, or unique beginning of an id. */
+/** Finds a service by ID, name or unique ID prefix. */
 export function findService(view: StateView, reference: string): ServiceRecord {
   return resolve(view, {
     table: 'services',
@@ -55,7 +58,7 @@ export function findService(view: StateView, reference: string): ServiceRecord {
   });
 }
 
-/** The secret or config with this id, name, or unique beginning of an id. */
+/** Finds a secret or config by ID, name or unique ID prefix. */
 export function findContent(view: StateView, kind: ContentKind, reference: string): ContentRecord {
   return resolve(view, {
     table: CONTENT_TABLES[kind],
@@ -65,12 +68,15 @@ export function findContent(view: StateView, kind: ContentKind, reference: strin
   });
 }
 
-/** The task with this id, name, or unique beginning of an id. */
+/** Finds a task by ID, name or unique ID prefix. */
 export function findTask(view: StateView, reference: string): TaskRecord {
   return resolve(view, { table: 'tasks', kind: 'task', reference, nameOf: taskName });
 }
 
-/** `<service>.<slot>.<id>`, with the node's id for the slot where tasks have no number. */
+/**
+ * Returns a task's name, `<service>.<slot>.<id>`. Tasks of global services and jobs use the node ID
+ * as the slot.
+ */
 export function taskName(task: TaskRecord): string {
   return `${task.serviceName}.${slotKeyOf(task)}.${task.id}`;
 }
@@ -82,14 +88,14 @@ interface Lookup<N extends TableName> {
   readonly nameOf: (record: Tables[N]) => string;
   /** Describes one of several matches. The default is the ID. */
   readonly describe?: (record: Tables[N]) => string;
-  /** Records that are not found. */
+  /** Returns true for records that the lookup must ignore. */
   readonly isHidden?: (record: Tables[N]) => boolean;
 }
 
 /**
- * Docker's order: the whole id, then the whole name, then the beginning of an id.
+ * Resolves a reference in Docker's order: full ID, then full name, then ID prefix.
  *
- * @throws {ManagerError} NOT_FOUND, or AMBIGUOUS if several fit equally well
+ * @throws {ManagerError} NOT_FOUND, or AMBIGUOUS if several records match equally well
  */
 function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Tables[N] {
   const { table, kind, reference, nameOf, isHidden = () => false } = lookup;

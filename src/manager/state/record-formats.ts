@@ -6,9 +6,9 @@ import { type TableName, tableOfKey } from './record-keys.ts';
 const VERSION_FIELD = 'formatVersion';
 
 /**
- * Steps that bring the records of a table from one version to the next. A record is migrated when it is read, and is
- * stored in the latest version when it changes. Managers of an earlier weft refuse records of a later version: add a
- * step only where an earlier weft would misread the record.
+ * Migrations that upgrade a table's records from one format version to the next. A record is
+ * migrated when read, and stored in the latest version when it changes. Older managers refuse
+ * records of a newer version. Add a migration only if an older weft would misread the record.
  */
 export type RecordMigrations = Readonly<Partial<Record<TableName, readonly Migration[]>>>;
 
@@ -22,7 +22,7 @@ export class RecordFormats {
     this.#migrations = migrations;
   }
 
-  /** Returns the record in its latest version. @throws {NewerFormatError} */
+  /** Migrates a stored record to the latest format version. @throws {NewerFormatError} */
   read(key: string, value: Json): Json {
     const steps = this.#stepsOf(key);
     const { value: migrated, found } = migrate(value, VERSION_FIELD, steps);
@@ -31,7 +31,7 @@ export class RecordFormats {
     return record;
   }
 
-  /** Returns the record as it is stored. */
+  /** Returns a record in its stored form, with the format version added if that is above 1. */
   write(key: string, value: Json): Json {
     const version = latestVersion(this.#stepsOf(key));
     if (version === 1) return value;

@@ -16,10 +16,10 @@ import type {
 
 declare const valueType: unique symbol;
 
-/** A key of the store under which a `T` is kept. */
+/** A store key whose value has type `T`. */
 export type Key<T> = string & { readonly [valueType]?: T };
 
-/** The tables that can be listed, and what they hold. */
+/** Record type of each table in the cluster store. */
 export interface Tables {
   readonly nodes: NodeRecord;
   readonly networks: NetworkRecord;
@@ -30,10 +30,9 @@ export interface Tables {
   readonly labelled: DiscoveredRecord;
   readonly leases: LeaseRecord;
 }
-/** The name of a table, which is also where its keys begin. */
+/** Name of a table, which is also the prefix of its keys. */
 export type TableName = keyof Tables;
-/** All tables. */
-export const TABLE_NAMES: readonly TableName[] = [
+const TABLE_NAMES: readonly TableName[] = [
   'nodes',
   'networks',
   'services',
@@ -43,42 +42,49 @@ export const TABLE_NAMES: readonly TableName[] = [
   'labelled',
   'leases',
 ];
-/** The tables whose objects have a name that no other one of them may have. */
+/** Tables whose objects have unique names. */
 export type NamedTable = 'networks' | 'services' | 'secrets' | 'configs';
 
-/** The cluster's own record. */
+/** Key of the cluster record. */
 export const CLUSTER_KEY: Key<ClusterRecord> = 'cluster';
-/** The keys that nodes gossip by; absent in a cluster that has never had any. Secret. */
+/** Key of the gossip key ring. Absent if the cluster never had gossip keys. The value is secret. */
 export const GOSSIP_KEYS_KEY: Key<GossipKeyRing> = 'gossip/keys';
-/** Who signs the certificates of nodes. Secret. */
+/** Key of the CA that signs node certificates. The value is secret. */
 export const AUTHORITY_KEY: Key<AuthorityRecord> = 'pki/authority';
-/** What managers lock their state by, as people are told it (`SWMKEY-1-…`); absent while they do not. Secret. */
+/**
+ * Key of the autolock unlock key (`SWMKEY-1-…`). Absent while autolock is off. The value is secret.
+ */
 export const UNLOCK_KEY: Key<string> = 'pki/unlock';
-/** Subnets and VNIs of all networks. */
+/** Key of the allocated subnets and VNIs of all networks. */
 export const ADDRESS_SPACE_KEY: Key<AddressSpaceState> = 'ipam/space';
 
-/** Where the object `id` of `table` is kept. */
+/** Returns the store key of the object `id` in `table`. */
 export function recordKey<N extends TableName>(table: N, id: string): Key<Tables[N]> {
   return `${table}/${id}`;
 }
 
-/** The table that `key` belongs to, if it is an object's. */
+/** Returns the table that `key` belongs to, or undefined if the key is in no table. */
 export function tableOfKey(key: string): TableName | undefined {
   const table = key.slice(0, key.indexOf('/'));
   return TABLE_NAMES.find((name) => name === table);
 }
 
-/** The addresses of one network. */
+/** Returns the store key of a network's address pool. */
 export function poolKey(networkId: string): Key<PoolState> {
   return `ipam/pools/${networkId}`;
 }
 
-/** Holds the id of the one object of this name: what makes names unique under concurrency. */
+/**
+ * Returns the store key that maps a name to its object's ID. The key keeps names unique under
+ * concurrent writes.
+ */
 export function nameKey(table: NamedTable, name: string): Key<string> {
   return `names/${table}/${name}`;
 }
 
-/** Holds the id of the service that publishes this port in ingress mode. */
+/**
+ * Returns the store key that maps an ingress-mode port to the ID of the service that publishes it.
+ */
 export function publishedPortKey(protocol: string, port: number): Key<string> {
   return `ports/${protocol}/${port}`;
 }

@@ -22,100 +22,181 @@ import type {
 import type { ContentSpec } from '../spec/content-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';
 
-/** What every stored object has. Its version is the store's revision of its key. */
+/** Fields common to all stored objects. An object's version is the store revision of its key. */
 export interface ObjectRecord {
   readonly id: string;
-  /** Milliseconds since the Unix epoch, here and in every other `…AtMs` of a record. */
+  /** Creation time. Like every `…AtMs` field of a record, in milliseconds since the Unix epoch. */
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
 }
 
-/** The cluster itself: one per store. */
+/** Cluster-wide settings. Each store holds exactly one such record. */
 export interface ClusterRecord extends ObjectRecord {
   readonly tokenSecrets: { readonly worker: string; readonly manager: string };
-  /** `a.b.c.d/n`, from which networks without a subnet of their own get one. */
+  /** Default IPv4 address pools (`a.b.c.d/n`), for networks that request no specific subnet. */
   readonly addressPools: readonly string[];
-  /** The same for IPv6; absent in a cluster that an agent without IPv6 created. */
+  /** Default IPv6 address pools. Absent if an agent without IPv6 support created the cluster. */
   readonly addressPools6?: readonly string[];
   /** Prefix length of the IPv4 subnets. */
   readonly subnetPrefix: number;
   readonly dataPathPort: number;
-  /** Finished tasks kept in each slot (Swarm's task history limit). */
+  /** Maximum number of finished tasks kept per slot (Swarm's task history limit). */
   readonly taskHistoryLimit: number;
-  /** Absent, as `heartbeatMs`, in a cluster that an agent without these settings created. */
+  /** Cluster labels. Like `heartbeatMs`, absent if an older agent created the cluster. */
   readonly labels?: Readonly<Record<string, string>>;
-  /** Nodes report at least this often. */
+  /** Maximum interval between a node's status reports. */
   readonly heartbeatMs?: number;
-  /** How its nodes gossip; absent in a cluster that an agent without these settings created. */
+  /** Gossip settings. Absent if an older agent created the cluster. */
   readonly gossip?: ClusterGossip;
-  /** How long certificates of nodes are good for. */
+  /** Validity period of node certificates. */
   readonly certificateLifeMs: number;
-  /** Counts the changes of the root certificate that people have asked for. */
+  /** Counter that users increment to force a rotation of the root certificate. */
   readonly forceRotate?: number;
-  /** Managers lock their state: see {@link UNLOCK_KEY}. */
+  /** True if managers lock their state with the unlock key. See {@link UNLOCK_KEY}. */
   readonly autolock?: boolean;
   /** Last recovery; absent in a cluster that was never forced or restored. */
   readonly recovery?: Recovery;
   /** Recoveries before the last one, oldest first. */
   readonly earlierRecoveries?: readonly Recovery[];
-  /** Nodes that the cluster had at its recoveries. An entry outlives the removal of its node. */
+  /**
+   * Nodes that belonged to the cluster at one of its recoveries. An entry outlives the removal of
+   * its node.
+   */
   readonly formerNodes?: readonly FormerNode[];
 }
 
-/** A node as the cluster had it at a recovery. */
+/** A node that belonged to the cluster at the time of a recovery. */
 export interface FormerNode {
   readonly id: string;
-  /** `host:port`; absent if the node was a worker. */
+  /** The node's `host:port` as a manager. Absent if the node was a worker. */
   readonly managerAddress?: string;
 }
 
-/** How the nodes of a cluster gossip. Whether they encrypt is told by the keys that there are. */
+/** Stored gossip settings of a cluster. The key ring determines whether gossip is encrypted. */
 export interface ClusterGossip extends Omit<GossipSettings, 'encryption'> {
-  /** How long a key seals before the next one does; 0 for ever. */
+  /** Interval between automatic rotations of the gossip key. 0 disables rotation. */
   readonly keyRotationMs: number;
 }
 
-/** A manager holds the cluster's state; both run tasks. */
+/**
+ * Gossip keys of the cluster, with the progress of the current key change. Times are milliseconds
+ * since the Unix epoch. BOUNDED: {@link GOSSIP_KEYS_MAX} keys, plus one during a rotation.
+ */
+export interface GossipKeyRing {
+  /** Keys, oldest first. */
+  readonly keys: readonly GossipKey[];
+  /** ID of the primary key, which nodes encrypt with. Absent while gossip is not encrypted. */
+  readonly primaryId?: string;
+  /** Time at which the primary key became primary. */
+  readonly primarySinceMs?: number;
+  /** ID of the key that becomes primary as soon as every node holds it. */
+  readonly nextId?: string;
+  readonly mode: GossipKeyMode;
+  /**
+   * Start time of the current step, which nodes must confirm. Absent when no key change is in
+   * progress.
+   */
+  readonly stepSinceMs?: number;
+}
+
+/** A stored key of the gossip key ring. */
+export interface GossipKey {
+  /** The first 10 hexadecimal digits of the key's SHA-256. */
+  readonly id: string;
+  /** Key bytes in base64. */
+  readonly key: string;
+  readonly createdAtMs: number;
+}
+
+/** The cluster's CA. Secret: a manager shares this record only with other managers. */
+export interface AuthorityRecord {
+  /** Root that all nodes trust. */
+  readonly root: Signer;
+  /** Root rotation in progress, if any. */
+  readonly rotation?: Rotation;
+}
+
+/**
+ * A root certificate and key that sign node certificates, with the fields that identify the root.
+ */
+export interface Signer extends RootAuthority {
+  /** SHA-256 of the root certificate, in lowercase hexadecimal. Join tokens contain this digest. */
+  readonly digest: string;
+  /**
+   * Subject and public key of the root, each as DER in base64. Docker clients compare issuers by
+   * these values.
+   */
+  readonly subject: string;
+  readonly publicKey: string;
+}
+
+/**
+ * A root CA rotation in progress. The new root already issues certificates. Nodes trust the old
+ * root until every node has a new certificate. Meanwhile, `bridge` links the new root to the old
+ * root (swarmkit `ca/reconciler.go`).
+ */
+export interface Rotation {
+  readonly root: Signer;
+  /** Cross-signed certificate: the new root's subject and key, signed by the old root. PEM. */
+  readonly bridge: string;
+}
+
+/** Role of a node. Managers hold the cluster state. Both roles run tasks. */
 export type NodeRole = 'worker' | 'manager';
-/** `pause`: no new tasks; `drain`: no tasks at all. */
+/**
+ * Availability of a node. A paused node gets no new tasks. A draining node also loses its existing
+ * tasks.
+ */
 export type NodeAvailability = 'active' | 'pause' | 'drain';
-/** `unknown`: joined, or known from before a manager's restart, and not heard of yet. */
+/**
+ * Liveness of a node. `unknown` means that the node has not connected since its join or since a
+ * recovery.
+ */
 export type NodeState = 'unknown' | 'ready' | 'down';
 
-/** A host of the cluster. */
+/** A host that has joined the cluster. */
 export interface NodeRecord extends ObjectRecord {
   readonly role: NodeRole;
   readonly availability: NodeAvailability;
   readonly labels: Readonly<Record<string, string>>;
   readonly description: NodeDescription;
   readonly advertiseAddress: string;
-  /** No interface of the node has `advertiseAddress`: the node gets no new tasks. */
+  /** True if no interface of the node has `advertiseAddress`. The node then gets no new tasks. */
   readonly isAddressMissing?: true;
   readonly dataPathPort: number;
   readonly gossipPort: number;
-  /** TCP port on which it takes sessions while it is a manager. */
+  /** TCP port on which the node accepts sessions while it is a manager. */
   readonly managerPort: number;
-  /** Its own address on the ingress network. */
+  /** The node's own address on the ingress network. */
   readonly ingressAddress: string;
-  /** Absent if that network has no IPv6. */
+  /** The node's IPv6 address on the ingress network. Absent if the ingress network has no IPv6. */
   readonly ingressAddress6?: string;
   readonly state: NodeState;
-  /** Why it is in `state`; may be empty. */
+  /** Reason for the node's current `state`. May be empty. */
   readonly message: string;
   readonly stateSinceMs: number;
-  /** Of its certificate's key: no other node joins by it. SubjectPublicKeyInfo in base64. */
+  /**
+   * Public key of the node's certificate, as SubjectPublicKeyInfo in base64. No other node may join
+   * with this key.
+   */
   readonly certifiedKey: string;
-  /** It took its leave: its certificate counts no more. */
+  /** True if the node left the cluster. Its certificate is then no longer accepted. */
   readonly hasLeft?: true;
-  /** Published ports that it cannot serve. BOUNDED by the session API's limit. */
+  /** Published ports that the node cannot serve. BOUNDED by the session API's limit. */
   readonly portConflicts: readonly PortConflict[];
-  /** The keys of gossip that it has confirmed; absent before, and if its agent knows none. */
+  /**
+   * Gossip keys that the node has confirmed. Absent before the first confirmation, and for agents
+   * without key support.
+   */
   readonly gossipKeys?: GossipKeysReport;
   /** State of the node's manager in its last report; absent if its agent reports none. */
   readonly managerState?: ReportedManagerState;
   /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
   readonly clockOffsetMs?: number;
-  /** Present from a recovery of the cluster until the node's first report. */
+  /**
+   * Marker of a node that has not reported since the last recovery. The node's first report removes
+   * the marker.
+   */
   readonly awaited?: AwaitedNode;
 }
 
@@ -123,21 +204,24 @@ export interface NodeRecord extends ObjectRecord {
 export interface AwaitedNode {
   /** Role of the node before the recovery. */
   readonly role: NodeRole;
-  /** Time until which the node keeps its tasks, in milliseconds since the Unix epoch. Absent: heartbeats decide. */
+  /**
+   * Deadline until which the node keeps its tasks, in milliseconds since the Unix epoch. If absent,
+   * the usual heartbeat timeout applies.
+   */
   readonly untilMs?: number;
 }
 
-/** The containers of one node whose labels name services. */
+/** Discovered containers of one node, which join services by their labels. */
 export interface DiscoveredRecord {
-  /** The node's. */
+  /** ID of the node. */
   readonly id: string;
-  /** BOUNDED by the session API's limit. */
+  /** Containers that the node last reported. BOUNDED by the session API's limit. */
   readonly containers: readonly DiscoveredContainer[];
-  /** What of it could not be done. BOUNDED by the containers and their ports. */
+  /** Label requests that the leader refused. BOUNDED by the containers and their ports. */
   readonly refusals: readonly LabelRefusal[];
 }
 
-/** A published port of which a node says that something else holds it. */
+/** A published port that a node cannot serve because something else on the host holds the port. */
 export interface PortConflict {
   readonly protocol: 'tcp' | 'udp';
   readonly port: number;
@@ -147,91 +231,114 @@ export interface PortConflict {
 /** An overlay network. */
 export interface NetworkRecord extends ObjectRecord {
   readonly name: string;
-  /** The request that made it. */
+  /** Request that created the network. */
   readonly spec: NetworkCreate;
-  /** `a.b.c.d/n`. */
+  /** IPv4 subnet, as `a.b.c.d/n`. */
   readonly subnet: string;
   readonly gateway: string;
-  /** Both are present on a dual-stack network. */
+  /** IPv6 subnet and gateway. Both are present on a dual-stack network. */
   readonly subnet6?: string;
   readonly gateway6?: string;
   readonly vni: number;
   readonly ingress: boolean;
-  /** Nobody sees it any more: it keeps its subnet and VNI until the last of its addresses is given back. */
+  /**
+   * True if the network is removed and hidden from users. The network keeps its subnet and VNI
+   * until its last address is released.
+   */
   readonly isRemoved?: boolean;
 }
 
 /**
- * Addresses that a node has for a container that weft did not start, or spare for the next one. They are
- * the node's until it gives them back or is removed.
+ * Addresses leased to a node for a container that weft did not start, or as a spare. The lease
+ * lasts until the node releases it or is removed.
  */
 export interface LeaseRecord extends ObjectRecord, NetworkAddress {
   readonly nodeId: string;
-  /** What has them, as its node calls it; absent while they are spare. */
+  /** Name of the container that uses the addresses. Absent for a spare lease. */
   readonly container?: string;
 }
 
-/** What tasks find in a file, under a name that is unique among its kind. */
+/**
+ * A secret or config, which tasks receive as a file. Names are unique within each of the two kinds.
+ */
 export interface ContentRecord extends ObjectRecord {
   readonly spec: ContentSpec;
 }
-/** Its data leaves the manager only for nodes that run tasks which use it. */
+/** A secret. The leader sends the data only to nodes whose tasks use the secret. */
 export type SecretRecord = ContentRecord;
-/** The same, of which everybody who may ask sees the data. */
+/** A config. Unlike a secret's data, a config's data is visible to every API client. */
 export type ConfigRecord = ContentRecord;
 
-/** What a service or a task is reached by on one network. */
+/** Addresses of a service or task on one network. */
 export interface NetworkAddress {
   readonly networkId: string;
   readonly address: string;
-  /** On a dual-stack network. */
+  /** IPv6 address, on a dual-stack network. */
   readonly address6?: string;
 }
 
-/** Credentials for the registry of an image. Secret: they leave the manager only for nodes that pull by them. */
+/**
+ * Credentials for an image registry. Secret: the leader sends them only to nodes that pull with
+ * them.
+ */
 export interface RegistryAuth {
-  /** Of these credentials: others have another id. */
+  /** ID of these credentials. Changed credentials get a new ID. */
   readonly id: string;
-  /** As `X-Registry-Auth` had it: JSON in URL-safe base64. */
+  /** Value of the `X-Registry-Auth` header: JSON in URL-safe base64. */
   readonly value: string;
 }
 
-/** A wish for tasks. */
+/** A service: the desired state of a set of tasks. */
 export interface ServiceRecord extends ObjectRecord {
-  /** As the API gave it, with network ids for network names. */
+  /** Spec as received by the API, with network names replaced by IDs. */
   readonly spec: ServiceSpec;
-  /** Counts the changes after which tasks must be replaced; tasks carry the one they are made by. */
+  /**
+   * Version that changes whenever a spec change requires new tasks. Each task records the version
+   * that created it.
+   */
   readonly taskVersion: number;
-  /** `spec`'s ports, with every published port known. */
+  /** Ports of `spec`, with automatic ingress ports filled in. */
   readonly ports: readonly PortConfig[];
   readonly vips: readonly NetworkAddress[];
-  /** The networks its tasks attach to, the one of `eth0` first. */
+  /** Networks that the service's tasks attach to. The first network is on `eth0`. */
   readonly networkIds: readonly string[];
-  /** What `spec` was before the last update, which a rollback goes back to; absent if there is none. */
+  /**
+   * State before the last update, which a rollback restores. Absent if there is nothing to roll
+   * back to.
+   */
   readonly previous?: Pick<ServiceRecord, 'spec' | 'taskVersion' | 'registryAuthId'>;
-  /** The highest `taskVersion` so far; absent if it is the present one. */
+  /** Highest `taskVersion` so far. If absent, the current `taskVersion` is the highest. */
   readonly lastTaskVersion?: number;
-  /** Counts updates and rollbacks, so that the tasks that one of them made are known; absent: 0. */
+  /**
+   * Counter of updates and rollbacks, which identifies the tasks that each of them created. Absent
+   * means 0.
+   */
   readonly round?: number;
-  /** How the last update goes or went; absent if it had no task to replace. */
+  /** Status of the last update. Absent if that update had no task to replace. */
   readonly update?: UpdateRecord;
-  /** Of jobs only. */
+  /** Current execution. Present only for jobs. */
   readonly job?: JobRecord;
-  /** Present on a service that labels of containers made: see {@link DiscoveredMark}. */
+  /** Marker of a discovered service, which container labels created. See {@link DiscoveredMark}. */
   readonly labelled?: DiscoveredMark;
-  /** The credentials that it and its tasks name. Secret: no answer, event or log has them. */
+  /**
+   * Registry credentials that the service and its tasks refer to. Secret: they appear in no API
+   * response, event or log.
+   */
   readonly registryAuths?: readonly RegistryAuth[];
-  /** The ones that its next tasks pull by; absent if there are none. */
+  /** ID of the registry credentials for new tasks. Absent if the service has none. */
   readonly registryAuthId?: string;
 }
 
-/** That a service has no tasks of its own and is there for containers whose labels name it. */
+/**
+ * Marker of a discovered service, which has no tasks and exists only for containers whose labels
+ * name it.
+ */
 export interface DiscoveredMark {
-  /** Since when there is none; absent while there are some. */
+  /** Time at which the service lost its last container. Absent while the service has containers. */
   readonly emptySinceMs?: number;
 }
 
-/** Where an update is (Docker `UpdateStatus.State`). */
+/** State of a rolling update (Docker `UpdateStatus.State`). */
 export type UpdateState =
   | 'updating'
   | 'paused'
@@ -240,144 +347,112 @@ export type UpdateState =
   | 'rollback_paused'
   | 'rollback_completed';
 
-/** The course of an update, or of a rollback: all that a manager which starts anew needs to go on. */
+/** Progress of an update or rollback, with everything that a new leader needs to resume it. */
 export interface UpdateRecord {
   readonly state: UpdateState;
   readonly message: string;
   readonly startedAtMs: number;
   readonly completedAtMs?: number;
-  /** When this round began: later than `startedAtMs` if an update turned into a rollback. */
+  /**
+   * Start time of the current round. Later than `startedAtMs` if the update turned into a rollback.
+   */
   readonly roundAtMs: number;
-  /** Slots to be changed, which failures are measured against; absent until they are counted. */
+  /**
+   * Number of slots to update, which is the denominator of the failure ratio. Absent until the
+   * slots are counted.
+   */
   readonly slots?: number;
-  /** Tasks of this round that failed while they were watched. */
+  /** Number of this round's tasks that failed within the monitor period. */
   readonly failures: number;
-  /** When the last slot was done: the tasks are watched for some time more. */
+  /** Time at which the last slot was updated and the final monitor period began. */
   readonly watchedFromMs?: number;
 }
 
-/** Which execution a job is at (Docker `JobStatus`). */
+/** Current execution of a job (Docker `JobStatus`). */
 export interface JobRecord {
   readonly iteration: number;
   readonly startedAtMs: number;
 }
 
-/** What is known about a task's process. */
+/** Observed state of a task. */
 export interface TaskStatus {
   readonly state: TaskState;
   readonly message: string;
-  /** Why it cannot proceed, failed or was rejected. */
+  /** Reason that the task is blocked, failed or was rejected. */
   readonly err?: string;
   readonly timestampMs: number;
-  /** When the manager took note of it, by its own clock; absent from records of before. */
+  /** Time at which the leader stored the status, by the leader's clock. Absent in older records. */
   readonly appliedAtMs?: number;
   readonly pid?: number;
   readonly exitCode?: number;
   readonly containerId?: string;
-  /** Ports of its node that lead to it, with the numbers that the node chose. */
+  /** Host-mode ports of the task, with the port numbers that its node chose. */
   readonly ports?: readonly PortAssignment[];
 }
 
 /**
- * What the orchestrator wants of a task: `ready` waits for its start time or its predecessor, and
- * `complete` is a job's, which is to run to its end.
+ * Desired state of a task. A `ready` task waits for its start time or its predecessor. `complete`
+ * is for job tasks, which run to completion.
  */
 export type DesiredState = 'ready' | 'running' | 'complete' | 'shutdown' | 'remove';
 
 /** One run of a service's command, on one node. */
 export interface TaskRecord extends ObjectRecord {
   readonly serviceId: string;
-  /** The service's name and labels: they outlive it here. */
+  /** Name and labels of the service, copied here because a task can outlive its service. */
   readonly serviceName: string;
   readonly serviceLabels: Readonly<Record<string, string>>;
-  /** 1 and up for replicated services, 0 and up for replicated jobs, 0 for global services and jobs. */
+  /**
+   * Slot number: from 1 for replicated services, from 0 for replicated jobs, always 0 for global
+   * services and jobs.
+   */
   readonly slot: number;
-  /** Of replicated jobs: `slot` is a number even if it is 0. */
+  /** True for tasks of replicated jobs, where 0 is a regular slot number. */
   readonly isNumbered?: true;
   readonly nodeId?: string;
   readonly desiredState: DesiredState;
   readonly status: TaskStatus;
   readonly spec: TaskSpec;
-  /** Of its service's {@link RegistryAuth}s, the one to pull its image by; absent if it has none. */
+  /** ID of the service's {@link RegistryAuth} for pulling the image. Absent without credentials. */
   readonly registryAuthId?: string;
   readonly taskVersion: number;
-  /** Ports that it takes on its own node (PublishMode host). */
+  /** Ports that the task publishes in host mode. */
   readonly hostPorts: readonly PortConfig[];
   readonly networkIds: readonly string[];
-  /** In the order of `networkIds`; empty until allocated, and kept for the record when released. */
+  /**
+   * Addresses of the task, in the order of `networkIds`. Empty until allocation, and kept as
+   * history after release.
+   */
   readonly attachments: readonly NetworkAddress[];
-  /** Whether `attachments` are its own: false before allocation and once it is finished. */
+  /**
+   * True while the addresses in `attachments` are allocated to the task. False before allocation
+   * and after the task finishes.
+   */
   readonly holdsAddresses: boolean;
-  /** A `ready` task becomes `running` no earlier than this. */
+  /** Earliest time at which a `ready` task may start. */
   readonly startAtMs?: number;
-  /** A `ready` task waits for this one to end, for a bounded time. */
+  /**
+   * ID of the predecessor task. A `ready` task waits a limited time for its predecessor to finish.
+   */
   readonly replaces?: string;
-  /** Its restart policy has ended: it keeps its slot filled until the service is changed. */
+  /**
+   * True if the restart policy allows no successor. The task then occupies its slot until the
+   * service changes.
+   */
   readonly isFinal: boolean;
-  /** When its predecessors were restarted, newest last. BOUNDED by the policy's MaxAttempts. */
+  /**
+   * Times of earlier restarts in this slot, newest last. BOUNDED by the restart policy's
+   * MaxAttempts.
+   */
   readonly restartsAtMs: readonly number[];
-  /** What it has of the generic resources that it reserves; absent if it reserves none. */
+  /** Generic resources assigned to the task. Absent if the task reserves none. */
   readonly genericResources?: readonly GenericResourceSpec[];
-  /** The execution of its job that it belongs to. */
+  /** Job execution that the task belongs to. */
   readonly jobIteration?: number;
-  /** The round of updates that made it; absent if it came about in another way. */
+  /** Update round that created the task. Absent if no update created the task. */
   readonly round?: number;
-  /** When it was first known to run, or to have ended; absent before. */
+  /** Time at which the leader first saw the task running or finished. Absent until then. */
   readonly upAtMs?: number;
-  /** Its failure is among those of its round. */
+  /** True if the task's failure has already been counted against its update round. */
   readonly isCountedFailure?: true;
-}
-
-/** Who signs the certificates of a cluster's nodes. */
-export interface Signer extends RootAuthority {
-  /** What join tokens know it by: SHA-256 of its certificate. In lower-case hexadecimal. */
-  readonly digest: string;
-  /** DER in base64, both: how Docker's clients compare issuers. */
-  readonly subject: string;
-  readonly publicKey: string;
-}
-
-/** The cluster's certificate authority. Secret: it leaves a manager for other managers alone. */
-export interface AuthorityRecord {
-  /** The one that all nodes trust. */
-  readonly root: Signer;
-  /** Present while the nodes change over to another root. */
-  readonly rotation?: Rotation;
-}
-
-/**
- * The next root, under which certificates are issued already. Until all nodes have such a one they trust the
- * present root, which vouches for the next one by `bridge` (swarmkit `ca/reconciler.go`).
- */
-export interface Rotation {
-  readonly root: Signer;
-  /** The next root's name and key, signed by the present root. PEM. */
-  readonly bridge: string;
-}
-
-/** A key of the cluster's ring, as it is stored. */
-export interface GossipKey {
-  /** The first 10 hexadecimal digits of the key's SHA-256. */
-  readonly id: string;
-  /** In base64. */
-  readonly key: string;
-  readonly createdAtMs: number;
-}
-
-/**
- * The keys by which the nodes gossip, and how far a change of them has come. All times are
- * milliseconds since the Unix epoch. BOUNDED: {@link GOSSIP_KEYS_MAX} keys, and one that is to go.
- */
-export interface GossipKeyRing {
-  /** Oldest first. */
-  readonly keys: readonly GossipKey[];
-  /** The key that nodes seal by; absent while nothing is sealed. */
-  readonly primaryId?: string;
-  /** When it became that. */
-  readonly primarySinceMs?: number;
-  /** The key that becomes the primary one as soon as every node holds it. */
-  readonly nextId?: string;
-  readonly mode: GossipKeyMode;
-  /** Since when nodes have had to confirm what the ring says now; absent when there is nothing to wait for. */
-  readonly stepSinceMs?: number;
 }

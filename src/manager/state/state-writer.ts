@@ -11,34 +11,40 @@ import {
 } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
-/** Attempts before a writer gives up on a store that others keep changing. */
+/** Maximum number of attempts to commit a transaction that conflicts with other writers. */
 const ATTEMPTS_MAX = 10;
-/** Writes that share a transaction. */
+/** Maximum number of writes that share one transaction. */
 const BATCH_MAX = 100;
-/** Tables whose objects are changed by what happens, and not by who has seen their version. */
+/**
+ * Tables whose objects users never update by version. Several writes to such an object may share a
+ * revision.
+ */
 const UNVERSIONED: ReadonlySet<TableName> = new Set(['tasks', 'leases']);
 
-/** What a draft is made on: the cache, or another draft. */
+/** State that a draft builds on: the cache or another draft. */
 export interface DraftBase extends StateView {
-  /** The revision at which `key` was last written in the store; 0 if it does not exist there. */
+  /**
+   * Returns the revision at which `key` was last written in the store, or 0 if the store lacks the
+   * key.
+   */
   revisionOf(key: string): number;
-  /** Whether `key` exists, here or in the store. */
+  /** Checks whether `key` exists, taking uncommitted writes into account. */
   has(key: string): boolean;
 }
 
 /**
- * A transaction in the making: reads see its base with the transaction's own writes on top. Every key
- * that is read one by one, or written, must still be at the revision seen when it commits. Scans (`all`,
- * `tasksOf…`) are not conditions: they are safe because a manager makes its writes one after the other,
- * each on a cache that has seen the one before.
+ * An uncommitted transaction. Reads see the base state with the draft's own writes applied. The
+ * commit succeeds only if every key that was read individually or written is unchanged in the
+ * store. Scans (`all`, `tasksOf…`) add no conditions. They are safe because a manager serializes
+ * its writes, and each write sees the previous one.
  */
 export class Draft implements DraftBase {
   readonly #base: DraftBase;
-  /** `undefined` for a deleted key. */
+  /** Pending writes by key. `undefined` marks a deleted key. */
   readonly #writes = new Map<string, Json | undefined>();
   readonly #conditions = new Map<string, number>();
   #changes = 0;
-  /** Of each table, the objects that this draft has put or deleted. */
+  /** Objects that this draft has written or deleted, by table and ID. */
   readonly #written = new Map<TableName, Map<string, Tables[TableName] | undefined>>();
 
   constructor(base: DraftBase) {
@@ -79,7 +85,7 @@ export class Draft implements DraftBase {
 
   /** Sets `key`, whether or not it exists. */
   put<T>(key: Key<T>, value: T): void {
-    // Records are plain data; an interface just cannot say so to the type system.
+    // Records are plain JSON data, but TypeScript does not treat an interface as Json.
     this.#set(key, value as unknown as Json);
   }
 
@@ -103,14 +109,14 @@ export class Draft implements DraftBase {
     return this.#writes.size;
   }
 
-  /** How often anything was put or deleted: while it is the same, so is what this draft shows. */
+  /** Counter of all puts and deletes. Equal counts imply that the draft has not changed. */
   get changes(): number {
     return this.#changes;
   }
 
   /**
-   * Whether this draft writes a versioned object that `other` has written, too: each update that people
-   * ask for gives a version back, so each write needs a revision of its own.
+   * Checks whether this draft and `other` write the same versioned object. Such writes need
+   * separate revisions, because every update by a user must yield a new version.
    */
   overwrites(other: Draft): boolean {
     for (const key of this.#writes.keys()) {
@@ -119,7 +125,7 @@ export class Draft implements DraftBase {
     return false;
   }
 
-  /** Takes over the writes and conditions of a draft that was made on this one. */
+  /** Merges the writes and conditions of a child draft into this draft. */
   absorb(draft: Draft): void {
     for (const [key, revision] of draft.#conditions) {
       if (!this.#conditions.has(key)) this.#conditions.set(key, revision);
@@ -127,7 +133,7 @@ export class Draft implements DraftBase {
     for (const [key, value] of draft.#writes) this.#set(key, value);
   }
 
-  /** What the store must do, and under which conditions. */
+  /** Returns the conditions and operations to send to the store. */
   transaction(): { readonly conditions: StoreCondition[]; readonly ops: StoreOp[] } {
     const conditions = Array.from(this.#conditions, ([key, revision]) => ({ key, revision }));
     const ops = Array.from(
@@ -154,19 +160,22 @@ export class Draft implements DraftBase {
     written.set(id, value as unknown as Tables[TableName] | undefined);
   }
 
-  /** Objects of the base with this draft's own in place of what it has written. */
+  /** Applies this draft's writes and deletions to a list of objects from the base state. */
   #over<N extends TableName>(
     table: N,
     base: Iterable<Tables[N]>,
     fits: (record: Tables[N]) => boolean,
   ): Iterable<Tables[N]> {
-    // Only objects of this table are written under its name.
+    // The cast is safe: a table's map holds only that table's objects.
     const written = this.#written.get(table) as Map<string, Tables[N] | undefined> | undefined;
     return written === undefined ? base : overlay(base, written, fits);
   }
 }
 
-/** Whether people update what is under `key`; tasks and leases are updated by nobody. */
+/**
+ * Checks whether users update the object under `key` by version. Users never update tasks or
+ * leases.
+ */
 function isVersioned(key: string): boolean {
   const table = tableOfKey(key);
   return key === CLUSTER_KEY || (table !== undefined && !UNVERSIONED.has(table));
@@ -181,25 +190,27 @@ function* overlay<R extends { readonly id: string }>(
   for (const record of written.values()) if (record !== undefined && fits(record)) yield record;
 }
 
-/** A write that waits for its turn. */
+/** A write in the writer's queue. */
 interface QueuedWrite {
-  /** Builds on `base`. @returns what it wrote, and how its caller is told once that is durable */
+  /**
+   * Runs the write on `base`. Returns the draft, and a callback that settles the caller's promise
+   * after the commit.
+   */
   readonly build: (base: DraftBase) => BuiltWrite;
   readonly reject: (reason: unknown) => void;
 }
 
 interface BuiltWrite {
-  /** Undefined if the build has failed. */
+  /** Draft with the write's changes. Undefined if the build function threw. */
   readonly draft: Draft | undefined;
   readonly settle: () => void;
 }
 
 /**
- * Makes all of a manager's writes: one after the other, each on a cache that has seen the one before, or
- * on the drafts of those that it shares a compare-and-swap transaction with. Writes that arrive while a
- * transaction is under way share the next one: the disk is waited for once. When a write resolves, the
- * cache shows what was written. The queue is BOUNDED by the callers that wait: open requests, one
- * reconciler and one status batch.
+ * Serializes all writes of a manager into compare-and-swap transactions. Each write sees all
+ * earlier writes. Writes that arrive during a commit share the next transaction, and thus one disk
+ * sync. When a write resolves, the cache already shows its result. The queue is BOUNDED by the
+ * waiting callers: open requests, one reconciler and one status batch.
  */
 export class StateWriter {
   readonly #store: Store;
@@ -213,13 +224,13 @@ export class StateWriter {
   }
 
   /**
-   * Runs `build` and commits what it wrote, all or nothing. It may run again on a newer state: when
-   * another manager changed something that it had read, or when a write that it would share a transaction
-   * with changed the same object. It must have no effects but its draft.
+   * Runs `build` and commits its draft atomically. `build` must have no side effects, because it
+   * may run again on a newer state. That happens when another manager changed a key that `build`
+   * read. It also happens when an earlier write in the same batch changed the same object.
    *
-   * @returns what `build` returned, in the attempt that was committed
-   * @throws {ManagerError} UNAVAILABLE if others kept changing the same keys
-   * @throws whatever `build` throws; nothing is written then
+   * @returns the result of `build` in the committed attempt
+   * @throws {ManagerError} UNAVAILABLE if other writers kept changing the same keys
+   * @throws any error of `build`; nothing is written then
    */
   write<T>(build: (draft: Draft) => T): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
@@ -237,16 +248,19 @@ export class StateWriter {
     return promise;
   }
 
-  /** Never rejects: failures go to those who wait for the writes. */
+  /**
+   * Commits queued writes until the queue is empty. Never rejects: errors go to the callers of the
+   * failed writes.
+   */
   async #drain(): Promise<void> {
     this.#isWriting = true;
-    // Whoever writes goes on first: nothing of a write happens within the call.
+    // Yield first, so that `build` never runs synchronously inside write().
     await Promise.resolve();
     while (this.#queue.length > 0) await this.#commit();
     this.#isWriting = false;
   }
 
-  /** Commits the first writes of the queue, as many as can share a transaction. */
+  /** Commits as many writes from the head of the queue as can share one transaction. */
   async #commit(): Promise<void> {
     let batch: readonly QueuedWrite[] = [];
     try {
@@ -269,7 +283,10 @@ export class StateWriter {
     }
   }
 
-  /** One draft of the first writes of the queue: the last one ends it that needs a transaction of its own. */
+  /**
+   * Merges writes from the head of the queue into one draft. Stops before the first write that
+   * needs a separate transaction.
+   */
   #build(): { readonly draft: Draft; readonly built: readonly BuiltWrite[] } {
     const draft = new Draft(this.#state);
     const built: BuiltWrite[] = [];

@@ -5,41 +5,52 @@ const ORDER: ReadonlyMap<TaskState, number> = new Map(
   TASK_STATES.map((state, index) => [state, index]),
 );
 
-/** The place of `state` in Swarm's order; a task's state never goes to a lower one. */
+/**
+ * Returns the position of `state` in Swarm's order of task states. A task never moves to a lower
+ * position.
+ */
 export function stateOrder(state: TaskState): number {
   return ORDER.get(state) ?? 0;
 }
 
-/** Whether a task in `state` has ended, in whatever way: its process does not run any more. */
+/** Checks whether `state` is terminal, so that the task's process no longer runs. */
 export function isFinished(state: TaskState): boolean {
   return stateOrder(state) > stateOrder('running');
 }
 
-/** Whether the orchestrator wants `task` to run, now or soon; or, of a job, to have run. */
+/** Checks whether a task's desired state is `ready`, `running` or, for a job, `complete`. */
 export function isLive({ desiredState }: TaskRecord): boolean {
   return desiredState === 'running' || desiredState === 'ready' || desiredState === 'complete';
 }
 
-/** Whether `task` belongs to a node, as those of global services and jobs do, and to no number. */
+/**
+ * Checks whether `task` belongs to a global service or job, whose slots are nodes instead of
+ * numbers.
+ */
 export function isNodeBound(task: TaskRecord): boolean {
   return task.slot === 0 && task.isNumbered !== true;
 }
 
-/** What tasks that follow each other have in common: their node's id, or their number. */
+/**
+ * Returns the key of a task's slot: the node ID for global services and jobs, otherwise the slot
+ * number.
+ */
 export function slotKeyOf(task: TaskRecord): string {
   return isNodeBound(task) ? (task.nodeId ?? '') : String(task.slot);
 }
 
-/** Whether `task` takes room on its node: its process runs, or may still run. */
-export function takesRoom(task: TaskRecord): boolean {
+/**
+ * Checks whether `task` occupies resources on a node, because its process runs or may still run.
+ */
+export function occupiesNode(task: TaskRecord): boolean {
   return task.nodeId !== undefined && !isFinished(task.status.state);
 }
 
 /**
- * Whether an agent may have heard of `task`: assignments leave out tasks without a node, and those
- * that are not to start yet.
+ * Checks whether `task` may have been sent to an agent. Assignments omit tasks that have no node or
+ * must not start yet.
  */
-export function wasHandedOut(task: TaskRecord): boolean {
+export function wasDispatched(task: TaskRecord): boolean {
   return (
     task.nodeId !== undefined &&
     task.desiredState !== 'ready' &&
@@ -47,7 +58,7 @@ export function wasHandedOut(task: TaskRecord): boolean {
   );
 }
 
-/** `task` with another status, of which the manager learns at `nowMs`, and which is of that time. */
+/** Returns `task` with a new status that the leader sets, timestamped `nowMs`. */
 export function withStatus(
   task: TaskRecord,
   status: Omit<TaskStatus, 'timestampMs' | 'appliedAtMs'>,
@@ -56,7 +67,7 @@ export function withStatus(
   return withReportedStatus(task, { ...status, timestampMs: nowMs }, nowMs);
 }
 
-/** The same for a status that a node reports, with that node's time. */
+/** Returns `task` with a status that its node reported. The status keeps the node's timestamp. */
 export function withReportedStatus(
   task: TaskRecord,
   status: Omit<TaskStatus, 'appliedAtMs'>,
@@ -71,7 +82,7 @@ export function withReportedStatus(
   };
 }
 
-/** Orders tasks from the newest to the oldest; of one moment, by id. */
+/** Compares tasks for sorting from newest to oldest. The ID breaks ties. */
 export function newestFirst(a: TaskRecord, b: TaskRecord): number {
   return b.createdAtMs - a.createdAtMs || (a.id < b.id ? 1 : -1);
 }

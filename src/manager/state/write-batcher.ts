@@ -5,16 +5,16 @@ interface Queued<T> {
 }
 
 /**
- * Group commit: items that arrive while one write is under way share the next one. Adds no delay when
- * there is little to do, and makes few, large writes when there is much. BOUNDED by the callers that
- * wait for {@link WriteBatcher.add}.
+ * Group commit: items that arrive during a write share the next write. This adds no delay under low
+ * load, and yields few large writes under high load. BOUNDED by the callers that wait for
+ * {@link WriteBatcher.add}.
  */
 export class WriteBatcher<T> {
   readonly #write: (items: readonly T[]) => Promise<void>;
   #queue: Queued<T>[] = [];
   #isWriting = false;
 
-  /** @param write - Makes all of the items durable, or none. */
+  /** @param write - Writes all items durably and atomically. */
   constructor(write: (items: readonly T[]) => Promise<void>) {
     this.#write = write;
   }
@@ -31,7 +31,10 @@ export class WriteBatcher<T> {
     return promise;
   }
 
-  /** Never rejects: failures go to those who wait for the items. */
+  /**
+   * Writes batches until the queue is empty. Never rejects: errors go to the callers that added the
+   * items.
+   */
   async #drain(): Promise<void> {
     this.#isWriting = true;
     while (this.#queue.length > 0) {
