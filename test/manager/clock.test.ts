@@ -9,7 +9,7 @@ async function commands(lab: ManagerLab): Promise<string[]> {
   return (await lab.liveTasks('web')).map((task) => task.Spec.ContainerSpec.Command[0]);
 }
 
-test('a task that waits for its restart does not wait longer because the clock is set back', async (t) => {
+test("setting the clock back does not delay a task's restart", async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 1));
   await lab.time.advance(10_000);
@@ -21,7 +21,7 @@ test('a task that waits for its restart does not wait longer because the clock i
   t.match(await lab.liveTasks('web'), [{ Status: { State: 'running' } }]);
 });
 
-test('nor does an update, between two slots and after the last', async (t) => {
+test('setting the clock back does not delay a rolling update, between slots or after the last slot', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 3));
   await lab.time.advance(10_000);

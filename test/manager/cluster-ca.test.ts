@@ -16,7 +16,7 @@ async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> 
   return lab;
 }
 
-/** Asks the managers' address as `peer`. @returns status and text */
+/** Sends a request to the session API as `peer`. Returns the status and the body text. */
 async function ask(
   lab: ManagerLab,
   peer: Peer,
@@ -32,7 +32,7 @@ async function ask(
   return [response.status, await response.text()];
 }
 
-/** Changes what the cluster's spec says of certificates, as the docker CLI does. */
+/** Updates the `CAConfig` of the cluster spec, as the docker CLI does. */
 async function updateCa(lab: ManagerLab, config: object, query = ''): Promise<Answer> {
   const { Spec, Version } = (await lab.get('/swarm')).body;
   const spec = { ...Spec, CAConfig: { ...Spec.CAConfig, ...config } };
@@ -49,7 +49,7 @@ async function setRole(lab: ManagerLab, node: FakeAgent, Role: string): Promise<
   return answer;
 }
 
-test('a request to join lets one node in, whoever repeats it', async (t) => {
+test('a replayed join request is refused', async (t) => {
   const lab = await startLab(t);
   const request = { token: lab.manager.joinTokens().worker, certificateRequest: 'request stolen' };
   const first = await joinRequest(lab, { ...request, hostname: 'alpha' });
@@ -69,7 +69,7 @@ test('a request to join lets one node in, whoever repeats it', async (t) => {
   t.match(malformed.body.message, /^Invalid certificateRequest: malformed certificate request$/);
 });
 
-test('a certificate says who its node is, for as long as the cluster wishes', async (t) => {
+test('a node certificate names cluster, role and node, and has the configured lifetime', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const { clusterId, nodeId } = agent.identity;
@@ -93,7 +93,7 @@ test('a certificate says who its node is, for as long as the cluster wishes', as
     subject: `${clusterId}/worker/${nodeId}`,
     notAfterMs: lab.time.epochMs() + HOUR_MS,
   });
-  t.not(next?.publicKey, own?.publicKey, 'its key is another one');
+  t.not(next?.publicKey, own?.publicKey, 'the renewed certificate has a new key');
   t.match((await lab.get('/nodes/alpha')).body.Description.TLSInfo, {
     TrustRoot: root.certificate,
     CertIssuerPublicKey: root.publicKey,
@@ -102,7 +102,7 @@ test('a certificate says who its node is, for as long as the cluster wishes', as
   t.equal((await agent.request('POST', '/weft/v1/certificate', request)).status, 400);
 });
 
-test('a node whose certificate has expired joins again, and stays the node that it is', async (t) => {
+test('a node that rejoins with an expired certificate keeps its ID and role', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha', 'manager');
   const { clusterId, nodeId } = agent.identity;
@@ -111,24 +111,32 @@ test('a node whose certificate has expired joins again, and stays the node that 
   t.match(
     await ask(lab, expired, ['GET', '/weft/v1/session']),
     [403, /the certificate has expired/],
-    'and not 401, by which a node gives up its tasks',
+    'not 401, which would make the node stop its tasks',
   );
   const { worker } = lab.manager.joinTokens();
-  t.equal((await joinRequest(lab, { token: 'SWMTKN-1-x' }, expired)).status, 401, 'not by itself');
+  t.equal(
+    (await joinRequest(lab, { token: 'SWMTKN-1-x' }, expired)).status,
+    401,
+    'an expired certificate also needs a valid token',
+  );
   const again = await joinRequest(lab, { token: worker, hostname: 'alpha' }, expired);
-  t.match(again, { status: 200, body: { nodeId, role: 'manager' } }, 'whatever the token is for');
+  t.match(
+    again,
+    { status: 200, body: { nodeId, role: 'manager' } },
+    'a worker token does not change the role',
+  );
   t.equal(fakeChain(again.body.certificate)[0]?.subject, `${clusterId}/manager/${nodeId}`);
   t.equal((await lab.get('/nodes')).body.length, 1);
 
   const elsewhere: Peer = { ...expired, identity: { ...identity, clusterId: 'another' } };
   t.not((await joinRequest(lab, { token: worker }, elsewhere)).body.nodeId, nodeId);
   await agent.request('POST', '/weft/v1/leave');
-  const anew = await joinRequest(lab, { token: worker }, expired);
-  t.match(anew, { status: 200, body: { role: 'worker' } });
-  t.not(anew.body.nodeId, nodeId, 'who has left is somebody else');
+  const afterLeave = await joinRequest(lab, { token: worker }, expired);
+  t.match(afterLeave, { status: 200, body: { role: 'worker' } });
+  t.not(afterLeave.body.nodeId, nodeId, 'a node that left gets a new ID');
 });
 
-test('the manager that leads certifies its own host, by whatever that can still prove itself', async (t) => {
+test("the leader renews its own node's certificate without a connection, and a follower refuses", async (t) => {
   const lab = await startLab(t);
   const { id } = await FakeAgent.join(lab, 'alpha', 'manager');
   const node = lab.manager.state.find('nodes', id);
@@ -142,7 +150,7 @@ test('the manager that leads certifies its own host, by whatever that can still 
   });
 });
 
-test('what is for managers is refused to everybody else', async (t) => {
+test('manager-only routes refuse workers and unauthenticated clients', async (t) => {
   const invite = async (nodeId: string) => ({ invited: nodeId });
   const lab = await startLab(t, { deps: { invite } });
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
@@ -164,15 +172,19 @@ test('what is for managers is refused to everybody else', async (t) => {
   t.match(await ask(lab, beta.peer, routes[0]), [403, `node ${beta.id} is not a manager`]);
 
   t.equal((await setRole(lab, beta, 'manager')).status, 200);
-  t.same(await statuses(beta.peer), [403, 403, 403], 'until its certificate says so, too');
+  t.same(await statuses(beta.peer), [403, 403, 403], 'a promoted node needs a manager certificate');
   await beta.renew();
   t.same(await statuses(beta.peer), [200, 200, 400]);
   t.equal((await setRole(lab, beta, 'worker')).status, 200);
-  t.same(await statuses(beta.peer), [403, 403, 403], 'whatever its certificate still says');
+  t.same(
+    await statuses(beta.peer),
+    [403, 403, 403],
+    'a demoted node is refused despite its certificate',
+  );
   t.equal(clusterId, beta.identity.clusterId);
 });
 
-test('a manager says whose request it hands on; nobody else does', async (t) => {
+test('only a manager may name another client in the weft-peer header', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -182,7 +194,11 @@ test('a manager says whose request it hands on; nobody else does', async (t) => 
   const ofStranger = { [PEER_HEADER]: JSON.stringify(STRANGER) };
   t.match(await ask(lab, STRANGER, leave, ofAlpha), [401, /it has shown no certificate/]);
   t.match(await ask(lab, beta.peer, leave, ofAlpha), [403, /is not a manager/]);
-  t.match(await ask(lab, beta.peer, leave, ofBeta), [403, /is not a manager/], 'nor of itself');
+  t.match(
+    await ask(lab, beta.peer, leave, ofBeta),
+    [403, /is not a manager/],
+    'a worker cannot even name itself',
+  );
   t.match(await ask(lab, alpha.peer, leave, ofStranger), [401, /it has shown no certificate/]);
   const invitation = ['POST', '/weft/v1/invitation'] as const;
   t.match(await ask(lab, alpha.peer, invitation, ofBeta), [403, /is not a manager/]);
@@ -192,7 +208,7 @@ test('a manager says whose request it hands on; nobody else does', async (t) => 
   t.same([await stateOf(alpha), await stateOf(beta)], [undefined, 'node left the cluster']);
 });
 
-test('another root takes the place of the present one once all members are certified by it', async (t) => {
+test('a root rotation completes once every node has a certificate from the new root', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -212,8 +228,8 @@ test('another root takes the place of the present one once all members are certi
     JoinTokens: before.JoinTokens,
   });
   t.not(next?.publicKey, root.publicKey);
-  const told = { role: 'worker', issuerPublicKey: next?.publicKey, trust: root.certificate };
-  t.same(beta.assignments?.certificate, told);
+  const assigned = { role: 'worker', issuerPublicKey: next?.publicKey, trust: root.certificate };
+  t.same(beta.assignments?.certificate, assigned);
   const renewed = await beta.renew();
   t.equal(renewed.trust, root.certificate);
   t.match(
@@ -222,7 +238,7 @@ test('another root takes the place of the present one once all members are certi
       { subject: /\/worker\//, issuer: next?.publicKey },
       { subject: 'swarm-ca', publicKey: next?.publicKey, issuer: root.publicKey },
     ],
-    'who trusts the present root finds the way from it to the next one',
+    'the chain links the new root to the old root',
   );
   const late = await FakeAgent.join(lab, 'late');
   t.equal(fakeChain(late.identity.certificate).length, 2);
@@ -239,11 +255,11 @@ test('another root takes the place of the present one once all members are certi
     RootRotationInProgress: false,
     TLSInfo: { TrustRoot: next?.certificate, CertIssuerPublicKey: next?.publicKey },
   });
-  t.same(beta.assignments?.certificate, { ...told, trust: next?.certificate });
+  t.same(beta.assignments?.certificate, { ...assigned, trust: next?.certificate });
   t.equal(
     fakeChain((await beta.renew()).certificate).length,
     1,
-    'there is no way to find any more',
+    'the chain no longer has a cross-signed certificate',
   );
   const { digest } = FAKE_CERTIFICATES.read(next?.certificate ?? '');
   for (const role of ['Worker', 'Manager']) {
@@ -254,10 +270,14 @@ test('another root takes the place of the present one once all members are certi
   t.equal((await joinRequest(lab, { token: before.JoinTokens.Worker })).status, 401);
   t.equal((await joinRequest(lab, { token: after.JoinTokens.Worker })).status, 200);
   t.equal((await updateCa(lab, { ForceRotate: 1 })).status, 200);
-  t.match(await swarm(), { RootRotationInProgress: false }, 'the counter is where it was');
+  t.match(
+    await swarm(),
+    { RootRotationInProgress: false },
+    'an unchanged counter starts no rotation',
+  );
 });
 
-test('a root may be given, given again, and taken back', async (t) => {
+test('a rotation to a given root can be repeated, redirected and cancelled', async (t) => {
   const lab = await startLab(t);
   await FakeAgent.join(lab, 'alpha', 'manager');
   const { root } = authorityOf(lab.manager.state);
@@ -270,17 +290,17 @@ test('a root may be given, given again, and taken back', async (t) => {
   const second = fakeRoot('second', lab.time.epochMs());
   const changing = await give(first);
   t.match(changing, { root, rotation: { root: first } });
-  t.same(await give(first), changing, 'nothing begins anew');
+  t.same(await give(first), changing, 'the same root does not restart the rotation');
   const other = await give(second);
   t.match(other, { root, rotation: { root: second } });
   t.match(fakeChain(other.rotation?.bridge ?? ''), [{ issuer: root.publicKey }]);
-  t.same(await give(root), { root }, 'the present root ends the change');
+  t.same(await give(root), { root }, 'the current root cancels the rotation');
   t.same(await give(root), { root });
   const { Spec } = (await lab.get('/swarm')).body;
-  t.same(Spec.CAConfig, { NodeCertExpiry: 7776e12, ForceRotate: 1 }, 'nobody is shown a key');
+  t.same(Spec.CAConfig, { NodeCertExpiry: 7776e12, ForceRotate: 1 }, 'the spec shows no key');
 });
 
-test('a root that cannot be one is refused, in the words of Swarm', async (t) => {
+test("an unusable root certificate is refused with swarmkit's error message", async (t) => {
   const lab = await startLab(t);
   const nowMs = lab.time.epochMs();
   const { certificate, key } = fakeRoot('given', nowMs);
@@ -311,7 +331,7 @@ test('a root that cannot be one is refused, in the words of Swarm', async (t) =>
   t.equal((await lab.store.list('')).revision, before);
 });
 
-test('a change of roots that ends while another one is asked for is no base for that', async (t) => {
+test('a root rotation is refused if an earlier rotation completes while it is being prepared', async (t) => {
   const made = Promise.withResolvers<void>();
   const isAsked = Promise.withResolvers<void>();
   const certificates = {

@@ -4,10 +4,10 @@ import type { TaskAssignment } from '../../src/manager/protocol/session-protocol
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab } from '../support/manager-lab.ts';
 
-/** They are told as files, as those of processes are. */
+/** Spec fields that reach the node as `files`, for containers and processes alike. */
 const FILES = ['Secrets', 'Configs'];
 
-/** A node with an engine, and the one task that a service gives it. */
+/** Creates a service on a node with a Docker Engine, and returns the task assigned to the node. */
 async function taskOf(t: Test, TaskTemplate: object, rest: object = {}): Promise<TaskAssignment> {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
@@ -28,14 +28,14 @@ async function taskOf(t: Test, TaskTemplate: object, rest: object = {}): Promise
   return task;
 }
 
-test('a container is assigned as the service has it, and the rest is left to its image', async (t) => {
+test("a container assignment omits unset fields, so that the image's defaults apply", async (t) => {
   const task = await taskOf(t, { ContainerSpec: { Image: 'nginx' } });
   t.match(task, { runtime: 'docker', argv: [], env: [] });
   t.same(task.container, { image: 'nginx', labels: {} });
   t.notOk('healthCheck' in task);
 });
 
-test('all that a service says of its container reaches the node', async (t) => {
+test('every field of a container spec reaches the node', async (t) => {
   const ContainerSpec = {
     Image: `registry.example/web:1@sha256:${'a'.repeat(64)}`,
     Labels: { team: 'a' },
@@ -143,7 +143,7 @@ test('all that a service says of its container reaches the node', async (t) => {
   });
 });
 
-test('a check that a service turns off is off, whatever the image says', async (t) => {
+test("a disabled health check reaches the node, so that it overrides the image's check", async (t) => {
   const HealthCheck = { Test: ['NONE'] };
   const task = await taskOf(t, { ContainerSpec: { Image: 'nginx', HealthCheck } });
   t.same(task.container?.healthCheck, { Test: ['NONE'] });

@@ -29,24 +29,24 @@ function holder(nodeId: string, mode: GossipKeysReport['mode'], ids: string): Ke
   return { nodeId, report: { mode, ids: [...ids] } };
 }
 
-/** `ab>c` is keys a and b, c being next; the primary one is a capital. */
+/** Formats a key ring. `Ab>b` means keys a and b, with a as the primary key and b as the next. */
 function show({ keys, primaryId, nextId, mode, stepSinceMs }: GossipKeyRing): string {
   const ids = keys.map(({ id }) => (id === primaryId ? id.toUpperCase() : id)).join('');
   const next = nextId === undefined ? '' : `>${nextId}`;
   return `${mode} ${ids}${next}${stepSinceMs === undefined ? '' : ` since ${stepSinceMs}`}`;
 }
 
-test('the key to seal by is told first', (t) => {
-  const told = ringAssignment(ringOf('abc', { primaryId: 'b' }));
+test('the key assignment lists the primary key first', (t) => {
+  const assigned = ringAssignment(ringOf('abc', { primaryId: 'b' }));
   t.same(
-    told.keys.map(({ id }) => id),
+    assigned.keys.map(({ id }) => id),
     ['b', 'a', 'c'],
   );
-  t.equal(told.keys[0]?.key, 'secret-b');
+  t.equal(assigned.keys[0]?.key, 'secret-b');
   t.end();
 });
 
-test('a node conforms if it holds the very keys, the primary first, in the same mode', (t) => {
+test('a node conforms only with the exact keys, the primary key first, and the same mode', (t) => {
   const ring = ringOf('abc', { primaryId: 'b' });
   const cases: readonly (readonly [GossipKeysReport | undefined, boolean])[] = [
     [{ mode: 'strict', ids: ['b', 'a', 'c'] }, true],
@@ -64,7 +64,7 @@ test('a node conforms if it holds the very keys, the primary first, in the same 
 const NOW = 1_000_000;
 for (const { name, ring, holders, expected, skipped = [], wakeAtMs } of [
   {
-    name: 'nothing is done at rest, whatever nodes hold',
+    name: 'a key ring without a pending change stays the same',
     ring: ringOf('a', { primaryId: 'a' }),
     holders: [{ nodeId: 'n1' }],
     expected: 'strict A',
@@ -77,84 +77,84 @@ for (const { name, ring, holders, expected, skipped = [], wakeAtMs } of [
     wakeAtMs: NOW + STEP_MS_MAX - 10,
   },
   {
-    name: 'nor while a node has confirmed nothing yet',
+    name: 'a new key is not used while a node has confirmed no keys',
     ring: ringOf('ab', { primaryId: 'a', nextId: 'b', stepSinceMs: NOW }),
     holders: [{ nodeId: 'n1' }],
     expected: `strict Ab>b since ${NOW}`,
     wakeAtMs: NOW + STEP_MS_MAX,
   },
   {
-    name: 'it is used when all hold it',
+    name: 'a new key becomes primary once all nodes hold it',
     ring: ringOf('ab', { primaryId: 'a', nextId: 'b', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'strict', 'ab'), holder('n2', 'strict', 'ab')],
     expected: `strict aB since ${NOW}`,
   },
   {
-    name: 'a node that does not confirm is waited for no longer than the bound',
+    name: 'a key change skips unconfirmed nodes after the timeout',
     ring: ringOf('ab', { primaryId: 'a', nextId: 'b', stepSinceMs: NOW - STEP_MS_MAX }),
     holders: [holder('n1', 'strict', 'ab'), holder('n2', 'strict', 'a'), { nodeId: 'n3' }],
     expected: `strict aB since ${NOW}`,
     skipped: ['n2', 'n3'],
   },
   {
-    name: 'a clock that was set far back ends the wait, too',
+    name: 'setting the clock far back ends the wait for confirmations',
     ring: ringOf('ab', { primaryId: 'a', nextId: 'b', stepSinceMs: NOW + 2 * STEP_MS_MAX }),
     holders: [{ nodeId: 'n1' }],
     expected: `strict aB since ${NOW}`,
     skipped: ['n1'],
   },
   {
-    name: 'the change ends when all use it',
+    name: 'a key change ends once all nodes use the new primary key',
     ring: ringOf('ab', { primaryId: 'b', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'strict', 'ba')],
     expected: 'strict aB',
   },
   {
-    name: 'the oldest key goes when there are too many',
+    name: 'the oldest key is dropped when the ring has too many keys',
     ring: ringOf('abcd', { primaryId: 'd', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'strict', 'dabc')],
     expected: `strict bcD since ${NOW}`,
   },
   {
-    name: 'the primary one does not go, however old it is',
+    name: 'the primary key is kept even if it is the oldest key',
     ring: ringOf('abcd', { primaryId: 'a', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'strict', 'abcd')],
     expected: `strict Acd since ${NOW}`,
   },
   {
-    name: 'no key goes while a node still seals by another one',
+    name: 'no key is dropped while a node still encrypts with an old key',
     ring: ringOf('abcd', { primaryId: 'd', stepSinceMs: NOW }),
     holders: [holder('n1', 'strict', 'cabd')],
     expected: `strict abcD since ${NOW}`,
     wakeAtMs: NOW + STEP_MS_MAX,
   },
   {
-    name: 'from plaintext, a key alone changes nothing',
+    name: 'installing a key does not turn encryption on',
     ring: ringOf('a', { mode: 'accept', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'accept', 'a')],
     expected: 'accept a',
   },
   {
-    name: 'from plaintext, all seal first and still take plaintext',
+    name: 'nodes that start encrypting still accept plaintext',
     ring: ringOf('a', { mode: 'accept', nextId: 'a', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'accept', 'a')],
     expected: `seal A since ${NOW}`,
   },
   {
-    name: 'plaintext is taken while a node may still send it',
+    name: 'plaintext is accepted while a node may still send it',
     ring: ringOf('a', { mode: 'seal', primaryId: 'a', stepSinceMs: NOW }),
     holders: [holder('n1', 'seal', 'a'), holder('n2', 'accept', 'a')],
     expected: `seal A since ${NOW}`,
     wakeAtMs: NOW + STEP_MS_MAX,
   },
   {
-    name: 'it is not taken any more when all seal',
+    name: 'plaintext is rejected once all nodes encrypt',
     ring: ringOf('a', { mode: 'seal', primaryId: 'a', stepSinceMs: NOW - 10 }),
     holders: [holder('n1', 'seal', 'a'), holder('n2', 'seal', 'a')],
     expected: `strict A since ${NOW}`,
   },
   {
-    name: 'a cluster without nodes waits for nobody',
+    name: 'a key change advances at once in a cluster without nodes',
     ring: ringOf('ab', { primaryId: 'a', nextId: 'b', stepSinceMs: NOW }),
     holders: [],
     expected: `strict aB since ${NOW}`,
@@ -177,8 +177,8 @@ for (const { name, ring, holders, expected, skipped = [], wakeAtMs } of [
   });
 }
 
-test('a key is rotated when its time is up, unless a change is under way', (t) => {
-  const ring = firstRing(key('a')); // since 0
+test('a key rotation is due after the rotation interval, unless a key change is in progress', (t) => {
+  const ring = firstRing(key('a')); // Primary since time 0.
   const HOUR = 3_600_000;
   for (const [given, rotationMs, nowMs, expected] of [
     [ring, HOUR, 5, HOUR],
@@ -195,7 +195,7 @@ test('a key is rotated when its time is up, unless a change is under way', (t) =
   t.end();
 });
 
-test('a key seals no more packets than random nonces are good for, however large the cluster', (t) => {
+test('the rotation interval shrinks in large clusters to keep random nonces safe', (t) => {
   const HOUR = 3_600_000;
   for (const [wantedMs, nodes, expected] of [
     [12 * HOUR, 0, 12 * HOUR],
@@ -212,23 +212,25 @@ test('a key seals no more packets than random nonces are good for, however large
   t.end();
 });
 
-/** A node of the model: what it was told last, and what it has confirmed of that. */
+/** A model node, with the last key ring that it received and its confirmation of that ring. */
 interface ModelNode {
-  told: GossipKeyRing | undefined;
+  assigned: GossipKeyRing | undefined;
   report: GossipKeysReport | undefined;
 }
 
-/** Whether what `from` sends can be read by `to`, by what both do now. */
-function isHeard(from: ModelNode, to: ModelNode): boolean {
-  const sender = from.told && ringAssignment(from.told);
-  const receiver = to.told && ringAssignment(to.told);
+/**
+ * Checks whether node `to` accepts the packets of node `from`, given their current keys and modes.
+ */
+function isReadable(from: ModelNode, to: ModelNode): boolean {
+  const sender = from.assigned && ringAssignment(from.assigned);
+  const receiver = to.assigned && ringAssignment(to.assigned);
   if (sender === undefined || sender.mode === 'accept') return receiver?.mode !== 'strict';
   return receiver?.keys.some(({ id }) => id === sender.keys[0]?.id) === true;
 }
 
-test('whatever changes are asked for, and whenever nodes hear of them, all nodes hear each other', (t) => {
+test("all nodes can read each other's gossip under any sequence of key changes and delays", (t) => {
   const action = fc.oneof(
-    { weight: 6, arbitrary: fc.record({ kind: fc.constant('tell'), node: fc.nat(2) }) },
+    { weight: 6, arbitrary: fc.record({ kind: fc.constant('assign'), node: fc.nat(2) }) },
     { weight: 3, arbitrary: fc.record({ kind: fc.constant('step'), node: fc.nat(2) }) },
     { weight: 1, arbitrary: fc.record({ kind: fc.constant('rotate'), node: fc.nat(2) }) },
     { weight: 1, arbitrary: fc.record({ kind: fc.constant('install'), node: fc.nat(2) }) },
@@ -243,13 +245,13 @@ test('whatever changes are asked for, and whenever nodes hear of them, all nodes
       (fromPlain, actions) => {
         let ring = fromPlain ? undefined : firstRing(key('a'));
         let serial = 0;
-        const start = { told: ring, report: undefined };
+        const start = { assigned: ring, report: undefined };
         const nodes: ModelNode[] = [{ ...start }, { ...start }, { ...start }];
         for (const { kind, node: at } of actions) {
           const node = nodes[at % nodes.length] as ModelNode;
           const isAtRest = ring?.stepSinceMs === undefined;
-          if (kind === 'tell') {
-            node.told = ring;
+          if (kind === 'assign') {
+            node.assigned = ring;
             const { mode = 'accept', keys = [] } = ring === undefined ? {} : ringAssignment(ring);
             node.report = { mode, ids: keys.map(({ id }) => id) };
           } else if (kind === 'step' && ring !== undefined) {
@@ -275,7 +277,7 @@ test('whatever changes are asked for, and whenever nodes hear of them, all nodes
           if ((ring?.keys.length ?? 0) > GOSSIP_KEYS_MAX + 1) return false;
           if (ring?.mode === 'strict' && fromPlain) strict += 1;
           for (const from of nodes) {
-            for (const to of nodes) if (!isHeard(from, to)) return false;
+            for (const to of nodes) if (!isReadable(from, to)) return false;
           }
         }
         return true;
@@ -283,6 +285,6 @@ test('whatever changes are asked for, and whenever nodes hear of them, all nodes
     ),
     { numRuns: 2_000 },
   );
-  t.ok(strict > 100, 'clusters came from plaintext all the way');
+  t.ok(strict > 100, 'enough runs went from plaintext to strict mode');
   t.end();
 });

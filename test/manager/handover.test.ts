@@ -5,7 +5,7 @@ import { type Answer, serviceSpec } from '../support/manager-lab.ts';
 type Body = Answer['body'];
 
 const S = 1_000_000_000;
-/** Another form of the service, which may not run on a certain node. */
+/** Builds a service update with a new command and a constraint that excludes one node. */
 const command = (name: string, avoided: string): object => ({
   TaskTemplate: {
     ContainerSpec: { Command: [name] },
@@ -14,13 +14,13 @@ const command = (name: string, avoided: string): object => ({
 });
 
 interface Handover extends Cluster {
-  /** Is stopping, and takes its time. */
+  /** Old task, which is slow to stop. */
   readonly old: Body;
-  /** Waits for that. */
+  /** New task, which waits for the old task to stop. */
   readonly next: Body;
 }
 
-/** A service whose only task is being replaced, on another node. */
+/** Starts a cluster in which a service's only task is being replaced by a task on another node. */
 async function handover(t: Test): Promise<Handover> {
   const { lab, agents } = await cluster(t, 3);
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -34,7 +34,7 @@ async function handover(t: Test): Promise<Handover> {
   return { lab, agents, old, next };
 }
 
-/** The one that is wanted now starts when the old one has ended, and no earlier. */
+/** Asserts that the replacement task starts only after the old task has stopped. */
 async function isHeldBack(t: Test, { lab, agents, old }: Handover): Promise<void> {
   await lab.time.advance(10_000);
   t.match(await lab.liveTasks('web'), [{ DesiredState: 'ready' }]);
@@ -49,26 +49,26 @@ async function drain({ lab }: Cluster, nodeId: string): Promise<void> {
   await lab.post(`/nodes/${nodeId}/update?version=${Version.Index}`, drained);
 }
 
-test('what takes the place of a task that has not started yet waits as that did: its node drains', async (t) => {
+test('a replacement task still waits for the old task after its own node is drained', async (t) => {
   const world = await handover(t);
   await drain(world, world.next.NodeID);
   await isHeldBack(t, world);
 });
 
-test('so it does when another update comes', async (t) => {
+test('a replacement task still waits for the old task after a second update', async (t) => {
   const world = await handover(t);
   await change(world.lab, 'web', command('newer', world.old.NodeID));
   await isHeldBack(t, world);
 });
 
-test('and when the node of the task that waits is removed', async (t) => {
+test('a replacement task still waits for the old task after its own node is removed', async (t) => {
   const world = await handover(t);
   const { lab, agents, next } = world;
   t.equal((await lab.delete(`/nodes/${next.NodeID}?force=1`)).status, 200);
   await isHeldBack(t, { ...world, agents: agents.filter(({ id }) => id !== next.NodeID) });
 });
 
-test('a restart is not hurried by a drain', async (t) => {
+test("draining a node does not shorten a task's restart delay", async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   const RestartPolicy = { Delay: 60 * S };

@@ -14,7 +14,7 @@ const globalJob = (task: object = {}): object => ({
   Mode: { GlobalJob: {} },
 });
 
-/** `running desired completed`, as `docker service ls` reads them. */
+/** Returns the running, desired and completed task counts that `docker service ls` reads. */
 async function counts(lab: ManagerLab): Promise<string> {
   const [service] = (await lab.get('/services?status=1')).body;
   const { RunningTasks, DesiredTasks, CompletedTasks } = service.ServiceStatus;
@@ -31,7 +31,7 @@ async function end(agents: readonly FakeAgent[], task: Body, state: string): Pro
   await agent?.lab.time.advance(1_000);
 }
 
-test('a replicated job runs so many tasks at a time, and so many in all', async (t) => {
+test('a replicated job runs MaxConcurrent tasks at a time and TotalCompletions tasks in all', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   const answer = await lab.post('/services/create', job({ MaxConcurrent: 2, TotalCompletions: 5 }));
   t.equal(answer.status, 201, answer.body.message);
@@ -58,10 +58,10 @@ test('a replicated job runs so many tasks at a time, and so many in all', async 
   const { body } = await lab.get('/services/job');
   t.match(body.JobStatus, { JobIteration: { Index: 0 }, LastExecution: /Z$/ });
   t.equal(body.UpdateStatus, undefined);
-  t.equal(lab.manager.snapshot().pools[0]?.used, 2, 'what is done holds no addresses');
+  t.equal(lab.manager.snapshot().pools[0]?.used, 2, 'completed tasks hold no addresses');
 });
 
-test('MaxConcurrent is one, and TotalCompletions is MaxConcurrent, unless it is said', async (t) => {
+test('MaxConcurrent defaults to 1, and TotalCompletions defaults to MaxConcurrent', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', job({}));
   const { body } = await lab.get('/services/job');
@@ -78,7 +78,7 @@ for (const { policy, state, runs } of [
   { policy: { Condition: 'none' }, state: 'failed', runs: 1 },
   { policy: { MaxAttempts: 1 }, state: 'failed', runs: 2 },
 ]) {
-  test(`a job whose task ends ${state}, with the policy ${JSON.stringify(policy)}`, async (t) => {
+  test(`a job whose task ends as ${state} runs ${runs} time(s) under ${JSON.stringify(policy)}`, async (t) => {
     const { lab, agents } = await cluster(t, 1);
     const [agent] = agents;
     agent!.behaviour = () => ['starting', state as 'failed'];
@@ -89,11 +89,11 @@ for (const { policy, state, runs } of [
     agent!.behaviour = () => ['running'];
     await change(lab, 'job', {});
     await lab.time.advance(1_000);
-    t.equal((await tasks(lab, 'running')).length, 1, 'the next execution begins anew');
+    t.equal((await tasks(lab, 'running')).length, 1, 'the next execution starts a new task');
   });
 }
 
-test('an update of a job is another execution: tasks of the former one go', async (t) => {
+test('updating a job starts a new execution and removes the old tasks', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/services/create', job({ MaxConcurrent: 2, TotalCompletions: 3 }));
   await lab.time.advance(1_000);
@@ -120,7 +120,7 @@ test('an update of a job is another execution: tasks of the former one go', asyn
   t.equal(await counts(lab), '2 2 0');
 });
 
-test('tasks of a job move with their node', async (t) => {
+test('unfinished job tasks move to another node when their node goes down', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   await lab.post('/services/create', job({ MaxConcurrent: 4 }));
@@ -130,11 +130,11 @@ test('tasks of a job move with their node', async (t) => {
   await end(agents, first, 'complete');
   agents[0]!.kill();
   await lab.time.advance(20_000);
-  t.equal(await spread(world, 'job'), '1 3', 'what is done is done');
+  t.equal(await spread(world, 'job'), '1 3', 'the completed task does not move');
   t.equal(await counts(lab), '3 4 1');
 });
 
-test('a global job runs once on each fitting node, and on those that come', async (t) => {
+test('a global job runs once on each eligible node, including nodes that join later', async (t) => {
   const world = await cluster(t, 3);
   const { lab, agents } = world;
   const Placement = { Constraints: ['node.hostname != host-3'] };
@@ -156,13 +156,13 @@ test('a global job runs once on each fitting node, and on those that come', asyn
   const back = `/nodes/${fourth.id}/update?version=${drained.Version.Index}`;
   await lab.post(back, { ...body.Spec, Availability: 'active' });
   await lab.time.advance(1_000);
-  t.equal(await counts(lab), '1 1 2', 'it had not come to its end');
+  t.equal(await counts(lab), '1 1 2', 'the interrupted task runs again');
   await lab.delete('/services/job');
   await lab.time.advance(1_000);
   t.same((await lab.get('/tasks')).body, []);
 });
 
-test('jobs have no update config, and stay jobs', async (t) => {
+test('a job cannot have an update config or change its mode', async (t) => {
   const { lab } = await cluster(t, 1);
   t.match(await lab.post('/services/create', { ...job({}), UpdateConfig: { Parallelism: 1 } }), {
     status: 400,

@@ -7,7 +7,10 @@ import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
 type Step =
-  /** Nodes ask at the same time, each for some: `host` is the last number of an address asked by value. */
+  /**
+   * Concurrent lease requests from several nodes. `host` is the last octet of a specifically
+   * requested address.
+   */
   | {
       readonly kind: 'ask';
       readonly requests: readonly {
@@ -17,10 +20,10 @@ type Step =
           readonly isSpare: boolean;
           readonly host?: number;
         }[];
-        /** Which of its leases it gives back, and which it claims again. */
+        /** Indexes of the node's leases to release, and of those to claim again. */
         readonly releases: readonly number[];
         readonly repeats: readonly number[];
-        /** The answer does not come through, and the node never learns what it got. */
+        /** True if the response is lost, so that the node never learns of its new leases. */
         readonly isLost: boolean;
       }[];
     }
@@ -54,7 +57,8 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
             repeats: fc.array(fc.nat({ max: 20 }), { maxLength: 2 }),
             isLost: fc.boolean(),
           }),
-          // One of a node: what it asks while it waits for an answer is about other leases.
+          // Generate one request per node, because a node's concurrent requests never concern the
+          // same lease.
           { minLength: 1, maxLength: 3, selector: ({ node }) => node },
         ),
       }),
@@ -67,7 +71,7 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
   { minLength: 1, maxLength: 20 },
 );
 
-/** What a node knows that it has: network and address by lease. */
+/** Leases that a node believes it holds: network and address by lease ID. */
 type Held = Map<string, { readonly networkId: string; readonly address: string }>;
 
 class Model {
@@ -168,7 +172,7 @@ class Model {
     }
   }
 
-  /** A new session, and its first report. */
+  /** Opens a new session and sends its first report, which lists the node's leases. */
   async #reconnect(agent: FakeAgent): Promise<void> {
     agent.kill();
     await agent.connect();
@@ -186,7 +190,7 @@ class Model {
     await this.join();
   }
 
-  /** Compares what nodes hold with what is stored: leases, pools, and the addresses of all else. */
+  /** Checks that the nodes' leases, the stored leases and the address pools agree. */
   async check(isSettled: boolean): Promise<void> {
     const leases = (await this.lab.store.list('leases/')).entries.map(
       ({ value }) => value as unknown as LeaseRecord,
@@ -214,18 +218,20 @@ class Model {
     const members = new Set(this.agents.map(({ id }) => id));
     for (const lease of known.values()) {
       if (!members.has(lease.nodeId)) throw new Error('A lease has outlived its node');
-      if (isSettled) throw new Error(`Nobody holds ${lease.address}, and it is leased`);
+      if (isSettled) throw new Error(`${lease.address} is leased, but no node holds it`);
     }
   }
 
-  /** All nodes say what they have: what no node knows of is free after that. */
+  /**
+   * Reconnects all nodes, and checks that the leader has released the leases that no node lists.
+   */
   async settle(): Promise<void> {
     for (const agent of this.agents) await this.#reconnect(agent);
     await this.check(true);
   }
 }
 
-test('whatever nodes ask, no address is given twice, and none is lost', async (t) => {
+test('random lease requests never allocate an address twice or leak an address', async (t) => {
   await fc.assert(
     fc.asyncProperty(steps, async (sequence) => {
       const model = await Model.start();

@@ -2,14 +2,17 @@ import { type Test, test } from 'tap';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { type Answer, type LabOptions, ManagerLab } from '../support/manager-lab.ts';
 
-/** 32 bytes in base64 without padding (swarmkit `manager/encryption/encryption.go`). */
+/**
+ * Format of an unlock key: 32 bytes in base64 without padding (swarmkit
+ * `manager/encryption/encryption.go`).
+ */
 const UNLOCK_KEY = /^SWMKEY-1-[A-Za-z0-9+/]{43}$/;
 
-/** The private key of a root of `FAKE_CERTIFICATES`; its public one is "of" it. */
+/** Pattern of a root's private key in `FAKE_CERTIFICATES`. The public key has the prefix "of ". */
 const ROOT_KEY = /(?<!of )root \d+/;
 
-/** All that a manager is asked, but for the key itself. */
-const QUESTIONS = [
+/** API paths whose responses must not contain the unlock key or a root's private key. */
+const PATHS = [
   ...['/swarm', '/info', '/version', '/nodes', '/nodes/alpha', '/networks', '/networks/ingress'],
   ...['/services', '/tasks', '/secrets', '/configs', '/weft/gossip/keys?secret=1'],
 ];
@@ -20,7 +23,7 @@ async function startLab(t: Test, options: LabOptions = {}): Promise<ManagerLab> 
   return lab;
 }
 
-/** Changes the cluster as the docker CLI does. */
+/** Turns autolock on or off, as the docker CLI does. */
 async function setAutolock(lab: ManagerLab, isLocked: boolean, query = ''): Promise<Answer> {
   const { Spec, Version } = (await lab.get('/swarm')).body;
   Spec.EncryptionConfig.AutoLockManagers = isLocked;
@@ -33,18 +36,18 @@ async function unlockKey(lab: ManagerLab): Promise<string> {
   return body.UnlockKey;
 }
 
-test('managers are locked by a key for as long as people wish', async (t) => {
+test('a cluster has an unlock key only while autolock is on, and the key can be rotated', async (t) => {
   const lab = await startLab(t);
   t.equal(await unlockKey(lab), '');
   t.equal((await setAutolock(lab, false, '&rotateManagerUnlockKey=1')).status, 200);
-  t.equal(await unlockKey(lab), '', 'what is not there is not rotated');
+  t.equal(await unlockKey(lab), '', 'rotating without autolock creates no key');
 
   t.equal((await setAutolock(lab, true)).status, 200);
   t.match((await lab.get('/swarm')).body.Spec.EncryptionConfig, { AutoLockManagers: true });
   const first = await unlockKey(lab);
   t.match(first, UNLOCK_KEY);
   t.equal((await setAutolock(lab, true)).status, 200);
-  t.equal(await unlockKey(lab), first, 'another wish for it changes nothing');
+  t.equal(await unlockKey(lab), first, 'enabling autolock again keeps the key');
 
   t.equal((await setAutolock(lab, true, '&rotateManagerUnlockKey=1')).status, 200);
   const second = await unlockKey(lab);
@@ -57,16 +60,16 @@ test('managers are locked by a key for as long as people wish', async (t) => {
   t.equal(await unlockKey(lab), '');
   t.notMatch(JSON.stringify((await lab.store.list('')).entries), /SWMKEY/);
   await setAutolock(lab, true);
-  t.notOk([first, second].includes(await unlockKey(lab)), 'a key that was dropped stays so');
+  t.notOk([first, second].includes(await unlockKey(lab)), 'old keys are not reused');
 });
 
-test('a cluster may be locked from its first moment', async (t) => {
+test('a cluster can be created with autolock on', async (t) => {
   const spec = { EncryptionConfig: { AutoLockManagers: true } };
   const lab = await startLab(t, { cluster: { spec } });
   t.match(await unlockKey(lab), UNLOCK_KEY);
 });
 
-test('no other answer, and no event, has the unlock key or the keys of certificates', async (t) => {
+test('the unlock key and CA keys appear in no other response, event or session message', async (t) => {
   const lab = await startLab(t, { isStateShared: true });
   const agent = await FakeAgent.join(lab, 'alpha', 'manager');
   const worker = await FakeAgent.join(lab, 'beta');
@@ -86,10 +89,10 @@ test('no other answer, and no event, has the unlock key or the keys of certifica
     ['pki/authority', 'pki/unlock'],
     'they are kept in one place each',
   );
-  for (const question of QUESTIONS) {
-    const { status, body } = await lab.get(question);
-    t.equal(status, 200, question);
-    t.notOk(isSecret(JSON.stringify(body)), question);
+  for (const path of PATHS) {
+    const { status, body } = await lab.get(path);
+    t.equal(status, 200, path);
+    t.notOk(isSecret(JSON.stringify(body)), path);
   }
   const until = Math.ceil(lab.time.epochMs() / 1_000);
   const events = (await lab.manager.api.request(`/events?since=0&until=${until}`)).text();

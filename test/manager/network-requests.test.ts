@@ -3,9 +3,9 @@ import type { NetworkRequest } from '../../src/manager/protocol/session-protocol
 import { FakeAgent } from '../support/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
-type Wish = NonNullable<NetworkRequest['create']>;
+type Choice = NonNullable<NetworkRequest['create']>;
 
-const PLAIN: Wish = { ipv6: false, internal: false, options: {}, labels: {} };
+const PLAIN: Choice = { ipv6: false, internal: false, options: {}, labels: {} };
 const ENCRYPTED = { options: { encrypted: '' } };
 const VNI = 'com.docker.network.driver.overlay.vxlanid_list';
 
@@ -21,10 +21,10 @@ async function ask(agent: FakeAgent, name: string, create?: object): Promise<Ans
   return { status: response.status, body: await response.json() };
 }
 
-test('several nodes that ask for a name get one network, which is an attachable overlay', async (t) => {
+test('nodes that concurrently request the same network name get one attachable overlay', async (t) => {
   const lab = await startLab(t);
   const agents = [await FakeAgent.join(lab, 'alpha'), await FakeAgent.join(lab, 'beta')];
-  const wish = {
+  const choice = {
     subnet: '10.7.0.0/24',
     gateway: '10.7.0.254',
     ipRange: '10.7.0.128/25',
@@ -36,7 +36,7 @@ test('several nodes that ask for a name get one network, which is an attachable 
     options: { encrypted: '', [VNI]: '5000' },
     labels: { team: 'a' },
   };
-  const answers = await Promise.all(agents.map((agent) => ask(agent, 'app', wish)));
+  const answers = await Promise.all(agents.map((agent) => ask(agent, 'app', choice)));
   const [first, second] = answers;
   t.same(first, second);
   t.match(first, {
@@ -74,12 +74,16 @@ test('several nodes that ask for a name get one network, which is an attachable 
   t.match(
     agents[1]?.assignments?.networks.find(({ name }) => name === 'app'),
     first?.body,
-    'all nodes are told the same',
+    'the assignment matches the response',
   );
-  t.equal((await ask(agents[1] as FakeAgent, 'app', wish)).status, 200, 'as asked, also later');
+  t.equal(
+    (await ask(agents[1] as FakeAgent, 'app', choice)).status,
+    200,
+    'the same request succeeds later',
+  );
 });
 
-test('a network of people is joined if it is attachable and as asked', async (t) => {
+test('a node can join a user-created network that is attachable and matches its request', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const { Id } = (await lab.post('/networks/create', { Name: 'app', Attachable: true })).body;
@@ -87,7 +91,7 @@ test('a network of people is joined if it is attachable and as asked', async (t)
     t.match(await ask(agent, 'app', create), { status: 200, body: { id: Id, attachable: true } });
   }
   t.equal((await ask(agent, 'app', { labels: { other: 'x' } })).status, 200);
-  t.same((await lab.get('/networks/app')).body.Labels, {}, 'which keeps its labels');
+  t.same((await lab.get('/networks/app')).body.Labels, {}, 'the network keeps its labels');
   for (const [create, message] of [
     [{ subnet: '10.9.0.0/24' }, 'subnet 10.9.0.0/24 was given, expected 10.0.1.0/24'],
     [
@@ -122,7 +126,7 @@ test('a network of people is joined if it is attachable and as asked', async (t)
   });
 });
 
-test('what cannot be joined or made is refused, and nothing is made', async (t) => {
+test('an invalid network request is refused and creates nothing', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/networks/create', { Name: 'closed' });
@@ -157,7 +161,7 @@ test('what cannot be joined or made is refused, and nothing is made', async (t) 
   t.equal(response.status, 401);
 });
 
-test('an unknown option without a value makes no network, and an existing one stays usable', async (t) => {
+test('an unknown option without a value is refused for a new network but ignored for an existing one', async (t) => {
   const agent = await FakeAgent.join(await startLab(t), 'alpha');
   const mistyped = { options: { encryptd: '' } };
   t.match(await ask(agent, 'app', mistyped), { status: 400, body: { message: /encryptd is not/ } });
@@ -166,7 +170,7 @@ test('an unknown option without a value makes no network, and an existing one st
   t.equal((await ask(agent, 'app', ENCRYPTED)).status, 409);
 });
 
-test('nodes learn by which names a service is found on which network', async (t) => {
+test('nodes receive the aliases of a service on each network', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const app = (await lab.post('/networks/create', { Name: 'app' })).body.Id;
@@ -192,7 +196,7 @@ test('nodes learn by which names a service is found on which network', async (t)
   ];
   t.same(names('web'), both);
   t.same(names('rr'), both);
-  t.same(names('mesh'), [], 'nothing is found on the ingress network');
+  t.same(names('mesh'), [], 'the ingress network has no names');
   for (const alias of [
     '*.example.com',
     'a b',
@@ -209,7 +213,7 @@ test('nodes learn by which names a service is found on which network', async (t)
   }
 });
 
-test('tasks of a stack are on the networks of their stack first', async (t) => {
+test("a task of a stack attaches to its own stack's networks first", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const Labels = { 'com.docker.stack.namespace': 'shop' };

@@ -104,7 +104,7 @@ test('a node that falls silent is down after 15 s, and its tasks run elsewhere',
   t.equal(await spread(world, 'web'), '0 3 3', 'nothing moves back');
 });
 
-test('gossip shortens the wait for a silent node, and a heartbeat clears it', async (t) => {
+test("a gossip suspicion shortens a node's timeout, and a heartbeat restores it", async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.time.advance(1_000);
   lab.manager.nodeSuspected(agents[1]!.id);
@@ -115,7 +115,7 @@ test('gossip shortens the wait for a silent node, and a heartbeat clears it', as
   t.equal((await lab.get(`/nodes/${agents[1]!.id}`)).body.Status.State, 'ready');
 });
 
-test('a node that is down for a day loses its tasks, and they their addresses', async (t) => {
+test('the tasks of a node that is down for a day are orphaned and release their addresses', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/services/create', serviceSpec('web', 2));
   await lab.time.advance(1_000);
@@ -158,7 +158,7 @@ for (const { policy, ends, expected } of [
       t.equal((await lab.get(`/tasks/${first.ID}`)).body.DesiredState, 'shutdown');
       await change(lab, 'web', { TaskTemplate: { ...first.Spec, ForceUpdate: 1 } });
       await lab.time.advance(1_000);
-      t.equal((await lab.liveTasks('web')).length, 1, 'an update starts it anew');
+      t.equal((await lab.liveTasks('web')).length, 1, 'an update starts a new task');
     } else {
       const delayMs = Number(expected.split(' ').at(-1));
       t.ok(restartedAfterMs !== undefined && restartedAfterMs >= delayMs, 'not too early');
@@ -197,7 +197,7 @@ test('MaxAttempts counts within the window only', async (t) => {
   }
 });
 
-test('drain moves tasks without delay, pause only keeps new ones away', async (t) => {
+test('draining a node moves its tasks at once, and pausing a node only blocks new tasks', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   await lab.post('/services/create', serviceSpec('web', 2));
@@ -221,7 +221,7 @@ test('drain moves tasks without delay, pause only keeps new ones away', async (t
   t.ok((await lab.liveTasks('web')).every((task) => task.Status.State === 'running'));
 });
 
-test('a task that takes the place of a running one waits for its end, a minute at most', async (t) => {
+test('a replacement task waits at most a minute for the old task to stop', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   agents[0]!.stopsTasks = false;
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -233,14 +233,14 @@ test('a task that takes the place of a running one waits for its end, a minute a
   t.equal(second.DesiredState, 'ready');
   t.notOk(
     agents[0]!.assignments?.tasks.some(({ id }) => id === second.ID),
-    'not handed out yet',
+    'not sent to the node yet',
   );
   await lab.time.advance(31_000);
   t.equal((await lab.get(`/tasks/${second.ID}`)).body.Status.State, 'running');
   t.equal((await lab.get(`/tasks/${first.ID}`)).body.DesiredState, 'shutdown');
 });
 
-test('an update replaces so many slots at a time as it says, and a broken one stops', async (t) => {
+test('an update replaces the configured number of slots at a time, and stops after a failure', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/services/create', serviceSpec('web', 4));
   await lab.time.advance(1_000);
@@ -286,7 +286,7 @@ test('changes of placement, restart policy or scale do not replace tasks', async
   t.same(after[0].Spec.RestartPolicy, { Condition: 'none' });
 });
 
-test('a node chooses the host ports that a service leaves open, and says which', async (t) => {
+test('a node chooses and reports the host-mode ports that a service leaves open', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const asked = { TargetPort: 80, PublishMode: 'host' };
   const ports = [asked, { ...asked, Protocol: 'udp', PublishedPort: 8053 }];
@@ -307,7 +307,7 @@ test('a node chooses the host ports that a service leaves open, and says which',
   };
   t.same(tasks[0].Status.PortStatus, { Ports: [chosen] });
   const hostPort = { protocol: 'tcp', targetPort: 80, publishedPort: 0 };
-  t.same(agents[0]!.running[0]?.hostPorts, [hostPort], 'the node is told that it may choose');
+  t.same(agents[0]!.running[0]?.hostPorts, [hostPort], 'port 0 lets the node choose');
 
   await lab.post('/services/create', serviceSpec('dns', 1, { ports }));
   await lab.time.advance(1_000);
@@ -321,7 +321,7 @@ test('a node chooses the host ports that a service leaves open, and says which',
   t.same(body.Status.PortStatus, {}, 'a task that has ended has no ports');
 });
 
-test('a task without a suitable node is pending and says why', async (t) => {
+test('a task without a suitable node stays pending with the reason', async (t) => {
   const { lab, agents } = await cluster(t, 3);
   const place = async (name: string, Placement: object, ports: object[] = []): Promise<Body> => {
     await lab.post('/services/create', serviceSpec(name, 4, { task: { Placement }, ports }));
@@ -372,7 +372,7 @@ test('a task without a suitable node is pending and says why', async (t) => {
   );
 });
 
-test('a global service has one task on every fitting node, as nodes come and go', async (t) => {
+test('a global service has one task on every eligible node, as nodes join and fail', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   await lab.post('/services/create', {
@@ -437,7 +437,7 @@ test('removing a service frees its addresses, its port and its name', async (t) 
   );
 });
 
-test('a full network is visible on the task, and is tried again when something is released', async (t) => {
+test('a task on a full network shows the error and starts once an address is released', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/networks/create', {
     Name: 'tiny',
@@ -468,7 +468,7 @@ test('a full network is visible on the task, and is tried again when something i
   t.ok((await lab.liveTasks('web')).every((task) => task.Status.State === 'running'));
 });
 
-test('a manager that starts anew goes on where the last one ended', async (t) => {
+test('a restarted manager keeps the running tasks and waits for nodes to reconnect', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   await lab.post('/services/create', serviceSpec('web', 4));
@@ -490,7 +490,7 @@ test('a manager that starts anew goes on where the last one ended', async (t) =>
   t.equal(await spread(world, 'web'), '0 4');
 });
 
-test('whatever happens, no two tasks that may run share an address or a slot', async (t) => {
+test('under random changes, no two active tasks share an address or a slot', async (t) => {
   const world = await cluster(t, 4);
   const { lab, agents } = world;
   await lab.post('/networks/create', {
@@ -538,7 +538,7 @@ for (const [mode, behaviour] of [
   ['Global', ['starting', 'failed']],
   ['GlobalJob', ['starting', 'complete']],
 ] as const) {
-  test(`nothing is kept of a node that is gone (${mode})`, async (t) => {
+  test(`removing a node deletes its tasks of a ${mode} service`, async (t) => {
     const { lab, agents } = await cluster(t, 2);
     const [agent] = agents;
     agent!.behaviour = () => behaviour;

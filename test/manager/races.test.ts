@@ -4,11 +4,11 @@ import { MemoryStore } from '../../src/io/store/memory.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab, settle } from '../support/manager-lab.ts';
 
-/** A store whose disk can be held up. */
+/** A store whose writes a test can block. */
 class GatedStore extends MemoryStore {
   #gate: Promise<void> = Promise.resolve();
 
-  /** @returns lets writes go on */
+  /** Blocks all writes. Returns a function that unblocks them. */
   holdUp(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#gate = promise;
@@ -24,7 +24,7 @@ class GatedStore extends MemoryStore {
   }
 }
 
-test('a report that comes while its node leaves does not bring the node back', async (t) => {
+test("a status report that races with a node's leave does not revive the node", async (t) => {
   const store = new GatedStore();
   const lab = await ManagerLab.start({ store });
   t.teardown(() => lab.stop());
@@ -44,7 +44,7 @@ test('a report that comes while its node leaves does not bring the node back', a
   });
 });
 
-test('a node that comes back in time is never down, however slow the disk is', async (t) => {
+test('a node that reconnects in time is never marked down, even if the store is slow', async (t) => {
   const store = new GatedStore();
   const lab = await ManagerLab.start({ store });
   t.teardown(() => lab.stop());

@@ -7,17 +7,17 @@ import { RecordFormats } from '../../src/manager/state/record-formats.ts';
 const STATE_KEY = new Uint8Array(32);
 const SERVICE = 'services/a';
 
-/** Version 2 of services has `names` in place of `name`. */
+/** Record formats in which version 2 of a service has `names` instead of `name`. */
 const NEXT = new RecordFormats({ services: [({ name }) => ({ names: [name] })] });
 
-test('records of an earlier format open, and are stored in the latest when they change', async (t) => {
+test('old records are migrated on read and stored in the latest format on write', async (t) => {
   const below = new MemoryStore();
   const old = new SealedStore(below, STATE_KEY, new RecordFormats());
   const put = async (store: SealedStore, key: string, value: Json) =>
     void (await store.transact([], [{ kind: 'put', key, value }]));
   await put(old, SERVICE, { name: 'web' });
   await put(old, 'nodes/a', { name: 'host1' });
-  t.same((await old.get(SERVICE))?.value, { name: 'web' }, 'version 1 costs no field');
+  t.same((await old.get(SERVICE))?.value, { name: 'web' }, 'version 1 has no version field');
 
   const store = new SealedStore(below, STATE_KEY, NEXT);
   const migrated = { names: ['web'] };

@@ -32,7 +32,7 @@ test('a restored cluster waits longer for workers than for former managers', asy
   t.same(states(), ['down', 'down']);
 });
 
-test('a removed former manager still hears of the recovery, and of its removal', async (t) => {
+test('a removed former manager can still learn of the recovery and of its removal', async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const { state } = lab.manager;
@@ -46,7 +46,7 @@ test('a removed former manager still hears of the recovery, and of its removal',
   );
 });
 
-test('the names of objects are for former managers, and not for workers', async (t) => {
+test('former managers can read the recovery inventory, but workers cannot', async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const statuses: number[] = [];
@@ -81,7 +81,7 @@ test('lost changes count from the first recovery that the two states do not shar
   t.same(lostChanges(state, recovered), ['configs: new', 'removal of configs: gone']);
 });
 
-test('a request for a session that its node has given up replaces no session', async (t) => {
+test('an aborted session request is refused, so that it cannot replace the current session', async (t) => {
   const { lab, beta } = await startLab(t);
   const request = new Request('http://manager/weft/v1/session', { signal: AbortSignal.abort() });
   t.equal((await lab.manager.sessionApi.fetch(request, { peer: beta.peer })).status, 503);

@@ -23,7 +23,7 @@ async function start(t: Test): Promise<Registry> {
   return { lab, agent, other: await FakeAgent.join(lab, 'beta') };
 }
 
-/** The header of somebody's credentials, as the docker CLI writes it. */
+/** Builds an `X-Registry-Auth` header value, as the docker CLI does. */
 function headerOf(password: string): string {
   const auth = { username: 'me', password, serveraddress: 'registry.example' };
   return Buffer.from(JSON.stringify(auth)).toString('base64url');
@@ -65,7 +65,7 @@ async function update(
   return await send(registry, `/services/web/update?version=${Index}${query}`, spec, auth);
 }
 
-/** What the node has to pull the images of its running tasks by. */
+/** Returns the registry credentials that the node has received for each running task. */
 async function pulls({ lab, agent }: Registry): Promise<(string | undefined)[]> {
   await lab.time.advance(30_000);
   return agent.running.map(({ container }) => {
@@ -76,14 +76,18 @@ async function pulls({ lab, agent }: Registry): Promise<(string | undefined)[]> 
   });
 }
 
-test('a task is pulled by the credentials of the request that made it', async (t) => {
+test('a task pulls its image with the credentials of the request that created the task', async (t) => {
   const registry = await start(t);
   const { lab } = registry;
   t.equal((await send(registry, '/services/create', specOf('a'), headerOf('one'))).status, 201);
   t.same(await pulls(registry), [headerOf('one')]);
 
   t.equal((await update(registry, specOf('b'))).status, 200);
-  t.same(await pulls(registry), [headerOf('one')], 'an update that brings none keeps them');
+  t.same(
+    await pulls(registry),
+    [headerOf('one')],
+    'an update without credentials keeps the old ones',
+  );
 
   const [before] = registry.agent.running;
   t.equal((await update(registry, specOf('b', 2), headerOf('two'))).status, 200);
@@ -91,7 +95,7 @@ test('a task is pulled by the credentials of the request that made it', async (t
   t.same(after.toSorted(), [headerOf('one'), headerOf('two')].toSorted());
   t.ok(
     registry.agent.running.some(({ id }) => id === before?.id),
-    'no task is replaced for them',
+    'new credentials replace no task',
   );
 
   t.equal((await update(registry, specOf('c'), headerOf('three'))).status, 200);
@@ -105,7 +109,7 @@ test('a task is pulled by the credentials of the request that made it', async (t
   t.same(
     await pulls(registry),
     [headerOf('three')],
-    'a rollback has those of what it goes back to',
+    'a rollback restores the previous credentials',
   );
 
   await lab.restartManager();
@@ -113,10 +117,10 @@ test('a task is pulled by the credentials of the request that made it', async (t
   t.same(await pulls(registry), [headerOf('three')]);
   const nothing = Buffer.from('{}').toString('base64url');
   t.equal((await update(registry, specOf('e'), nothing)).status, 200);
-  t.same(await pulls(registry), [undefined], 'who sends none of his own has none');
+  t.same(await pulls(registry), [undefined], 'empty credentials clear the stored ones');
 });
 
-test('credentials are stored for as long as they are used, and only nodes with such tasks see them', async (t) => {
+test('registry credentials are stored only while in use, and sent only to nodes that need them', async (t) => {
   const registry = await start(t);
   const { lab, other } = registry;
   const stored = async (): Promise<string> => JSON.stringify((await lab.store.list('')).entries);
@@ -129,7 +133,7 @@ test('credentials are stored for as long as they are used, and only nodes with s
   await update(registry, specOf('c', 1));
   const text = await stored();
   t.notMatch(text, headerOf('first-secret'));
-  t.equal(text.split(headerOf('second-secret')).length, 2, 'once for all forms of the service');
+  t.equal(text.split(headerOf('second-secret')).length, 2, 'stored once for all spec versions');
   t.same(other.assignments?.contents, []);
 
   for (const path of [
@@ -146,7 +150,7 @@ test('credentials are stored for as long as they are used, and only nodes with s
     const response = await lab.manager.api.request(path);
     t.equal(response.status, 200, path);
     const answer = response.text();
-    await lab.time.advance(2_000); // The events of a time are told until it has come.
+    await lab.time.advance(2_000); // The event stream stays open until `until`.
     t.notMatch(await answer, headerOf('second-secret').slice(0, 20), path);
   }
   await lab.delete('/services/web');
@@ -154,7 +158,7 @@ test('credentials are stored for as long as they are used, and only nodes with s
   t.notMatch(await stored(), headerOf('second-secret'));
 });
 
-test('a header that is no JSON in base64 is refused, and not repeated', async (t) => {
+test('a malformed X-Registry-Auth header is refused without being echoed', async (t) => {
   const registry = await start(t);
   for (const header of [
     'secret!',
@@ -173,7 +177,7 @@ test('a header that is no JSON in base64 is refused, and not repeated', async (t
   t.same((await registry.lab.get('/services')).body, []);
 });
 
-test('a service of processes pulls nothing, and hands out no credentials', async (t) => {
+test('nodes receive no registry credentials for a process service', async (t) => {
   const registry = await start(t);
   const { lab, other } = registry;
   const spec = {

@@ -6,14 +6,14 @@ import { type Answer, type ManagerLab, serviceSpec } from '../support/manager-la
 type Body = Answer['body'];
 
 const S = 1_000_000_000;
-/** Updates are quick here, unless a test is about time. */
+/** Update config with a short monitor period, for tests that do not check timing. */
 const QUICK = { Parallelism: 1, Monitor: S };
 
 const command = (name: string): object => ({
   TaskTemplate: { ContainerSpec: { Command: [name] } },
 });
 
-/** A service of `count` replicas of `old`, which runs. */
+/** Creates a service with `count` replicas of the command `old`, and waits until they run. */
 async function running(lab: ManagerLab, count: number, fields: object = {}): Promise<void> {
   const answer = await lab.post('/services/create', {
     ...serviceSpec('web', count, { task: { ContainerSpec: { Command: ['old'] } } }),
@@ -23,7 +23,7 @@ async function running(lab: ManagerLab, count: number, fields: object = {}): Pro
   await lab.time.advance(1_000);
 }
 
-/** The commands of the tasks that are wanted and run, by slot: `old new new`. */
+/** Returns the commands of the running tasks in slot order, such as `old new new`. */
 async function commands(lab: ManagerLab): Promise<string> {
   const tasks = await lab.liveTasks('web');
   return tasks
@@ -40,14 +40,14 @@ async function ids(lab: ManagerLab): Promise<string[]> {
   return (await lab.liveTasks('web')).map((task) => task.ID);
 }
 
-/** Tasks with the command `bad` fail at once. */
+/** Makes tasks with the command `bad` fail at once. */
 function failBad(agents: readonly FakeAgent[]): void {
   for (const agent of agents) {
     agent.behaviour = ({ argv }) => (argv[0] === 'bad' ? ['starting', 'failed'] : ['running']);
   }
 }
 
-test('an update takes one slot after the other, waits between them, and watches the last', async (t) => {
+test('an update replaces slots one by one, waits between them, and monitors the last', async (t) => {
   const { lab } = await cluster(t, 2);
   await running(lab, 3);
   t.equal(await status(lab), undefined);
@@ -65,14 +65,14 @@ test('an update takes one slot after the other, waits between them, and watches 
     '0 new old old: updating',
     '10 new new old: updating',
     '20 new new new: updating',
-    '41 new new new: completed', // The delay, and as the delay is longer than Monitor, 11 s.
+    '41 new new new: completed', // 10 s of delay, then 11 s of monitoring (Delay + 1 s).
   ]);
   const { UpdateStatus, PreviousSpec } = (await lab.get('/services/web')).body;
   t.match(UpdateStatus, { Message: 'update completed', StartedAt: /Z$/, CompletedAt: /Z$/ });
   t.same(PreviousSpec.TaskTemplate.ContainerSpec.Command, ['old']);
 });
 
-test('the next slot is taken as soon as one is done, and a task that does not get up is waited for', async (t) => {
+test('an update starts the next slot as soon as one runs, and waits for tasks that are still starting', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 5);
   agents[0]!.behaviour = () => ['starting'];
@@ -94,7 +94,7 @@ test('the next slot is taken as soon as one is done, and a task that does not ge
   }
 });
 
-test('tasks are started first where the order says so, and the old one stays until the new one runs', async (t) => {
+test('a start-first update keeps the old task until the new task runs', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/networks/create', { Name: 'app' });
   await running(lab, 3);
@@ -126,7 +126,7 @@ test('tasks are started first where the order says so, and the old one stays unt
   }
 });
 
-test('a new task that fails leaves the old one where it was started first', async (t) => {
+test('a start-first update keeps the old task if the new task fails', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 2);
   failBad(agents);
@@ -140,7 +140,7 @@ test('a new task that fails leaves the old one where it was started first', asyn
   t.equal((await lab.liveTasks('web')).length, 2);
 });
 
-test('a failure pauses an update, and another update goes on', async (t) => {
+test('a task failure pauses an update, and a new update resumes replacing tasks', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await running(lab, 4);
   failBad(agents);
@@ -166,7 +166,7 @@ for (const { policy, slots, state } of [
   { policy: { MaxFailureRatio: 0.8 }, slots: 0, state: 'completed' },
   { policy: { MaxFailureRatio: 0.2 }, slots: 3, state: 'paused' },
 ]) {
-  test(`an update of which 3 slots in 4 fail, with ${JSON.stringify(policy)}`, async (t) => {
+  test(`an update in which 3 of 4 slots fail ends as ${state} under ${JSON.stringify(policy)}`, async (t) => {
     const { lab, agents } = await cluster(t, 1);
     await running(lab, 4);
     agents[0]!.behaviour = ({ slot }) => (slot === 4 ? ['running'] : ['failed']);
@@ -177,11 +177,11 @@ for (const { policy, slots, state } of [
     t.equal((await status(lab)).State, state);
     t.equal((await commands(lab)).split(' ').filter((name) => name === 'old').length, slots);
     await lab.time.advance(600_000);
-    t.equal((await status(lab)).State, state, 'and that is the end of it');
+    t.equal((await status(lab)).State, state, 'the state does not change later');
   });
 }
 
-test('failures count only while tasks are watched', async (t) => {
+test('a task failure counts against an update only within the monitor period', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 3);
   await change(lab, 'web', {
@@ -209,7 +209,7 @@ test('failures count only while tasks are watched', async (t) => {
   });
 });
 
-test('an update rolls itself back, and keeps what it has not touched', async (t) => {
+test('a failed update rolls back automatically and keeps the tasks that it had not replaced', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await running(lab, 4);
   const before = await ids(lab);
@@ -237,7 +237,7 @@ test('an update rolls itself back, and keeps what it has not touched', async (t)
   t.equal(before.filter((id) => after.includes(id)).length, 3);
   const { body } = await lab.get('/services/web');
   t.same(body.Spec.TaskTemplate.ContainerSpec.Command, ['old']);
-  t.equal(body.Spec.UpdateConfig, undefined, 'the whole spec is that of before');
+  t.equal(body.Spec.UpdateConfig, undefined, 'the whole previous spec is restored');
   t.equal(body.PreviousSpec, undefined);
   t.match(await change(lab, 'web', {}, '&rollback=previous'), {
     status: 400,
@@ -245,7 +245,7 @@ test('an update rolls itself back, and keeps what it has not touched', async (t)
   });
 });
 
-test('a rollback is asked for, twice, and pauses when it fails itself', async (t) => {
+test('a manual rollback can be reversed by another rollback, and pauses if its tasks fail', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const RollbackConfig = { ...QUICK, Parallelism: 2 };
   await running(lab, 3, { RollbackConfig });
@@ -275,7 +275,7 @@ test('a rollback with nothing to replace is complete at once', async (t) => {
   const before = await ids(lab);
   await change(lab, 'web', replicas(1));
   await lab.time.advance(1_000);
-  t.equal(await status(lab), undefined, 'another scale is no update');
+  t.equal(await status(lab), undefined, 'scaling is not an update');
   await change(lab, 'web', {}, '&rollback=previous');
   await lab.time.advance(100);
   t.match(await status(lab), { State: 'rollback_completed' });
@@ -283,7 +283,7 @@ test('a rollback with nothing to replace is complete at once', async (t) => {
   t.equal(await commands(lab), 'old old');
 });
 
-test('an update that cannot be rolled back pauses and says why', async (t) => {
+test('an update that cannot be rolled back pauses with the reason', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const network = (await lab.post('/networks/create', { Name: 'app' })).body.Id;
   await lab.post('/services/create', serviceSpec('web', 1, { networks: ['app'] }));
@@ -305,7 +305,7 @@ test('an update that cannot be rolled back pauses and says why', async (t) => {
   t.equal(lab.manager.snapshot().pools.length, before.length);
 });
 
-test('an update takes over from another, and one that takes it back keeps old tasks', async (t) => {
+test('a new update supersedes a running update, and reverting an update keeps the old tasks', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 4);
   const before = await ids(lab);
@@ -323,7 +323,7 @@ test('an update takes over from another, and one that takes it back keeps old ta
   t.equal(
     (await ids(lab)).filter((id) => before.includes(id)).length,
     0,
-    'only what the last update came from is known',
+    'tasks are kept only when reverting to the immediately previous spec',
   );
   const kept = await ids(lab);
   await change(lab, 'web', { ...command('new'), UpdateConfig: { ...QUICK, Delay: 60 * S } });
@@ -333,7 +333,7 @@ test('an update takes over from another, and one that takes it back keeps old ta
   t.equal((await ids(lab)).filter((id) => kept.includes(id)).length, 3);
 });
 
-test('another manager goes on with an update, its delay, its failures and its watch', async (t) => {
+test('a restarted manager resumes an update with its delay, failure count and monitor period', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   const restart = async (): Promise<void> => {
     await lab.restartManager();
@@ -376,7 +376,7 @@ test('another manager goes on with an update, its delay, its failures and its wa
   t.equal((await status(lab)).State, 'completed');
 });
 
-test('a global service is updated node by node; one that is paused keeps its task', async (t) => {
+test('a global service is updated node by node, and a paused node keeps its task', async (t) => {
   const world = await cluster(t, 3);
   const { lab, agents } = world;
   await running(lab, 0, { Mode: { Global: {} } });
@@ -399,7 +399,7 @@ test('a global service is updated node by node; one that is paused keeps its tas
   t.equal(await spread(world, 'web'), '1 1 1');
 });
 
-test('a global service starts first on each node, too', async (t) => {
+test('a start-first update of a global service starts the new task first on each node', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   await running(lab, 0, { Mode: { Global: {} } });
@@ -419,7 +419,7 @@ test('a global service starts first on each node, too', async (t) => {
   t.equal(await spread(world, 'web'), '1 1');
 });
 
-test('what an update did to a slot is known without any history of tasks', async (t) => {
+test('an update tracks its progress even with a task history limit of 0', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const agent = agents[0] as FakeAgent;
   const { body } = await lab.get('/swarm');
@@ -437,10 +437,10 @@ test('what an update did to a slot is known without any history of tasks', async
   t.equal(await commands(lab), 'old old', 'the delay counts, though the task has failed');
   await lab.time.advance(120_000);
   t.equal((await status(lab)).State, 'completed');
-  t.equal(agent.states.size, 6, 'each slot was taken once');
+  t.equal(agent.states.size, 6, 'each slot was updated once');
 });
 
-test('what leaves its node during an update has not failed', async (t) => {
+test('a task that is drained from its node does not count as an update failure', async (t) => {
   const { lab, agents } = await cluster(t, 3);
   await running(lab, 3);
   for (const agent of agents) agent.behaviour = () => ['starting'];
@@ -456,7 +456,7 @@ test('what leaves its node during an update has not failed', async (t) => {
   t.match(await status(lab), { State: 'completed' });
 });
 
-test('tasks move slot by slot when a service gets other constraints', async (t) => {
+test('new constraints move tasks through a rolling update', async (t) => {
   const world = await cluster(t, 3);
   const { lab, agents } = world;
   await running(lab, 3);
@@ -471,7 +471,7 @@ test('tasks move slot by slot when a service gets other constraints', async (t) 
   t.equal((await lab.get('/tasks?filters={"_up-to-date":["true"]}')).body.length, 3);
   t.ok(
     (await lab.liveTasks('web')).every(({ Spec }) => Spec.Placement !== undefined),
-    'all know',
+    'all tasks have the new placement',
   );
 });
 
@@ -502,7 +502,7 @@ for (const [what, isRenewed, fields] of [
   ],
   ['the restart policy', false, task({ RestartPolicy: { Condition: 'none' } })],
   [
-    'the zeros of a client written in Go',
+    'zero values from a Go client',
     false,
     (template: Body) => ({
       TaskTemplate: {
@@ -522,12 +522,12 @@ for (const [what, isRenewed, fields] of [
   ],
   ['an environment', true, container({ Env: ['A=1'] })],
   ['an image', true, container({ Image: 'nginx:2' })],
-  ['no time to stop', true, container({ StopGracePeriod: 0 })],
+  ['the stop grace period', true, container({ StopGracePeriod: 0 })],
   ['limits', true, task({ Resources: { Limits: { MemoryBytes: 2 ** 24 } } })],
   ['a forced update', true, task({ ForceUpdate: 1 })],
   ['a network', true, task({ Networks: [{ Target: 'app' }] })],
   [
-    'a port of the host',
+    'a host-mode port',
     true,
     () => ({
       EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 80, PublishMode: 'host' }] },
@@ -539,7 +539,7 @@ for (const [what, isRenewed, fields] of [
   });
 }
 
-test('updates that fail again and again leave no more tasks than the history has', async (t) => {
+test('repeatedly failing updates leave no more tasks than the history limit allows', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   agents[0]!.behaviour = ({ argv }) =>
     argv[0] === 'bad' ? ['starting', 'failed'] : ['running', 'complete'];
@@ -561,5 +561,5 @@ test('updates that fail again and again leave no more tasks than the history has
     t.match(await status(lab), { State: 'rollback_completed' });
   }
   const { body } = await lab.get('/tasks');
-  t.equal(body.length, 2 * (1 + 5), 'the last one of each slot, and five of before');
+  t.equal(body.length, 2 * (1 + 5), 'each slot has its last task and five older tasks');
 });

@@ -7,7 +7,7 @@ type Body = Answer['body'];
 
 const GIB = 2 ** 30;
 
-/** What a host says about itself, with 2 processors and 4 GiB unless it is said. */
+/** Builds a node description, with 2 CPUs and 4 GiB by default. */
 const host = (hostname: string, rest: object = {}): Record<string, unknown> => ({
   description: {
     hostname,
@@ -59,14 +59,14 @@ for (const [constraint, expected] of [
   });
 }
 
-test('node.ip is a certain address, too', async (t) => {
+test('a node.ip constraint matches a single address', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   const { body } = await lab.get(`/nodes/${agents[1]!.id}`);
   await create(lab, 'web', 2, { Placement: { Constraints: [`node.ip==${body.Status.Addr}`] } });
   t.ok((await lab.liveTasks('web')).every(({ NodeID }) => NodeID === agents[1]!.id));
 });
 
-test('reservations are kept apart, and freed when tasks have ended', async (t) => {
+test('reservations limit the tasks per node, and are released when tasks stop', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   const Reservations = { NanoCPUs: 0.9e9, MemoryBytes: 1.5 * GIB };
@@ -79,7 +79,7 @@ test('reservations are kept apart, and freed when tasks have ended', async (t) =
   for (const agent of agents) agent.stopsTasks = false;
   await change(lab, 'big', { Mode: { Replicated: { Replicas: 0 } } });
   await create(lab, 'next', 2, { Resources: { Reservations } });
-  t.same(await errors(lab, 'next'), [why, why], 'they hold what they have until they have stopped');
+  t.same(await errors(lab, 'next'), [why, why], 'stopping tasks keep their reservations');
   for (const agent of agents) {
     agent.stopsTasks = true;
     await agent.react();
@@ -88,7 +88,7 @@ test('reservations are kept apart, and freed when tasks have ended', async (t) =
   t.equal(await spread(world, 'next'), '1 1');
 });
 
-test('generic resources are given out by number and by name', async (t) => {
+test('generic resources are assigned by count and by name', async (t) => {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
   const named = ['a', 'b', 'c'].map((name) => ({ kind: 'gpu', name }));
@@ -124,7 +124,7 @@ test('generic resources are given out by number and by name', async (t) => {
   t.match((await lab.liveTasks('third'))[0].GenericResources, [{ NamedResourceSpec: {} }]);
 });
 
-test('a node that has less than it had gives up its youngest tasks', async (t) => {
+test('a node whose resources shrink evicts its newest tasks', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   await create(lab, 'old', 2, { Resources: { Reservations: { MemoryBytes: 2 * GIB } } });
@@ -137,7 +137,7 @@ test('a node that has less than it had gives up its youngest tasks', async (t) =
   t.equal(`${await spread(world, 'old')} ${await spread(world, 'young')}`, '1 1 0 2');
 });
 
-test('a label that is taken away moves tasks at once, but not from a paused node', async (t) => {
+test('removing a node label evicts constrained tasks at once, except from a paused node', async (t) => {
   const world = await cluster(t, 3);
   const { lab, agents } = world;
   for (const agent of agents) await label(agent, { disk: 'ssd' });
@@ -155,7 +155,7 @@ test('a label that is taken away moves tasks at once, but not from a paused node
   t.match(await spread(world, 'web'), /^0 (1 2|2 1)$/);
 });
 
-test('preferences spread over labels, one within the other, nodes without one included', async (t) => {
+test('placement preferences spread tasks over nested labels, including nodes without the label', async (t) => {
   const world = await cluster(t, 6);
   const { lab, agents } = world;
   for (const [index, Labels] of [
@@ -174,7 +174,7 @@ test('preferences spread over labels, one within the other, nodes without one in
   t.equal(await spread(world, 'flat'), '2 2 2 2 2 2');
 });
 
-test('a full zone gets no more, and the others the rest', async (t) => {
+test('tasks go to other zones once a preferred zone is full', async (t) => {
   const world = await cluster(t, 3);
   const { lab, agents } = world;
   await label(agents[0]!, { zone: 'a' });
@@ -186,7 +186,7 @@ test('a full zone gets no more, and the others the rest', async (t) => {
   t.same(await errors(lab, 'web'), ['no suitable node (max replicas per node limit exceed)']);
 });
 
-test('reasons are told with the commonest first', async (t) => {
+test('a pending task lists the most common scheduling failure first', async (t) => {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
   const agents: FakeAgent[] = [];
@@ -211,7 +211,7 @@ test('reasons are told with the commonest first', async (t) => {
   ]);
 });
 
-test('a node on which a service keeps failing comes last, until the service is changed', async (t) => {
+test('the scheduler avoids a node where a service keeps failing, until the service changes', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   agents[0]!.behaviour = () => ['failed'];
@@ -236,7 +236,7 @@ test('a node on which a service keeps failing comes last, until the service is c
   t.equal(await spread(world, 'web'), '1 0');
 });
 
-test('services for a runtime that no node has are taken, wait, and say so', async (t) => {
+test('a service whose runtime no node has is accepted with a warning and stays pending', async (t) => {
   const { lab } = await cluster(t, 2);
   const spec = {
     Name: 'nginx',

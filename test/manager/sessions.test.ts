@@ -16,7 +16,7 @@ async function startLab(t: Test, options?: LabOptions): Promise<ManagerLab> {
   return lab;
 }
 
-test('a token gives its role, and any other is refused', async (t) => {
+test('a join token grants its role, and invalid tokens are refused', async (t) => {
   const lab = await startLab(t);
   const { worker, manager } = lab.manager.joinTokens();
   t.match(await joinRequest(lab, { token: worker }), {
@@ -43,7 +43,7 @@ test('a token gives its role, and any other is refused', async (t) => {
   t.equal((await lab.get('/nodes')).body.length, 2);
 });
 
-test('a second manager is refused while the state is in a file, and nothing of it stays', async (t) => {
+test('a second manager is refused without any write while the store is a local file', async (t) => {
   const lab = await startLab(t, { cluster: { dataPathPort: 4790 } });
   await FakeAgent.join(lab, 'alpha', 'manager');
   const before = (await lab.store.list('')).revision;
@@ -57,7 +57,7 @@ test('a second manager is refused while the state is in a file, and nothing of i
   t.match(await joinRequest(lab, { token: worker }), { status: 200, body: { dataPathPort: 4790 } });
 });
 
-test('a node with an address of the other family is refused, naming both', async (t) => {
+test('a node of another address family is refused with an error that names both addresses', async (t) => {
   const lab = await startLab(t);
   const token = lab.manager.joinTokens().worker;
   const join = (advertiseAddress: string) => joinRequest(lab, { token, advertiseAddress });
@@ -77,7 +77,7 @@ test('a node with an address of the other family is refused, naming both', async
   t.same(agent.assignments?.gossipSeeds.toSorted(), ['[fd00::1]:7946', '[fd00::2]:7946']);
 });
 
-test('a node that joins leaves a full list of gossip seeds as it is', async (t) => {
+test('a joining node does not change a full list of gossip seeds', async (t) => {
   const lab = await startLab(t);
   const join = async (index: number): Promise<FakeAgent> => {
     const agent = await FakeAgent.join(lab, `n${index}`, 'worker', {
@@ -94,7 +94,7 @@ test('a node that joins leaves a full list of gossip seeds as it is', async (t) 
   );
 });
 
-test('a node may move to another address of its family, and gets no new tasks while it has none', async (t) => {
+test('a node can change its address within its family, and gets no new tasks while the address is missing', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'worker', { advertiseAddress: '192.0.2.1' });
   const beta = await FakeAgent.join(lab, 'beta', 'worker', { advertiseAddress: '192.0.2.2' });
@@ -104,8 +104,12 @@ test('a node may move to another address of its family, and gets no new tasks wh
   };
   t.strictSame(await report('192.0.2.9'), { State: 'ready', Addr: '192.0.2.9' });
   await lab.time.advance(1_000);
-  t.same(beta.assignments?.gossipSeeds, ['192.0.2.9:7946'], 'the other nodes hear of it');
-  t.match(await report('fd00::1'), { Addr: '192.0.2.9' }, 'other nodes could not reach that');
+  t.same(beta.assignments?.gossipSeeds, ['192.0.2.9:7946'], 'other nodes receive the new address');
+  t.match(
+    await report('fd00::1'),
+    { Addr: '192.0.2.9' },
+    'an address of the other family is ignored',
+  );
   const refusal = await alpha.report([], { advertised: { address: 'here', isMissing: false } });
   t.match(await refusal.json(), { message: /advertised\.address: expected an IP address/ });
   t.match(await report('192.0.2.9', true), { State: 'ready', AddrMissing: true });
@@ -121,7 +125,7 @@ test('a node may move to another address of its family, and gets no new tasks wh
   t.strictSame(await report('192.0.2.9'), { State: 'ready', Addr: '192.0.2.9' });
 });
 
-test('join requests are checked field by field', async (t) => {
+test('each field of a join request is validated', async (t) => {
   const lab = await startLab(t);
   const token = lab.manager.joinTokens().worker;
   for (const [fields, message] of [
@@ -158,17 +162,21 @@ test('a node is ready with its first session, and has an address on the ingress 
     tasks: [],
   });
   await lab.time.advance(31_000);
-  t.match((await lab.get(`/nodes/${body.nodeId}`)).body.Status, { State: 'down' }, 'never came');
+  t.match(
+    (await lab.get(`/nodes/${body.nodeId}`)).body.Status,
+    { State: 'down' },
+    'a node that never connects is down',
+  );
 });
 
-test('every node learns the keys of all members, and forgets those of removed ones', async (t) => {
+test('every node receives the public keys of all nodes, except those that left or were removed', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha');
   const beta = await FakeAgent.join(lab, 'beta');
   const gamma = await FakeAgent.join(lab, 'gamma');
-  t.same(alpha.assignments?.nodes, [], 'who has no key is not vouched for');
+  t.same(alpha.assignments?.nodes, [], 'nodes without a key are not listed');
   const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64');
-  const tell = (agent: FakeAgent, publicKey: string): Promise<Response> => {
+  const reportKey = (agent: FakeAgent, publicKey: string): Promise<Response> => {
     const { hostname } = agent;
     const platform = { architecture: 'x86_64', os: 'linux' };
     const resources = { nanoCpus: 1e9, memoryBytes: 1e9 };
@@ -177,27 +185,27 @@ test('every node learns the keys of all members, and forgets those of removed on
   };
   const keys = (agent: FakeAgent): string[] =>
     (agent.assignments?.nodes ?? []).map(({ id, publicKey }) => `${id} ${publicKey}`).sort();
-  for (const [index, agent] of [alpha, beta, gamma].entries()) await tell(agent, key(index));
+  for (const [index, agent] of [alpha, beta, gamma].entries()) await reportKey(agent, key(index));
   await lab.time.advance(100);
   const all = [alpha, beta, gamma].map(({ id }, index) => `${id} ${key(index)}`).sort();
   for (const agent of [alpha, beta, gamma]) t.same(keys(agent), all);
   t.match(alpha.assignments?.nodes[0], { address: /^192\.0\.2\./, dataPathPort: 4789 });
 
-  await tell(beta, key(9));
+  await reportKey(beta, key(9));
   await lab.time.advance(100);
   t.ok(keys(alpha).includes(`${beta.id} ${key(9)}`), 'a new key takes the place of the old one');
 
   await gamma.request('POST', '/weft/v1/leave');
   await lab.delete(`/nodes/${beta.id}?force=true`);
   await lab.time.advance(100);
-  t.same(keys(alpha), [`${alpha.id} ${key(0)}`], 'nobody vouches for who has left or was removed');
+  t.same(keys(alpha), [`${alpha.id} ${key(0)}`], 'nodes that left or were removed are not listed');
 
-  const refused = await tell(alpha, 'AAAA');
+  const refused = await reportKey(alpha, 'AAAA');
   t.equal(refused.status, 400);
   t.match(await refused.json(), { message: /publicKey.*expected 32 bytes in base64/ });
 });
 
-test('only a member’s certificate opens a session', async (t) => {
+test('only the certificate of a cluster node opens a session', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const { clusterId, nodeId, role } = agent.identity;
@@ -241,7 +249,7 @@ test('a second session supersedes the first, which then ends', async (t) => {
   t.match(await answer.json(), { message: /has no session: open one/ });
 });
 
-test('a session ends once, also if its last messages are never read', async (t) => {
+test('a session ends only once, even if its last messages are never read', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const [node] = lab.manager.state.all('nodes');
@@ -260,7 +268,7 @@ test('a session ends once, also if its last messages are never read', async (t) 
   t.ok(agent.isConnected);
 });
 
-test('changes are sent in batches, numbered, and with pings between', async (t) => {
+test('assignment changes are batched and numbered, with pings in between', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   for (const Name of ['a', 'b', 'c']) await lab.post('/networks/create', { Name });
@@ -290,7 +298,7 @@ test('changes are sent in batches, numbered, and with pings between', async (t) 
   t.equal(tasks.length, 1, 'status updates are not echoed');
 });
 
-test('a slow reader gets one change in place of many, and none is lost', async (t) => {
+test('a slow node receives merged assignment changes and misses none', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const reader = (await agent.request('GET', '/weft/v1/session')).body!.getReader();
@@ -324,7 +332,7 @@ test('a slow reader gets one change in place of many, and none is lost', async (
   await reader.cancel();
 });
 
-test('task states only move forward, and only by the node that has the task', async (t) => {
+test("task states only move forward, and only the task's own node can report them", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const other = await FakeAgent.join(lab, 'beta');
@@ -353,7 +361,7 @@ test('task states only move forward, and only by the node that has the task', as
   t.match((await lab.get(`/tasks/${task.ID}`)).body.Status.ContainerStatus, { PID: 77 });
   t.equal(await stateAfter(agent, 'failed', { exitCode: 3, error: 'boom' }), 'failed');
   t.equal(await stateAfter(agent, 'running'), 'failed');
-  t.equal(await stateAfter(agent, 'remove'), 'failed', 'the first end stands');
+  t.equal(await stateAfter(agent, 'remove'), 'failed', 'the first terminal state is final');
   t.match((await lab.get(`/tasks/${task.ID}`)).body.Status, {
     Err: 'boom',
     ContainerStatus: { ExitCode: 3 },
@@ -388,7 +396,7 @@ test('a node’s description and port conflicts are shown', async (t) => {
   t.match((await lab.liveTasks('web'))[0].Status.Err, /constraints not satisfied on 1 node\)/);
 });
 
-test('heartbeats without news write nothing', async (t) => {
+test('heartbeats without changes write nothing to the store', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.time.advance(1_000);
@@ -398,7 +406,7 @@ test('heartbeats without news write nothing', async (t) => {
   t.equal((await lab.get(`/nodes/${agent.id}`)).body.Status.State, 'ready');
 });
 
-test('a node that leaves is down at once, its tasks move, and its credential ends', async (t) => {
+test('a node that leaves is down at once, its tasks move, and its certificate is refused', async (t) => {
   const lab = await startLab(t);
   const leaver = await FakeAgent.join(lab, 'alpha');
   const other = await FakeAgent.join(lab, 'beta');
@@ -422,7 +430,7 @@ test('a node that leaves is down at once, its tasks move, and its credential end
   t.equal(lab.manager.snapshot().pools[0]?.used, 3, 'one node and two tasks');
 });
 
-test('a silent session is ended, so that its node opens another', async (t) => {
+test('the leader closes the session of a silent node, and the node can open a new session', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   agent.freeze();
@@ -432,7 +440,7 @@ test('a silent session is ended, so that its node opens another', async (t) => {
   t.equal((await lab.get('/nodes/alpha')).body.Status.State, 'ready');
 });
 
-test('a silent node is down as soon as that can be written', async (t) => {
+test('marking a silent node as down is retried until the store accepts the write', async (t) => {
   const store = new MemoryStore();
   const transact = store.transact.bind(store);
   const lab = await startLab(t, { store });
@@ -449,7 +457,7 @@ test('a silent node is down as soon as that can be written', async (t) => {
   t.equal((await lab.get('/nodes/alpha')).body.Status.State, 'down');
 });
 
-test('reports of any shape are answered, never with 5xx', async (t) => {
+test('malformed status reports never cause a 5xx response', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -485,10 +493,10 @@ test('reports of any shape are answered, never with 5xx', async (t) => {
     ),
     { numRuns: 300 },
   );
-  t.equal((await lab.get('/tasks')).status, 200, 'and what was taken can be shown');
+  t.equal((await lab.get('/tasks')).status, 200, 'accepted reports can be listed');
 });
 
-test('a report of many words is cut and not refused: its node would look dead', async (t) => {
+test('an oversized status report is truncated instead of refused', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -504,7 +512,7 @@ test('a report of many words is cut and not refused: its node would look dead', 
   t.equal(Status.Err, 'x'.repeat(16_384));
 });
 
-test('an overloaded manager waits longer for the nodes that gossip has not lost', async (t) => {
+test('an overloaded manager waits longer for nodes that gossip does not report as failed', async (t) => {
   let lateMs = 0;
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());

@@ -3,11 +3,11 @@ import { PEER_HEADER } from '../../src/manager/session/session-api.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
-/** A cluster whose state managers can share; `alpha` is the first of them, and leads. */
+/** A cluster with a shared store. `alpha` is the first manager and the initial leader. */
 interface SharedCluster {
   readonly lab: ManagerLab;
   readonly alpha: FakeAgent;
-  /** Says which node's manager leads. */
+  /** Makes the given node the leader. */
   readonly elect: (node: FakeAgent) => void;
 }
 
@@ -31,7 +31,7 @@ async function setRole(lab: ManagerLab, node: FakeAgent, Role: string): Promise<
   return answer;
 }
 
-/** Joins some host. */
+/** Joins one more worker, which triggers an assignment update. */
 async function addWorker(lab: ManagerLab): Promise<void> {
   await joinRequest(lab, { token: lab.manager.joinTokens().worker });
   await lab.time.advance(1_000);
@@ -45,7 +45,7 @@ const LAST_ONE = {
   },
 };
 
-test('a node becomes a manager and a worker again, and hears of it at once', async (t) => {
+test('a promoted or demoted node receives its new role at once', async (t) => {
   const { lab, alpha } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta', 'worker', {
     advertiseAddress: '192.0.2.2',
@@ -82,27 +82,27 @@ test('a node becomes a manager and a worker again, and hears of it at once', asy
   t.equal(await managerStatus(beta), undefined);
 });
 
-test('a host joins as a manager beside others', async (t) => {
+test('a host can join as an additional manager', async (t) => {
   const { lab } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta', 'manager');
   t.equal(beta.identity.role, 'manager');
   t.equal(beta.assignments?.managers.length, 2);
 });
 
-test('the last manager stays one, whoever was one before', async (t) => {
+test('the last manager cannot be demoted, and managers that left do not count', async (t) => {
   const { lab, alpha } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta', 'manager');
   await beta.request('POST', '/weft/v1/leave');
   t.same(await setRole(lab, alpha, 'worker'), LAST_ONE);
-  t.equal((await setRole(lab, beta, 'worker')).status, 200, 'one that has left is not the last');
+  t.equal((await setRole(lab, beta, 'worker')).status, 200, 'a manager that left can be demoted');
   t.equal((await lab.delete(`/nodes/${beta.id}`)).status, 200);
   t.same(await setRole(lab, alpha, 'worker'), LAST_ONE);
   const gamma = await FakeAgent.join(lab, 'gamma', 'manager');
-  t.equal((await setRole(lab, alpha, 'worker')).status, 200, 'whoever leads');
+  t.equal((await setRole(lab, alpha, 'worker')).status, 200, 'the leader can be demoted');
   t.same(await setRole(lab, gamma, 'worker'), LAST_ONE);
 });
 
-test('a node is not told that it has left by a manager that has', async (t) => {
+test('a request forwarded by a manager that left gets 503 instead of 401', async (t) => {
   const { lab } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta', 'manager');
   const gamma = await FakeAgent.join(lab, 'gamma');
@@ -112,12 +112,12 @@ test('a node is not told that it has left by a manager that has', async (t) => {
     const { sessionApi } = lab.manager;
     return (await sessionApi.request(path, { method: 'POST', headers }, { peer })).status;
   };
-  t.equal(await through(beta), 400, 'what it asks is looked at');
+  t.equal(await through(beta), 400, 'the forwarded request reaches validation');
   await beta.request('POST', '/weft/v1/leave');
   t.equal(await through(beta), 503);
 });
 
-test('nodes ask the manager first that leads, and those last that are down', async (t) => {
+test('the manager list starts with the leader and ends with managers that are down', async (t) => {
   const { lab, alpha, elect } = await startCluster(t);
   const others: FakeAgent[] = [];
   for (const advertiseAddress of ['192.0.2.2', '192.0.2.3', '192.0.2.4']) {
@@ -144,7 +144,7 @@ test('nodes ask the manager first that leads, and those last that are down', asy
   }
 });
 
-test('a manager that follows has no sessions and no plans, and takes them up when it leads', async (t) => {
+test('a follower holds no sessions and does not reconcile until it becomes the leader', async (t) => {
   const { lab, alpha } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta');
   await lab.post('/services/create', serviceSpec('web', 2));
@@ -161,7 +161,7 @@ test('a manager that follows has no sessions and no plans, and takes them up whe
   t.throws(() => lab.manager.sessionApi, unavailable);
   await t.rejects(lab.manager.join({} as Parameters<typeof lab.manager.join>[0]), unavailable);
   t.equal(lab.manager.reconcileSeconds, undefined);
-  t.equal((await lab.get('/nodes')).body.length, 2, 'people can look');
+  t.equal((await lab.get('/nodes')).body.length, 2, 'a follower serves reads');
   const [task] = await lab.liveTasks('web');
   t.match(await lab.get(`/tasks/${task.ID}/logs?stdout=1`), {
     status: 503,
@@ -169,12 +169,12 @@ test('a manager that follows has no sessions and no plans, and takes them up whe
   });
   const before = (await lab.store.list('')).revision;
   await lab.time.advance(600_000);
-  t.equal((await lab.store.list('')).revision, before, 'nobody is found to be down');
+  t.equal((await lab.store.list('')).revision, before, 'a follower marks no node as down');
   const { Spec, Version } = (await lab.get('/services/web')).body;
   Spec.Mode.Replicated.Replicas = 4;
   await lab.post(`/services/web/update?version=${Version.Index}`, Spec);
   await lab.time.advance(60_000);
-  t.equal((await lab.liveTasks('web')).length, 2, 'nothing comes of wishes');
+  t.equal((await lab.liveTasks('web')).length, 2, 'a follower creates no tasks');
 
   lab.manager.lead();
   t.equal(lab.manager.isLeading, true);
@@ -186,7 +186,7 @@ test('a manager that follows has no sessions and no plans, and takes them up whe
   t.equal((await lab.get('/nodes/beta')).body.Status.State, 'down');
 });
 
-test('a new leader gives nodes time to find it', async (t) => {
+test('a new leader gives nodes 30 s to reconnect', async (t) => {
   const { lab, alpha } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta');
   lab.manager.follow();
@@ -202,11 +202,11 @@ test('a new leader gives nodes time to find it', async (t) => {
   t.equal(await stateOfBeta(), 'ready');
 });
 
-test('who leads again has one reign, and not two', async (t) => {
+test('calling lead() again replaces the previous term instead of running two', async (t) => {
   const { lab, alpha } = await startCluster(t);
   lab.manager.lead();
   await lab.time.advance(1_000);
-  t.equal(alpha.isConnected, false, 'sessions of the term before end');
+  t.equal(alpha.isConnected, false, 'sessions of the previous term end');
   await alpha.connect();
   const pings = () => alpha.messages.filter(({ kind }) => kind === 'ping').length;
   const before = pings();

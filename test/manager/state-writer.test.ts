@@ -7,7 +7,7 @@ import { CLUSTER_KEY, type Key, recordKey } from '../../src/manager/state/record
 import type { ServiceRecord, TaskRecord } from '../../src/manager/state/records.ts';
 import { type Draft, StateWriter } from '../../src/manager/state/state-writer.ts';
 
-/** A store whose disk is slow: what is written meanwhile shares the next transaction. */
+/** Creates a writer on a slow store, so that concurrent writes share a transaction. */
 async function slowWriter(): Promise<{
   readonly state: ClusterState;
   readonly writer: StateWriter;
@@ -31,7 +31,7 @@ const task = (id: string, serviceId: string, nodeId?: string): TaskRecord =>
 const service = (id: string, image: string): ServiceRecord =>
   ({ id, spec: { TaskTemplate: { ContainerSpec: { Image: image } } } }) as ServiceRecord;
 
-test('writes that come during a transaction share the next one, and see each other', async (t) => {
+test("concurrent writes share one transaction and see each other's changes", async (t) => {
   const { state, writer, transactions } = await slowWriter();
   const counter: Key<number> = 'counter';
   const seen = await Promise.all(
@@ -51,7 +51,7 @@ test('writes that come during a transaction share the next one, and see each oth
   t.equal(transactions(), 1);
 });
 
-test('a build that fails leaves nothing, and no trace in those that share its transaction', async (t) => {
+test('a write that throws stores nothing and does not affect other writes in its transaction', async (t) => {
   const { state, writer } = await slowWriter();
   const write = (id: string, fails = false): Promise<string> =>
     writer.write((draft) => {
@@ -64,7 +64,7 @@ test('a build that fails leaves nothing, and no trace in those that share its tr
   t.same([...state.all('tasks')].map(({ id }) => id).sort(), ['a', 'c']);
 });
 
-test('two writes of one object that people update have a revision each', async (t) => {
+test('two writes to the same versioned object get separate revisions', async (t) => {
   const { state, writer, transactions } = await slowWriter();
   const key = recordKey('services', 'web');
   await writer.write((draft) => draft.save('services', service('web', 'v0')));
@@ -81,10 +81,10 @@ test('two writes of one object that people update have a revision each', async (
   const put = (): Promise<void> =>
     writer.write((draft) => draft.put(CLUSTER_KEY, { ...draft.get(CLUSTER_KEY)! }));
   await Promise.all([put(), put(), put()]);
-  t.equal(transactions() - before, 3, 'the cluster is such an object, too');
+  t.equal(transactions() - before, 3, 'the cluster record is versioned, too');
 });
 
-/** What a write does to three tasks of two services and two nodes. */
+/** Random operation on one of three tasks, spread over two services and two nodes. */
 const operation = fc.record({
   id: fc.constantFrom('a', 'b', 'c'),
   kind: fc.constantFrom('put', 'drop', 'fail'),
@@ -92,7 +92,7 @@ const operation = fc.record({
   nodeId: fc.constantFrom('n1', 'n2', undefined),
 });
 
-test('shared transactions end as separate ones do, and scans see the same', async () => {
+test('batched writes give the same state and scan results as sequential writes', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.array(operation, { maxLength: 4 }), { maxLength: 8 }),
@@ -100,7 +100,7 @@ test('shared transactions end as separate ones do, and scans see the same', asyn
         const { state, writer } = await slowWriter();
         const model = new Map<string, TaskRecord>();
         const expected: string[] = [];
-        const told = await Promise.all(
+        const results = await Promise.all(
           writes.map(async (operations) => {
             return await writer
               .write((draft) => {
@@ -128,13 +128,13 @@ test('shared transactions end as separate ones do, and scans see the same', asyn
           expected.push(fails ? 'failed' : pictureOf([...model.values()]));
         }
         const ended = pictureOf([...model.values()]);
-        return JSON.stringify(told) === JSON.stringify(expected) && picture(state) === ended;
+        return JSON.stringify(results) === JSON.stringify(expected) && picture(state) === ended;
       },
     ),
   );
 });
 
-/** All that scans show. */
+/** Serializes the results of all task scans on `view`. */
 function picture(view: Draft | ClusterState): string {
   const ids = (tasks: Iterable<TaskRecord>): string[] => Array.from(tasks, ({ id }) => id).sort();
   return JSON.stringify([

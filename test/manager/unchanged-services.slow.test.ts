@@ -51,13 +51,13 @@ const ACTIONS = [
   'history',
 ] as const;
 
-/** A change, and the passes that follow it. */
+/** One change of the cluster state, and the reconciliation passes that follow it. */
 interface Step {
   readonly action: (typeof ACTIONS)[number];
   readonly pick: number;
-  /** Whether the first pass shares its transaction with the change. */
+  /** True if the first pass shares its transaction with the change. */
   readonly isShared: boolean;
-  /** How much later each pass is; the state may refuse one of them, which then has to be made again. */
+  /** Delay before each pass. A refused pass is not committed, as after a transaction conflict. */
   readonly passes: readonly { readonly afterMs: number; readonly isRefused: boolean }[];
 }
 
@@ -104,7 +104,7 @@ function nodeRecord(index: number): NodeRecord {
   };
 }
 
-/** A service of any mode and policy, which `pick` chooses. */
+/** Derives a service spec with an arbitrary mode and policies from the number `pick`. */
 function specOf(pick: number): ServiceSpec {
   const replicas = pick % 5;
   const of = <T>(values: readonly T[], salt: number): T =>
@@ -147,8 +147,8 @@ function specOf(pick: number): ServiceSpec {
   return parseBody(serviceSpecSchema, JSON.stringify(body));
 }
 
-/** Counts how often nobody had to look. */
-class CountingQuietServices extends UnchangedServices {
+/** A cache that counts how often a pass skipped a service. */
+class CountingCache extends UnchangedServices {
   skipped = 0;
 
   override untilMs(inputs: ServiceInputs, nowMs: number): number | undefined {
@@ -158,11 +158,13 @@ class CountingQuietServices extends UnchangedServices {
   }
 }
 
-/** A state that is changed and reconciled, each time by two reconcilers. */
+/**
+ * A cluster state on which every pass runs twice: with an empty cache and with a persistent cache.
+ */
 class World {
   readonly store = new MemoryStore();
   readonly state = new ClusterState(this.store);
-  readonly quiet = new CountingQuietServices();
+  readonly cache = new CountingCache();
   historyLimit = 1;
   nowMs = Date.UTC(2026, 0, 1);
   passes = 0;
@@ -190,10 +192,10 @@ class World {
   async commit(draft: Draft): Promise<void> {
     const { conditions, ops } = draft.transaction();
     const outcome = await this.store.transact(conditions, ops);
-    if (!outcome.ok) throw new Error(`nobody else writes, and yet ${outcome.conflict} has changed`);
+    if (!outcome.ok) throw new Error(`${outcome.conflict} changed without another writer`);
   }
 
-  /** Makes a change; one that is refused leaves the draft as it was. */
+  /** Applies a step's change to `draft`. A refused change leaves the draft unchanged. */
   change(draft: Draft, step: Step): void {
     const own = new Draft(draft);
     try {
@@ -219,7 +221,7 @@ class World {
     else if (action === 'delete' && service !== undefined) {
       deleteService(draft, service, this.nowMs);
     } else if (action === 'update' && service !== undefined) {
-      // The mode stays, or it would be refused.
+      // Keep the mode, because a mode change would be refused.
       const { Name, Mode } = service.spec;
       const { UpdateConfig, RollbackConfig, ...spec } = specOf(pick);
       const isJob = service.job !== undefined;
@@ -255,7 +257,7 @@ class World {
     }
   }
 
-  /** Nodes report about some of their tasks: most run, and some end. */
+  /** Applies status reports for a random subset of tasks. Most tasks run, and some finish. */
   #report(draft: Draft, pick: number): void {
     const random = seededRandom(pick);
     for (const task of [...draft.all('tasks')] as TaskRecord[]) {
@@ -269,14 +271,14 @@ class World {
     }
   }
 
-  /** Lets both reconcilers look at the same state. @returns what each makes of it */
+  /** Reconciles the same state with and without the cache, and returns both results. */
   pass(base: ClusterState | Draft): { readonly draft: Draft; readonly made: readonly unknown[] } {
     this.passes += 1;
-    const [all, some] = [new UnchangedServices(), this.quiet].map((quiet) => {
+    const [all, some] = [new UnchangedServices(), this.cache].map((cache) => {
       const { nowMs, historyLimit } = this;
       const pass = new ReconcilePass({ nowMs, historyLimit, random: seededRandom(this.passes) });
       const draft = new Draft(base);
-      reconcile(draft, pass, quiet);
+      reconcile(draft, pass, cache);
       return { draft, made: { ops: draft.transaction().ops, nextAtMs: pass.nextAtMs } };
     });
     if (all === undefined || some === undefined) throw new Error('there are two');
@@ -284,7 +286,7 @@ class World {
   }
 }
 
-test('a reconciler that leaves out quiet services writes what one that looks at all does', async (t) => {
+test('skipping unchanged services gives the same writes as reconciling every service', async (t) => {
   let skipped = 0;
   let writes = 0;
   await fc.assert(
@@ -307,47 +309,47 @@ test('a reconciler that leaves out quiet services writes what one that looks at 
         }
         if (base !== undefined) await world.commit(base);
       }
-      skipped += world.quiet.skipped;
+      skipped += world.cache.skipped;
       world.state.stop();
     }),
     { numRuns: RUNS },
   );
-  t.ok(skipped > 100 && writes > 100, `${skipped} looks saved, ${writes} writes`);
+  t.ok(skipped > 100 && writes > 100, `${skipped} services skipped, ${writes} writes`);
 });
 
-test('services are quiet while nothing of them changes', (t) => {
-  const quiet = new UnchangedServices();
+test('a service is skipped only until its inputs change or its deadline passes', (t) => {
+  const cache = new UnchangedServices();
   const nodes = new Map([['node0', nodeRecord(0)]]);
   const service = { id: 'web' } as ServiceRecord;
   const task = { id: 'task', serviceId: 'web' } as TaskRecord;
   const inputs = { serviceId: 'web', service, tasks: [task] };
   const until = (changed: object = {}, nowMs = 0): number | undefined => {
-    quiet.begin(nodes, { historyLimit: 5, nowMs: 0 });
-    quiet.remember(inputs, 100);
-    return quiet.untilMs({ ...inputs, ...changed }, nowMs);
+    cache.begin(nodes, { historyLimit: 5, nowMs: 0 });
+    cache.remember(inputs, 100);
+    return cache.untilMs({ ...inputs, ...changed }, nowMs);
   };
   t.equal(until(), 100);
-  t.equal(until({ tasks: [task] }, 99), 100, 'another list of the same');
-  t.equal(until({}, 100), undefined, 'its time has come');
+  t.equal(until({ tasks: [task] }, 99), 100, 'a new array with the same tasks');
+  t.equal(until({}, 100), undefined, 'the deadline has passed');
   t.equal(until({ service: { ...service } }), undefined);
   t.equal(until({ service: undefined }), undefined);
   t.equal(until({ tasks: [{ ...task }] }), undefined);
   t.equal(until({ tasks: [] }), undefined);
   t.equal(until({ tasks: [task, task] }), undefined);
   until();
-  quiet.begin(new Map(nodes), { historyLimit: 5, nowMs: 0 });
-  t.equal(quiet.untilMs(inputs, 0), 100, 'the nodes are the same');
-  quiet.begin(new Map([['node0', nodeRecord(0)]]), { historyLimit: 5, nowMs: 0 });
-  t.equal(quiet.untilMs(inputs, 0), undefined, 'a node is another one');
+  cache.begin(new Map(nodes), { historyLimit: 5, nowMs: 0 });
+  t.equal(cache.untilMs(inputs, 0), 100, 'the nodes are the same');
+  cache.begin(new Map([['node0', nodeRecord(0)]]), { historyLimit: 5, nowMs: 0 });
+  t.equal(cache.untilMs(inputs, 0), undefined, 'a node changed');
   until();
-  quiet.begin(nodes, { historyLimit: 4, nowMs: 0 });
-  t.equal(quiet.untilMs(inputs, 0), undefined, 'less is kept');
-  quiet.begin(nodes, { historyLimit: 4, nowMs: 50 });
-  quiet.remember(inputs, 100);
-  quiet.begin(nodes, { historyLimit: 4, nowMs: 49 });
-  t.equal(quiet.untilMs(inputs, 49), undefined, 'the clock was set back');
+  cache.begin(nodes, { historyLimit: 4, nowMs: 0 });
+  t.equal(cache.untilMs(inputs, 0), undefined, 'the history limit changed');
+  cache.begin(nodes, { historyLimit: 4, nowMs: 50 });
+  cache.remember(inputs, 100);
+  cache.begin(nodes, { historyLimit: 4, nowMs: 49 });
+  t.equal(cache.untilMs(inputs, 49), undefined, 'the clock was set back');
   until();
-  quiet.end((id) => id !== 'web');
-  t.equal(quiet.untilMs(inputs, 0), undefined, 'it is gone');
+  cache.end((id) => id !== 'web');
+  t.equal(cache.untilMs(inputs, 0), undefined, 'the service is gone');
   t.end();
 });

@@ -9,10 +9,10 @@ type Body = Answer['body'];
 const S = 1_000_000_000;
 const NODES = 3;
 const ENDED = ['complete', 'shutdown', 'failed', 'rejected', 'orphaned'];
-/** Each run makes and ends a whole cluster: so many show what there is to see. */
+/** Number of property runs. Kept low because each run starts and stops a whole cluster. */
 const RUNS = 40;
 
-/** What a world is made of, and stays. */
+/** Parameters that stay fixed during one run. */
 interface Setting {
   readonly seed: number;
   readonly replicas: number;
@@ -31,7 +31,7 @@ const settings: fc.Arbitrary<Setting> = fc.record({
   delayS: fc.constantFrom(0, 2),
 });
 
-/** Something that is done to a world, and how long it then goes on by itself. */
+/** An action on the cluster, and the time that the cluster then runs undisturbed. */
 interface Step {
   readonly action: string;
   readonly pick: number;
@@ -127,7 +127,7 @@ class World {
     await this.lab.post(path, { ...body.Spec, Availability });
   }
 
-  /** Everything is well again, and has time to settle. */
+  /** Ends all injected faults and lets the cluster converge. */
   async heal(): Promise<void> {
     this.#fails = false;
     this.#startMs = 0;
@@ -138,7 +138,7 @@ class World {
     await this.lab.time.advance(120_000);
   }
 
-  /** Goes on in small steps, with a look after each. */
+  /** Advances time in steps of 500 ms, and runs `check` after each step. */
   async run(forMs: number, check: () => Promise<void>): Promise<void> {
     for (let goneMs = 0; goneMs < forMs; goneMs += 500) {
       await this.lab.time.advance(Math.min(500, forMs - goneMs));
@@ -167,7 +167,9 @@ async function checkSafety({ lab, setting }: World): Promise<void> {
   expect(new Set(addresses).size === addresses.length, 'an address is given twice');
 }
 
-/** Where nothing fails, an update costs no more than it may, whatever else is asked meanwhile. */
+/**
+ * Checks that an update without failures stops or adds no more tasks than its parallelism allows.
+ */
 async function checkService(world: World): Promise<void> {
   const { replicas, parallelism, order } = world.setting;
   const live = await world.live();
@@ -181,7 +183,7 @@ async function checkService(world: World): Promise<void> {
   }
 }
 
-test('an update never takes more tasks out of service than it may', async (t) => {
+test('an update never takes more tasks out of service than its parallelism allows', async (t) => {
   const property = fc.asyncProperty(
     settings,
     steps('update', 'rollback', 'restart', 'slow'),
@@ -208,7 +210,7 @@ test('an update never takes more tasks out of service than it may', async (t) =>
   t.pass(`${RUNS} runs`);
 });
 
-test('whatever happens, updates end, and the service comes back', async (t) => {
+test('after random faults, every update ends and the service recovers', async (t) => {
   const property = fc.asyncProperty(
     settings,
     steps(
