@@ -14,96 +14,107 @@ import type { EndpointTable } from './endpoint-table.ts';
 import { differingSums, leafOf, TREE_FANOUT } from './hash-tree.ts';
 import type { PeerAddress } from './peer-address.ts';
 
-/** Packets that answer one digest; what does not fit goes by TCP. */
+/** Maximum number of repair packets in response to one digest. Larger repairs use TCP. */
 const REPAIR_PACKETS_MAX = 8;
-/** Digests, and sums of leaves, that answer one message. */
+/** Maximum number of digests, and of 'leaves' messages, in response to one message. */
 const DIGESTS_MAX = 4;
-/** A node with more records compares sums before it lists what it has. */
+/** Maximum number of records to list in a digest without comparing hash tree sums first. */
 const WHOLE_DIGEST_RECORDS_MAX = 64;
 /**
- * Comparisons that are taken on between two summaries, and packets that answer them, together. Some
- * ten nodes compare with one in that time, at some ten packets each; who sends more, in whatever
- * name, gets no more out of this node.
+ * Maximum number of anti-entropy requests plus response packets per summary interval. Normal load
+ * is about ten peers at about ten packets each. The limit covers all senders together, so forged
+ * source addresses cannot bypass it.
  */
-const ANSWERS_MAX = 512;
-/** Members that are told of between two summaries. */
-const TOLD_MAX = 64;
-
-/** What {@link AntiEntropy} needs of its surroundings. */
-export interface AntiEntropyParts {
-  readonly random: Random;
-  readonly table: EndpointTable;
-  readonly outbox: Outbox;
-  /** Largest user message that fits in a packet. */
-  readonly messageBytesMax: number;
-  /** Sends encoded user messages, a packet each. */
-  readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-  /** Sends what this node thinks of the member `node`. */
-  readonly tellOf: (to: PeerAddress, node: string) => void;
-  /** Whether a live member has this address: what is sent elsewhere may hit whoever never asked. */
-  readonly isPeer: (peer: PeerAddress) => boolean;
-  /** Fetches by stream what `from` has in `range`. */
-  readonly pull: (from: PeerAddress, range: LeafRange, nowMs: number) => void;
-}
+const RESPONSES_MAX = 512;
+/** Maximum number of member states that anti-entropy sends per summary interval. */
+const MEMBER_STATES_MAX = 64;
 
 /** Minimum number of summary intervals without a difference after which tables count as equal. */
 const EQUAL_ROUNDS_MIN = 5;
 
-/** What two nodes say to find in what their tables differ. */
+export interface AntiEntropyParts {
+  readonly random: Random;
+  readonly table: EndpointTable;
+  readonly outbox: Outbox;
+  /** Maximum size of a user message that fits in one packet. */
+  readonly messageBytesMax: number;
+  /** Sends encoded user messages, one per packet. */
+  readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
+  /** Sends this node's view of the state of the member `node`. */
+  readonly sendMemberState: (to: PeerAddress, node: string) => void;
+  /** Checks whether a live member has this address. Any other source address may be forged. */
+  readonly isPeer: (peer: PeerAddress) => boolean;
+  /** Fetches the records of `from` in `range` over TCP. */
+  readonly pull: (from: PeerAddress, range: LeafRange, nowMs: number) => void;
+}
+
+/** Messages that two nodes exchange to find the differences between their endpoint tables. */
 export type AntiEntropyMessage = Extract<
   EndpointMessage,
   { readonly kind: 'summary' | 'branches' | 'leaves' | 'digest' }
 >;
 
 /**
- * Finds in what the tables of two nodes differ: every node sends a 'summary' of all it has to random
- * members, about once a second. One with another summary answers with the sums of its tree's
- * branches, and both go down to the leaves in which they differ ('branches', 'leaves'); few records
- * are listed at once. Of these they list what they have ('digest'), and what the other lacks goes
- * out as 'repair' deltas; if that is much, the other is told that it is 'behind'. Where both have
- * the same and yet their sums differ, they disagree on who lives, and tell each other of these
- * members.
+ * Finds and repairs differences between the endpoint tables of two nodes.
+ *
+ * 1. Each node sends the root of its hash tree ('summary') to random members, about once a second.
+ * 2. A member with a different root responds with its branch sums. Both nodes descend to the
+ *    differing leaves ('branches', 'leaves'). Small tables skip this step.
+ * 3. The nodes list their record versions in those leaves ('digest').
+ * 4. Each node sends the missing changes as 'repair' deltas. For a large repair, the node sends
+ *    'behind', and the peer pulls over TCP.
+ *
+ * Equal records with different sums mean that the nodes disagree on which members are alive. The
+ * nodes then exchange the states of those members.
  */
 export class AntiEntropy {
   readonly #parts: AntiEntropyParts;
-  /** Members that were told of since the last summary. */
-  #told = 0;
-  #answersLeft = ANSWERS_MAX;
+  /** Number of member states sent since the last summary. */
+  #memberStatesSent = 0;
+  #responsesLeft = RESPONSES_MAX;
   #mismatches = 0;
   /** Summary intervals since the last difference. */
   #equalRounds = 0;
-  /** True if the last difference came less than {@link EQUAL_ROUNDS_MIN} intervals after another one. */
+  /**
+   * True if the last difference came less than {@link EQUAL_ROUNDS_MIN} intervals after another
+   * one.
+   */
   #isRecurring = true;
 
   constructor(parts: AntiEntropyParts) {
     this.#parts = parts;
   }
 
-  /** Summaries of other nodes that differed from this node's. */
+  /** Number of received summaries that differed from this node's summary. */
   get mismatches(): number {
     return this.#mismatches;
   }
 
-  /** True unless recent comparisons have found repeated differences. A change in transit causes a single difference. */
+  /**
+   * True unless recent comparisons have found repeated differences. A change in transit causes a
+   * single difference.
+   */
   get isInSync(): boolean {
     return !this.#isRecurring || this.#equalRounds >= EQUAL_ROUNDS_MIN;
   }
 
-  /** Sends the summary of all records to `peers`; others may be answered anew from now on. */
+  /** Sends the table's summary to `peers` and resets the limits of the summary interval. */
   start(peers: readonly PeerAddress[]): void {
-    this.#told = 0;
+    this.#memberStatesSent = 0;
     this.#equalRounds++;
     const summary = this.#parts.table.summary();
     for (const peer of peers) this.#send(peer, { kind: 'summary', summary });
-    this.#answersLeft = ANSWERS_MAX;
+    this.#responsesLeft = RESPONSES_MAX;
   }
 
-  /** Answers what another node says of its table, if it differs. */
+  /**
+   * Handles an anti-entropy message from a peer. Ignores a summary that equals the local summary.
+   */
   receive(message: AntiEntropyMessage, from: PeerAddress, nowMs: number): void {
     if (message.kind === 'summary' && message.summary === this.#parts.table.summary()) return;
     if (this.#equalRounds > 0) this.#isRecurring = this.#equalRounds < EQUAL_ROUNDS_MIN;
     this.#equalRounds = 0;
-    if (!this.#mayAnswer()) return;
+    if (!this.#mayRespond()) return;
     switch (message.kind) {
       case 'summary':
         this.#compare(from);
@@ -119,7 +130,10 @@ export class AntiEntropy {
     }
   }
 
-  /** Tells `from` what is here of some leaves, to be sent what is not; pulls that if it is much. */
+  /**
+   * Requests the missing changes in `leaves` by sending the local record versions to `from`. Pulls
+   * over TCP if the versions need too many packets.
+   */
   askFor(from: PeerAddress, leaves: readonly number[], nowMs: number): void {
     const wanted = new Set(leaves);
     const whole = { first: Math.min(...wanted), last: Math.max(...wanted) + 1 };
@@ -137,12 +151,12 @@ export class AntiEntropy {
     if (!all) this.#parts.pull(from, whole, nowMs);
   }
 
-  #mayAnswer(): boolean {
-    if (this.#answersLeft <= 0) {
+  #mayRespond(): boolean {
+    if (this.#responsesLeft <= 0) {
       this.#parts.outbox.count('endpoint_answers_full');
       return false;
     }
-    this.#answersLeft--;
+    this.#responsesLeft--;
     return true;
   }
 
@@ -160,10 +174,13 @@ export class AntiEntropy {
     this.#send(from, { kind: 'branches', sums: table.tree.branches() });
   }
 
-  /** Lists what is in the branches that differ; if that is too much, compares their leaves first. */
+  /**
+   * Sends digests of the differing branches. Sends leaf sums instead if the digests would be too
+   * large.
+   */
   #compareBranches(sums: Uint8Array, from: PeerAddress): void {
     const { table } = this.#parts;
-    const branches = this.#turned(differingSums(table.tree.branches(), sums));
+    const branches = this.#rotated(differingSums(table.tree.branches(), sums));
     const windows: DigestWindow[] = [];
     const large: number[] = [];
     const mean = table.recordCount / TREE_FANOUT;
@@ -184,7 +201,7 @@ export class AntiEntropy {
   #compareLeaves(branch: number, sums: Uint8Array, from: PeerAddress, nowMs: number): void {
     const { table } = this.#parts;
     const base = branch * TREE_FANOUT;
-    const differing = this.#turned(differingSums(table.tree.leaves(branch), sums));
+    const differing = this.#rotated(differingSums(table.tree.leaves(branch), sums));
     const versions = this.#seenIn({ first: base, last: base + TREE_FANOUT });
     const windows: DigestWindow[] = [];
     for (const index of differing) {
@@ -193,7 +210,7 @@ export class AntiEntropy {
       const packed = packWindows(range, inside, this.#parts.messageBytesMax, 1);
       windows.push(...packed.windows);
       if (packed.rest === undefined) continue;
-      // More names than a packet lists: each side fetches what it lacks.
+      // The leaf has more records than one packet can list, so both nodes pull over TCP.
       this.#send(from, { kind: 'behind', ...range });
       this.#parts.pull(from, range, nowMs);
     }
@@ -210,7 +227,7 @@ export class AntiEntropy {
     for (const { versions } of windows) for (const version of versions) table.outbid(version);
     const listed = windows.flatMap(({ versions }) => versions);
     const behind = listed.filter((version) => this.#isBehind(version));
-    for (const version of listed) this.#settle(version, from);
+    for (const version of listed) this.#reconcileLiveness(version, from);
     if (!this.#sendRepairs(from, windows)) {
       const first = Math.min(...windows.map((window) => window.first));
       const last = Math.max(...windows.map((window) => window.last));
@@ -220,7 +237,7 @@ export class AntiEntropy {
     if (!isAnswer && leaves.length > 0) this.askFor(from, leaves, nowMs);
   }
 
-  /** What a node lacks that has what is in `windows`, record by record. */
+  /** Yields a delta for each local record that is missing or outdated in the peer's `windows`. */
   *#lackedBy(windows: readonly DigestWindow[]): Generator<Delta, void, undefined> {
     const { table } = this.#parts;
     for (const window of windows) {
@@ -232,21 +249,25 @@ export class AntiEntropy {
     }
   }
 
-  /** @returns false if they are more than some packets hold: then nothing has been sent */
+  /**
+   * Sends the deltas that the peer lacks, according to its digest `windows`.
+   *
+   * @returns false, without sending, if the deltas exceed {@link REPAIR_PACKETS_MAX} packets
+   */
   #sendRepairs(to: PeerAddress, windows: readonly DigestWindow[]): boolean {
     const messages: Uint8Array[] = [];
     for (const delta of this.#lackedBy(windows)) {
       const room = REPAIR_PACKETS_MAX - messages.length;
       if (room <= 0) return false;
       const part = encodeDeltas(delta, 'repair', this.#parts.messageBytesMax, room);
-      if (!part.whole) return false; // what is fetched as a whole need not be sent in part
+      if (!part.whole) return false; // The peer will pull everything, so send nothing.
       messages.push(...part.messages);
     }
     if (messages.length > 1 && !this.#parts.isPeer(to)) {
       this.#parts.outbox.count('endpoint_stranger');
       return true;
     }
-    this.#answersLeft -= messages.length;
+    this.#responsesLeft -= messages.length;
     this.#parts.send(to, messages);
     return true;
   }
@@ -256,12 +277,14 @@ export class AntiEntropy {
     return mine === undefined || isNewer(theirs, mine);
   }
 
-  /** Tells the other node of a member that it takes for live and this node does not, or the reverse. */
-  #settle({ node, isLive }: SeenVersion, from: PeerAddress): void {
-    const { table, tellOf } = this.#parts;
-    if (isLive === table.isLive(node) || this.#told >= TOLD_MAX) return;
-    this.#told++;
-    tellOf(from, node);
+  /**
+   * Sends a member's state to the peer if the two nodes disagree on whether that member is live.
+   */
+  #reconcileLiveness({ node, isLive }: SeenVersion, from: PeerAddress): void {
+    const { table, sendMemberState } = this.#parts;
+    if (isLive === table.isLive(node) || this.#memberStatesSent >= MEMBER_STATES_MAX) return;
+    this.#memberStatesSent++;
+    sendMemberState(from, node);
   }
 
   #seenIn(range: LeafRange): (SeenVersion & { readonly leaf: number })[] {
@@ -270,13 +293,20 @@ export class AntiEntropy {
     return versions.map((version) => ({ ...version, isLive: table.isLive(version.node) }));
   }
 
-  /** From a random one on: what is cut off has its turn another time. */
-  #turned(indexes: readonly number[]): number[] {
+  /**
+   * Rotates `indexes` to a random start, so that truncating the list does not always drop the same
+   * indexes.
+   */
+  #rotated(indexes: readonly number[]): number[] {
     const start = Math.floor(this.#parts.random.next() * indexes.length);
     return [...indexes.slice(start), ...indexes.slice(0, start)];
   }
 
-  /** @returns false if they are more than some packets hold: then a part has been sent */
+  /**
+   * Sends `windows` in at most {@link DIGESTS_MAX} digest messages.
+   *
+   * @returns false if some windows did not fit and were not sent
+   */
   #sendDigests(to: PeerAddress, windows: readonly DigestWindow[], answer: boolean): boolean {
     const digests = packDigests(windows, this.#parts.messageBytesMax);
     for (const some of digests.slice(0, DIGESTS_MAX)) {
@@ -286,7 +316,7 @@ export class AntiEntropy {
   }
 
   #send(to: PeerAddress, message: EndpointMessage): void {
-    this.#answersLeft--;
+    this.#responsesLeft--;
     this.#parts.send(to, [encodeEndpointMessage(message)]);
   }
 }

@@ -1,12 +1,12 @@
 /**
- * How well this node itself keeps up, as Lifeguard's local health multiplier (memberlist
- * awareness.go): 0 is healthy. A node that misses answers waits longer before it accuses others.
+ * Lifeguard's local health multiplier (memberlist awareness.go). A score of 0 means healthy. A node
+ * that misses acks waits longer before it suspects other members.
  */
 export class Awareness {
   readonly #scoreMax: number;
   #score = 0;
 
-  /** @param multiplierMax - The score stays below it; timeouts grow to at most so many times. */
+  /** @param multiplierMax - Maximum factor for timeouts. The score stays below this value. */
   constructor(multiplierMax: number) {
     this.#scoreMax = multiplierMax - 1;
   }
@@ -15,12 +15,14 @@ export class Awareness {
     return this.#score;
   }
 
-  /** Adds `delta` to the score, within its bounds: negative after a success. */
+  /**
+   * Adds `delta` to the score and clamps the result. A successful probe passes a negative `delta`.
+   */
   apply(delta: number): void {
     this.#score = Math.min(this.#scoreMax, Math.max(0, this.#score + delta));
   }
 
-  /** `timeoutMs`, longer when this node is unhealthy. */
+  /** Scales `timeoutMs` by the health score, so that an unhealthy node waits longer. */
   scale(timeoutMs: number): number {
     return timeoutMs * (this.#score + 1);
   }

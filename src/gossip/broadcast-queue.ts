@@ -1,21 +1,22 @@
 interface Broadcast {
   readonly name: string;
   readonly bytes: Uint8Array;
-  /** Order of arrival. */
+  /** Sequence number in order of arrival. */
   readonly id: number;
   transmits: number;
 }
 
 /**
- * Rumours that ride on packets, each a limited number of times, least sent first (memberlist
- * queue.go `TransmitLimitedQueue`). BOUNDED by `queueMax`: past it the most sent one is dropped.
+ * Queue of broadcasts that piggyback on packets (memberlist queue.go `TransmitLimitedQueue`). Each
+ * broadcast is sent a limited number of times, and the least sent goes first. BOUNDED by
+ * `queueMax`: a full queue drops the most sent broadcast.
  */
 export class BroadcastQueue {
   readonly #queueMax: number;
   readonly #byName = new Map<string, Broadcast>();
   /**
-   * Broadcasts by how often they were sent. Within a tier the largest comes first, so that small ones
-   * fill the gaps, and of equals the newest.
+   * Broadcasts, indexed by transmit count. Each tier is sorted largest first, so that small
+   * broadcasts fill the remaining space. Among equal sizes, the newest comes first.
    */
   readonly #tiers: Broadcast[][] = [[]];
   #nextId = 0;
@@ -28,15 +29,15 @@ export class BroadcastQueue {
     return this.#byName.size;
   }
 
-  /** Whether the broadcast `name` has sends left. */
+  /** Checks whether the broadcast `name` is still queued. */
   has(name: string): boolean {
     return this.#byName.has(name);
   }
 
   /**
-   * Queues `bytes`, in place of an older broadcast of the same name.
+   * Queues `bytes`, replacing any older broadcast of the same name.
    *
-   * @param name - What it is about: one broadcast per name is enough.
+   * @param name - Subject of the broadcast, such as a member name.
    */
   push(name: string, bytes: Uint8Array): void {
     const older = this.#byName.get(name);
@@ -48,7 +49,7 @@ export class BroadcastQueue {
     }
   }
 
-  /** Forgets all that is queued. */
+  /** Discards all queued broadcasts. */
   clear(): void {
     this.#byName.clear();
     this.#tiers.length = 1;
@@ -58,9 +59,10 @@ export class BroadcastQueue {
   /**
    * Picks broadcasts for one packet and counts them as sent.
    *
-   * @param freeBytes - Room in the packet; each broadcast takes its length and `overheadBytes`.
-   * @param transmitsMax - After so many sends a broadcast is done.
-   * @param countMax - How many may be picked.
+   * @param freeBytes - Free space in the packet. Each broadcast uses its length plus
+   *   `overheadBytes`.
+   * @param transmitsMax - Number of transmissions after which a broadcast leaves the queue.
+   * @param countMax - Maximum number of broadcasts to pick.
    */
   take(
     freeBytes: number,
@@ -104,7 +106,7 @@ export class BroadcastQueue {
   }
 }
 
-/** Where `broadcast` is in its tier, or belongs. */
+/** Returns the index of `broadcast` in its tier, or the index at which to insert it. */
 function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
   return firstThat(
     tier,
@@ -113,12 +115,17 @@ function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
   );
 }
 
-/** Index of the first broadcast of at most `bytes`; the length of the tier if all are larger. */
+/**
+ * Returns the index of the first broadcast of at most `bytes`, or the tier's length if none fits.
+ */
 function firstOfAtMost(tier: readonly Broadcast[], bytes: number): number {
   return firstThat(tier, (other) => other.bytes.length <= bytes);
 }
 
-/** Binary search: `holds` is false for the first part of `tier` and true for the rest. */
+/**
+ * Finds the first index at which `holds` is true, by binary search. `holds` must be false for a
+ * prefix of `tier` and true for the rest.
+ */
 function firstThat(tier: readonly Broadcast[], holds: (other: Broadcast) => boolean): number {
   let low = 0;
   let high = tier.length;

@@ -1,10 +1,10 @@
 const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** Up to so many bytes a loop over ASCII is faster than a call of the engine's coder. */
+/** Maximum length at which a loop over ASCII is faster than `TextEncoder` or `TextDecoder`. */
 const SHORT_BYTES = 48;
 
-/** The UTF-8 form of `text`. */
+/** Encodes `text` as UTF-8. */
 export function utf8Bytes(text: string): Uint8Array {
   return shortAscii(text) ?? UTF8_ENCODER.encode(text);
 }
@@ -21,9 +21,9 @@ function shortAscii(text: string): Uint8Array | undefined {
 }
 
 /**
- * The text of `bytes`, which may well come again: a name.
+ * Decodes UTF-8 text that is likely to recur, such as a name. Caches short results.
  *
- * @returns undefined if they are not UTF-8
+ * @returns undefined if `bytes` is not valid UTF-8
  */
 export function utf8Text(bytes: Uint8Array): string | undefined {
   if (bytes.length > SHORT_BYTES) return newUtf8Text(bytes);
@@ -36,14 +36,17 @@ export function utf8Text(bytes: Uint8Array): string | undefined {
 }
 
 /**
- * Short texts that were decoded lately, by a hash of their bytes: names of fields and of nodes come
- * again and again, and a look at a known string takes a fifth of decoding it. BOUNDED by
- * {@link RECENT_TEXTS} texts of {@link SHORT_BYTES}.
+ * Size of the cache of decoded short strings, which is indexed by a hash of their bytes. Field
+ * names and node names recur often, and a cache hit is five times faster than decoding. BOUNDED by
+ * {@link RECENT_TEXTS} strings of {@link SHORT_BYTES}.
  */
 const RECENT_TEXTS = 16_384;
 const RECENT: (string | undefined)[] = new Array<string | undefined>(RECENT_TEXTS).fill(undefined);
 
-/** The same for what is likely to be another text each time: an entry of a table. */
+/**
+ * Decodes UTF-8 without caching, for text that rarely recurs, such as table entries. Returns
+ * undefined if `bytes` is not valid UTF-8.
+ */
 export function newUtf8Text(bytes: Uint8Array): string | undefined {
   try {
     return UTF8_DECODER.decode(bytes);
@@ -52,7 +55,7 @@ export function newUtf8Text(bytes: Uint8Array): string | undefined {
   }
 }
 
-/** FNV-1a. */
+/** Computes the FNV-1a hash of `bytes`. */
 function hashOf(bytes: Uint8Array): number {
   let hash = 0x811c_9dc5;
   for (let index = 0; index < bytes.length; index++) {
@@ -61,7 +64,7 @@ function hashOf(bytes: Uint8Array): number {
   return (hash ^ (hash >>> 15)) >>> 0;
 }
 
-/** Whether `text` is what `bytes` say, and ASCII. */
+/** Checks whether `text` is pure ASCII and equals `bytes`. */
 function isAsciiOf(text: string, bytes: Uint8Array): boolean {
   if (text.length !== bytes.length) return false;
   for (let index = 0; index < bytes.length; index++) {
@@ -71,12 +74,12 @@ function isAsciiOf(text: string, bytes: Uint8Array): boolean {
   return true;
 }
 
-/** Whether two byte strings are equal. */
+/** Checks whether two byte strings are equal. */
 export function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && a.every((byte, index) => byte === b[index]);
 }
 
-/** A growing byte string, written from front to back; numbers are big-endian. */
+/** Append-only byte buffer that grows as needed. Numbers are written big-endian. */
 export class ByteWriter {
   #bytes = new Uint8Array(256);
   #view = new DataView(this.#bytes.buffer);
@@ -100,7 +103,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Two's complement for negative values. */
+  /** Writes a 64-bit integer in two's complement. */
   int64(value: bigint): this {
     const offset = this.#reserve(8);
     this.#view.setBigInt64(offset, value);
@@ -119,12 +122,15 @@ export class ByteWriter {
     return this;
   }
 
-  /** A copy of what was written. */
+  /** Returns a copy of the bytes written so far. */
   finish(): Uint8Array {
     return this.#bytes.slice(0, this.#length);
   }
 
-  /** May replace the buffer: to be called before it is looked at. */
+  /**
+   * Reserves `size` bytes and returns their offset. May replace the buffer, so call this method
+   * before reading `#bytes` or `#view`.
+   */
   #reserve(size: number): number {
     const offset = this.#length;
     this.#length += size;

@@ -8,7 +8,7 @@ const TABLE: Uint32Array = Uint32Array.from({ length: 256 }, (_, index) => {
   return value;
 });
 
-/** The CRC-32 (IEEE) of `bytes`, unsigned. */
+/** Computes the unsigned CRC-32 (IEEE) of `bytes`. */
 export function crc32(bytes: Uint8Array): number {
   let crc = 0xffff_ffff;
   for (const byte of bytes) crc = (crc >>> 8) ^ (TABLE[(crc ^ byte) & 255] ?? 0);
@@ -16,10 +16,10 @@ export function crc32(bytes: Uint8Array): number {
 }
 
 /**
- * The 32-bit FNV-1a hash of the UTF-16 code units of `text`, finished with murmur3's mixer so that
- * sums of hashes of similar texts stay apart. Not for adversaries.
+ * Computes the 32-bit FNV-1a hash of the UTF-16 code units of `text`. A final murmur3 mix keeps the
+ * hash sums of similar strings apart. The hash is not cryptographic.
  *
- * @param seed - Gives independent hashes of the same text.
+ * @param seed - Different seeds give independent hashes of the same text.
  */
 export function fnv1a(text: string, seed: number): number {
   let hash = 0x811c_9dc5 ^ seed;

@@ -3,24 +3,26 @@ import { lzwCompress, lzwDecompress } from './lzw.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 import { decodeMsgpack, writeMsgpack } from './msgpack.ts';
 
-/** The one algorithm (memberlist net.go `lzwAlgo`). */
+/** ID of LZW, memberlist's only compression algorithm (net.go `lzwAlgo`). */
 const ALGORITHM_LZW = 0;
-/** Type byte, map, `Algo`, its value, `Buf`, and the shortest length of its value. */
+/**
+ * Minimum size of the envelope: type byte, map header, `Algo` and its value, `Buf` and its length.
+ */
 const ENVELOPE_BYTES_MIN = 13;
-/** Fields that memberlist's struct has, and room for as many that it may get. */
+/** Maximum number of fields in a `compress` struct. memberlist has two and may add more. */
 const FIELDS_MAX = 4;
-/** Largest encoding of one field that is not `Buf`. */
+/** Maximum encoded size of any field other than `Buf`. */
 const FIELD_BYTES_MAX = 64;
 
-/** Why a compressed message was dropped. */
+/** Reason for dropping a compressed message. */
 export type CompressionDrop = 'bad-compression' | 'unsupported-compression' | 'too-large';
 
 /**
- * Wraps a message, a compound or a stream's message in a compressed one (util.go
- * `compressPayload`).
+ * Wraps a message, compound or stream message in a `compress` message (util.go `compressPayload`).
  *
- * @param onlySmaller - As in packets: what does not gain is not compressed. Streams always are.
- * @returns undefined if it is not smaller
+ * @param onlySmaller - True for packets, which are compressed only if they shrink. Streams are
+ *   always compressed.
+ * @returns undefined if `onlySmaller` is set and the result is not smaller
  */
 export function compress(bytes: Uint8Array, onlySmaller: true): Uint8Array | undefined;
 export function compress(bytes: Uint8Array, onlySmaller: false): Uint8Array;
@@ -35,11 +37,11 @@ export function compress(bytes: Uint8Array, onlySmaller: boolean): Uint8Array | 
 }
 
 /**
- * Unwraps the compressed message that `bytes` begins with, type byte first.
+ * Decompresses the `compress` message at the start of `bytes`, beginning with its type byte.
  *
- * @param limits - `inMax` bounds what is compressed, `outMax` what comes out, in bytes. Both are
- *   checked before anything is allocated for them.
- * @returns what was in it, at least one byte; 'truncated' if more bytes may make it whole
+ * @param limits - Maximum compressed (`inMax`) and decompressed (`outMax`) size in bytes. Both are
+ *   checked before memory is allocated.
+ * @returns the contents (at least one byte), a drop reason, or 'truncated' if more input is needed
  */
 export function decompress(
   bytes: Uint8Array,
@@ -54,8 +56,9 @@ export function decompress(
 }
 
 /**
- * The struct `compress`. Read by hand: in a stream the length of `Buf` must be judged before its
- * bytes have come, and a struct that is tried again with each chunk must not cost its size each time.
+ * Parses memberlist's `compress` struct without the generic decoder. In a stream, the length of
+ * `Buf` must be checked before its bytes arrive. Parsing restarts with each chunk, so its cost must
+ * not grow with `Buf`.
  */
 function readFields(
   bytes: Uint8Array,
@@ -94,7 +97,9 @@ function readField(bytes: Uint8Array, offset: number) {
   return result.fault === 'truncated' && end === bytes.length ? 'truncated' : 'bad-compression';
 }
 
-/** Where the raw value at `offset` starts and ends, whether or not it is there yet. */
+/**
+ * Returns the bounds of the MessagePack raw value at `offset`, even if its bytes have not arrived.
+ */
 function rawAt(
   bytes: Uint8Array,
   offset: number,

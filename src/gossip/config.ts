@@ -1,58 +1,74 @@
 import { invariant } from '../core/invariant.ts';
 
 /**
- * Tuning of the protocol. Names and defaults are those of memberlist's `DefaultLANConfig`
- * (config.go) unless the field says otherwise. All nodes of a cluster should use the same.
+ * Parameters of the gossip protocol. Names and defaults follow memberlist's `DefaultLANConfig`
+ * (config.go) unless noted. All nodes of a cluster should use the same values.
  */
 export interface GossipTuning {
-  /** Time between two failure probes. Lower finds failures sooner and costs more packets. */
+  /** Interval between probes. A shorter interval detects failures sooner and costs more packets. */
   readonly probeIntervalMs: number;
-  /** How long an ack to a direct ping may take before others are asked to ping. */
+  /** Timeout for the ack to a direct ping. Indirect pings follow the timeout. */
   readonly probeTimeoutMs: number;
-  /** Members that are asked for an indirect ping. */
+  /** Number of members that are asked to send an indirect ping. */
   readonly indirectChecks: number;
-  /** A rumour is sent `retransmitMult * ceil(log10(members + 1))` times. */
+  /**
+   * Retransmit factor: each broadcast is sent `retransmitMult * ceil(log10(members + 1))` times.
+   */
   readonly retransmitMult: number;
-  /** A suspect has at least `suspicionMult * log10(members) * probeIntervalMs` to refute. */
+  /**
+   * Suspicion factor: the minimum suspicion timeout is `suspicionMult * log10(members) *
+   * probeIntervalMs`.
+   */
   readonly suspicionMult: number;
-  /** Times the minimum: what a suspect gets while no one confirms the suspicion (Lifeguard). */
+  /**
+   * Ratio of the maximum suspicion timeout to the minimum. The maximum applies until another member
+   * confirms the suspicion (Lifeguard).
+   */
   readonly suspicionMaxTimeoutMult: number;
-  /** Whether who probes a suspect tells it so, for it to refute (Lifeguard's buddy system). Our own. */
+  /**
+   * True if a ping to a suspect carries the suspicion, so that the suspect can refute it
+   * (Lifeguard's buddy system). Only weft has this option.
+   */
   readonly buddySystem: boolean;
-  /** An own health score stays below this; timeouts grow with the score (Lifeguard). */
+  /** Exclusive upper bound of the local health score. Timeouts grow with the score (Lifeguard). */
   readonly awarenessMaxMultiplier: number;
-  /** Time between two full state exchanges with a random member. Grows with log2(members / 32). */
+  /** Interval between push/pulls with a random member. Grows with log2(members / 32). */
   readonly pushPullIntervalMs: number;
-  /** Members that get queued rumours at each gossip interval. */
+  /** Number of members that receive queued broadcasts in each gossip interval. */
   readonly gossipNodes: number;
   readonly gossipIntervalMs: number;
-  /** For this long a dead member still gets gossip, so that it can refute; then it is reaped. */
+  /**
+   * Period in which a dead member still receives gossip and can refute. The member is then reaped.
+   */
   readonly gossipToTheDeadMs: number;
-  /** After this long another address may take over a dead member's name; 0 is never. */
+  /** Delay before another address may take over a dead member's name. 0 means never. */
   readonly deadNodeReclaimMs: number;
-  /** Largest UDP payload that is sent (`UDPBufferSize`). */
+  /** Maximum size of an outgoing UDP payload (`UDPBufferSize`). */
   readonly packetBytesMax: number;
-  /** Bound on a whole TCP exchange (`TCPTimeout`). */
+  /** Timeout for a whole TCP exchange (`TCPTimeout`). */
   readonly streamTimeoutMs: number;
-  /** Whether a failing UDP probe is checked by TCP too (not `DisableTcpPings`). */
+  /** True if a failed UDP ping falls back to TCP (the inverse of `DisableTcpPings`). */
   readonly streamPings: boolean;
-  /** Time between two attempts to reach a failed member or a lost seed. Serf's is 30 s. */
+  /** Interval between attempts to reach a failed member or a lost seed. serf uses 30 s. */
   readonly reconnectIntervalMs: number;
-  /** How long a failed member is remembered (serf `ReconnectTimeout`). */
+  /** Retention time of a failed member (serf `ReconnectTimeout`). */
   readonly reconnectTimeoutMs: number;
-  /** Time between two attempts on all seeds while no other member is known. Our own. */
+  /** Interval between attempts on all seeds while no other member is known. Specific to weft. */
   readonly joinRetryMs: number;
-  /** How long a leave may wait for its broadcast (serf `BroadcastTimeout`). */
+  /** Timeout for broadcasting a leave (serf `BroadcastTimeout`). */
   readonly leaveTimeoutMs: number;
-  /** Time between two summaries of the endpoint tables to random members. Our own. */
+  /** Interval between summaries of the endpoint table to random members. Specific to weft. */
   readonly summaryIntervalMs: number;
-  /** How long a deletion is kept as such; a node that misses it for longer gets a whole record. */
+  /** Retention time of a tombstone. A node that lags further behind receives the whole record. */
   readonly tombstoneMs: number;
-  /** How long the record of a node that left, or was never seen as a member, is kept. Our own. */
+  /** Retention time of a record whose owner has left or was never a member. Specific to weft. */
   readonly departedRecordMs: number;
-  /** Members known at once; an alive message about one more is dropped. Our own. */
+  /**
+   * Maximum number of known members. Alive messages about further members are dropped. Specific to
+   * weft.
+   */
   readonly membersMax: number;
-  /** Rumours that wait for transmission (serf `MaxQueueDepth`); the most sent one goes first. */
+  /** Maximum number of queued broadcasts (serf `MaxQueueDepth`). The most sent is dropped first. */
   readonly queueMax: number;
 }
 
@@ -86,9 +102,9 @@ export const LAN_TUNING: GossipTuning = {
 };
 
 /**
- * Checks the relations that the protocol relies on.
+ * Checks the constraints that the protocol places on the tuning values.
  *
- * @throws {Error} naming the relation that does not hold
+ * @throws {Error} naming the violated constraint
  */
 export function checkTuning(tuning: GossipTuning): void {
   const { probeIntervalMs, probeTimeoutMs, gossipIntervalMs } = tuning;
@@ -102,25 +118,28 @@ export function checkTuning(tuning: GossipTuning): void {
   invariant(tuning.suspicionMult >= 1, 'a suspect has a probe interval or more to refute');
   invariant(tuning.suspicionMaxTimeoutMult >= 1, 'the longest suspicion is not below the shortest');
   invariant(tuning.awarenessMaxMultiplier >= 1, 'the health score has room for 0');
-  invariant(tuning.gossipNodes >= 1 && tuning.retransmitMult >= 1, 'rumours are sent at all');
+  invariant(
+    tuning.gossipNodes >= 1 && tuning.retransmitMult >= 1,
+    'broadcasts are sent at least once',
+  );
   invariant(
     tuning.packetBytesMax >= 1_000,
     'a packet holds an alive message with 512 bytes of meta',
   );
   invariant(tuning.packetBytesMax <= 65_507, 'a packet fits in a UDP datagram');
-  invariant(tuning.membersMax >= 2 && tuning.queueMax >= 1, 'a member and a rumour have room');
+  invariant(tuning.membersMax >= 2 && tuning.queueMax >= 1, 'a peer and a broadcast have room');
 }
 
 /**
- * How often a rumour is sent (memberlist `retransmitLimit`).
+ * Returns the number of times to send each broadcast (memberlist `retransmitLimit`).
  *
- * @param members - Members known, this node included.
+ * @param members - Number of known members, including this node.
  */
 export function retransmitLimit(retransmitMult: number, members: number): number {
   return retransmitMult * Math.ceil(Math.log10(members + 1));
 }
 
-/** Time between two push/pulls in a cluster of `members` (memberlist `pushPullScale`). */
+/** Returns the push/pull interval for a cluster of `members` (memberlist `pushPullScale`). */
 export function scaledPushPullMs(intervalMs: number, members: number): number {
   const SCALE_THRESHOLD = 32;
   if (members <= SCALE_THRESHOLD) return intervalMs;

@@ -3,8 +3,12 @@ import type { MemberView } from './member.ts';
 import type { PeerAddress } from './peer-address.ts';
 
 /**
- * What happened to a member: 'joined' (first seen, or back after it left), 'updated' (meta or
- * address), 'suspected', 'refuted' (a suspect lives), 'failed', 'left', 'returned' (it had failed).
+ * Kind of change to a member:
+ * - 'joined': first seen, or back after leaving
+ * - 'updated': new metadata or address
+ * - 'suspected', 'refuted': a suspicion started, or the member refuted it
+ * - 'failed', 'left': declared dead, or left gracefully
+ * - 'returned': alive again after a failure
  */
 export type MemberChange =
   | 'joined'
@@ -15,13 +19,13 @@ export type MemberChange =
   | 'left'
   | 'returned';
 
-/** One endpoint of a table as the agent sees it; the value's meaning is the agent's. */
+/** Entry of the endpoint table. The agent defines the meaning of the value. */
 export interface Endpoint {
   readonly key: string;
   readonly value: Json;
 }
 
-/** What became different in what is visible of one node's endpoints. */
+/** Change to the visible endpoints of one node. */
 export interface EndpointChange {
   readonly node: string;
   readonly added: readonly Endpoint[];
@@ -29,47 +33,58 @@ export interface EndpointChange {
   readonly removed: readonly string[];
 }
 
-/** News for the agent. `conflict`: another node claims the name of `member` at another address. */
+/**
+ * Event that gossip reports to the agent. 'conflict' means that a node at another address claims
+ * the name of `member`.
+ */
 export type GossipEvent =
   | { readonly kind: 'member'; readonly change: MemberChange; readonly member: MemberView }
   | { readonly kind: 'conflict'; readonly member: MemberView; readonly claimed: PeerAddress }
   | ({ readonly kind: 'endpoints' } & EndpointChange)
-  /** `to` asks to be told when this node acts by all that the events before this one have told. */
+  /**
+   * Request from the peer `to` for a confirmation once the agent has applied all earlier events.
+   */
   | { readonly kind: 'confirm'; readonly to: PeerAddress; readonly id: number }
-  /** All but `missing` act by what they were asked to confirm. */
+  /** Result of a confirmation request. All members except `missing` have applied the records. */
   | { readonly kind: 'settled'; readonly id: number; readonly missing: readonly string[] }
   | { readonly kind: 'leaveFinished' };
 
-/** A push/pull to start: connect, write `bytes`, read one push/pull, hand both back. All by `Wire`. */
+/**
+ * Instruction to start a push/pull: connect, write `bytes`, read the peer's state, and pass it to
+ * `Gossip.pushPullReply`. `Wire` encodes and decodes the stream.
+ */
 export interface PushPullEffect {
   readonly kind: 'pushPull';
   readonly to: PeerAddress;
-  /** A whole stream message, for {@link Wire.sealStream}. */
+  /** Complete stream message, to be passed to {@link Wire.sealStream}. */
   readonly bytes: Uint8Array;
-  /** Why: to join by a seed or a lost member, or regularly. */
+  /** Reason for the push/pull: 'join' contacts a seed or a lost member, and 'sync' is periodic. */
   readonly purpose: 'join' | 'sync';
 }
 
-/** A ping over TCP, for a member that does not answer by UDP. */
+/** Instruction to ping a member over TCP because the member does not respond over UDP. */
 export interface StreamPingEffect {
   readonly kind: 'streamPing';
   readonly to: PeerAddress;
   readonly bytes: Uint8Array;
-  /** What the ack must carry. */
+  /** Sequence number that the ack must carry. */
   readonly sequence: number;
-  /** After so long the answer is of no use. */
+  /** Timeout after which the ack is useless. */
   readonly timeoutMs: number;
 }
 
-/** A user message by stream that is answered by one: write `bytes`, read one, hand its payload back. */
+/**
+ * Instruction to send a request over TCP: write `bytes`, read one user message, and pass its
+ * payload back to `Gossip`.
+ */
 export interface AskEffect {
   readonly kind: 'ask';
   readonly to: PeerAddress;
-  /** A whole stream message, for {@link Wire.sealStream}. */
+  /** Complete stream message, to be passed to {@link Wire.sealStream}. */
   readonly bytes: Uint8Array;
 }
 
-/** What the caller must now do, in order. Nothing in this folder performs anything itself. */
+/** Action that the caller must perform, in order. The gossip code performs no I/O itself. */
 export type Effect =
   | { readonly kind: 'send'; readonly to: PeerAddress; readonly bytes: Uint8Array }
   | PushPullEffect
@@ -77,11 +92,11 @@ export type Effect =
   | AskEffect
   | { readonly kind: 'event'; readonly event: GossipEvent };
 
-/** Where the parts of one state machine leave effects and count what they drop. */
+/** Collector for the effects and drop counters of all parts of one gossip state machine. */
 export class Outbox {
   #effects: Effect[] = [];
   #settled = 0;
-  /** BOUNDED: one entry per drop reason in the source. */
+  /** Counters by drop reason. BOUNDED: the source code has a fixed set of reasons. */
   readonly #counters = new Map<string, number>();
 
   push(effect: Effect): void {
@@ -96,14 +111,14 @@ export class Outbox {
     this.#counters.set(name, (this.#counters.get(name) ?? 0) + 1);
   }
 
-  /** The effects since the last call or {@link drain}; they stay in. */
+  /** Returns the effects added since the last call or {@link drain}, without removing them. */
   unsettled(): Effect[] {
     const effects = this.#effects.slice(this.#settled);
     this.#settled = this.#effects.length;
     return effects;
   }
 
-  /** Takes all effects out. */
+  /** Removes and returns all effects. */
   drain(): Effect[] {
     const effects = this.#effects;
     this.#effects = [];

@@ -12,8 +12,8 @@ import {
   ENDPOINT_MAGIC,
   type EndpointMessage,
   type LeafRange,
-  type PullAnswer,
   type PullRequest,
+  type PullResponse,
   type Resume,
   type SeenVersion,
 } from './endpoint-messages.ts';
@@ -22,7 +22,7 @@ import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from './hash-tree.ts';
 import { decodeMsgpack, type MsgpackValue } from './msgpack.ts';
 import { CONFIRM_RECORDS_MAX } from './record-confirmation.ts';
 
-/** Why bytes about endpoints were dropped. One counter per value. */
+/** Reason for dropping an endpoint message. Each reason has its own counter. */
 export type EndpointDrop = 'foreign' | 'malformed';
 
 const VERSION_MAX = Number.MAX_SAFE_INTEGER;
@@ -73,7 +73,7 @@ const READERS: ReadonlyMap<number, Reader> = new Map<number, Reader>([
   ],
   [ENDPOINT_KIND.pull, readPull],
   [ENDPOINT_KIND.pulled, readPulled],
-  [ENDPOINT_KIND.confirm, readQuestion],
+  [ENDPOINT_KIND.confirm, readConfirmRequest],
   [
     ENDPOINT_KIND.confirmed,
     (fields) => {
@@ -91,7 +91,7 @@ function withDelta(kind: 'delta' | 'repair', fields: FieldReader): EndpointMessa
 function readDigest(fields: FieldReader): EndpointMessage | undefined {
   const list = fields.array('Windows');
   const windows = list.length <= TREE_LEAVES ? readAll(list, readWindow) : undefined;
-  // Each leaf once at most: whoever answers looks at all that is in them.
+  // The receiver scans every listed leaf, so the windows must not cover more leaves than exist.
   const leaves = windows?.reduce((sum, { first, last }) => sum + last - first, 0) ?? 0;
   if (leaves > TREE_LEAVES) return undefined;
   return windows && { kind: 'digest', windows, answer: fields.flag('Answer') };
@@ -104,7 +104,7 @@ function readPull(fields: FieldReader): PullRequest | undefined {
   return { kind: 'pull', ...window, ...(resume && { resume }) };
 }
 
-function readPulled(fields: FieldReader): PullAnswer | undefined {
+function readPulled(fields: FieldReader): PullResponse | undefined {
   const deltas = readAll(fields.array('Deltas'), readDelta);
   const next = fields.integer('Next', TREE_LEAVES);
   const resume = readResume(fields);
@@ -112,7 +112,7 @@ function readPulled(fields: FieldReader): PullAnswer | undefined {
   return { kind: 'pulled', deltas, next, ...(resume && { resume }) };
 }
 
-function readQuestion(fields: FieldReader): EndpointMessage | undefined {
+function readConfirmRequest(fields: FieldReader): EndpointMessage | undefined {
   const list = fields.array('Versions');
   const versions = list.length <= CONFIRM_RECORDS_MAX ? readAll(list, readRecord) : undefined;
   return versions && { kind: 'confirm', id: fields.integer('Id', VERSION_MAX), versions };
@@ -186,7 +186,7 @@ function readEntry(value: MsgpackValue): DeltaEntry | undefined {
   return content && new ReadEntry(keyText, version, content);
 }
 
-/** An entry that came in a message. Its value is no part of what it says, which is the text. */
+/** Decoded entry. Only `content` counts as its data; the parsed value is a private cache. */
 class ReadEntry implements DeltaEntry {
   readonly key: string;
   readonly version: number;
@@ -205,7 +205,10 @@ class ReadEntry implements DeltaEntry {
   }
 }
 
-/** JSON text that a reader may parse without a second look, and what it says. */
+/**
+ * Decodes and validates an entry's JSON, so that later code can parse the text without checks.
+ * Returns the text and the parsed value.
+ */
 function readContent(bytes: Uint8Array): { content: string; value: Json } | undefined {
   const content = newUtf8Text(bytes);
   if (content === undefined || isJsonTooDeep(content)) return undefined;
@@ -230,7 +233,7 @@ function readName(value: MsgpackValue): string | undefined {
   return utf8Text(value) || undefined;
 }
 
-/** All or nothing. */
+/** Decodes every value with `read`. Returns undefined if any value is invalid. */
 function readAll<T>(
   values: readonly MsgpackValue[],
   read: (value: MsgpackValue) => T | undefined,

@@ -1,36 +1,38 @@
 import type { Json } from '../core/store.ts';
 
-/** What an entry says: JSON text, or nothing for a deletion ("tombstone"). */
+/** Content of an entry: JSON text, or undefined for a deleted entry (tombstone). */
 export type EntryContent = string | undefined;
 
-/** One entry as it travels. */
+/** Entry of a record, as sent in a delta. */
 export interface DeltaEntry {
   readonly key: string;
   /** The record's version when this entry last changed. */
   readonly version: number;
   readonly content: EntryContent;
-  /** What `content` says, if it has been parsed already. Records do not keep it. */
+  /** Parsed form of `content`, if available. Records do not store the parsed form. */
   readonly value?: Json;
 }
 
 /**
- * The changes of one node's record after version `since`, up to `version`: every entry whose
- * version is in that range, and its latest state only.
+ * Changes to one node's record in the version range (`since`, `version`]. A delta holds the latest
+ * state of each entry whose version is in that range.
  */
 export interface Delta {
   readonly node: string;
   readonly generation: number;
   readonly since: number;
   readonly version: number;
-  /** When the owner changed it to `version`, by its own clock: milliseconds since the epoch; 0 is unknown. */
+  /**
+   * Time at which the owner wrote `version`, in epoch milliseconds on its own clock. 0 if unknown.
+   */
   readonly atMs: number;
-  /** Deletions in the range may be missing: what is not listed in the range does not exist. */
+  /** True if tombstones may be missing. The receiver then deletes unlisted entries in the range. */
   readonly full: boolean;
-  /** In the order of versions. */
+  /** Entries, sorted by version. */
   readonly entries: readonly DeltaEntry[];
 }
 
-/** Memory of the entries' text, roughly. */
+/** Estimates the memory that the delta's keys and contents use. */
 export function deltaBytes(delta: Delta): number {
   return delta.entries.reduce(
     (sum, { key, content }) => sum + key.length + (content?.length ?? 0),
@@ -38,19 +40,19 @@ export function deltaBytes(delta: Delta): number {
   );
 }
 
-/** What a node has of one record. A higher generation, then a higher version, is newer. */
+/** Version of one node's record. Versions are ordered by `generation`, then by `version`. */
 export interface RecordVersion {
   readonly node: string;
   readonly generation: number;
   readonly version: number;
 }
 
-/** Whether `a` is newer than `b`, both of one node. */
+/** Checks whether `a` is newer than `b`. Both versions must belong to the same node. */
 export function isNewer(a: Omit<RecordVersion, 'node'>, b: Omit<RecordVersion, 'node'>): boolean {
   return a.generation > b.generation || (a.generation === b.generation && a.version > b.version);
 }
 
-/** The version that a record, or a copy of it, has now. */
+/** Returns a snapshot of a record's current version. */
 export function versionOf({ node, generation, version }: RecordVersion): RecordVersion {
   return { node, generation, version };
 }

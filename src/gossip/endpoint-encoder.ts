@@ -17,7 +17,7 @@ export function encodeEndpointMessage(message: EndpointMessage): Uint8Array {
   return writeEndpointMessage(writer, message).finish();
 }
 
-/** Encodes the payload of a user message: what `decodeEndpointMessage` reads. */
+/** Encodes a message without memberlist's type byte. Inverse of `decodeEndpointMessage`. */
 export function encodeEndpointPayload(message: EndpointMessage): Uint8Array {
   return writeEndpointMessage(new ByteWriter(), message).finish();
 }
@@ -75,12 +75,12 @@ function deltaFields(delta: Delta): Readonly<Record<string, MsgpackInput>> {
   };
 }
 
-/** An entry as it travels. */
+/** Returns the wire form of an entry. */
 export function entryFields({ key, version, content }: DeltaEntry): MsgpackInput {
   return [key, version, content ?? null];
 }
 
-/** A version as it travels. */
+/** Returns the wire form of a record version in a digest. */
 export function versionFields({ node, generation, version, isLive }: SeenVersion): MsgpackInput {
   return [node, generation, version, isLive];
 }

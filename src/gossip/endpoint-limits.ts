@@ -1,20 +1,32 @@
 import { utf8Bytes } from './bytes.ts';
 import { type EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint-record.ts';
 
-/** Largest key of an endpoint, in UTF-8. Our own bound. */
+/** Maximum size of an endpoint key in UTF-8. Specific to weft. */
 export const ENDPOINT_KEY_BYTES_MAX = 255;
-/** Largest value of an endpoint, as JSON in UTF-8. Our own bound. */
+/** Maximum size of an endpoint value as JSON in UTF-8. Specific to weft. */
 export const ENDPOINT_VALUE_BYTES_MAX = 16_384;
 /**
- * All records together, as {@link EndpointRecord.bytes} counts; past it deltas are dropped. With what
- * weft announces of a task, 424 bytes, that is 600,000 of them, and resident memory is about as much as
- * is counted: see "A table of 100,000 endpoints" in docs/performance.md.
+ * Maximum total size of all records, as counted by {@link EndpointRecord.bytes}. Deltas beyond the
+ * limit are dropped. The limit fits 600,000 task endpoints of 424 bytes each. Resident memory is
+ * close to the counted size.
+ * See "Endpoint table of 100,000 entries" in docs/performance.md.
  */
 export const TABLE_BYTES_MAX: number = 256 * 1_024 * 1_024;
-/** This node's record, counted likewise: a quarter of what others have room for. Our own bound. */
+/** Maximum size of this node's record: a quarter of a peer's table. Specific to weft. */
 export const RECORD_BYTES_MAX: number = TABLE_BYTES_MAX / 4;
 
-/** Why an endpoint of this node cannot be stored. Sizes are in bytes of UTF-8. */
+/** Maximum nesting depth of an endpoint's JSON value. Consumers of the value may recurse. */
+export const JSON_DEPTH_MAX = 32;
+
+/** Character codes of JSON's structural characters. */
+const QUOTE = 0x22;
+const BACKSLASH = 0x5c;
+const OPEN_ARRAY = 0x5b;
+const CLOSE_ARRAY = 0x5d;
+const OPEN_OBJECT = 0x7b;
+const CLOSE_OBJECT = 0x7d;
+
+/** Reason why a local endpoint cannot be stored. Sizes are in bytes of UTF-8. */
 export type EndpointErrorDetail =
   | { readonly code: 'KEY_TOO_LONG'; readonly bytes: number; readonly bytesMax: number }
   | { readonly code: 'VALUE_TOO_LARGE'; readonly bytes: number; readonly bytesMax: number }
@@ -22,7 +34,10 @@ export type EndpointErrorDetail =
   | { readonly code: 'RECORD_FULL'; readonly entriesMax: number }
   | { readonly code: 'RECORD_TOO_LARGE'; readonly bytesMax: number };
 
-/** A refusal the caller is expected to handle. Match on `detail.code`, never on `message`. */
+/**
+ * Error for a rejected endpoint, which callers should handle. Match on `detail.code`, never on
+ * `message`.
+ */
 export class EndpointError extends Error {
   override readonly name = 'EndpointError';
   readonly detail: EndpointErrorDetail;
@@ -34,10 +49,10 @@ export class EndpointError extends Error {
 }
 
 /**
- * Checks what this node wants to say of one endpoint.
+ * Checks the key size, value size and nesting depth of a local endpoint.
  *
  * @param text - The value as JSON.
- * @throws {EndpointError} if a bound is broken
+ * @throws {EndpointError} if a limit is exceeded
  */
 export function checkEndpoint(key: string, text: string): void {
   const keyBytes = utf8Bytes(key).length;
@@ -65,10 +80,10 @@ export function checkEndpoint(key: string, text: string): void {
 }
 
 /**
- * Checks that this node's record has room for what it wants to say of one endpoint.
+ * Checks that this node's record has room for a new or changed endpoint.
  *
  * @param text - The value as JSON.
- * @throws {EndpointError} if there is none
+ * @throws {EndpointError} if the record has no room
  */
 export function checkRoom(own: EndpointRecord, key: string, text: string): void {
   const known = own.get(key);
@@ -78,7 +93,7 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
       { code: 'RECORD_FULL', entriesMax: RECORD_ENTRIES_MAX },
     );
   }
-  // Whoever cannot hold it never has the same as the others.
+  // A peer that cannot store the whole record would never converge with the other nodes.
   const grownBytes = key.length + text.length - (known?.length ?? 0);
   if (grownBytes > 0 && own.bytes + grownBytes > RECORD_BYTES_MAX) {
     throw new EndpointError(
@@ -89,33 +104,14 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
   }
 }
 
-/** Containers inside containers that an endpoint's value may have: users of it may recurse. */
-export const JSON_DEPTH_MAX = 32;
-
-/** Code units of JSON's structure. */
-const QUOTE = 0x22;
-const BACKSLASH = 0x5c;
-const OPEN_ARRAY = 0x5b;
-const CLOSE_ARRAY = 0x5d;
-const OPEN_OBJECT = 0x7b;
-const CLOSE_OBJECT = 0x7d;
-
-/** Whether the containers of `text` nest too deep for users of it; only right if it is JSON. */
+/** Checks whether `text` nests deeper than {@link JSON_DEPTH_MAX}. Assumes valid JSON. */
 export function isJsonTooDeep(text: string): boolean {
-  // Most have one container or two, which a search tells faster than a walk.
+  // Most values have one or two opening brackets, and counting them is faster than a full scan.
   const few = JSON_DEPTH_MAX - countOf(text, '{', JSON_DEPTH_MAX);
   return countOf(text, '[', few) > few && jsonDepth(text) > JSON_DEPTH_MAX;
 }
 
-/** How often `character` is in `text`; no more are looked for once they are more than `enough`. */
-function countOf(text: string, character: string, enough: number): number {
-  let count = 0;
-  let at = text.indexOf(character);
-  for (; at >= 0 && count <= enough; at = text.indexOf(character, at + 1)) count++;
-  return count;
-}
-
-/** How deep the containers of the JSON `text` nest; only right if it is JSON. */
+/** Returns the nesting depth of the arrays and objects in `text`. Assumes valid JSON. */
 export function jsonDepth(text: string): number {
   let depth = 0;
   let deepest = 0;
@@ -130,4 +126,12 @@ export function jsonDepth(text: string): number {
     else if (code === CLOSE_OBJECT || code === CLOSE_ARRAY) depth--;
   }
   return deepest;
+}
+
+/** Counts the occurrences of `character` in `text`. Stops once the count exceeds `enough`. */
+function countOf(text: string, character: string, enough: number): number {
+  let count = 0;
+  let at = text.indexOf(character);
+  for (; at >= 0 && count <= enough; at = text.indexOf(character, at + 1)) count++;
+  return count;
 }

@@ -1,9 +1,9 @@
 import type { Delta, RecordVersion } from './endpoint-delta.ts';
 import { TREE_LEAVES } from './hash-tree.ts';
 
-/** First byte of weft's user messages and user state: serf's begin with 0 to 9. */
+/** First byte of weft's user messages and user state. serf's messages begin with 0 to 9. */
 export const ENDPOINT_MAGIC = 0x57;
-/** Second byte: what follows. */
+/** Message type codes. The code is the second byte of an endpoint message. */
 export const ENDPOINT_KIND = {
   delta: 1,
   repair: 2,
@@ -18,71 +18,85 @@ export const ENDPOINT_KIND = {
   confirmed: 11,
 } as const;
 
-/** Some leaves of the tree: from `first` on, those below `last`. */
+/** Range of hash tree leaves, from `first` (inclusive) to `last` (exclusive). */
 export interface LeafRange {
   readonly first: number;
   readonly last: number;
 }
 
-/** The whole tree. */
+/** Range that covers the whole hash tree. */
 export const ALL_LEAVES: LeafRange = { first: 0, last: TREE_LEAVES };
 
-/** What a node has of one record, and whether it takes the record's owner for a live member. */
+/** Version of a node's copy of a record, with that node's view of whether the owner is live. */
 export interface SeenVersion extends RecordVersion {
   readonly isLive: boolean;
 }
 
-/** What a node has of the records in some leaves: one that is not listed is not there. */
+/**
+ * Versions of all records that the sender has in a range of leaves. The sender lacks any unlisted
+ * record.
+ */
 export interface DigestWindow extends LeafRange {
   readonly versions: readonly SeenVersion[];
 }
 
-/** How far a record has come that is too large for one answer: see {@link PullRequest}. */
+/** Position within a record that is too large for one pull response. See {@link PullRequest}. */
 export interface Resume {
   readonly node: string;
   readonly until: number;
 }
 
-/** "Send me what I lack of these leaves." By stream, answered by {@link PullAnswer}. */
+/**
+ * Request over TCP for the changes that the sender lacks in a range of leaves. The response is a
+ * {@link PullResponse}.
+ */
 export interface PullRequest extends DigestWindow {
   readonly kind: 'pull';
-  /** As the last answer said. */
+  /** Resume position, copied from the previous response. */
   readonly resume?: Resume;
 }
 
-/** What was lacking, as far as an answer has room. */
-export interface PullAnswer {
+/** Response to a pull request, with as many of the missing deltas as fit. */
+export interface PullResponse {
   readonly kind: 'pulled';
   readonly deltas: readonly Delta[];
-  /** The leaf to ask from next; `last` of the request when nothing is left. */
+  /** First leaf of the next request. Equals the request's `last` when the pull is complete. */
   readonly next: number;
-  /** A record that only a part of was sent, where its version does not tell how much. */
+  /** Position within a partly sent full delta. The record's version does not show this progress. */
   readonly resume?: Resume;
 }
 
 /**
- * Messages about endpoints, in `user` messages: see endpoint-sync.ts, endpoint-comparison.ts and
- * record-confirmation.ts for their use.
+ * Messages of the endpoint table protocol, carried in memberlist `user` messages. See
+ * endpoint-sync.ts, anti-entropy.ts and record-confirmation.ts.
  */
 export type EndpointMessage =
-  /** `isDirect`: the owner sends the delta to all members, so nobody needs to pass the delta on. */
+  /**
+   * Changes to a record. `isDirect` is set if the owner sends the delta to all members, so that no
+   * member forwards it.
+   */
   | { readonly kind: 'delta' | 'repair'; readonly delta: Delta; readonly isDirect?: true }
   | { readonly kind: 'summary'; readonly summary: string }
-  /** `answer`: it answers a digest, and is not answered by one. */
+  /**
+   * List of record versions. `answer` marks a response to a digest, which triggers no further
+   * digest.
+   */
   | { readonly kind: 'digest'; readonly windows: readonly DigestWindow[]; readonly answer: boolean }
-  /** `TREE_FANOUT` sums of `SUM_BYTES`. */
+  /** Branch sums of the hash tree: `TREE_FANOUT` sums of `SUM_BYTES` each. */
   | { readonly kind: 'branches'; readonly sums: Uint8Array }
   | { readonly kind: 'leaves'; readonly branch: number; readonly sums: Uint8Array }
   | ({ readonly kind: 'behind' } & LeafRange)
   | PullRequest
-  | PullAnswer
-  | ({ readonly kind: 'confirm' } & ConfirmQuestion)
+  | PullResponse
+  | ({ readonly kind: 'confirm' } & ConfirmRequest)
   | { readonly kind: 'confirmed'; readonly id: number; readonly by: string };
 
-/** A question: say when you act by these versions of records, or newer ones. */
-export interface ConfirmQuestion {
-  /** Chosen by who asks; the answer has it. */
+/**
+ * Request that the receiver confirm once it has applied these record versions or newer versions.
+ */
+export interface ConfirmRequest {
+  /** Request ID, chosen by the sender and echoed in the response. */
   readonly id: number;
-  /** At most {@link CONFIRM_RECORDS_MAX}. */
+  /** Record versions to confirm, at most {@link CONFIRM_RECORDS_MAX}. */
   readonly versions: readonly RecordVersion[];
 }

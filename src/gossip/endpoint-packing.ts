@@ -3,19 +3,20 @@ import { encodeEndpointMessage, entryFields, versionFields } from './endpoint-en
 import type { DigestWindow, LeafRange, SeenVersion } from './endpoint-messages.ts';
 import { encodeMsgpack } from './msgpack.ts';
 
-/** Room for the map, its keys and numbers around the entries of a delta, besides the node name. */
+/** Space reserved for the encoding of a delta, excluding its entries and the node name. */
 const DELTA_OVERHEAD_BYTES = 112;
-/** Room around the windows of a digest, and around the versions of a window. */
+/** Space reserved for the encoding of a digest and of each window, excluding the versions. */
 const DIGEST_OVERHEAD_BYTES = 32;
 const WINDOW_OVERHEAD_BYTES = 12;
-/** What an entry takes besides its text, at most. */
+/** Maximum encoded size of an entry, excluding its key and content. */
 const ENTRY_OVERHEAD_BYTES = 16;
 
 /**
- * Encodes `delta` as `user` messages of at most `bytesMax` each. They may arrive in any order.
+ * Encodes `delta` as `user` messages of at most `bytesMax` each. The messages may arrive in any
+ * order.
  *
- * @param countMax - How many messages may be used.
- * @returns the messages, and whether they hold all of the delta; if not, the rest must go by stream
+ * @param countMax - Maximum number of messages.
+ * @returns the messages; `whole` is false if the rest of the delta needs a TCP transfer
  */
 export function encodeDeltas(
   delta: Delta,
@@ -24,7 +25,7 @@ export function encodeDeltas(
   countMax: number,
 ): { readonly messages: Uint8Array[]; readonly whole: boolean } {
   const messages: Uint8Array[] = [];
-  // A name of n code units has at most 3n bytes.
+  // A name of n UTF-16 code units has at most 3n bytes in UTF-8.
   const roomBytes = bytesMax - DELTA_OVERHEAD_BYTES - delta.node.length * 3;
   let since = delta.since;
   let part: DeltaEntry[] = [];
@@ -52,9 +53,9 @@ export function encodeDeltas(
 }
 
 /**
- * The first part of `delta` that takes about `bytesMax`, one entry at least.
+ * Truncates `delta` to about `bytesMax`, keeping at least one entry.
  *
- * @returns the part, and how many bytes it takes
+ * @returns the truncated delta and its estimated size
  */
 export function cutDelta(
   delta: Delta,
@@ -72,11 +73,10 @@ export function cutDelta(
 }
 
 /**
- * Packs what a node has of some leaves into digests that fit a packet each, as far as `countMax` of
- * them go.
+ * Splits the record versions in `range` into at most `countMax` windows that fit one packet each.
  *
- * @param versions - Of all records in `range`, in the order of leaves.
- * @returns the digests' windows, and the leaves that found no room
+ * @param versions - Versions of all records in `range`, sorted by leaf.
+ * @returns the windows, and the range of leaves that did not fit
  */
 export function packWindows(
   range: LeafRange,
@@ -98,7 +98,7 @@ export function packWindows(
       usedBytes += encodeMsgpack(versionFields(version)).length;
       if (usedBytes > roomBytes) break;
     }
-    // A leaf is in one window: one that is cut short goes into the next as a whole.
+    // A leaf never spans two windows. A leaf that does not fit moves entirely to the next window.
     const cut = versions[end]?.leaf;
     while (cut !== undefined && end > start && versions[end - 1]?.leaf === cut) end--;
     const last = cut ?? range.last;
@@ -116,7 +116,7 @@ function seen({ node, generation, version, isLive }: SeenVersion): SeenVersion {
   return { node, generation, version, isLive };
 }
 
-/** Windows that go into one digest each; each takes `bytesMax` at most. */
+/** Groups `windows` into digests of at most `bytesMax` each. */
 export function packDigests(windows: readonly DigestWindow[], bytesMax: number): DigestWindow[][] {
   const digests: DigestWindow[][] = [];
   let freeBytes = 0;

@@ -6,46 +6,52 @@ import { cutDelta } from './endpoint-packing.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 
-/** Nodes that are pulled from at once. */
+/** Maximum number of peers to pull from concurrently. */
 const PULLS_MAX = 2;
-/** Versions that one request lists: it says what is lacking of as many records. */
+/** Maximum number of record versions in one pull request. */
 const REQUEST_VERSIONS_MAX = 2_000;
-/** An answer has no more deltas than fill this; one entry more if need be. */
-const ANSWER_BYTES_MAX = 256 * 1_024;
-/** Answers without news that may follow each other: parts of a large record, of which all was known. */
+/**
+ * Maximum size of the deltas in one pull response. A response may exceed the limit by one entry.
+ */
+const RESPONSE_BYTES_MAX = 256 * 1_024;
+/**
+ * Maximum number of consecutive responses without new data. Such responses occur when a large
+ * record is resent.
+ */
 const IDLE_MAX = 1_024;
 
-/** What {@link EndpointPull} needs of its surroundings. */
 export interface EndpointPullParts {
   readonly table: EndpointTable;
-  /** How long an answer may take, in milliseconds; then another pull may start. */
+  /** Timeout for a pull response. After the timeout, another pull may start. */
   readonly timeoutMs: number;
-  /** Sends a payload by stream; the answer to it comes to {@link EndpointPull.answered}. */
+  /** Sends a request over TCP. The response goes to {@link EndpointPull.answered}. */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
-  /** Merges what came. @returns whether any of it was news */
+  /** Merges a received delta. Returns true if the delta contained new data. */
   readonly apply: (delta: Delta, nowMs: number) => boolean;
 }
 
-/** One walk over a part of another node's table. */
+/** State of one pull, which walks a range of leaves in a peer's table. */
 interface Walk {
-  /** What the last request asked for. */
+  /** First leaf of the latest request. */
   first: number;
-  /** Where the walk ends: sooner once another one has taken over a part of it. */
+  /** End of the range (exclusive). Decreases when another pull takes over part of the range. */
   last: number;
   untilMs: number;
-  /** Answers since the last that brought news. */
+  /** Number of consecutive responses without new data. */
   idle: number;
 }
 
 /**
- * Fetches by TCP what would not fit in a few packets: all tables when a node is new, a large record, all
- * that changed beyond a partition. One node asks for some leaves of the tree and says what it has of
- * them; the other sends what is lacking, up to a bound, and where to go on. So neither ever holds more
- * than one request and one answer, and a walk that breaks off has lost nothing.
+ * Fetches changes over TCP that do not fit in a few packets. Examples are the whole table after a
+ * join, a large record, and the changes made during a partition.
+ *
+ * The client lists its record versions in a range of leaves. The server responds with a limited
+ * amount of missing data and a position to resume from. Each side holds only one request and one
+ * response, and an interrupted pull keeps its progress.
  */
 export class EndpointPull {
   readonly #parts: EndpointPullParts;
-  /** By peer. BOUNDED by {@link PULLS_MAX}. */
+  /** Active pulls by peer. BOUNDED by {@link PULLS_MAX}. */
   readonly #walks = new Map<string, Walk>();
 
   constructor(parts: EndpointPullParts) {
@@ -53,8 +59,8 @@ export class EndpointPull {
   }
 
   /**
-   * Starts to fetch what `to` has in `range`, unless enough is being fetched already. What another walk
-   * has yet to fetch is shared with it, or left to it: nothing comes twice.
+   * Starts to pull the records in `range` from `to`, unless too many pulls are active. Splits or
+   * skips leaves that another pull covers, so that no leaf is fetched twice.
    */
   start(to: PeerAddress, range: LeafRange, nowMs: number): void {
     for (const [peer, { untilMs }] of this.#walks) if (untilMs <= nowMs) this.#walks.delete(peer);
@@ -74,9 +80,9 @@ export class EndpointPull {
   }
 
   /**
-   * Takes the answer to a request.
+   * Applies the response to a pull request, and requests the next part if there is more.
    *
-   * @returns false if it is none
+   * @returns false if `payload` is not a valid pull response
    */
   answered(to: PeerAddress, payload: Uint8Array, nowMs: number): boolean {
     const key = formatPeer(to);
@@ -86,9 +92,9 @@ export class EndpointPull {
     if (typeof answer === 'string' || answer.kind !== 'pulled') return false;
     let news = false;
     for (const delta of answer.deltas) news = this.#parts.apply(delta, nowMs) || news;
-    // It is over, or whoever answers has nothing to say and yet does not end.
-    const goesOn = news || answer.resume !== undefined || answer.next > (walk?.first ?? 0);
-    if (walk === undefined || answer.next >= walk.last || !goesOn) return true;
+    // Stop when the range is complete, or when the peer responds without making progress.
+    const hasProgress = news || answer.resume !== undefined || answer.next > (walk?.first ?? 0);
+    if (walk === undefined || answer.next >= walk.last || !hasProgress) return true;
     walk.idle = news ? 0 : walk.idle + 1;
     if (walk.idle > IDLE_MAX) return true;
     walk.first = answer.next;
@@ -97,19 +103,19 @@ export class EndpointPull {
     return true;
   }
 
-  /** Nothing came from `to`, and nothing will: another pull may start. */
+  /** Abandons the pull from `to` after a failed request, so that another pull may start. */
   unanswered(to: PeerAddress): void {
     this.#walks.delete(formatPeer(to));
   }
 
-  /** What a node that sends `request` lacks. */
+  /** Returns the encoded response to a pull request, with the deltas that the client lacks. */
   serve({ first, last, versions, resume }: PullRequest): Uint8Array {
     const { table } = this.#parts;
     const known = new Map(versions.map((version) => [version.node, version]));
     const deltas: Delta[] = [];
     const answer = (next: number, more?: Resume): Uint8Array =>
       encodeEndpointPayload({ kind: 'pulled', deltas, next, ...(more && { resume: more }) });
-    let room = ANSWER_BYTES_MAX;
+    let room = RESPONSE_BYTES_MAX;
     for (const { node, leaf } of table.versionsIn(first, last)) {
       const until = resume?.node === node ? resume.until : 0;
       const delta = table.deltaFor(node, known.get(node), until);
@@ -119,7 +125,7 @@ export class EndpointPull {
       deltas.push(part);
       room -= bytes;
       if (part.version === delta.version) continue;
-      // A full delta says nothing of its progress by the copy's version.
+      // The client's record version does not show the progress of a full delta, so send a position.
       return answer(leaf, part.full ? { node, until: part.version } : undefined);
     }
     return answer(last);

@@ -2,48 +2,56 @@ import { fnv1a } from './checksums.ts';
 import type { Delta, DeltaEntry, EntryContent } from './endpoint-delta.ts';
 import { type Fingerprint, leafOf } from './hash-tree.ts';
 
-/** Entries of one record, deletions that are still remembered included. Our own bound. */
+/** Maximum number of entries in one record, including tombstones. Specific to weft. */
 export const RECORD_ENTRIES_MAX = 16_384;
-/** Version ranges that may be known ahead of a gap; more are fetched again. */
+/** Maximum number of version ranges tracked beyond a gap. Evicted ranges are fetched again. */
 const AHEAD_MAX = 16;
-/** Latest changes by the owner that are known without a look at all entries. */
+/**
+ * Number of recent local changes that are indexed, so that a delta needs no scan of all entries.
+ */
 const RECENT_MAX = 256;
-/** What an entry costs in memory besides its text, roughly. */
+/** Approximate memory use of an entry, excluding its key and content. */
 const ENTRY_OVERHEAD_BYTES = 160;
 
 interface Entry extends Omit<DeltaEntry, 'value'> {
-  /** When a deletion came to be known; 0 otherwise, since nothing asks and a fraction takes memory. */
+  /**
+   * Time at which a tombstone was stored. 0 for other entries, because a fractional number costs
+   * memory.
+   */
   readonly changedMs: number;
 }
 
 /**
- * 'applied': the record is now at `delta.version` or later. 'stale': nothing new. 'gap': changes in
- * front of the delta are missing; those of the delta itself are in. 'full': no room.
+ * Result of applying a delta:
+ * - 'applied': the record is now at `delta.version` or later
+ * - 'stale': the delta had no new data
+ * - 'gap': the delta's entries were stored, but earlier changes are missing
+ * - 'full': the record has no room
  */
 export type ApplyResult = 'applied' | 'stale' | 'gap' | 'full';
 
 /**
- * What one node says of its endpoints: a map whose every change has the next `version`. A new life
- * of the node has a higher `generation` and starts over. Only the node itself changes it; all
- * others hold copies, which may be behind. BOUNDED by {@link RECORD_ENTRIES_MAX}.
+ * Versioned map of one node's endpoints. Every change increments `version`. A restarted node starts
+ * a new record with a higher `generation`. Only the owner writes the record; other nodes hold
+ * copies, which may lag. BOUNDED by {@link RECORD_ENTRIES_MAX}.
  */
 export class EndpointRecord {
   readonly node: string;
-  /** Whether others hold this object, too: then it must not be changed any more. */
+  /** True if several tables share this object, which must then stay unchanged. */
   isShared = false;
   #generation: number;
   #version = 0;
   #atMs = 0;
   #fingerprint: Fingerprint | undefined;
-  /** Deletions at or below this version have been forgotten. */
+  /** Highest version whose tombstones may have been discarded. */
   #floor = 0;
-  /** Ranges above `version` that are known. BOUNDED by {@link AHEAD_MAX}. */
+  /** Version ranges received beyond a gap, above `version`. BOUNDED by {@link AHEAD_MAX}. */
   #ahead: { readonly since: number; readonly version: number }[] = [];
   readonly #entries = new Map<string, Entry>();
-  /** Keys of the latest versions, one each, if the owner made them here. BOUNDED by twice {@link RECENT_MAX}. */
+  /** Keys of the latest local writes, one per version. BOUNDED by twice {@link RECENT_MAX}. */
   #recent: string[] = [];
   #bytes = 0;
-  /** Entries that are deletions. */
+  /** Number of tombstones. */
   #deletions = 0;
 
   constructor(node: string, generation: number) {
@@ -60,7 +68,7 @@ export class EndpointRecord {
     this.#fingerprint = undefined;
   }
 
-  /** All changes up to here are known. */
+  /** Highest version up to which this copy has every change. */
   get version(): number {
     return this.#version;
   }
@@ -71,23 +79,26 @@ export class EndpointRecord {
     this.#recent = [];
   }
 
-  /** When the owner last changed what is known of it, by its own clock: see {@link Delta.atMs}. */
+  /** Time of the latest known change, on the owner's clock. See {@link Delta.atMs}. */
   get atMs(): number {
     return this.#atMs;
   }
 
-  /** Whether this copy is what its version says: no change behind a gap is in it. */
+  /** True if this copy matches its version exactly, with no changes from beyond a gap. */
   get isWhole(): boolean {
     return this.#ahead.length === 0;
   }
 
-  /** Of the node's name, generation and version: a single writer makes each of them only once. */
+  /**
+   * Hash of the node name, generation and version. These values identify the content, because a
+   * record has a single writer.
+   */
   get fingerprint(): Fingerprint {
     this.#fingerprint ??= fingerprintOf(this);
     return this.#fingerprint;
   }
 
-  /** A copy that may be changed. */
+  /** Returns a mutable copy of the record. */
   clone(): EndpointRecord {
     const copy = new EndpointRecord(this.node, this.generation);
     copy.#version = this.#version;
@@ -101,7 +112,7 @@ export class EndpointRecord {
     return copy;
   }
 
-  /** Memory of the entries, roughly. */
+  /** Approximate memory use of the entries. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -110,12 +121,12 @@ export class EndpointRecord {
     return this.#entries.size;
   }
 
-  /** What `key` holds now; undefined if it does not exist. */
+  /** Returns the content of `key`, or undefined if the entry does not exist. */
   get(key: string): EntryContent {
     return this.#entries.get(key)?.content;
   }
 
-  /** The entries that exist. */
+  /** Yields all entries except tombstones. */
   *live(): Iterable<{ readonly key: string; readonly content: string }> {
     for (const { key, content } of this.#entries.values()) {
       if (content !== undefined) yield { key, content };
@@ -123,9 +134,9 @@ export class EndpointRecord {
   }
 
   /**
-   * A change by the owner.
+   * Sets or deletes an entry and increments the version. Only the record's owner calls this method.
    *
-   * @param atMs - Milliseconds since the epoch.
+   * @param atMs - Time of the change, in milliseconds since the epoch.
    */
   write(key: string, content: EntryContent, nowMs: number, atMs = 0): void {
     this.#version++;
@@ -137,9 +148,10 @@ export class EndpointRecord {
   }
 
   /**
-   * Merges changes of the same generation. Order does not matter: each entry has its version.
+   * Merges a delta of the same generation. Deltas may arrive in any order, because each entry
+   * carries its version.
    *
-   * @param touched - Gets the content before the change of each key that changed.
+   * @param touched - Output map that receives the previous content of each changed key.
    */
   apply(delta: Delta, nowMs: number, touched: Map<string, EntryContent>): ApplyResult {
     const known = this.version;
@@ -147,7 +159,7 @@ export class EndpointRecord {
     if (!this.#hasRoomFor(delta)) return 'full';
     for (const entry of delta.entries) {
       const held = this.#entries.get(entry.key);
-      // Up to `known` all is known: an entry that is not held was deleted, and that is forgotten.
+      // This copy is complete up to `known`. An older entry that is absent here has been deleted.
       if (entry.version <= Math.max(known, held?.version ?? 0)) continue;
       if (!touched.has(entry.key)) touched.set(entry.key, held?.content);
       this.#put(entry, nowMs);
@@ -164,10 +176,10 @@ export class EndpointRecord {
   }
 
   /**
-   * What a copy at version `copied` of this generation lacks: all there is, if the copy may hold
-   * what was deleted so long ago that the deletion is forgotten.
+   * Returns the changes that a copy at version `copied` of this generation lacks. Returns a full
+   * delta if the copy may hold entries whose tombstones have expired.
    *
-   * @param fullUntil - How far the copy has got with such a delta, of which it was sent a part.
+   * @param fullUntil - Version up to which the copy has already received a partly sent full delta.
    */
   deltaSince(copied: number, fullUntil = 0): Delta {
     const full = copied < this.#floor;
@@ -177,7 +189,10 @@ export class EndpointRecord {
     return { node, generation, since, version, atMs, full, entries };
   }
 
-  /** What the owner's latest changes left; undefined if they do not go back to `since`. */
+  /**
+   * Returns the entries changed after `since`, using the index of recent writes. Returns undefined
+   * if the index does not reach back to `since`.
+   */
   #recentSince(since: number): DeltaEntry[] | undefined {
     const first = this.#version - this.#recent.length;
     if (since < first) return undefined;
@@ -201,13 +216,13 @@ export class EndpointRecord {
     return this.#deletions > 0;
   }
 
-  /** @returns whether {@link forgetDeletions} would forget any */
+  /** Checks whether {@link forgetDeletions} would discard any tombstone. */
   hasOldDeletions(beforeMs: number): boolean {
     for (const entry of this.#entries.values()) if (this.#isOld(entry, beforeMs)) return true;
     return false;
   }
 
-  /** Forgets deletions from before `beforeMs`. */
+  /** Discards tombstones from before `beforeMs`. */
   forgetDeletions(beforeMs: number): void {
     for (const entry of this.#entries.values()) {
       if (!this.#isOld(entry, beforeMs)) continue;
@@ -217,7 +232,7 @@ export class EndpointRecord {
   }
 
   #isOld({ version, content, changedMs }: Entry, beforeMs: number): boolean {
-    // Above `version` there are gaps, in which a deletion may still be needed.
+    // Keep tombstones above `version`: a delta that fills the gap could restore the deleted entry.
     return content === undefined && changedMs < beforeMs && version <= this.version;
   }
 
@@ -248,7 +263,9 @@ export class EndpointRecord {
     return kept <= RECORD_ENTRIES_MAX;
   }
 
-  /** Entries in the range of a full delta that do not exist any more. */
+  /**
+   * Yields the stored entries that a full delta deletes: those in its range that it does not list.
+   */
   *#unlisted({ since, version, entries }: Delta): Generator<Entry, void, undefined> {
     const listed = new Set(entries.map(({ key }) => key));
     for (const entry of this.#entries.values()) {

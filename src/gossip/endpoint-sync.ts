@@ -16,71 +16,108 @@ import { MESSAGE_TYPE } from './messages.ts';
 import type { PeerAddress } from './peer-address.ts';
 import { RecordConfirmation } from './record-confirmation.ts';
 
-/** Room for the containers around a user message in a packet: CRC, compound. */
+/** Space reserved in a packet for the CRC and compound headers around a user message. */
 const PACKET_OVERHEAD_BYTES = 16;
-/** Packets that a burst of own changes is broadcast in; what does not fit is fetched by others. */
+/** Maximum number of packets for broadcasting a batch of local changes. Peers fetch the rest. */
 const BROADCAST_PACKETS_MAX = 8;
-/** Gaps that are asked about between two summaries. */
-const ASKED_MAX = 256;
+/** Maximum number of records whose missing changes are requested per summary interval. */
+const GAP_REQUESTS_MAX = 256;
 
-/** What {@link EndpointSync} needs of its surroundings. */
+/** Maximum number of members that get a change directly from its owner. */
+const DIRECT_PEERS_MAX = 128;
+/**
+ * Maximum number of direct broadcasts per summary interval. Further changes use epidemic gossip,
+ * which batches them into fewer packets.
+ */
+const DIRECT_BROADCASTS_MAX = 5;
+/**
+ * Interval after a lost ping in which changes are sent twice. A link with 1 % loss drops a ping
+ * about every minute.
+ */
+const LOSSY_MS = 300_000;
+
 export interface EndpointSyncParts {
   readonly tuning: GossipTuning;
   readonly random: Random;
   readonly table: EndpointTable;
   readonly outbox: Outbox;
-  /** Milliseconds since the epoch. */
+  /** Returns the time in milliseconds since the epoch. */
   readonly epochMs: () => number;
-  /** Broadcasts, which ride on the membership protocol's packets. */
+  /** Queue of broadcasts that piggyback on the membership protocol's packets. */
   readonly queue: BroadcastQueue;
-  /** There is something new to broadcast, after there was nothing. */
+  /** Triggers an early gossip round. Called when a broadcast enters an empty queue. */
   readonly hasten: (nowMs: number) => void;
-  /** Sends encoded user messages, a packet each. */
+  /** Sends encoded user messages, one per packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-  /** Sends what this node thinks of the member `node`. */
-  readonly tellOf: (to: PeerAddress, node: string) => void;
-  /** Whether a live member has this address: what is sent elsewhere may hit whoever never asked. */
+  /** Sends this node's view of the state of the member `node`. */
+  readonly sendMemberState: (to: PeerAddress, node: string) => void;
+  /** Checks whether a live member has this address. Any other source address may be forged. */
   readonly isPeer: (peer: PeerAddress) => boolean;
-  /** Live members that keep endpoint tables, this node not among them. */
+  /** Lists the other live members that keep endpoint tables. */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
   /** Returns the time at which a direct ping last went unanswered. */
   readonly lossAtMs: () => number;
-  /** Sends a user message by stream, for an answer. */
+  /** Sends a user message over TCP as a request that expects a response. */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
 }
 
-/** How the tables of this node and of the others compare. */
+/** Statistics on the synchronization of the endpoint table with other nodes. */
 export interface SyncStats {
-  /** Summaries of other nodes that differed from this node's. */
+  /** Number of received summaries that differed from this node's summary. */
   readonly mismatches: number;
-  /** Changes that came as an answer to a comparison, because their broadcast was missed. */
+  /** Number of deltas that anti-entropy delivered after a missed broadcast. */
   readonly repairs: number;
-  /** By node: how old its newest change was when it came here, in milliseconds, by both clocks. */
+  /**
+   * Age of each node's latest change on arrival, in milliseconds. Includes the skew between both
+   * clocks.
+   */
   readonly lagMs: ReadonlyMap<string, number>;
 }
 
+interface DirectBroadcastParts {
+  readonly tuning: GossipTuning;
+  readonly table: Pick<EndpointTable, 'deltaFor'>;
+  readonly messageBytesMax: number;
+  /** Lists the other live members that keep endpoint tables. */
+  readonly peers: () => Iterable<PeerAddress>;
+  /** Returns the time at which a direct ping last went unanswered. */
+  readonly lossAtMs: () => number;
+  readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
+}
+
+/** Change that has been sent once and is scheduled for a second transmission. */
+interface Repeat {
+  readonly since: RecordVersion;
+  readonly until: RecordVersion;
+  readonly message: Uint8Array;
+  readonly atMs: number;
+}
+
 /**
- * Keeps the endpoint tables of all nodes equal. Changes are broadcast ('delta'). What was lost is
- * found by comparing and fetched from whoever has it (Scuttlebutt reconciliation; van Renesse et
- * al., 2008): see {@link AntiEntropy}. If that is much, the other is told that it is
- * 'behind', and pulls it by stream: see {@link EndpointPull}.
+ * Synchronizes the endpoint tables of all nodes. Changes are broadcast as 'delta' messages.
+ * {@link AntiEntropy} finds lost changes and fetches them from any peer (Scuttlebutt
+ * reconciliation; van Renesse et al., 2008). A node that is far behind pulls over TCP with
+ * {@link EndpointPull}.
  */
 export class EndpointSync {
-  /** Who acts by what this node has announced. */
+  /** Tracker of which members have applied this node's announcements. */
   readonly confirmation: RecordConfirmation;
   readonly #parts: EndpointSyncParts;
   readonly #direct: DirectBroadcast;
   readonly #pull: EndpointPull;
-  readonly #comparison: AntiEntropy;
+  readonly #antiEntropy: AntiEntropy;
   readonly #messageBytesMax: number;
-  /** This node's record up to here has been broadcast. */
+  /** Latest version of this node's record that has been broadcast. */
   #flushed: Omit<RecordVersion, 'node'>;
-  /** Nodes whose gaps were asked about since the last summary. BOUNDED by {@link ASKED_MAX}. */
-  readonly #asked = new Set<string>();
-  /** Payload of the last broadcast that was applied whole. Its copies need no decoding. */
+  /**
+   * Nodes whose missing changes were requested since the last summary. BOUNDED by
+   * {@link GAP_REQUESTS_MAX}.
+   */
+  readonly #requestedGaps = new Set<string>();
+  /** Payload of the last fully applied broadcast. Duplicates of this payload skip decoding. */
   #lastApplied: Uint8Array | undefined;
   #repairs = 0;
-  /** BOUNDED by `membersMax`. */
+  /** Propagation lag by node name. BOUNDED by `membersMax`. */
   readonly #lagMs = new Map<string, number>();
 
   constructor(parts: EndpointSyncParts) {
@@ -95,11 +132,11 @@ export class EndpointSync {
       apply: (delta, nowMs) => this.#repair(delta, nowMs).news,
     });
     const fetch = (node: string, from: PeerAddress, nowMs: number): void =>
-      this.#ask(node, from, nowMs);
+      this.#requestGap(node, from, nowMs);
     const onConfirmed = (version: RecordVersion): void => this.#direct.confirmed(version);
     const firstId = Math.floor(parts.random.next() * 2 ** 32);
     this.confirmation = new RecordConfirmation({ ...parts, fetch, onConfirmed }, firstId);
-    this.#comparison = new AntiEntropy({
+    this.#antiEntropy = new AntiEntropy({
       ...parts,
       messageBytesMax: this.#messageBytesMax,
       pull: (from, range, nowMs) => this.#pullRange(from, range, nowMs),
@@ -107,7 +144,7 @@ export class EndpointSync {
   }
 
   get stats(): SyncStats {
-    const { mismatches } = this.#comparison;
+    const { mismatches } = this.#antiEntropy;
     return { mismatches, repairs: this.#repairs, lagMs: this.#lagMs };
   }
 
@@ -118,16 +155,16 @@ export class EndpointSync {
 
   /** True if the recent comparisons have found no difference. */
   get isInSync(): boolean {
-    return this.#comparison.isInSync;
+    return this.#antiEntropy.isInSync;
   }
 
-  /** Repeats the changes and questions that are due. */
+  /** Resends the direct broadcasts and confirmation requests that are due. */
   tick(nowMs: number): void {
     this.#direct.tick(nowMs);
     this.confirmation.tick(nowMs);
   }
 
-  /** Broadcasts what this node changed since the last call. */
+  /** Broadcasts the changes to this node's record since the last call. */
   flush(nowMs: number): void {
     const { table } = this.#parts;
     const own = table.ownVersion;
@@ -144,7 +181,9 @@ export class EndpointSync {
     }
   }
 
-  /** The others know this node's record as it is. */
+  /**
+   * Marks this node's record as already broadcast, after the table was restored from a snapshot.
+   */
   restored(): void {
     this.#flushed = this.#parts.table.ownVersion;
     this.#parts.queue.clear();
@@ -152,10 +191,10 @@ export class EndpointSync {
 
   /** Sends the summary of all records to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
-    this.#asked.clear();
-    this.#lastApplied = undefined; // the table may drop the record, and then needs the delta again
+    this.#requestedGaps.clear();
+    this.#lastApplied = undefined; // The table may drop the record and need the delta again.
     this.#direct.renew();
-    this.#comparison.start(peers);
+    this.#antiEntropy.start(peers);
   }
 
   /** Handles the payload of a user message. */
@@ -166,7 +205,11 @@ export class EndpointSync {
     else this.#handle(message, payload, from, nowMs);
   }
 
-  /** Handles a user message that came by stream. @returns the answer, if there is to be one */
+  /**
+   * Handles a pull request that arrived over TCP.
+   *
+   * @returns the response, or undefined if `payload` is not a pull request
+   */
   serve(payload: Uint8Array): Uint8Array | undefined {
     const message = decodeEndpointMessage(payload);
     if (typeof message === 'string' || message.kind !== 'pull') return undefined;
@@ -174,26 +217,22 @@ export class EndpointSync {
     return this.#pull.serve(message);
   }
 
-  /** Takes the answer to what this node asked `to` by stream. */
+  /** Handles the response to a pull request that this node sent to `to`. */
   answered(to: PeerAddress, payload: Uint8Array, nowMs: number): void {
     if (!this.#pull.answered(to, payload, nowMs)) this.#parts.outbox.count('pull_malformed');
   }
 
-  /** What this node asked of `to` is not answered. */
+  /** Handles the failure of a pull request to `to`. */
   unanswered(to: PeerAddress): void {
     this.#pull.unanswered(to);
   }
 
-  /** This node's user state for a push/pull: what it has, in one sum. */
+  /** Returns this node's user state for a push/pull: the summary of its endpoint table. */
   state(): Uint8Array {
     return encodeEndpointPayload({ kind: 'summary', summary: this.#parts.table.summary() });
   }
 
-  /**
-   * Reads the user state of a push/pull.
-   *
-   * @returns whether the other side is a weft node that does not have what this one has
-   */
+  /** Checks whether the user state of a push/pull comes from a weft node with a different table. */
   differsFrom(userState: Uint8Array): boolean {
     if (userState.length === 0) return false;
     const state = decodeEndpointMessage(userState);
@@ -202,7 +241,7 @@ export class EndpointSync {
     return false;
   }
 
-  /** Fetches from `to` all that this node lacks. */
+  /** Pulls all changes that this node lacks from `to`. */
   pullFrom(to: PeerAddress, nowMs: number): void {
     this.#pull.start(to, ALL_LEAVES, nowMs);
   }
@@ -210,23 +249,23 @@ export class EndpointSync {
   #handle(message: EndpointMessage, payload: Uint8Array, from: PeerAddress, nowMs: number): void {
     switch (message.kind) {
       case 'delta':
-        this.#hear(message, payload, from, nowMs);
+        this.#receiveBroadcast(message, payload, from, nowMs);
         return;
       case 'repair':
         if (this.#repair(message.delta, nowMs).result === 'gap')
-          this.#ask(message.delta.node, from, nowMs);
+          this.#requestGap(message.delta.node, from, nowMs);
         return;
       case 'summary':
       case 'branches':
       case 'leaves':
       case 'digest':
-        this.#comparison.receive(message, from, nowMs);
+        this.#antiEntropy.receive(message, from, nowMs);
         return;
       case 'behind':
         this.#pullRange(from, message, nowMs);
         return;
       case 'confirm':
-        if (this.#parts.isPeer(from)) this.confirmation.asked(message, from, nowMs);
+        if (this.#parts.isPeer(from)) this.confirmation.requested(message, from, nowMs);
         else this.#parts.outbox.count('endpoint_stranger');
         return;
       case 'confirmed':
@@ -238,7 +277,7 @@ export class EndpointSync {
   }
 
   /** Applies a broadcast. Forwards a new delta, unless its owner sent the delta to all members. */
-  #hear(
+  #receiveBroadcast(
     { delta, isDirect }: Extract<EndpointMessage, { delta: Delta }>,
     payload: Uint8Array,
     from: PeerAddress,
@@ -246,11 +285,14 @@ export class EndpointSync {
   ): void {
     const { result, news } = this.#apply(delta, nowMs);
     if (result === 'applied') this.#lastApplied = new Uint8Array(payload);
-    if (news && isDirect !== true) this.#passOn(delta, payload, nowMs);
-    if (result === 'gap') this.#ask(delta.node, from, nowMs);
+    if (news && isDirect !== true) this.#rebroadcast(delta, payload, nowMs);
+    if (result === 'gap') this.#requestGap(delta.node, from, nowMs);
   }
 
-  /** Nobody but a member is connected to, or has one of the few places. */
+  /**
+   * Starts a pull if `from` is a live member. Other senders must not trigger connections or occupy
+   * the few pull slots.
+   */
   #pullRange(from: PeerAddress, range: LeafRange, nowMs: number): void {
     if (this.#parts.isPeer(from)) this.#pull.start(from, range, nowMs);
     else this.#parts.outbox.count('endpoint_stranger');
@@ -275,73 +317,53 @@ export class EndpointSync {
 
   #noteLag({ node, atMs }: Delta): void {
     const { epochMs, tuning } = this.#parts;
-    this.#lagMs.delete(node); // the longest unchanged comes first, and goes first
+    this.#lagMs.delete(node); // Reinserting keeps the least recently updated node first.
     this.#lagMs.set(node, Math.max(0, epochMs() - atMs));
     const [oldest] = this.#lagMs.keys();
     if (this.#lagMs.size > tuning.membersMax && oldest !== undefined) this.#lagMs.delete(oldest);
   }
 
-  /** An epidemic: what was news here is sent on as it came. What was not would never die out. */
-  #passOn({ node, generation, since, version }: Delta, payload: Uint8Array, nowMs: number): void {
-    // No node of ours makes them so large. It would never be sent, and so never be done.
+  /** Rebroadcasts a delta unchanged. Call only for new deltas, or the broadcast would never end. */
+  #rebroadcast(
+    { node, generation, since, version }: Delta,
+    payload: Uint8Array,
+    nowMs: number,
+  ): void {
+    // weft never creates a delta this large. It would fit no packet and stay queued forever.
     if (payload.length >= this.#messageBytesMax) return;
     const message = new Uint8Array(payload.length + 1);
-    message[0] = MESSAGE_TYPE.user; // was taken off by the decoder
+    message[0] = MESSAGE_TYPE.user; // The decoder stripped the type byte.
     message.set(payload, 1);
     this.#broadcast(`${node}/${generation}/${since}-${version}`, message, nowMs);
   }
 
   #broadcast(name: string, message: Uint8Array, nowMs: number): void {
     const { queue, hasten } = this.#parts;
-    // While there is a steady stream of news the protocol's own pace is kept.
+    // Only the first broadcast triggers an early round. A steady stream follows the gossip
+    // interval.
     if (queue.size === 0) hasten(nowMs);
     queue.push(name, message);
   }
 
-  /** Asks `from`, who has more of `node`'s record, for what is missing here. */
-  #ask(node: string, from: PeerAddress, nowMs: number): void {
-    if (this.#asked.has(node) || this.#asked.size >= ASKED_MAX) return;
-    this.#asked.add(node);
-    this.#comparison.askFor(from, [leafOf(node)], nowMs);
+  /**
+   * Requests the missing changes of `node`'s record from the peer `from`, which has a newer copy.
+   */
+  #requestGap(node: string, from: PeerAddress, nowMs: number): void {
+    if (this.#requestedGaps.has(node) || this.#requestedGaps.size >= GAP_REQUESTS_MAX) return;
+    this.#requestedGaps.add(node);
+    this.#antiEntropy.askFor(from, [leafOf(node)], nowMs);
   }
 }
 
-/** Maximum number of members that get a change directly from its owner. */
-const PEERS_MAX = 128;
-/** Maximum number of direct broadcasts in a summary interval. An epidemic packs further changes into fewer packets. */
-const BROADCASTS_MAX = 5;
-/** Interval after a lost ping in which changes are sent twice. A link with 1 % of loss loses a ping about every minute. */
-const LOSSY_MS = 300_000;
-
-/** Dependencies of a {@link DirectBroadcast}. */
-export interface DirectBroadcastParts {
-  readonly tuning: GossipTuning;
-  readonly table: Pick<EndpointTable, 'deltaFor'>;
-  readonly messageBytesMax: number;
-  /** Lists the other live members that keep endpoint tables. */
-  readonly peers: () => Iterable<PeerAddress>;
-  /** Returns the time at which a direct ping last went unanswered. */
-  readonly lossAtMs: () => number;
-  readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-}
-
-/** A change that has been sent once. */
-interface Repeat {
-  readonly since: RecordVersion;
-  readonly until: RecordVersion;
-  readonly message: Uint8Array;
-  readonly atMs: number;
-}
-
 /**
- * The broadcast of small changes in a small cluster: the owner sends each change to all members.
- * A member handles one packet, where an epidemic costs it sixteen. An owner that loses pings sends each change twice.
- * Summaries repair the remaining loss.
+ * Sends small changes directly from the owner to every member of a small cluster. Each member then
+ * handles one packet instead of sixteen with epidemic gossip. An owner that has recently lost pings
+ * sends each change twice. Anti-entropy repairs the remaining loss.
  */
-export class DirectBroadcast {
+class DirectBroadcast {
   readonly #parts: DirectBroadcastParts;
   #repeat: Repeat | undefined;
-  #left = BROADCASTS_MAX;
+  #left = DIRECT_BROADCASTS_MAX;
 
   constructor(parts: DirectBroadcastParts) {
     this.#parts = parts;
@@ -352,7 +374,11 @@ export class DirectBroadcast {
     return this.#repeat?.atMs ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Sends the changes of this node's record after `since`. @returns false if they need an epidemic */
+  /**
+   * Sends the changes to this node's record after `since` directly to all members.
+   *
+   * @returns false if the changes must use epidemic gossip instead
+   */
   offer(since: RecordVersion, nowMs: number): boolean {
     const { table, tuning, messageBytesMax, peers, lossAtMs, send } = this.#parts;
     if (this.#left === 0) return false;
@@ -361,7 +387,7 @@ export class DirectBroadcast {
     // The first version of a record goes out before its owner knows all members.
     if (delta === undefined || delta.since === 0) return false;
     const members = [...peers()];
-    if (members.length === 0 || members.length > PEERS_MAX) return false;
+    if (members.length === 0 || members.length > DIRECT_PEERS_MAX) return false;
     const message = encodeEndpointMessage({ kind: 'delta', delta, isDirect: true });
     if (message.length > messageBytesMax) return false;
     for (const member of members) send(member, [message]);
@@ -371,7 +397,7 @@ export class DirectBroadcast {
     return true;
   }
 
-  /** Repeats the last change when that is due. */
+  /** Resends the last change if its second transmission is due. */
   tick(nowMs: number): void {
     const repeat = this.#repeat;
     if (repeat === undefined || nowMs < repeat.atMs) return;
@@ -385,8 +411,8 @@ export class DirectBroadcast {
       this.#repeat = undefined;
   }
 
-  /** Starts a summary interval. */
+  /** Resets the limit on direct broadcasts at the start of a summary interval. */
   renew(): void {
-    this.#left = BROADCASTS_MAX;
+    this.#left = DIRECT_BROADCASTS_MAX;
   }
 }

@@ -14,45 +14,46 @@ import { type ApplyResult, EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint
 import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
 
-/** Of the records that may be kept, one in so many may have come before news of its owner. */
+/**
+ * Divisor of `membersMax` that limits the number of records whose owner is not yet a known member.
+ */
 const UNKNOWN_SHARE = 4;
 
-/** What {@link EndpointTable.apply} did. */
+/** Result of {@link EndpointTable.apply}. */
 export interface TableApplied {
   readonly result: ApplyResult;
-  /** Whether anything in it was not known: others may not know it either. */
+  /** True if the delta contained new data, which other nodes may also lack. */
   readonly news: boolean;
-  /** Whether it brought a record of which an earlier version was known to a newer one. */
+  /** True if the delta advanced an existing record to a newer version. */
   readonly isUpdate: boolean;
-  /** What became different in what is visible. */
+  /** Resulting change to the visible endpoints, if any. */
   readonly change?: EndpointChange;
 }
 
 const NOTHING_NEW: TableApplied = { result: 'stale', news: false, isUpdate: false };
 const NO_ROOM: TableApplied = { ...NOTHING_NEW, result: 'full' };
 
-/** How long records outlive their owners, and deletions their entries. */
+/** Retention times of tombstones and of departed nodes' records, and the table's size limit. */
 export interface TableTuning {
   readonly tombstoneMs: number;
   readonly departedRecordMs: number;
   readonly reconnectTimeoutMs: number;
-  /** Records kept at once. */
+  /** Maximum number of records. */
   readonly membersMax: number;
 }
 
-/** What an {@link EndpointTable} works with. */
 export interface TableParts {
   readonly tuning: TableTuning;
-  /** Milliseconds since the epoch: when this node changed its record. */
+  /** Returns the time in milliseconds since the epoch, to timestamp local changes. */
   readonly epochMs?: () => number;
-  /** Gives one object for all that say the same of a record; see {@link Sharing}. */
+  /** Returns one shared object for all equal copies of a record. See {@link Sharing}. */
   readonly share?: ((record: EndpointRecord) => EndpointRecord) | undefined;
 }
 
 /**
- * The endpoints of all nodes: this node's record, which it alone writes, and copies of the others'.
- * A record is visible while its owner is a live member. BOUNDED by `membersMax` records and
- * {@link TABLE_BYTES_MAX}.
+ * Replicated table of the endpoints of all nodes. Each node writes only its own record and holds
+ * copies of the other records. A record is visible while its owner is a live member. BOUNDED by
+ * `membersMax` records and {@link TABLE_BYTES_MAX}.
  */
 export class EndpointTable {
   readonly #parts: TableParts;
@@ -60,51 +61,54 @@ export class EndpointTable {
   readonly #store = new RecordStore();
   #nowMs: number;
 
-  /** @param generation - Larger than in every earlier life of this node: a start time will do. */
+  /**
+   * @param generation - Number that increases with every restart of this node, such as its start
+   *   time.
+   */
   constructor(node: string, generation: number, parts: TableParts, nowMs: number) {
     this.#parts = parts;
     this.#node = node;
     this.#nowMs = nowMs;
     const own = new EndpointRecord(node, generation);
-    // Version 1 is the empty record: it replaces what others hold of an earlier life.
+    // Version 1 is the empty record. It replaces the peers' copies from an earlier generation.
     own.version = 1;
     this.#store.setOwner(node, 'live', nowMs);
     this.#store.put(own, nowMs);
   }
 
-  /** This node's record. */
+  /** Current version of this node's record. */
   get ownVersion(): RecordVersion {
     return versionOf(this.#own);
   }
 
-  /** Records that are kept, this node's included. */
+  /** Number of stored records, including this node's record. */
   get recordCount(): number {
     return this.#store.recordCount;
   }
 
-  /** Names that are kept: of owners that live, and of all records. */
+  /** Number of tracked node names: live members plus the owners of stored records. */
   get ownerCount(): number {
     return this.#store.nameCount;
   }
 
-  /** Memory of all records, roughly. */
+  /** Approximate memory use of all records. */
   get bytes(): number {
     return this.#store.bytes;
   }
 
-  /** Sums of all visible records, to compare with those of other nodes. */
+  /** Hash tree over all visible records, for anti-entropy. */
   get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#store.tree;
   }
 
   /**
-   * Sets an endpoint of this node; other nodes learn it within a few gossip intervals.
+   * Sets an endpoint of this node. Other nodes receive the change within a few gossip intervals.
    *
-   * @returns false if it had that value already
+   * @returns false if the endpoint already had that value
    * @throws {EndpointError} if the key, the value or the record would be too large
    */
   setLocal(key: string, value: Json): boolean {
-    // What others get is what was said now, not what the caller makes of the object later.
+    // Serialize now, so that later changes to the caller's object do not reach other nodes.
     const text = JSON.stringify(value);
     checkEndpoint(key, text);
     if (this.#own.get(key) === text) return false;
@@ -113,14 +117,14 @@ export class EndpointTable {
     return true;
   }
 
-  /** @returns false if there was no such endpoint */
+  /** Deletes an endpoint of this node. Returns false if the endpoint did not exist. */
   deleteLocal(key: string): boolean {
     if (this.#own.get(key) === undefined) return false;
     this.#write(key, undefined);
     return true;
   }
 
-  /** The endpoints of live nodes, this one included. */
+  /** Yields the endpoints of all live nodes, including this node. */
   *visible(): Iterable<Endpoint & { readonly node: string }> {
     for (const record of this.records()) {
       for (const { key, content } of record.live()) {
@@ -129,13 +133,17 @@ export class EndpointTable {
     }
   }
 
-  /** Hides or shows what `node` has; undefined if nothing visible changed. */
+  /**
+   * Sets the membership state of `node`, which shows or hides its record.
+   *
+   * @returns the change to the visible endpoints, or undefined if there is none
+   */
   setOwner(node: string, state: OwnerState, nowMs: number): EndpointChange | undefined {
     const record = this.#store.setOwner(node, state, nowMs);
     return record && visibilityChange(record, state === 'live');
   }
 
-  /** Merges a copy of another node's changes. */
+  /** Merges a delta into the local copy of another node's record. */
   apply(delta: Delta, nowMs: number): TableApplied {
     if (delta.node === this.#node) return NOTHING_NEW;
     const known = this.#store.get(delta.node);
@@ -144,7 +152,8 @@ export class EndpointTable {
     const touched = new Map<string, EntryContent>();
     let record = known;
     if (known === undefined || delta.generation > known.generation) {
-      // What came before is needed first: the start of a record tells its generation.
+      // A new record or generation must start at version 0, so the earlier changes are needed
+      // first.
       if (delta.since > 0) return { ...NOTHING_NEW, result: 'gap' };
       const full = known === undefined && !this.#hasRoomFor(delta.node);
       if (full || delta.entries.length > RECORD_ENTRIES_MAX) return NO_ROOM;
@@ -163,12 +172,12 @@ export class EndpointTable {
     return { result, news, isUpdate, ...(change && { change }) };
   }
 
-  /** The records that are visible. Only to be read. */
+  /** Returns the visible records. Callers must not modify them. */
   records(): Iterable<EndpointRecord> {
     return this.#store.visible();
   }
 
-  /** Starts with `records`, of owners that live: as if all had been heard before. */
+  /** Loads `records` from a snapshot and marks their owners as live. Keeps existing records. */
   restore(records: Iterable<EndpointRecord>, nowMs: number): void {
     for (const record of records) {
       if (record.node === this.#node || this.#store.get(record.node) !== undefined) continue;
@@ -177,16 +186,16 @@ export class EndpointTable {
     }
   }
 
-  /** Starts with what `other` has, this node's own record included. */
+  /** Replaces the table's contents with the contents of `other`, including this node's record. */
   adopt(other: EndpointTable): void {
     this.#store.adopt(other.#store);
   }
 
   /**
-   * Makes this node's record newer than `claimed`: what others hold of it from a life that had a
-   * generation as high as this one's (a clock that was set back, say).
+   * Raises this node's generation if a peer holds a newer version of this node's record. Such a
+   * version comes from an earlier run, for example before the clock was set back.
    *
-   * @returns whether it was needed
+   * @returns true if the generation was raised
    */
   outbid(claimed: RecordVersion): boolean {
     const own = this.#own;
@@ -199,28 +208,29 @@ export class EndpointTable {
   }
 
   /**
-   * What of `node`'s record a copy at `theirs` lacks; undefined if nothing or it is hidden.
+   * Returns the changes to `node`'s record that a copy at version `theirs` lacks. Returns undefined
+   * if the copy is current or the record is hidden.
    *
-   * @param fullUntil - The copy is being filled by a full delta and has it up to this version.
+   * @param fullUntil - Version up to which the copy has already received a partly sent full delta.
    */
   deltaFor(node: string, theirs: RecordVersion | undefined, fullUntil = 0): Delta | undefined {
     const record = this.#store.get(node);
     if (record === undefined || !this.isLive(node)) return undefined;
     if (theirs !== undefined && !isNewer(record, theirs)) return undefined;
-    const sameLife = theirs?.generation === record.generation;
-    const delta = record.deltaSince(sameLife ? theirs.version : 0, fullUntil);
+    const sameGeneration = theirs?.generation === record.generation;
+    const delta = record.deltaSince(sameGeneration ? theirs.version : 0, fullUntil);
     return delta.version > delta.since ? delta : undefined;
   }
 
-  /** What this node has, hidden records included, by node name. */
+  /** Returns the versions of all records, including hidden records, sorted by node name. */
   digest(): RecordVersion[] {
     const versions = [...this.#store.all()].map(versionOf);
     return versions.sort((a, b) => (a.node < b.node ? -1 : 1));
   }
 
   /**
-   * Versions of the records in leaves [`first`, `last`), hidden ones included, in the order of leaves,
-   * then of names.
+   * Returns the versions of the records in leaves [`first`, `last`), including hidden records. The
+   * result is sorted by leaf, then by name.
    */
   versionsIn(first: number, last: number): (RecordVersion & { readonly leaf: number })[] {
     const records = this.#store.inLeaves(first, last);
@@ -236,17 +246,20 @@ export class EndpointTable {
     return record && versionOf(record);
   }
 
-  /** Whether what `node` has is visible: it is known as a live member. */
+  /** Checks whether `node` is a live member, which makes its record visible. */
   isLive(node: string): boolean {
     return this.#store.isLive(node);
   }
 
-  /** Equal on nodes that see the same members and have the same records of them. */
+  /**
+   * Returns the root of the hash tree. Nodes with the same live members and records have the same
+   * root.
+   */
   summary(): string {
     return this.#store.tree.root;
   }
 
-  /** Forgets old deletions, and the records of nodes that are gone for long. */
+  /** Discards expired tombstones and the expired records of absent nodes. */
   collect(nowMs: number): void {
     const { tombstoneMs, departedRecordMs, reconnectTimeoutMs } = this.#parts.tuning;
     this.#nowMs = nowMs;
@@ -266,7 +279,10 @@ export class EndpointTable {
     }
   }
 
-  /** Names that nobody has heard of leave room for the records of members. */
+  /**
+   * Checks whether the table has room for a new record of `node`. Unknown owners get only a share
+   * of the table, which leaves room for members.
+   */
   #hasRoomFor(node: string): boolean {
     const { membersMax } = this.#parts.tuning;
     if (this.#store.recordCount >= membersMax) return false;
@@ -293,7 +309,7 @@ export class EndpointTable {
     this.#keep(own, this.#nowMs);
   }
 
-  /** Puts a record in, or the object that all share who say the same. */
+  /** Stores a record, or its shared equivalent if sharing is enabled. */
   #keep(record: EndpointRecord, nowMs: number): void {
     const { share } = this.#parts;
     this.#store.put(share !== undefined && record.isWhole ? share(record) : record, nowMs);
@@ -301,10 +317,10 @@ export class EndpointTable {
 }
 
 /**
- * What became different in a visible record by a delta.
+ * Computes the change that a delta made to the endpoints of a visible record.
  *
- * @param touched - The content before the change of each key that may have changed.
- * @returns undefined if nothing did
+ * @param touched - Previous content of each key that may have changed.
+ * @returns undefined if no endpoint changed
  */
 export function changeOf(
   record: EndpointRecord,
@@ -330,11 +346,8 @@ export function changeOf(
   return count === 0 ? undefined : { node: record.node, added, changed, removed };
 }
 
-/** What became different when `record` was shown or hidden; undefined if it has no endpoints. */
-export function visibilityChange(
-  record: EndpointRecord,
-  isVisible: boolean,
-): EndpointChange | undefined {
+/** Returns the change caused by showing or hiding `record`, or undefined if it has no endpoints. */
+function visibilityChange(record: EndpointRecord, isVisible: boolean): EndpointChange | undefined {
   const { node } = record;
   const entries = [...record.live()];
   if (entries.length === 0) return undefined;

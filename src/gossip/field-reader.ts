@@ -2,12 +2,12 @@ import { utf8Text } from './bytes.ts';
 import type { MsgpackValue } from './msgpack.ts';
 import { addressText } from './peer-address.ts';
 
-/** Largest node name in UTF-8. Our own bound; memberlist has none. */
+/** Maximum size of a node name in UTF-8. memberlist has no such limit. */
 export const NODE_NAME_BYTES_MAX = 255;
 
 /**
- * Reads the fields of a decoded struct. As in Go, a missing or nil field is its zero value; one of
- * the wrong type, size or range sets `failed` and reads as zero.
+ * Reads the fields of a decoded struct. As in Go, a missing or nil field reads as its zero value. A
+ * field of the wrong type, size or range sets `failed` and also reads as zero.
  */
 export class FieldReader {
   failed = false;
@@ -17,18 +17,18 @@ export class FieldReader {
     this.#fields = fields;
   }
 
-  /** @returns undefined if `value` is not a map */
+  /** Creates a reader for `value`. Returns undefined if `value` is not a map. */
   static of(value: MsgpackValue | undefined): FieldReader | undefined {
     return value instanceof Map ? new FieldReader(value) : undefined;
   }
 
-  /** Whether the field is there and is neither nil, 0 nor empty (Go's `omitempty`). */
+  /** Checks whether the field exists and is not nil, 0 or empty (Go's `omitempty`). */
   present(name: string): boolean {
     const value = this.#fields.get(name) ?? 0;
     return value !== 0 && !(value instanceof Uint8Array && value.length === 0);
   }
 
-  /** An integer in [0, `max`]. */
+  /** Reads an integer in [0, `max`]. */
   integer(name: string, max: number): number {
     const value = this.#fields.get(name) ?? 0;
     if (typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= max) {
@@ -41,7 +41,10 @@ export class FieldReader {
     return this.integer(name, 0xffff_ffff);
   }
 
-  /** A port that can be sent to: `defaultPort`, if that is one, where there is none or 0. */
+  /**
+   * Reads a nonzero port. A missing or zero port reads as `defaultPort`, and fails if that is also
+   * 0.
+   */
   port(name: string, defaultPort = 0): number {
     const port = this.integer(name, 0xffff) || defaultPort;
     return port === 0 ? this.#fail(0) : port;
@@ -52,28 +55,28 @@ export class FieldReader {
     return typeof value === 'boolean' ? value : this.#fail(false);
   }
 
-  /** A copy of the bytes of the field, at most `max`. */
+  /** Returns a copy of a byte string field of at most `max` bytes. */
   bytes(name: string, max: number): Uint8Array {
     const value = this.#raw(name, max);
     return value.slice();
   }
 
-  /** UTF-8 of at most `max` bytes. */
+  /** Reads a UTF-8 string of at most `max` bytes. */
   text(name: string, max: number): string {
     return utf8Text(this.#raw(name, max)) ?? this.#fail('');
   }
 
-  /** A name that is not empty. */
+  /** Reads a non-empty node name. */
   nodeName(name: string): string {
     return this.text(name, NODE_NAME_BYTES_MAX) || this.#fail('');
   }
 
-  /** An address of 4 or 16 bytes, as text. */
+  /** Reads an IP address of 4 or 16 bytes and returns it as text. */
   address(name: string): string {
     return addressText(this.#raw(name, 16)) ?? this.#fail('');
   }
 
-  /** Whatever the field holds; nil if it is missing. */
+  /** Returns the field's value without a type check, or null if the field is missing. */
   value(name: string): MsgpackValue {
     return this.#fields.get(name) ?? null;
   }
@@ -83,7 +86,7 @@ export class FieldReader {
     return isArray(value) ? value : this.#fail([]);
   }
 
-  /** The entries of a map in their order. */
+  /** Reads a map and preserves the order of its entries. */
   map(name: string): ReadonlyMap<string, MsgpackValue> {
     const value = this.#fields.get(name) ?? new Map();
     return value instanceof Map ? value : this.#fail(new Map());
@@ -101,7 +104,7 @@ export class FieldReader {
   }
 }
 
-// Array.isArray does not narrow readonly arrays.
+// Checks whether `value` is an array. `Array.isArray` does not narrow readonly arrays.
 function isArray(value: MsgpackValue): value is readonly MsgpackValue[] {
   return Array.isArray(value);
 }

@@ -8,79 +8,65 @@ import { addressBytes, type PeerAddress } from './peer-address.ts';
 import type { GossipCipher } from './sealing.ts';
 
 /**
- * What weft nodes say they speak: memberlist protocol 1 to 5, at 2 as memberlist itself does, and
- * as its delegate serf 2 to 5, at 5, without which a serf agent refuses to talk.
+ * Protocol versions that weft nodes advertise. The memberlist range is 1 to 5, currently 2, as in
+ * memberlist itself. The delegate range is serf's 2 to 5, currently 5, which serf agents require.
  */
 export const PROTOCOL_VERSIONS: Uint8Array = Uint8Array.of(1, 5, 2, 2, 5, 5);
 
-/** Who this node is. */
+/** Identity and gossip settings of this node. */
 export interface GossipConfig extends PeerAddress {
-  /** Unique in the cluster, 1 to 255 bytes of UTF-8. */
+  /** Node name of 1 to 255 bytes of UTF-8, unique in the cluster. */
   readonly name: string;
-  /** Larger than in every earlier life of this node: the epoch time of its start will do. */
+  /**
+   * Number that increases with every restart of this node, such as its start time since the epoch.
+   */
   readonly generation: number;
-  /** What all members know of this node, besides that it is weft's: see {@link encodeTags}. */
+  /**
+   * Tags that this node advertises to all members, in addition to its role. See {@link encodeTags}.
+   */
   readonly tags?: ReadonlyMap<string, string>;
-  /** Keeps clusters apart: others' packets are dropped. At most 255 bytes; empty by default. */
+  /**
+   * Cluster label of at most 255 bytes, empty by default. Packets with another label are dropped.
+   */
   readonly label?: string;
-  /** Whether what is sent is compressed. True by default, as in memberlist. */
+  /** True if outgoing messages are compressed. Defaults to true, as in memberlist. */
   readonly compression?: boolean;
   readonly tuning?: Partial<GossipTuning>;
 }
 
 /**
- * Lets machines of one process hold once what they have in common: in a simulation of thousands of
- * nodes each knows all others, and mostly the same of them.
+ * Deduplicates equal members and records across the gossip instances of one process. Saves memory
+ * in simulations, where thousands of nodes hold nearly the same state.
  */
 export interface Sharing {
-  /** @returns `member`, or another object that says the same */
+  /** Returns `member` or an equal shared object. */
   member(member: Member): Member;
-  /** @returns `record`, or another object that says the same; it is not changed any more */
+  /** Returns `record` or an equal shared object. The result must not be modified. */
   record(record: EndpointRecord): EndpointRecord;
 }
 
-/** What a node knows, to start others with. */
+/** Snapshot of one node's members and records, used to initialize other nodes. */
 export interface GossipSnapshot {
   readonly members: readonly Member[];
   readonly records: readonly EndpointRecord[];
 }
 
-/** What {@link Gossip} works with. */
 export interface GossipDeps {
-  /** Decides whom to probe, tell and ask, and when; makes nonces. */
+  /** Source of randomness for peer selection, timing and nonces. */
   readonly random: Random;
-  /** Without one no keys can be set. */
+  /** Cipher for gossip encryption. Keys cannot be set without a cipher. */
   readonly cipher?: GossipCipher;
-  /** Milliseconds since the epoch, to tell how old a change is; 0 without it. */
+  /**
+   * Returns the time in milliseconds since the epoch, to measure the age of changes. Defaults to a
+   * constant 0.
+   */
   readonly epochMs?: () => number;
   readonly sharing?: Sharing;
 }
 
-/** @throws {RangeError} if the name, the generation, the address or the port cannot be used */
-export function checkConfig({ name, generation, ...peer }: GossipConfig): void {
-  const nameBytes = utf8Bytes(name).length;
-  if (nameBytes === 0 || nameBytes > NODE_NAME_BYTES_MAX) {
-    throw new RangeError(
-      `Cannot use a node name of ${nameBytes} bytes: expected 1 to ${NODE_NAME_BYTES_MAX}`,
-    );
-  }
-  if (!Number.isSafeInteger(generation) || generation < 0) {
-    throw new RangeError(`Cannot use generation ${generation}: expected an integer of 0 or more`);
-  }
-  checkAddress(peer);
-}
-
-/** @throws {RangeError} if it is no address, or no port that can be sent to */
-export function checkAddress({ address, port }: PeerAddress): void {
-  addressBytes(address);
-  if (!Number.isInteger(port) || port < 1 || port > 0xffff) {
-    throw new RangeError(`Cannot use port ${port}: expected an integer in [1, 65535]`);
-  }
-}
-
 /**
- * For nodes that are far from each other: memberlist's `DefaultWANConfig` (config.go), which is also
- * what a serf agent has with `-profile=wan`. What memberlist does not know is slowed down likewise.
+ * Tuning for distant nodes: memberlist's `DefaultWANConfig` (config.go), which serf uses with
+ * `-profile=wan`. Intervals that memberlist lacks are lengthened similarly.
  */
 export const WAN_TUNING: GossipTuning = {
   ...LAN_TUNING,
@@ -101,8 +87,8 @@ export const WAN_TUNING: GossipTuning = {
 };
 
 /**
- * For nodes of one machine: memberlist's `DefaultLocalConfig` (config.go), which is also what a serf
- * agent has with `-profile=local`.
+ * Tuning for nodes on one host: memberlist's `DefaultLocalConfig` (config.go), which serf uses with
+ * `-profile=local`.
  */
 export const LOCAL_TUNING: GossipTuning = {
   ...LAN_TUNING,
@@ -118,7 +104,7 @@ export const LOCAL_TUNING: GossipTuning = {
   joinRetryMs: 1_000,
 };
 
-/** Names of the tunings, as serf's agent calls them. */
+/** Name of a tuning profile, as in serf's `-profile` option. */
 export type ProfileName = 'lan' | 'wan' | 'local';
 
 /** The tuning of each profile. */
@@ -127,3 +113,33 @@ export const PROFILE_TUNINGS: Readonly<Record<ProfileName, GossipTuning>> = {
   wan: WAN_TUNING,
   local: LOCAL_TUNING,
 };
+
+/**
+ * Validates the node's identity.
+ *
+ * @throws {RangeError} if the name, the generation, the address or the port is invalid
+ */
+export function checkConfig({ name, generation, ...peer }: GossipConfig): void {
+  const nameBytes = utf8Bytes(name).length;
+  if (nameBytes === 0 || nameBytes > NODE_NAME_BYTES_MAX) {
+    throw new RangeError(
+      `Cannot use a node name of ${nameBytes} bytes: expected 1 to ${NODE_NAME_BYTES_MAX}`,
+    );
+  }
+  if (!Number.isSafeInteger(generation) || generation < 0) {
+    throw new RangeError(`Cannot use generation ${generation}: expected an integer of 0 or more`);
+  }
+  checkAddress(peer);
+}
+
+/**
+ * Validates the address and port of a peer.
+ *
+ * @throws {RangeError} if the address is not an IP address or the port is outside [1, 65535]
+ */
+export function checkAddress({ address, port }: PeerAddress): void {
+  addressBytes(address);
+  if (!Number.isInteger(port) || port < 1 || port > 0xffff) {
+    throw new RangeError(`Cannot use port ${port}: expected an integer in [1, 65535]`);
+  }
+}

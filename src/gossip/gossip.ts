@@ -27,20 +27,25 @@ import { decodeUserState } from './serf-messages.ts';
 import { Swim } from './swim.ts';
 import { type KeyUse, Wire } from './wire.ts';
 
-/** Room that a packet has beside label and encryption: an alive message with 512 bytes of meta. */
+/**
+ * Minimum packet space after label and encryption overhead. Fits an alive message with 512 bytes of
+ * metadata.
+ */
 const ROOM_BYTES_MIN = 900;
 
 /**
- * One node's gossip: membership and the endpoint tables on top, as one state machine without I/O.
- * Every input gives the effects that the caller must perform, in order. `nowMs` is a
- * {@link Clock.nowMs}; jumps of it do no harm.
+ * Gossip state machine of one node: SWIM membership plus the endpoint table, without I/O. Each
+ * input returns effects that the caller must perform in order. `nowMs` comes from
+ * {@link Clock.nowMs}, and clock jumps are harmless.
  */
 export class Gossip {
-  /** Endpoints of all nodes. Changes of the own ones go out with the next tick. */
+  /** Endpoints of all nodes. The next tick broadcasts local changes. */
   readonly table: EndpointTable;
   readonly config: GossipConfig;
   readonly tuning: GossipTuning;
-  /** Label, compression and keys; streams are sealed and read with it. */
+  /**
+   * Codec for label, compression and encryption. The transport also uses this codec for streams.
+   */
   readonly wire: Wire;
   readonly #outbox = new Outbox();
   readonly #time: MachineTime;
@@ -48,12 +53,14 @@ export class Gossip {
   readonly #sync: EndpointSync;
   readonly #serf: SerfDelegate;
   readonly #summaryTurn: Periodic;
-  /** Whether all are told when the first seed has answered. */
+  /** True if this node must broadcast a serf join intent once the first seed responds. */
   #joining = false;
-  /** Set while only serf's members are told that this node leaves: until then, at most. */
+  /**
+   * Deadline for announcing the leave to serf members. Undefined when no announcement is pending.
+   */
   #leaveDeadlineMs: number | undefined;
 
-  /** @throws {RangeError} if name, address, port, tags or label cannot be used */
+  /** @throws {RangeError} if the name, address, port, tags or label is invalid */
   constructor(deps: GossipDeps, config: GossipConfig, nowMs: number) {
     checkConfig(config);
     const tuning = { ...LAN_TUNING, ...config.tuning };
@@ -87,7 +94,7 @@ export class Gossip {
     ];
     const share = sharing && ((member: Member) => sharing.member(member));
     this.#swim = new Swim({ ...shared, wire, queues, encodeState, share }, self, nowMs);
-    // What it passes on must fit whatever keys come, as must what is made for endpoints.
+    // Serf and endpoint messages must fit a packet even if encryption is enabled later.
     const userShared = { ...shared, tuning: { ...tuning, packetBytesMax: roomBytes } };
     this.#serf = new SerfDelegate({
       ...userShared,
@@ -104,7 +111,7 @@ export class Gossip {
       epochMs,
       hasten: (now) => this.#swim.hasten(now),
       send: (to, messages) => this.#swim.sender.sendUser(to, messages),
-      tellOf: (to, node) => this.#swim.tellOf(to, node),
+      sendMemberState: (to, node) => this.#swim.sendMemberState(to, node),
       isPeer: (peer) => this.#swim.isPeer(peer),
       peers: () => this.#peersWithTables(),
       lossAtMs: () => this.#swim.lossAtMs,
@@ -114,38 +121,38 @@ export class Gossip {
     this.#summaryTurn = new Periodic(this.#swim.nextProbeMs);
   }
 
-  /** 0 if this node keeps up with the protocol, else up to `awarenessMaxMultiplier` - 1. */
+  /** Lifeguard's local health score, from 0 (healthy) to `awarenessMaxMultiplier` - 1. */
   get localHealth(): number {
     return this.#swim.localHealth;
   }
 
-  /** This node first, then all others that are known, the failed and left included. */
+  /** Returns all known members, including dead and left members. This node comes first. */
   members(): MemberView[] {
     return this.#swim.members();
   }
 
-  /** How many members live, and how many are known at all; less than {@link members} takes. */
+  /** Counts the live members and all known members. Cheaper than {@link members}. */
   memberCounts(): { readonly alive: number; readonly known: number } {
     return this.#swim.memberCounts();
   }
 
-  /** What was dropped, by reason. */
+  /** Returns the drop counters by reason. */
   counters(): Record<string, number> {
     return this.#outbox.counters();
   }
 
-  /** How the endpoint tables compare with those of other nodes. */
+  /** Returns statistics on the synchronization of the endpoint table. */
   syncStats(): SyncStats {
     return this.#sync.stats;
   }
 
-  /** All that is visible here. */
+  /** Returns the live members and the visible records. */
   snapshot(): GossipSnapshot {
     const members = [...this.#swim.stateToPush()].filter(isLive);
     return { members, records: [...this.table.records()] };
   }
 
-  /** Starts with what others knew: members that live, and their records. Nothing is reported. */
+  /** Loads live members and their records from a snapshot, without reporting events. */
   restore({ members, records }: GossipSnapshot, nowMs: number): void {
     const now = this.#advance(nowMs);
     this.#swim.restore(members, now);
@@ -153,14 +160,17 @@ export class Gossip {
     this.#sync.restored();
   }
 
-  /** The same with all that `other` knows, this node included: for thousands of nodes alike. */
+  /**
+   * Copies all members and records from `other`, including this node's. Faster than {@link restore}
+   * for thousands of simulated nodes.
+   */
   restoreLike(other: Gossip, nowMs: number): void {
     this.#swim.adopt(other.#swim, this.#advance(nowMs));
     this.table.adopt(other.table);
     this.#sync.restored();
   }
 
-  /** Begins to tell of changes of the own record at once: otherwise the next tick does. */
+  /** Broadcasts changes to this node's record now instead of at the next tick. */
   announce(nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.flush(now);
@@ -168,10 +178,10 @@ export class Gossip {
   }
 
   /**
-   * Asks the others to say when they act by the records of this node and of `nodes` as they are here now.
-   * A 'settled' event tells how that ended, a few seconds later at the latest.
+   * Asks all peers to confirm that they have applied the current records of this node and of
+   * `nodes`. A 'settled' event reports the result within a few seconds.
    *
-   * @returns the effects, and the id that the event has
+   * @returns the effects, and the ID that the 'settled' event will carry
    */
   askConfirmation(
     nodes: readonly string[],
@@ -183,28 +193,28 @@ export class Gossip {
     return { effects: this.#finish(now), id };
   }
 
-  /** Answers a 'confirm' event: this node acts by what the events before it have told. */
+  /** Responds to a 'confirm' event. Call after the agent has applied all earlier events. */
   confirm(asked: { readonly to: PeerAddress; readonly id: number }): Effect[] {
     this.#sync.confirmation.answer(asked.to, asked.id, this.config.name);
     return this.#outbox.drain();
   }
 
   /**
-   * Replaces the keys of gossip encryption, at any time; see {@link Wire.setKeys} for the order in
-   * which a running cluster changes them.
+   * Replaces the gossip encryption keys at any time. {@link Wire.setKeys} describes key rotation in
+   * a running cluster.
    *
-   * @param keys - 16, 24 or 32 bytes each, the one that seals first; none is no encryption.
-   * @throws {KeyringError} if one cannot be used; then all stay as they were
+   * @param keys - Keys of 16, 24 or 32 bytes, primary key first. An empty list disables encryption.
+   * @throws {KeyringError} if a key is invalid; the current keys then stay in use
    */
   setKeys(keys: readonly Uint8Array[], options: KeyUse): void {
     this.wire.setKeys(keys, options);
   }
 
-  /** Takes one UDP payload. Anything malformed in it is counted and not answered. */
+  /** Handles one UDP payload. Malformed messages are counted and get no response. */
   packet(bytes: Uint8Array, from: PeerAddress, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     if (from.port === 0) {
-      // UDP has it for "no answer" (RFC 768), and a socket throws when told to send there.
+      // Source port 0 means that no reply is expected (RFC 768). Sending to port 0 would throw.
       this.#outbox.count('packet_from_port_0');
       return this.#finish(now);
     }
@@ -217,12 +227,15 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /** Does what is due. To be called at {@link nextDeadlineMs}; earlier and later do no harm. */
+  /**
+   * Runs all timers that are due. Call at {@link nextDeadlineMs}; earlier or later calls are
+   * harmless.
+   */
   tick(nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.flush(now);
     this.#swim.tick(now);
-    this.#leaveWhenTold(now);
+    this.#leaveWhenAnnounced(now);
     this.#sync.tick(now);
     if (this.#summaryTurn.take(now, this.tuning.summaryIntervalMs)) {
       this.table.collect(now);
@@ -232,7 +245,7 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /** When {@link tick} is due, on the clock of the inputs. */
+  /** Returns the time at which {@link tick} is due, on the caller's clock. */
   nextDeadlineMs(): number {
     return this.#time.toClockMs(this.#dueMs());
   }
@@ -245,12 +258,15 @@ export class Gossip {
     return this.#time.advance(nowMs, this.#swim.isAtRest ? this.#dueMs() : 0);
   }
 
-  /** Joins by the new ones of `seeds`. All seeds are tried again while no other member is known. */
+  /**
+   * Joins the cluster through those `seeds` that are new. Retries all seeds while no other member
+   * is known.
+   */
   join(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     return this.#contact('join', seeds, nowMs);
   }
 
-  /** Joins by `seeds` at once, also by those that did not answer before. */
+  /** Contacts all `seeds` immediately, including seeds that did not respond before. */
   seek(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     return this.#contact('seek', seeds, nowMs);
   }
@@ -264,33 +280,36 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /** Tells the others that this node leaves; a 'leaveFinished' event says that it may stop. */
+  /**
+   * Announces that this node leaves the cluster. A 'leaveFinished' event signals that the node may
+   * stop.
+   */
   leave(nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     if (this.#swim.leaving || this.#leaveDeadlineMs !== undefined) return this.#finish(now);
     this.#serf.announceLeave();
     this.#leaveDeadlineMs = now + this.tuning.leaveTimeoutMs / 2;
-    this.#leaveWhenTold(now);
+    this.#leaveWhenAnnounced(now);
     return this.#finish(now);
   }
 
   /**
-   * Takes a push/pull that another node started.
+   * Handles a push/pull that another node started.
    *
-   * @returns the effects, and the answer to write to the stream
+   * @returns the effects, and the response to write to the stream
    */
   pushPullRequest(
     request: PushPull,
     nowMs: number,
   ): { readonly effects: Effect[]; readonly reply: Uint8Array } {
     const now = this.#advance(nowMs);
-    // memberlist answers before it merges; this way the answer has what the merge found out.
+    // Unlike memberlist, merge before responding, so that the response includes any refutation.
     this.#merge(request, now);
     const effects = this.#finish(now);
     return { effects, reply: this.#encodePushPull(request.join) };
   }
 
-  /** Takes the answer to a push/pull that this node started. */
+  /** Handles the response to a push/pull that this node started. */
   pushPullReply(started: PushPullEffect, reply: PushPull, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     const differs = this.#merge(reply, now);
@@ -298,15 +317,15 @@ export class Gossip {
       this.#joining = false;
       this.#serf.announceJoin();
     }
-    // Who comes new, or comes back, lacks much; what others lack, the summaries will tell.
+    // A joining or returning node lacks many records, so it pulls. Anti-entropy updates the peer.
     if (differs && started.purpose === 'join') this.#sync.pullFrom(started.to, now);
     return this.#finish(now);
   }
 
   /**
-   * Takes a user message that came by stream.
+   * Handles a user message that arrived over TCP.
    *
-   * @returns the answer to write to the stream, if there is one
+   * @returns the effects, and the response to write to the stream, if any
    */
   streamUser(
     payload: Uint8Array,
@@ -320,26 +339,26 @@ export class Gossip {
     return answer === undefined ? { effects } : { effects, reply: encodeUserStream(answer) };
   }
 
-  /** Takes the payload of the answer to what this node asked. */
+  /** Handles the response to the request of an 'ask' effect. */
   answered(asked: AskEffect, payload: Uint8Array, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.answered(asked.to, payload, now);
     return this.#finish(now);
   }
 
-  /** Takes note that what this node asked is not answered; without it others wait for its time to end. */
+  /** Reports that the request of an 'ask' effect failed. Frees its pull slot before the timeout. */
   unanswered(asked: AskEffect): void {
     this.#sync.unanswered(asked.to);
   }
 
-  /** Takes the ack to a ping that was sent over TCP. */
+  /** Handles the ack to a ping that was sent over TCP. */
   streamAck(sequence: number, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#swim.receive({ kind: 'ack', sequence }, this.config, now);
     return this.#finish(now);
   }
 
-  /** @returns the answer to a ping over TCP; undefined if it is meant for another node */
+  /** Returns the ack to a TCP ping, or undefined if the ping is addressed to another node. */
   streamPong(ping: { readonly sequence: number; readonly node: string }): Uint8Array | undefined {
     if (ping.node !== '' && ping.node !== this.config.name) return undefined;
     return encodeMessage({ kind: 'ack', sequence: ping.sequence });
@@ -351,9 +370,9 @@ export class Gossip {
   }
 
   /**
-   * Merges what the other side of a push/pull has, unless it has nodes that do not understand ours.
+   * Merges the peer's push/pull state, unless it lists nodes with incompatible protocol versions.
    *
-   * @returns whether the other side is a weft node that does not have what this one has
+   * @returns true if the peer is a weft node with a different endpoint table
    */
   #merge({ nodes, userState }: PushPull, now: number): boolean {
     if (!this.#swim.understands(nodes)) return false;
@@ -366,20 +385,26 @@ export class Gossip {
     return weft !== undefined && this.#sync.differsFrom(weft);
   }
 
-  /** Serf takes it for a failure when who has not said so before goes, even with a goodbye. */
-  #leaveWhenTold(now: number): void {
+  /**
+   * Starts the SWIM leave once the serf leave intent has been broadcast or its deadline has passed.
+   * Without a prior intent, serf treats even a graceful leave as a failure.
+   */
+  #leaveWhenAnnounced(now: number): void {
     if (this.#leaveDeadlineMs === undefined) return;
     const others = this.#swim.pick(1, (member) => isLive(member) && !isWeftMeta(member.meta));
-    const told = this.#serf.announced || others.length === 0;
-    if (!told && now < this.#leaveDeadlineMs) return;
+    const isAnnounced = this.#serf.announced || others.length === 0;
+    if (!isAnnounced && now < this.#leaveDeadlineMs) return;
     this.#leaveDeadlineMs = undefined;
     this.#swim.leave(now);
   }
 
-  /** Picks random members that have tables: one member while tables are equal, more after a difference. */
+  /**
+   * Picks random members that have tables: one member while tables are equal, more after a
+   * difference.
+   */
   #peersToCompare(): PeerAddress[] {
-    // Tables differ anyway while news of members spreads.
-    const isOneEnough = this.#sync.isInSync || this.#swim.hasRumours;
+    // Differences are expected while membership changes are still spreading.
+    const isOneEnough = this.#sync.isInSync || this.#swim.hasMemberBroadcasts;
     return this.#swim.pick(isOneEnough ? 1 : this.tuning.gossipNodes, hasTables);
   }
 
@@ -399,7 +424,7 @@ export class Gossip {
     return this.#outbox.drain();
   }
 
-  /** Shows and hides records as their owners come and go. */
+  /** Shows or hides records according to the membership events in the outbox. */
   #settleOwners(now: number): void {
     const effects = this.#outbox.unsettled();
     for (const effect of effects) {
@@ -409,11 +434,13 @@ export class Gossip {
       if (shown !== undefined) this.#outbox.event({ kind: 'endpoints', ...shown });
       this.#serf.memberChanged(change, member.name);
     }
-    if (effects.length > 0) this.#settleOwners(now); // one that failed may have left by that
+    if (effects.length > 0) this.#settleOwners(now); // serf may add "left" events.
   }
 }
 
-/** Whether `member` lives and has endpoint tables: serf agents would log our messages. */
+/**
+ * Checks whether `member` is a live weft node. serf agents would log endpoint messages as unknown.
+ */
 function hasTables(member: Member): boolean {
   return isLive(member) && isWeftMeta(member.meta);
 }

@@ -1,75 +1,79 @@
 import { fnv1a } from './checksums.ts';
 
-/** Branches of the tree, and leaves of a branch: 64 sums of 64 bits fill half a packet. */
+/**
+ * Number of branches in the tree, and of leaves per branch. 64 sums of 64 bits fill half a packet.
+ */
 export const TREE_FANOUT = 64;
-/** Leaves of the tree: few records share one in a cluster of ten thousand nodes. */
+/** Number of leaves in the tree. Even with ten thousand nodes, each leaf has few records. */
 export const TREE_LEAVES: number = TREE_FANOUT * TREE_FANOUT;
-/** Bytes of one encoded sum. */
+/** Size of one encoded sum. */
 export const SUM_BYTES = 8;
-/** Seed of the hash by which names go to leaves. Protocol: all nodes must agree. */
+/** Seed of the hash that maps node names to leaves. All nodes must use the same seed. */
 const LEAF_SEED = 4;
 
-/** What a record adds to the sums: 64 bits, and where. */
+/** 64-bit hash of a record, and the leaf to which the hash is added. */
 export interface Fingerprint {
   readonly leaf: number;
   readonly high: number;
   readonly low: number;
 }
 
-/** The leaf of `node`'s record, in [0, {@link TREE_LEAVES}). */
+/** Returns the leaf of `node`'s record, in [0, {@link TREE_LEAVES}). */
 export function leafOf(node: string): number {
   return fnv1a(node, LEAF_SEED) % TREE_LEAVES;
 }
 
 /**
- * Sums of what two nodes may have in common, so that they find where they differ in three messages
- * and not by listing all they have: a hash tree of two levels (Merkle; Demers et al., 1987, section
- * 1.3 on checksums). Each record adds 64 bits to its leaf, its branch and the root. Sums do not depend
- * on the order and change in place. Not for adversaries: whoever may write records may make them equal.
+ * Two-level hash tree over the records (Merkle; Demers et al., 1987, section 1.3 on checksums). Two
+ * nodes locate their differences in three messages without listing all records.
+ *
+ * Each record adds a 64-bit hash to its leaf, its branch and the root. The sums are independent of
+ * order and are updated in place. The tree is not cryptographic: any node that writes records can
+ * force a collision.
  */
 export class HashTree {
   readonly #root = new Uint32Array(2);
   readonly #branches = new Uint32Array(2 * TREE_FANOUT);
   readonly #leaves = new Uint32Array(2 * TREE_LEAVES);
 
-  /** Has the sums of `other` from now on. */
+  /** Replaces all sums with the sums of `other`. */
   adopt(other: HashTree): void {
     this.#root.set(other.#root);
     this.#branches.set(other.#branches);
     this.#leaves.set(other.#leaves);
   }
 
-  /** Adds a record's 64 bits. */
+  /** Adds a record's fingerprint to its leaf, its branch and the root. */
   add({ leaf, high, low }: Fingerprint): void {
     addAt(this.#root, 0, high, low);
     addAt(this.#branches, Math.floor(leaf / TREE_FANOUT), high, low);
     addAt(this.#leaves, leaf, high, low);
   }
 
-  /** Takes a record's 64 bits out again. */
+  /** Subtracts a record's fingerprint from its leaf, its branch and the root. */
   remove({ leaf, high, low }: Fingerprint): void {
     this.add({ leaf, high: -high, low: -low });
   }
 
-  /** The sum of all, as 16 hexadecimal digits. */
+  /** Sum of all fingerprints, as 16 hexadecimal digits. */
   get root(): string {
     const digits = [...this.#root].map((word) => word.toString(16).padStart(8, '0'));
     return digits.join('');
   }
 
-  /** The sums of all branches, {@link SUM_BYTES} each, big-endian. */
+  /** Returns the sums of all branches, big-endian, {@link SUM_BYTES} each. */
   branches(): Uint8Array {
     return encodeSums(this.#branches);
   }
 
-  /** The sums of a branch's leaves, in the same form. */
+  /** Returns the sums of a branch's leaves, big-endian, {@link SUM_BYTES} each. */
   leaves(branch: number): Uint8Array {
     const first = 2 * TREE_FANOUT * branch;
     return encodeSums(this.#leaves.subarray(first, first + 2 * TREE_FANOUT));
   }
 }
 
-/** Which of {@link TREE_FANOUT} sums differ between two encodings. */
+/** Returns the indexes at which two encoded lists of {@link TREE_FANOUT} sums differ. */
 export function differingSums(mine: Uint8Array, theirs: Uint8Array): number[] {
   const [a, b] = [viewOf(mine), viewOf(theirs)];
   const differing: number[] = [];

@@ -1,20 +1,20 @@
 import { bytesEqual, utf8Bytes } from './bytes.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 
-// A label keeps clusters apart that can reach each other. It stands in clear in front of every packet,
-// and of what the one who opens a stream sends; answers have none (memberlist label.go):
+// A label separates clusters that can reach each other. The label precedes every packet and every
+// stream request, unencrypted. Stream responses have no label (memberlist label.go):
 //
 //   | type 244, 1 byte | length n, 1 byte | n bytes of UTF-8 |
 
-/** Largest label, in UTF-8 (memberlist `LabelMaxSize`). */
+/** Maximum size of a label in UTF-8 (memberlist `LabelMaxSize`). */
 export const LABEL_BYTES_MAX = 255;
 const TYPE_AND_LENGTH_BYTES = 2;
 
-/** Why the front of a packet or a stream was refused. */
+/** Reason for rejecting the label of a packet or a stream. */
 export type LabelDrop = 'bad-label' | 'wrong-label';
 
 /**
- * The label header of a cluster; no bytes for the empty label.
+ * Encodes the header for `label`. The empty label has an empty header.
  *
  * @throws {RangeError} if the label is longer than {@link LABEL_BYTES_MAX}
  */
@@ -29,15 +29,15 @@ export function labelHeader(label: string): Uint8Array {
   return withFront(Uint8Array.of(MESSAGE_TYPE.hasLabel, bytes.length), bytes);
 }
 
-/** The label in a header: what encryption authenticates. */
+/** Returns the label bytes of a header. Encryption authenticates these bytes as associated data. */
 export function labelBytes(header: Uint8Array): Uint8Array {
   return header.subarray(Math.min(header.length, TYPE_AND_LENGTH_BYTES));
 }
 
 /**
- * Compares the front of `bytes` with this node's header.
+ * Compares the start of `bytes` with this node's label header.
  *
- * @returns the header's length, 'truncated' if more bytes may make it one, or why it is refused
+ * @returns the header's length, 'truncated' if more input is needed, or the reason for rejection
  */
 export function checkLabel(
   bytes: Uint8Array,
@@ -53,7 +53,7 @@ export function checkLabel(
   return bytesEqual(bytes.subarray(0, end), header) ? end : 'wrong-label';
 }
 
-/** `front`, then `rest`. */
+/** Concatenates `front` and `rest`. */
 export function withFront(front: Uint8Array, rest: Uint8Array): Uint8Array {
   if (front.length === 0) return rest;
   const joined = new Uint8Array(front.length + rest.length);

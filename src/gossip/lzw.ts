@@ -1,32 +1,34 @@
-// LZW as Go's compress/lzw has it, least significant bit first, with literals of 8 bits: what
-// memberlist compresses with (util.go `compressPayload`). Codes have 9 to 12 bits.
+// LZW compatible with Go's compress/lzw, as memberlist uses it (util.go `compressPayload`). Bit
+// order is least significant first. Literals have 8 bits, and codes have 9 to 12 bits.
 
-/** Codes that are no literal and no entry: forget all entries; the end. */
+/** Control codes: `CLEAR` resets the dictionary, and `END` ends the data. */
 const CLEAR = 256;
 const END = 257;
 const WIDTH_MIN = 9;
 const WIDTH_MAX = 12;
 const CODES = 1 << WIDTH_MAX;
-/** The writer starts anew when this code would be next (writer.go `maxCode`). */
+/** Maximum code. The encoder resets its dictionary on reaching this code (writer.go `maxCode`). */
 const CODE_MAX = CODES - 1;
 const NONE = -1;
 
-/** Places of the writer's hash table: four per code. */
+/** Number of slots in the encoder's hash table: four per code. */
 const SLOTS = CODES * 4;
-// Scratch memory of a call: nothing in it outlives one, and calls do not overlap. A table per node
-// would cost a simulation of thousands some hundred megabytes.
+// Scratch tables shared by all calls, which never overlap. Separate tables per node would cost a
+// large simulation hundreds of megabytes.
 const SLOT_KEYS: Int32Array = new Int32Array(SLOTS);
 const SLOT_CODES: Uint16Array = new Uint16Array(SLOTS);
-/** An entry is what its prefix stands for, and one byte more. */
+/** Decoder dictionary. Each entry consists of a prefix code and one suffix byte. */
 const PREFIXES: Uint16Array = new Uint16Array(CODES);
 const SUFFIXES: Uint8Array = new Uint8Array(CODES);
-/** Bytes that a code stands for; 1 for literals. */
+/** Decoded length of each code, which is 1 for literals. */
 const LENGTHS: Uint16Array = new Uint16Array(CODES).fill(1);
 
-/** Why bytes are not what a writer makes. 'too-large': more comes out than was allowed. */
+/**
+ * Reason why decompression failed. 'too-large' means that the output exceeds the caller's limit.
+ */
 export type LzwFault = 'truncated' | 'invalid-code' | 'too-large';
 
-/** Packs codes into bytes; what does not fit into them is only counted. */
+/** Packs codes into a byte buffer. Bytes beyond the buffer's end are counted but not stored. */
 class CodeSink {
   readonly bytes: Uint8Array;
   length = 0;
@@ -53,16 +55,16 @@ class CodeSink {
 }
 
 /**
- * Compresses as Go's writer does, byte for byte.
+ * Compresses `bytes`. The output is identical to the output of Go's encoder.
  *
- * @param bytesMax - Largest output that is of use; with it the work ends early if there is no gain.
+ * @param bytesMax - Maximum useful output size. Compression stops as soon as the output exceeds it.
  * @returns undefined if the output would be larger than `bytesMax`
  */
 export function lzwCompress(
   bytes: Uint8Array,
   bytesMax: number = Number.POSITIVE_INFINITY,
 ): Uint8Array | undefined {
-  // A code per byte, of 12 bits at most, and few others: the first, the last two, those of restarts.
+  // The worst case is one 12-bit code per byte, plus the first code, the last two codes and resets.
   const worst = Math.ceil(((bytes.length + 4 + (bytes.length >> 10)) * WIDTH_MAX) / 8);
   const sink = new CodeSink(new Uint8Array(Math.max(0, Math.min(worst, bytesMax))));
   SLOT_KEYS.fill(NONE);
@@ -71,7 +73,7 @@ export function lzwCompress(
   let last = END;
   let code = bytes[0] ?? NONE;
   for (let at = 1; at <= bytes.length; at++) {
-    const byte = bytes[at] ?? NONE; // none behind the last: its code is written
+    const byte = bytes[at] ?? NONE; // NONE after the last byte flushes the pending code.
     const key = (code << 8) | byte;
     let slot = ((key >>> 12) ^ key) & (SLOTS - 1);
     if (byte !== NONE) {
@@ -102,8 +104,8 @@ export function lzwCompress(
 }
 
 /**
- * Undoes {@link lzwCompress}. As in Go's reader, what follows the end code is left alone. Memory is
- * BOUNDED by `bytesMax`, and by some 2,000 times the input.
+ * Decompresses the output of {@link lzwCompress}. Ignores bytes after the end code, as Go does.
+ * Memory is BOUNDED by `bytesMax`, and by about 2,000 times the input size.
  */
 export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array | LzwFault {
   let output = new Uint8Array(Math.min(bytesMax, Math.max(256, bytes.length * 4)));
@@ -112,7 +114,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
   let bits = 0;
   let bitCount = 0;
   let width = WIDTH_MIN;
-  /** The entry that the next code will complete. */
+  /** The next code completes this dictionary entry. */
   let next = END;
   let last = NONE;
   for (;;) {
@@ -132,7 +134,8 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
       continue;
     }
     if (code > next) return 'invalid-code';
-    // The entry that is being completed is the last one and its own first byte.
+    // A code may refer to the incomplete entry, which is the previous string plus its own first
+    // byte.
     const own = code === next && last !== NONE;
     const base = own ? last : code;
     const end = length + (LENGTHS[base] ?? 0) + (own ? 1 : 0);
@@ -152,14 +155,14 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
     if (next < 1 << width) continue;
     if (width < WIDTH_MAX) width++;
     else {
-      // Full: codes go on without new entries until the writer clears.
+      // The dictionary is full. Decoding continues without new entries until a clear code.
       last = NONE;
       next--;
     }
   }
 }
 
-/** Writes what `code` stands for in front of `end`. */
+/** Writes the decoded bytes of `code` to `output`, ending just before the offset `end`. */
 function expand(output: Uint8Array, end: number, code: number): void {
   let at = end - 1;
   let rest = code;

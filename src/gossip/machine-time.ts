@@ -1,8 +1,7 @@
 /**
- * A clock for a state machine that must survive clock jumps, suspended hosts and stalled event
- * loops: it never goes back, and one step adds at most `stepMsMax`, however long the machine was
- * not run. Answers that wait in the socket buffer after a stall are then read before timeouts run
- * out.
+ * Clock for a state machine that must survive clock jumps, suspended hosts and stalled event loops.
+ * The clock is monotonic, and a stall of any length advances it by at most `stepMsMax`. Responses
+ * that wait in the socket buffer after a stall are therefore read before timeouts expire.
  */
 export class MachineTime {
   readonly #stepMsMax: number;
@@ -21,10 +20,11 @@ export class MachineTime {
   }
 
   /**
-   * Moves on to the clock's `nowMs`.
+   * Advances the state machine's time, given the real clock's `nowMs`.
    *
-   * @param restUntilMs - End of a planned rest, in the machine's time. A rest is no stall.
-   * @returns the machine's time
+   * @param restUntilMs - End of a planned idle period, in state machine time. Idle time does not
+   *   count as a stall.
+   * @returns the state machine's time
    */
   advance(nowMs: number, restUntilMs = 0): number {
     const restMs = Math.max(0, restUntilMs - this.#innerMs);
@@ -34,7 +34,7 @@ export class MachineTime {
     return this.#innerMs;
   }
 
-  /** The clock's time at which the machine's time will be `innerMs`. */
+  /** Converts the state machine time `innerMs` to a time on the real clock. */
   toClockMs(innerMs: number): number {
     return this.#outerMs + Math.max(0, innerMs - this.#innerMs);
   }

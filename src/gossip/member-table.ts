@@ -3,20 +3,23 @@ import type { GossipTuning } from './config.ts';
 import { isLive, type Member } from './member.ts';
 import { NameIndex } from './name-index.ts';
 
-/** Random draws per member that is wanted, before a pick looks at all (memberlist `kRandomNodes`). */
+/**
+ * Maximum number of random draws per requested member before falling back to a full scan
+ * (memberlist `kRandomNodes`).
+ */
 const DRAWS_PER_PICK = 16;
 
 /**
- * The known members in the order of probing. BOUNDED by its user: `membersMax` of the tuning. Nothing
- * but a walk over all of them takes longer in a larger cluster.
+ * Known members and their probe order. BOUNDED by the caller to `membersMax`. Lookups, updates and
+ * random picks take constant time in large clusters.
  */
 export class MemberTable {
   readonly #random: Random;
   #index = new NameIndex();
   #bySlot: (Member | undefined)[] = [];
-  /** Members that are not alive: the few that something is to be done about. */
+  /** Members that are suspect, dead or left. Timers need to scan only these few members. */
   readonly #troubled = new Map<string, Member>();
-  /** Slots of all members, shuffled at each wrap. */
+  /** Slots of all members in probe order, reshuffled after each round. */
   #ring = new Int32Array(16);
   #ringSize = 0;
   #ringNext = 0;
@@ -26,13 +29,13 @@ export class MemberTable {
     this.#random = random;
   }
 
-  /** Knows what `other` knows from now on. */
+  /** Replaces the table's contents with a copy of `other`. */
   adopt(other: MemberTable): void {
     this.#index = other.#index.clone();
     this.#bySlot = other.#bySlot.slice();
     this.#ring = other.#ring.slice();
     this.#ringSize = other.#ringSize;
-    this.#ringNext = this.#ringSize; // the order is its own
+    this.#ringNext = this.#ringSize; // The next probe shuffles a new order.
     this.#live = other.#live;
     this.#troubled.clear();
     for (const member of other.#troubled.values()) this.#troubled.set(member.name, member);
@@ -42,7 +45,7 @@ export class MemberTable {
     return this.#index.size;
   }
 
-  /** Members that are taken to be running. */
+  /** Number of members that are alive or suspect. */
   get liveCount(): number {
     return this.#live;
   }
@@ -56,12 +59,14 @@ export class MemberTable {
     for (const member of this.#bySlot) if (member !== undefined) yield member;
   }
 
-  /** Members that are suspect, dead or left. May be changed while it is walked. */
+  /**
+   * Returns the members that are suspect, dead or left. The table may change during the iteration.
+   */
   troubled(): Iterable<Member> {
     return this.#troubled.values();
   }
 
-  /** Adds a member, or puts it in the place of the one of its name. */
+  /** Adds a member, or replaces the member of the same name. */
   put(member: Member): void {
     const { name } = member;
     const known = this.#index.get(name);
@@ -89,7 +94,7 @@ export class MemberTable {
   }
 
   /**
-   * The next member to probe: round robin over a shuffled list, so that each is probed once per
+   * Returns the next member to probe. Round robin over a shuffled list probes each member once per
    * round (SWIM section 4.3).
    */
   nextOnRing(accept: (member: Member) => boolean): Member | undefined {
@@ -104,10 +109,10 @@ export class MemberTable {
     return undefined;
   }
 
-  /** Up to `count` different members that `accept` takes, at random. */
+  /** Picks up to `count` distinct random members that satisfy `accept`. */
   pick(count: number, accept: (member: Member) => boolean): Member[] {
     const picked: Member[] = [];
-    // Drawn blindly while that is likely to find some: a walk over thousands for each packet is not.
+    // In a large cluster, try random draws first. Scanning all members for each packet is too slow.
     const isLarge = this.#ringSize > count * DRAWS_PER_PICK * 2;
     for (let draw = 0; isLarge && draw < count * DRAWS_PER_PICK; draw++) {
       if (picked.length === count) return picked;
@@ -115,10 +120,10 @@ export class MemberTable {
       const isNew = member !== undefined && !picked.includes(member);
       if (isNew && accept(member)) picked.push(member);
     }
-    return picked.length === count ? picked : this.#pickOfAll(count, accept);
+    return picked.length === count ? picked : this.#pickByScan(count, accept);
   }
 
-  #pickOfAll(count: number, accept: (member: Member) => boolean): Member[] {
+  #pickByScan(count: number, accept: (member: Member) => boolean): Member[] {
     const candidates: Member[] = [];
     for (const member of this.#bySlot) {
       if (member !== undefined && accept(member)) candidates.push(member);
@@ -134,7 +139,10 @@ export class MemberTable {
     return candidates.slice(0, count);
   }
 
-  /** At a random place, so that the first probe of a new member is not always the last of a round. */
+  /**
+   * Inserts a new member at a random position in the probe order, so that it is not always probed
+   * last.
+   */
   #enterRing(slot: number): void {
     if (this.#ringSize === this.#ring.length) {
       const grown = new Int32Array(this.#ring.length * 2);
@@ -146,7 +154,7 @@ export class MemberTable {
     this.#ring[place] = slot;
   }
 
-  /** Fisher-Yates. */
+  /** Shuffles the probe order (Fisher-Yates). */
   #shuffle(): void {
     const ring = this.#ring;
     for (let place = 0; place < this.#ringSize; place++) {
@@ -163,8 +171,8 @@ export class MemberTable {
 }
 
 /**
- * Failed members that are not in the member table any more: kept for reconnects, as in serf. BOUNDED by
- * `membersMax`: the oldest goes.
+ * Failed members that were reaped from the member table and are kept for reconnects, as in serf.
+ * BOUNDED by `membersMax`: the oldest member is evicted.
  */
 export class FailedMembers {
   readonly #tuning: Pick<GossipTuning, 'membersMax' | 'reconnectTimeoutMs'>;
@@ -178,7 +186,7 @@ export class FailedMembers {
     return this.#members.get(name);
   }
 
-  /** The oldest first. */
+  /** Returns the failed members, oldest first. */
   values(): Iterable<Member> {
     return this.#members.values();
   }
@@ -190,12 +198,12 @@ export class FailedMembers {
     if (isFull && oldest !== undefined) this.#members.delete(oldest);
   }
 
-  /** @returns whether there was one of this name */
+  /** Removes a member. Returns true if the member was present. */
   delete(name: string): boolean {
     return this.#members.delete(name);
   }
 
-  /** Forgets those that failed too long ago. */
+  /** Removes members that failed more than `reconnectTimeoutMs` ago. */
   expire(nowMs: number): void {
     for (const [name, { stateChangedMs }] of this.#members) {
       if (stateChangedMs + this.#tuning.reconnectTimeoutMs < nowMs) this.#members.delete(name);

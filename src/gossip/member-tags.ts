@@ -2,21 +2,26 @@ import { ByteWriter, utf8Text } from './bytes.ts';
 import { META_BYTES_MAX } from './messages.ts';
 import { decodeMsgpack, type MsgpackValue, writeMsgpack } from './msgpack.ts';
 
-/** First byte of a meta that holds tags (serf.go `tagMagicByte`); without it all is the role. */
+/**
+ * First byte of metadata that holds tags (serf.go `tagMagicByte`). Other metadata is a plain role.
+ */
 const TAG_MAGIC = 0xff;
-/** The tag that says what a member is. */
+/** Name of the serf tag that holds a member's role. */
 const ROLE_TAG = 'role';
 const WEFT_ROLE = 'weft';
-/** Name of the tag with the time at which a node took its present address: milliseconds since the Unix epoch. */
+/**
+ * Name of the tag with the time at which a node took its present address: milliseconds since the
+ * Unix epoch.
+ */
 export const MOVED_TAG = 'moved';
-/** How the tag is written. */
+/** MessagePack encoding of the tag `role=weft`. */
 const WEFT_ROLE_ENTRY: Uint8Array = roleEntry();
 
 /**
- * The meta of a weft node: serf's tags (serf.go `encodeTags`), the role `weft` first.
+ * Encodes a weft node's metadata as serf tags (serf.go `encodeTags`), with the role `weft` first.
  *
- * @param tags - What else members should know of the node, by name.
- * @throws {RangeError} if a role is among them, or the whole is above {@link META_BYTES_MAX}
+ * @param tags - Additional tags to advertise.
+ * @throws {RangeError} if `tags` includes a role, or the result exceeds {@link META_BYTES_MAX}
  */
 export function encodeTags(tags: ReadonlyMap<string, string>): Uint8Array {
   const role = tags.get(ROLE_TAG);
@@ -35,10 +40,10 @@ export function encodeTags(tags: ReadonlyMap<string, string>): Uint8Array {
 }
 
 /**
- * The tags in a member's meta. As in serf a meta without the magic byte is the role alone; of what is
- * damaged, nothing is said.
+ * Decodes the tags in a member's metadata. As in serf, metadata without the magic byte is a plain
+ * role. Never throws.
  *
- * @returns tags by name, those that are no text left out; never throws
+ * @returns the tags with text values, by name; an empty map if the metadata is malformed
  */
 export function decodeTags(meta: Uint8Array): ReadonlyMap<string, string> {
   const tags = new Map<string, string>();
@@ -57,15 +62,20 @@ export function decodeTags(meta: Uint8Array): ReadonlyMap<string, string> {
   return tags;
 }
 
-/** Returns the time at which a member took its present address; 0 if the address has never changed. */
+/**
+ * Returns the time at which a member took its present address; 0 if the address has never changed.
+ */
 export function movedAtMs(meta: Uint8Array): number {
   const text = decodeTags(meta).get(MOVED_TAG) ?? '';
   return /^\d{1,15}$/.test(text) ? Number(text) : 0;
 }
 
-/** Whether a member with this meta is a weft node: only these understand endpoint messages. */
+/**
+ * Checks whether the metadata belongs to a weft node. Only weft nodes understand endpoint messages.
+ */
 export function isWeftMeta(meta: Uint8Array): boolean {
-  // Weft nodes put it first, and a sender asks this for each packet.
+  // This check runs for each packet sent. weft nodes encode the role first, which allows a fast
+  // path.
   const isFirst = WEFT_ROLE_ENTRY.every((byte, index) => meta[index + 2] === byte);
   if (isFirst && meta[0] === TAG_MAGIC) return true;
   return decodeTags(meta).get(ROLE_TAG) === WEFT_ROLE;

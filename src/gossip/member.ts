@@ -2,44 +2,46 @@ import type { Alive } from './messages.ts';
 import type { PeerAddress } from './peer-address.ts';
 import type { Suspicion } from './suspicion.ts';
 
-/** In the order of their number on the wire (memberlist `NodeStateType`). */
+/** Member states, indexed by their wire value (memberlist `NodeStateType`). */
 export const MEMBER_STATES = ['alive', 'suspect', 'dead', 'left'] as const;
-/** 'suspect' still counts as running; 'dead' is failed, 'left' said goodbye. */
+/**
+ * State of a member. 'suspect' still counts as live, 'dead' means failed, and 'left' means a
+ * graceful leave.
+ */
 export type MemberState = (typeof MEMBER_STATES)[number];
 
-/** A member as the agent sees it. */
+/** Public view of a member, as reported to the agent. */
 export interface MemberView extends PeerAddress {
   readonly name: string;
   readonly state: MemberState;
   readonly incarnation: number;
   readonly meta: Uint8Array;
-  /** Protocol min, max, current, delegate min, max, current. */
+  /**
+   * Minimum, maximum and current protocol version, followed by the same three delegate versions.
+   */
   readonly versions: Uint8Array;
 }
 
-/**
- * A member as the protocol keeps it. A change makes a new one: what says the same of a member may be
- * one object, however many hold it.
- */
+/** Internal state of a member. The object is immutable, so that several tables can share it. */
 export interface Member extends MemberView {
-  /** 0 while it is alive: nothing asks since when. */
+  /** Time of the last state change. 0 for an alive member, which needs no timestamp. */
   readonly stateChangedMs: number;
-  /** Set exactly while `state` is 'suspect'. */
+  /** Suspicion timer, defined only while `state` is 'suspect'. */
   readonly suspicion: Suspicion | undefined;
 }
 
-/** @returns whether `member` is taken to be running */
+/** Checks whether `member` is alive or suspect. */
 export function isLive(member: { readonly state: MemberState }): boolean {
   return member.state === 'alive' || member.state === 'suspect';
 }
 
-/** A copy of what others may see of `member`. */
+/** Returns a copy of the public fields of `member`. */
 export function viewMember(member: Member): MemberView {
   const { name, address, port, state, incarnation, meta, versions } = member;
   return { name, address, port, state, incarnation, meta, versions };
 }
 
-/** A member as an alive message tells of it. */
+/** Creates a member from an alive message. */
 export function newMember(alive: Omit<Alive, 'kind'>): Member {
   const { node: name, address, port, incarnation, meta, versions } = alive;
   return {
@@ -55,7 +57,7 @@ export function newMember(alive: Omit<Alive, 'kind'>): Member {
   };
 }
 
-/** What `member`, in its present incarnation, is told of as. */
+/** Returns the alive message for the current incarnation of `member`. */
 export function aliveOf(member: Member): Alive {
   const { name: node, address, port, incarnation, meta, versions } = member;
   return { kind: 'alive', node, address, port, incarnation, meta, versions };

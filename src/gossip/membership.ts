@@ -13,48 +13,55 @@ import type { PushPullNode } from './push-pull.ts';
 import { RateLimiter } from './rate-limiter.ts';
 import { Suspicion, suspicionMinMs } from './suspicion.ts';
 
-/** Incarnations are 32 bits on the wire; at the last one nothing can be refuted any more. */
+/**
+ * Maximum incarnation, which has 32 bits on the wire. A node at this value can no longer refute.
+ */
 const INCARNATION_MAX = 0xffff_ffff;
-/** Conflict events and hints to the thought-dead are at most one per member in this time. */
-const QUIET_MS = 1_000;
+/**
+ * Minimum interval between conflict events about one member, and between direct corrections to one
+ * member.
+ */
+const RATE_LIMIT_MS = 1_000;
 
 /**
- * Probe intervals between two words to a suspect. Who holds a suspicion may have been cut off himself: his
- * accusation was lost, or the answer to it, and when its time is over he would declare a healthy member
- * dead. Our own: memberlist's buddy system tells the suspect only when it is its turn to be probed.
+ * Interval between direct notifications to a suspect, in probe intervals. The suspecting node may
+ * itself have been cut off, losing the suspicion or its refutation. Without a reminder, that node
+ * would declare a healthy member dead. memberlist notifies a suspect only when probing it.
  */
-const TELL_INTERVALS = 2;
+const NOTIFY_INTERVALS = 2;
 
-/** What {@link Membership} works on; shared with the rest of Swim. */
 export interface MembershipParts {
   readonly tuning: GossipTuning;
   readonly table: MemberTable;
   readonly queue: BroadcastQueue;
   readonly awareness: Awareness;
   readonly outbox: Outbox;
-  /** Sends one rumour directly. */
-  readonly tell: (to: PeerAddress, rumour: MemberUpdate) => void;
-  /** Gives one object for all that say the same of a living member; see {@link Sharing}. */
+  /** Sends one membership message directly to a peer. */
+  readonly sendDirect: (to: PeerAddress, update: MemberUpdate) => void;
+  /** Returns one shared object for all equal copies of an alive member. See {@link Sharing}. */
   readonly share?: ((member: Member) => Member) | undefined;
 }
 
 /**
- * Merges rumours into the member table by SWIM's order of precedence (section 4.2): for a member, a
- * higher incarnation wins; at the same one, dead beats suspect beats alive. Each rumour that
- * changed something is gossiped on; one against this node is refuted. Follows memberlist state.go
- * (`aliveNode`, `suspectNode`, `deadNode`) branch by branch.
+ * Merges membership messages into the member table by SWIM's precedence rules (section 4.2). A
+ * higher incarnation wins. At equal incarnations, dead overrides suspect, and suspect overrides
+ * alive. Messages that change the table are rebroadcast, and suspect or dead messages about this
+ * node are refuted. Mirrors memberlist state.go (`aliveNode`, `suspectNode`, `deadNode`) branch by
+ * branch.
  */
 export class Membership {
   readonly #parts: MembershipParts;
   readonly #selfName: string;
-  /** About members, and to peers. */
-  readonly #quiet = new RateLimiter(QUIET_MS);
+  /**
+   * Rate limiter for conflict events and direct corrections, keyed by member name or peer address.
+   */
+  readonly #rateLimiter = new RateLimiter(RATE_LIMIT_MS);
   readonly #failed: FailedMembers;
   #leaving = false;
-  /** When the first suspect's time is over; undefined if that must be looked up. */
+  /** Cached result of {@link nextDeadlineMs}. Undefined if the deadline must be recomputed. */
   #deadlineMs: number | undefined;
 
-  /** @param self - This node, not yet in the table. */
+  /** @param self - This node's own member, which the constructor adds to the table. */
   constructor(parts: MembershipParts, self: Member) {
     this.#parts = parts;
     this.#failed = new FailedMembers(parts.tuning);
@@ -63,7 +70,7 @@ export class Membership {
     this.#broadcast(aliveOf(self));
   }
 
-  /** This node, as it is known now. */
+  /** This node's current entry in the member table. */
   get self(): Member {
     const self = this.#parts.table.get(this.#selfName);
     invariant(self !== undefined, 'a node is a member to itself');
@@ -74,17 +81,20 @@ export class Membership {
     return this.#leaving;
   }
 
-  /** Reaped failed members, the oldest first. */
+  /** Returns the failed members that were reaped from the table, oldest first. */
   failed(): Iterable<Member> {
     return this.#failed.values();
   }
 
-  /** The member of this name, be it a failed one that was reaped. */
+  /** Finds a member by name, including failed members that were reaped. */
   find(name: string): Member | undefined {
     return this.#parts.table.get(name) ?? this.#failed.get(name);
   }
 
-  /** A failed member has left, as someone says who knows: it is not tried to reach it any more. */
+  /**
+   * Marks a failed member as left, which stops reconnect attempts. A serf leave intent triggers
+   * this.
+   */
   declareLeft(name: string): void {
     const member = this.find(name);
     if (member?.state !== 'dead') return;
@@ -94,29 +104,35 @@ export class Membership {
     this.#report('left', left);
   }
 
-  /** @param from - Who sent it, if it came in a packet. */
-  apply(rumour: MemberUpdate, nowMs: number, from?: PeerAddress): void {
-    if (rumour.kind === 'alive') this.#alive(rumour, nowMs);
+  /**
+   * Applies an alive, suspect or dead message to the member table.
+   *
+   * @param from - Source address, if the message arrived in a packet.
+   */
+  apply(update: MemberUpdate, nowMs: number, from?: PeerAddress): void {
+    if (update.kind === 'alive') this.#alive(update, nowMs);
     else {
-      if (from !== undefined) this.#correct(rumour, from, nowMs);
-      if (rumour.kind === 'suspect') this.#suspect(rumour, nowMs);
-      else this.#dead(rumour, nowMs);
+      if (from !== undefined) this.#correct(update, from, nowMs);
+      if (update.kind === 'suspect') this.#suspect(update, nowMs);
+      else this.#dead(update, nowMs);
     }
   }
 
   /**
-   * Answers who accuses this node of what it has refuted already: the refutation did not get there.
-   * memberlist is silent, and the accuser goes on until a push/pull, or declares this node dead.
+   * Resends the refutation to a peer that suspects an old incarnation of this node. memberlist
+   * ignores such messages. The peer then keeps suspecting until a push/pull, or declares this node
+   * dead.
    */
   #correct({ node, incarnation }: SuspectOrDead, from: PeerAddress, nowMs: number): void {
     const { self } = this;
     const isOld = node === self.name && incarnation < self.incarnation && isLive(self);
-    if (isOld && this.#quiet.break(formatPeer(from), nowMs)) this.#parts.tell(from, aliveOf(self));
+    if (isOld && this.#rateLimiter.allow(formatPeer(from), nowMs))
+      this.#parts.sendDirect(from, aliveOf(self));
   }
 
   /**
-   * Merges the members of a push/pull. A member that is dead to the other node is only suspected
-   * here, so that it can refute (memberlist `mergeState`).
+   * Merges the members of a push/pull. A member that the peer lists as dead is only suspected here,
+   * so that it can refute (memberlist `mergeState`).
    */
   merge(nodes: readonly PushPullNode[], nowMs: number): void {
     for (const { state, ...node } of nodes) {
@@ -131,10 +147,10 @@ export class Membership {
   }
 
   /**
-   * What to tell one other node of `name`: a member that is dead here is only suspected there, so that
-   * it can refute. Undefined if it is not known.
+   * Returns a membership message with the state of `name`, or undefined if the member is unknown. A
+   * dead member is reported as suspect, so that it can refute.
    */
-  rumourOf(name: string): MemberUpdate | undefined {
+  updateOf(name: string): MemberUpdate | undefined {
     const member = this.find(name);
     if (member === undefined) return undefined;
     const { state, incarnation } = member;
@@ -143,7 +159,7 @@ export class Membership {
     return { kind: 'suspect', incarnation, node: name, from: this.#selfName };
   }
 
-  /** Tells everyone that this node leaves; after this it refutes nothing. */
+  /** Broadcasts that this node leaves. The node stops refuting afterwards. */
   leave(nowMs: number): void {
     if (this.#leaving) return;
     this.#leaving = true;
@@ -151,7 +167,9 @@ export class Membership {
     this.#dead({ kind: 'dead', incarnation, node: name, from: name }, nowMs);
   }
 
-  /** Declares suspects dead whose time is over, and forgets the long dead. */
+  /**
+   * Declares timed-out suspects dead, notifies the remaining suspects, and reaps long-dead members.
+   */
   expire(nowMs: number): void {
     const { tuning, table } = this.#parts;
     for (const member of table.troubled()) {
@@ -159,18 +177,20 @@ export class Membership {
         const { name, incarnation } = member;
         const dead: SuspectOrDead = { kind: 'dead', incarnation, node: name, from: this.#selfName };
         this.#dead(dead, nowMs);
-      } else if (member.suspicion?.takeTell(nowMs) === true) {
+      } else if (member.suspicion?.takeNotification(nowMs) === true) {
         this.#deadlineMs = undefined;
-        this.#tellSuspect(member);
+        this.#notifySuspect(member);
       } else if (!isLive(member) && member.stateChangedMs + tuning.gossipToTheDeadMs < nowMs) {
         this.#reap(member);
       }
     }
     this.#failed.expire(nowMs);
-    this.#quiet.expire(nowMs);
+    this.#rateLimiter.expire(nowMs);
   }
 
-  /** When {@link expire} has something to do next; Infinity if nothing is pending. */
+  /**
+   * Returns the time at which {@link expire} is next due, or Infinity if no suspicion is pending.
+   */
   nextDeadlineMs(): number {
     if (this.#deadlineMs !== undefined) return this.#deadlineMs;
     let deadlineMs = Number.POSITIVE_INFINITY;
@@ -181,98 +201,101 @@ export class Membership {
     return deadlineMs;
   }
 
-  #alive(rumour: Alive, nowMs: number): void {
-    const isSelf = rumour.node === this.#selfName;
+  #alive(update: Alive, nowMs: number): void {
+    const isSelf = update.node === this.#selfName;
     if (isSelf && this.#leaving) return;
-    if (!versionsValid(rumour.versions)) {
+    if (!versionsValid(update.versions)) {
       this.#parts.outbox.count('bad_versions');
       return;
     }
-    const known = this.#parts.table.get(rumour.node);
+    const known = this.#parts.table.get(update.node);
     if (known === undefined) {
-      this.#welcome(rumour);
+      this.#addMember(update);
       return;
     }
-    const moved = rumour.address !== known.address || rumour.port !== known.port;
-    const laterMs = moved ? movedAtMs(rumour.meta) - movedAtMs(known.meta) : 0;
+    const moved = update.address !== known.address || update.port !== known.port;
+    const laterMs = moved ? movedAtMs(update.meta) - movedAtMs(known.meta) : 0;
     if (laterMs < 0) {
-      // The rumour has an address that the member had before.
-      if (isSelf) this.#heardOfSelf(rumour);
+      // The message carries a previous address of the member.
+      if (isSelf) this.#aliveAboutSelf(update);
       return;
     }
     const reclaimed = moved && ((laterMs > 0 && !isSelf) || this.#mayReclaim(known, nowMs));
     if (moved && !reclaimed) {
-      this.#conflict(known, rumour, nowMs);
+      this.#conflict(known, update, nowMs);
     } else if (isSelf) {
-      this.#heardOfSelf(rumour);
-    } else if (rumour.incarnation > known.incarnation || reclaimed) {
-      this.#update(known, rumour);
-    } else if (known.state === 'dead' && this.#quiet.break(known.name, nowMs)) {
-      // It lives for someone: tell it what is said here, so that it can refute at once.
-      this.#tellSuspect({ ...known, address: rumour.address, port: rumour.port });
+      this.#aliveAboutSelf(update);
+    } else if (update.incarnation > known.incarnation || reclaimed) {
+      this.#update(known, update);
+    } else if (known.state === 'dead' && this.#rateLimiter.allow(known.name, nowMs)) {
+      // Another node sees the member as alive. Notify the member so that it can refute immediately.
+      this.#notifySuspect({ ...known, address: update.address, port: update.port });
     }
   }
 
-  #tellSuspect({ name: node, incarnation, address, port }: Member): void {
+  #notifySuspect({ name: node, incarnation, address, port }: Member): void {
     const from = this.#selfName;
-    this.#parts.tell({ address, port }, { kind: 'suspect', incarnation, node, from });
+    this.#parts.sendDirect({ address, port }, { kind: 'suspect', incarnation, node, from });
   }
 
-  /** A node that was not in the table. */
-  #welcome(rumour: Alive): void {
+  /** Adds a member that is not yet in the table. */
+  #addMember(update: Alive): void {
     const { table, tuning, outbox } = this.#parts;
-    if (rumour.incarnation === 0) return; // no node ever says it; memberlist ignores it too
+    if (update.incarnation === 0) return; // Incarnations start at 1. memberlist also ignores 0.
     if (table.size >= tuning.membersMax && !this.#makeRoom()) {
       outbox.count('members_full');
       return;
     }
-    const returned = this.#failed.delete(rumour.node);
-    const member = this.#put(newMember(rumour));
-    this.#broadcast(rumour);
+    const returned = this.#failed.delete(update.node);
+    const member = this.#put(newMember(update));
+    this.#broadcast(update);
     this.#report(returned ? 'returned' : 'joined', member);
   }
 
-  #update(before: Member, rumour: Alive): void {
+  #update(before: Member, update: Alive): void {
     const { state, address, port, meta } = before;
     const updated =
-      address !== rumour.address || port !== rumour.port || !bytesEqual(meta, rumour.meta);
-    this.#broadcast(rumour);
-    const versions = rumour.versions.length > 0 ? rumour.versions : before.versions;
-    const member = this.#put(newMember({ ...rumour, versions }));
+      address !== update.address || port !== update.port || !bytesEqual(meta, update.meta);
+    this.#broadcast(update);
+    const versions = update.versions.length > 0 ? update.versions : before.versions;
+    const member = this.#put(newMember({ ...update, versions }));
     if (state === 'dead') this.#report('returned', member);
     else if (state === 'left') this.#report('joined', member);
     else if (state === 'suspect') this.#report('refuted', member);
     if (updated && isLive({ state })) this.#report('updated', member);
   }
 
-  /** Others may hold an older life of this node, which looks newer: outbid it. */
-  #heardOfSelf(rumour: Alive): void {
+  /**
+   * Handles an alive message about this node. Refutes a conflicting message, which may come from an
+   * earlier run with a higher incarnation.
+   */
+  #aliveAboutSelf(update: Alive): void {
     const { self } = this;
     const same =
-      rumour.incarnation === self.incarnation &&
-      bytesEqual(rumour.meta, self.meta) &&
-      bytesEqual(rumour.versions, self.versions);
-    if (rumour.incarnation >= self.incarnation && !same) this.#refute(rumour.incarnation);
+      update.incarnation === self.incarnation &&
+      bytesEqual(update.meta, self.meta) &&
+      bytesEqual(update.versions, self.versions);
+    if (update.incarnation >= self.incarnation && !same) this.#refute(update.incarnation);
   }
 
-  #suspect(rumour: SuspectOrDead, nowMs: number): void {
-    const member = this.#parts.table.get(rumour.node);
-    if (member === undefined || rumour.incarnation < member.incarnation) return;
+  #suspect(update: SuspectOrDead, nowMs: number): void {
+    const member = this.#parts.table.get(update.node);
+    if (member === undefined || update.incarnation < member.incarnation) return;
     if (member.suspicion !== undefined) {
-      // Independent accusers shorten the suspicion: others should hear of each.
-      if (member.suspicion.confirm(rumour.from)) {
-        this.#broadcast(rumour);
+      // Independent confirmations shorten the suspicion timeout, so rebroadcast each confirmation.
+      if (member.suspicion.confirm(update.from)) {
+        this.#broadcast(update);
         this.#deadlineMs = undefined;
       }
       return;
     }
     if (member.state !== 'alive') return;
     if (member.name === this.#selfName) {
-      this.#refute(rumour.incarnation);
+      this.#refute(update.incarnation);
       return;
     }
-    this.#broadcast(rumour);
-    const { incarnation, from } = rumour;
+    this.#broadcast(update);
+    const { incarnation, from } = update;
     const suspicion = this.#newSuspicion(from, nowMs);
     const suspect = { ...member, incarnation, suspicion, stateChangedMs: nowMs };
     this.#report('suspected', this.#put({ ...suspect, state: 'suspect' }));
@@ -281,27 +304,27 @@ export class Membership {
   #newSuspicion(from: string, nowMs: number): Suspicion {
     const { tuning, table } = this.#parts;
     const wanted = tuning.suspicionMult - 2;
-    const others = table.size - 2; // without this node and the suspect
+    const others = table.size - 2; // Exclude this node and the suspect.
     const minMs = suspicionMinMs(tuning.suspicionMult, table.size, tuning.probeIntervalMs);
     return new Suspicion(from, nowMs, {
       confirmationsWanted: others < wanted ? 0 : wanted,
       minMs,
       maxMs: minMs * tuning.suspicionMaxTimeoutMult,
-      tellMs: TELL_INTERVALS * tuning.probeIntervalMs,
+      notifyIntervalMs: NOTIFY_INTERVALS * tuning.probeIntervalMs,
     });
   }
 
-  #dead(rumour: SuspectOrDead, nowMs: number): void {
-    const member = this.#parts.table.get(rumour.node);
-    if (member === undefined || rumour.incarnation < member.incarnation) return;
+  #dead(update: SuspectOrDead, nowMs: number): void {
+    const member = this.#parts.table.get(update.node);
+    if (member === undefined || update.incarnation < member.incarnation) return;
     if (!isLive(member)) return;
     const isSelf = member.name === this.#selfName;
     if (isSelf && !this.#leaving) {
-      this.#refute(rumour.incarnation);
+      this.#refute(update.incarnation);
       return;
     }
-    this.#broadcast(rumour);
-    const { incarnation, node, from } = rumour;
+    this.#broadcast(update);
+    const { incarnation, node, from } = update;
     const state = node === from ? 'left' : 'dead';
     const gone = { ...member, incarnation, state, stateChangedMs: nowMs } as const;
     this.#put({ ...gone, suspicion: undefined });
@@ -318,7 +341,10 @@ export class Membership {
     return kept;
   }
 
-  /** Says that this node lives, at an incarnation above the accusation's. */
+  /**
+   * Broadcasts an alive message for this node, with an incarnation higher than the refuted
+   * message's.
+   */
   #refute(accused: number): void {
     const { self } = this;
     const incarnation = Math.min(INCARNATION_MAX, Math.max(self.incarnation, accused) + 1);
@@ -335,7 +361,7 @@ export class Membership {
 
   #conflict(member: Member, claimed: PeerAddress, nowMs: number): void {
     this.#parts.outbox.count('name_conflict');
-    if (!this.#quiet.break(member.name, nowMs)) return;
+    if (!this.#rateLimiter.allow(member.name, nowMs)) return;
     const { address, port } = claimed;
     this.#parts.outbox.event({
       kind: 'conflict',
@@ -344,7 +370,7 @@ export class Membership {
     });
   }
 
-  /** Reaps the member that has been dead longest. */
+  /** Reaps the member that has been dead or left the longest. Returns false if there is none. */
   #makeRoom(): boolean {
     let oldest: Member | undefined;
     for (const member of this.#parts.table.troubled()) {
@@ -355,15 +381,18 @@ export class Membership {
     return oldest !== undefined;
   }
 
-  /** The dead leave the table, as in memberlist; the failed are remembered apart, as in serf. */
+  /**
+   * Removes a dead or left member from the table, as memberlist does. Keeps a dead member for
+   * reconnects, as serf does.
+   */
   #reap(member: Member): void {
     if (member.name === this.#selfName) return;
     this.#parts.table.delete(member.name);
     if (member.state === 'dead') this.#failed.add(member);
   }
 
-  #broadcast(rumour: MemberUpdate): void {
-    this.#parts.queue.push(rumour.node, encodeMessage(rumour));
+  #broadcast(update: MemberUpdate): void {
+    this.#parts.queue.push(update.node, encodeMessage(update));
   }
 
   #report(change: MemberChange, member: Member): void {
@@ -372,7 +401,7 @@ export class Membership {
 }
 
 function versionsValid(versions: Uint8Array): boolean {
-  if (versions.length < 3) return true; // protocol 1 had none
+  if (versions.length < 3) return true; // Protocol 1 sends no versions.
   const [min = 0, max = 0] = versions;
   return min > 0 && max > 0 && min <= max;
 }

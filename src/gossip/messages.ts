@@ -22,17 +22,23 @@ export const MESSAGE_TYPE = {
   hasLabel: 244,
 } as const;
 
-/** Largest meta of a node (memberlist `MetaMaxSize`). */
+/** Maximum size of a node's metadata (memberlist `MetaMaxSize`). */
 export const META_BYTES_MAX = 512;
-/** Bytes of `Vsn`: protocol min, max, current, then the same of the delegate (serf, weft). */
+/**
+ * Size of `Vsn`: minimum, maximum and current version of the protocol, then of the delegate (serf,
+ * weft).
+ */
 export const VERSIONS_BYTES = 6;
 
-/** Who asks, so that the answer goes there and not to where the packet came from. */
+/** Sender of a ping. The ack goes to this address instead of the packet's source address. */
 export interface PingSource extends PeerAddress {
   readonly node: string;
 }
 
-/** "Are you there?" `node` is the intended receiver; one with another name does not answer. */
+/**
+ * Direct probe of a member. `node` names the intended receiver, and any other node ignores the
+ * ping.
+ */
 export interface Ping {
   readonly kind: 'ping';
   readonly sequence: number;
@@ -40,7 +46,10 @@ export interface Ping {
   readonly source?: PingSource;
 }
 
-/** "Ping `node` at `target` for me": answered with an ack of this `sequence`, or with a nack. */
+/**
+ * Request to ping `node` at `target` on the sender's behalf. The response is an ack or a nack with
+ * the same `sequence`.
+ */
 export interface IndirectPing {
   readonly kind: 'indirectPing';
   readonly sequence: number;
@@ -50,29 +59,32 @@ export interface IndirectPing {
   readonly source?: PingSource;
 }
 
-/** "I am here": the answer to the ping of this `sequence`. */
+/** Response to the ping with the same `sequence`. */
 export interface Ack {
   readonly kind: 'ack';
   readonly sequence: number;
 }
 
-/** "I asked for you and got no answer." */
+/** Response to an indirect ping whose target did not ack in time (Lifeguard). */
 export interface Nack {
   readonly kind: 'nack';
   readonly sequence: number;
 }
 
-/** A rumour that `node` lives at an address. Only `node` itself raises its incarnation. */
+/** Message that `node` is alive at an address. Only `node` itself increments its incarnation. */
 export interface Alive extends PeerAddress {
   readonly kind: 'alive';
   readonly incarnation: number;
   readonly node: string;
   readonly meta: Uint8Array;
-  /** {@link VERSIONS_BYTES} bytes, or fewer from old nodes. */
+  /** Protocol versions: {@link VERSIONS_BYTES} bytes, or fewer from old nodes. */
   readonly versions: Uint8Array;
 }
 
-/** A rumour by `from` that `node` does not answer, or (dead) is gone. Dead by itself is "left". */
+/**
+ * Message in which `from` declares `node` suspect or dead. A node that declares itself dead has
+ * left.
+ */
 export interface SuspectOrDead {
   readonly kind: 'suspect' | 'dead';
   readonly incarnation: number;
@@ -80,25 +92,25 @@ export interface SuspectOrDead {
   readonly from: string;
 }
 
-/** Opaque to the membership protocol. */
+/** Application message, which is opaque to the membership protocol. */
 export interface UserMessage {
   readonly kind: 'user';
   readonly payload: Uint8Array;
 }
 
-/** SWIM's rumours: what is gossiped on. */
+/** Membership message that SWIM disseminates by gossip. */
 export type MemberUpdate = Alive | SuspectOrDead;
-/** All that a packet may hold. */
+/** Any message that a packet can carry. */
 export type Message = Ping | IndirectPing | Ack | Nack | MemberUpdate | UserMessage;
 
-/** Why one message was dropped: returned, never thrown. */
+/** Reason for dropping a message. Decoders return the reason instead of throwing. */
 export type MessageDrop = 'empty' | 'malformed' | 'unknown-type' | 'unexpected-type';
 
 /**
- * Encodes `message`, type byte first. Field names and their (alphabetical) order are those of
- * memberlist's structs as go-msgpack writes them.
+ * Encodes `message`, type byte first. Field names and their alphabetical order match go-msgpack's
+ * encoding of memberlist's structs.
  *
- * @throws {RangeError} if an address in it is not an IP address
+ * @throws {RangeError} if the message contains an invalid IP address
  */
 export function encodeMessage(message: Message): Uint8Array {
   const writer = new ByteWriter().uint8(MESSAGE_TYPE[message.kind]);
@@ -145,12 +157,12 @@ function sourceFields(source: PingSource | undefined): { [key: string]: MsgpackI
 }
 
 /**
- * Decodes one message that is not a container (see packet.ts for those).
+ * Decodes one message. packet-codec.ts handles compound, compressed and checksummed messages.
  *
- * @param bytes - Type byte and the rest; `payload` and `meta` of the result are copies.
- * @param defaultPort - Of members that are told of without a port, as protocol 1 does (memberlist
- *   `handleAlive`); without it such messages are malformed.
- * @returns the message, or why it must be dropped
+ * @param bytes - Message including its type byte. The result's `payload` and `meta` are copies.
+ * @param defaultPort - Port for members listed without a port, as in protocol 1 (memberlist
+ *   `handleAlive`). Without a default, such messages are malformed.
+ * @returns the message, or the reason for dropping it
  */
 export function decodeMessage(bytes: Uint8Array, defaultPort = 0): Message | MessageDrop {
   const type = bytes[0];
@@ -165,7 +177,7 @@ export function decodeMessage(bytes: Uint8Array, defaultPort = 0): Message | Mes
   return message === undefined || fields?.failed === true ? 'malformed' : message;
 }
 
-/** Messages of streams, and containers where none belongs. */
+/** Known types that are invalid as a single packet message: stream messages and container types. */
 const MISPLACED: ReadonlySet<number> = new Set([
   MESSAGE_TYPE.pushPull,
   MESSAGE_TYPE.error,
@@ -183,8 +195,8 @@ const DECODERS: ReadonlyMap<number, Decoder> = new Map([
   [MESSAGE_TYPE.indirectPing, readIndirectPing],
   [MESSAGE_TYPE.ack, (fields): Message => ({ kind: 'ack', sequence: fields.uint32('SeqNo') })],
   [MESSAGE_TYPE.nack, (fields): Message => ({ kind: 'nack', sequence: fields.uint32('SeqNo') })],
-  [MESSAGE_TYPE.suspect, (fields): Message => readAccusation('suspect', fields)],
-  [MESSAGE_TYPE.dead, (fields): Message => readAccusation('dead', fields)],
+  [MESSAGE_TYPE.suspect, (fields): Message => readSuspectOrDead('suspect', fields)],
+  [MESSAGE_TYPE.dead, (fields): Message => readSuspectOrDead('dead', fields)],
   [MESSAGE_TYPE.alive, readAlive],
 ] as const satisfies readonly (readonly [number, Decoder])[]);
 
@@ -210,7 +222,10 @@ function readIndirectPing(fields: FieldReader, defaultPort: number): Message {
   };
 }
 
-/** Absent in pings of old nodes: then the answer goes to where the packet came from. */
+/**
+ * Reads a ping's source. Old nodes omit the source, and the ack then goes to the packet's source
+ * address.
+ */
 function readSource(fields: FieldReader): PingSource | undefined {
   if (!fields.present('SourceAddr') || !fields.present('SourcePort')) return undefined;
   return {
@@ -220,7 +235,7 @@ function readSource(fields: FieldReader): PingSource | undefined {
   };
 }
 
-function readAccusation(kind: 'suspect' | 'dead', fields: FieldReader): Message {
+function readSuspectOrDead(kind: 'suspect' | 'dead', fields: FieldReader): Message {
   return {
     kind,
     incarnation: fields.uint32('Incarnation'),

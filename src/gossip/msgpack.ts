@@ -1,8 +1,9 @@
 import { ByteWriter, utf8Bytes, utf8Text } from './bytes.ts';
 
 /**
- * MessagePack as memberlist's codec (hashicorp/go-msgpack, `WriteExt` off) speaks it: the old
- * specification, where text and bytes are one type, "raw", and there is no str8, bin or ext.
+ * Decoded value in memberlist's MessagePack dialect (hashicorp/go-msgpack with `WriteExt` off). The
+ * dialect follows the old specification: text and bytes share the type "raw", and str8, bin and ext
+ * do not exist.
  */
 export type MsgpackValue =
   | null
@@ -13,8 +14,8 @@ export type MsgpackValue =
   | ReadonlyMap<string, MsgpackValue>;
 
 /**
- * What {@link encodeMsgpack} takes: text becomes raw, an object a map in its own key order, which for
- * keys that look like integers is not that of writing; a `Map` keeps its order.
+ * Input of {@link encodeMsgpack}. Strings become raw values, and objects become maps. JavaScript
+ * reorders integer-like object keys, so use a `Map` to preserve the order of such keys.
  */
 export type MsgpackInput =
   | null
@@ -27,8 +28,8 @@ export type MsgpackInput =
   | { readonly [key: string]: MsgpackInput };
 
 /**
- * Why bytes are not a value. 'truncated': more bytes may make it one; the others are final.
- * 'unsafe-integer': an integer beyond 2^53 - 1, which no field of the protocol needs.
+ * Reason why decoding failed. Only 'truncated' can be resolved by more input. 'unsafe-integer'
+ * means an integer above 2^53 - 1, which no protocol field needs.
  */
 export type MsgpackFault =
   | 'truncated'
@@ -38,21 +39,22 @@ export type MsgpackFault =
   | 'unsafe-integer'
   | 'bad-map-key';
 
-/** A value and where it ends, as an offset into the bytes; or why there is none. */
+/** Decoded value with its end offset, or the reason why decoding failed. */
 export type MsgpackResult =
   | { readonly ok: true; readonly value: MsgpackValue; readonly end: number }
   | { readonly ok: false; readonly fault: MsgpackFault };
 
-/** Containers inside containers that a value may have. The protocol's own messages need 4. */
+/** Maximum nesting depth of arrays and maps. The protocol's own messages need 4 levels. */
 export const MSGPACK_DEPTH_MAX = 8;
 
 /**
- * Values that one value may consist of: a byte of input costs some hundred of memory as an empty map. A push
- * of serf's state of 65,536 members has 200,000. Our own bound.
+ * Maximum number of nested values in one decoded value. An empty map takes one input byte but
+ * hundreds of bytes of memory. serf's state for 65,536 members has 200,000 values. Specific to
+ * weft.
  */
 export const MSGPACK_VALUES_MAX = 262_144;
 
-/** Encodes `value` into `writer`, integers and lengths in their shortest form. */
+/** Encodes `value` into `writer`, using the shortest form for integers and lengths. */
 export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
   if (value === null) writer.uint8(0xc0);
   else if (typeof value === 'boolean') writer.uint8(value ? 0xc3 : 0xc2);
@@ -72,14 +74,14 @@ export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
   }
 }
 
-/** @returns the encoding of `value` */
+/** Encodes `value` as MessagePack. */
 export function encodeMsgpack(value: MsgpackInput): Uint8Array {
   const writer = new ByteWriter();
   writeMsgpack(writer, value);
   return writer.finish();
 }
 
-// Array.isArray does not narrow readonly arrays.
+// Checks whether `value` is an array. `Array.isArray` does not narrow readonly arrays.
 function isArray(value: object): value is readonly MsgpackInput[] {
   return Array.isArray(value);
 }
@@ -89,7 +91,10 @@ function writeRaw(writer: ByteWriter, bytes: Uint8Array): void {
   writer.bytes(bytes);
 }
 
-/** `wide` is the type with a 16-bit length; the one with 32 bits follows it. */
+/**
+ * Writes a type byte and length in the shortest form. `wide` is the type with a 16-bit length, and
+ * `wide + 1` has a 32-bit length.
+ */
 function writeLength(
   writer: ByteWriter,
   length: number,
@@ -116,10 +121,10 @@ function writeNumber(writer: ByteWriter, value: number): void {
 }
 
 /**
- * Decodes the one value that starts at `offset`; bytes after it are left alone (see `end`). Raw
- * values are views into `bytes`. Work and memory are bounded by the length of `bytes`.
+ * Decodes the value that starts at `offset` and ignores any bytes after it. Raw values are views
+ * into `bytes`. Time and memory are bounded by the length of `bytes`.
  *
- * @returns the value, or why there is none; never throws
+ * @returns the value and its end offset, or a fault; never throws
  */
 export function decodeMsgpack(bytes: Uint8Array, offset = 0): MsgpackResult {
   const reader = new Reader(bytes, offset);
@@ -129,7 +134,7 @@ export function decodeMsgpack(bytes: Uint8Array, offset = 0): MsgpackResult {
     : { ok: false, fault: reader.fault };
 }
 
-/** Reads until a fault; after one, every read gives null or 0 and the fault stays. */
+/** MessagePack decoder that keeps its first fault. After a fault, every read returns null or 0. */
 class Reader {
   fault: MsgpackFault | undefined;
   offset: number;
@@ -211,7 +216,7 @@ class Reader {
 
   #array(length: number, depth: number): MsgpackValue {
     if (depth >= MSGPACK_DEPTH_MAX) return this.#fail('too-deep');
-    if (!this.#has(length)) return this.#fail('truncated'); // an item has at least one byte
+    if (!this.#has(length)) return this.#fail('truncated'); // Each item takes at least one byte.
     const items: MsgpackValue[] = [];
     for (let index = 0; index < length && this.fault === undefined; index++) {
       items.push(this.value(depth + 1));

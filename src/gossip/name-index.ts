@@ -1,27 +1,27 @@
 import { fnv1a } from './checksums.ts';
 
-/** Seed of this index' hash: others of the same names are independent of it. */
+/** Seed that makes this index's hash independent of other hashes of the same names. */
 const HASH_SEED = 3;
-/** A place that holds no slot. */
+/** Marker for an empty bucket of the hash table. */
 const EMPTY = -1;
 const PLACES_MIN = 16;
 
 /**
- * Numbers names densely, so that what is kept per name can lie in arrays: a node of a large cluster
- * keeps several things per member, and a `Map` for each would cost forty bytes a name and more. Slots
- * are numbered from 0; those of removed names are given out again. Linear probing with backward
- * shifts (Knuth, TAOCP 6.4, algorithm R). BOUNDED by its users: `membersMax` of the tuning.
+ * Maps names to dense integer slots, so that per-member data can be stored in arrays. A `Map` for
+ * each kind of data would cost at least forty bytes per name. Slots start at 0, and freed slots are
+ * reused. The hash table uses linear probing with backward-shift deletion (Knuth, TAOCP 6.4,
+ * algorithm R). BOUNDED by the callers to `membersMax`.
  */
 export class NameIndex {
-  /** Slots by hash; a power of two, at least twice as many as there are names. */
+  /** Hash table of slots. Its size is a power of two and at least twice the number of names. */
   #places = new Int32Array(PLACES_MIN).fill(EMPTY);
   #names: (string | undefined)[] = [];
   #free: number[] = [];
   #size = 0;
-  /** Whether a clone has the same arrays: whoever changes them first makes copies. */
+  /** True if a clone shares the arrays, which must then be copied before the next write. */
   #isShared = false;
 
-  /** An index with the same slots. */
+  /** Returns a copy-on-write copy of the index with the same slots. */
   clone(): NameIndex {
     const copy = new NameIndex();
     copy.#places = this.#places;
@@ -33,28 +33,28 @@ export class NameIndex {
     return copy;
   }
 
-  /** Names that have a slot. */
+  /** Number of names in the index. */
   get size(): number {
     return this.#size;
   }
 
-  /** Slots are below this. */
+  /** Exclusive upper bound of all slot numbers. */
   get limit(): number {
     return this.#names.length;
   }
 
-  /** The name that has `slot`; undefined if none has. */
+  /** Returns the name in `slot`, or undefined if the slot is free. */
   nameOf(slot: number): string | undefined {
     return this.#names[slot];
   }
 
-  /** The slot of `name`; undefined if it has none. */
+  /** Returns the slot of `name`, or undefined if the name is not in the index. */
   get(name: string): number | undefined {
     const slot = this.#places[this.#placeOf(name)];
     return slot === EMPTY ? undefined : slot;
   }
 
-  /** The slot of `name`, a new one if it has none. */
+  /** Returns the slot of `name`, allocating a slot if necessary. */
   add(name: string): number {
     const known = this.get(name);
     if (known !== undefined) return known;
@@ -67,7 +67,7 @@ export class NameIndex {
     return slot;
   }
 
-  /** @returns the slot that `name` had, which is free now; undefined if it had none */
+  /** Removes `name` and returns its freed slot, or undefined if the name was not in the index. */
   delete(name: string): number | undefined {
     const place = this.#placeOf(name);
     const slot = this.#places[place] ?? EMPTY;
@@ -80,7 +80,7 @@ export class NameIndex {
     return slot;
   }
 
-  /** Moves what follows an emptied place forward, as far as it may be found there. */
+  /** Shifts later entries back into an emptied bucket, so that linear probing still finds them. */
   #close(emptied: number): void {
     const mask = this.#places.length - 1;
     let hole = emptied;
@@ -88,7 +88,7 @@ export class NameIndex {
       const slot = this.#places[place] ?? EMPTY;
       if (slot === EMPTY) break;
       const home = this.#homeOf(this.#names[slot] ?? '');
-      // It may move unless its home lies between the hole and itself.
+      // An entry may move into the hole unless its home bucket lies between the hole and the entry.
       if (((place - home) & mask) >= ((place - hole) & mask)) {
         this.#places[hole] = slot;
         hole = place;
@@ -109,7 +109,7 @@ export class NameIndex {
     return fnv1a(name, HASH_SEED) & (this.#places.length - 1);
   }
 
-  /** Where `name` is, or would be. */
+  /** Returns the bucket that holds `name`, or the empty bucket in which to insert it. */
   #placeOf(name: string): number {
     const mask = this.#places.length - 1;
     for (let place = this.#homeOf(name); ; place = (place + 1) & mask) {

@@ -5,23 +5,26 @@ import type { LabelDrop } from './label.ts';
 import { decodeMessage, MESSAGE_TYPE, type Message, type MessageDrop } from './messages.ts';
 import type { SealDrop } from './sealing.ts';
 
-/** Bytes of the `hasCrc` header: type, CRC-32 of the rest. */
+/** Size of the `hasCrc` header: a type byte and the CRC-32 of the remaining bytes. */
 export const CRC_HEADER_BYTES = 5;
-/** Bytes of a compound header, without its lengths. */
+/** Size of a compound header, excluding the length fields. */
 export const COMPOUND_HEADER_BYTES = 2;
-/** Bytes of a compound header per message: its length. */
+/** Size of each message's length field in a compound header. */
 export const COMPOUND_ENTRY_BYTES = 2;
-/** Messages that fit in one compound: its count is a byte. */
+/** Maximum number of messages in a compound, whose count field is one byte. */
 export const COMPOUND_MESSAGES_MAX = 255;
 /**
- * What one packet may be decompressed to, all its parts together. Our own bound, as large as a
- * datagram can be; memberlist has 40 MiB for each part.
+ * Maximum decompressed size of all parts of one packet, about the size of the largest datagram.
+ * memberlist allows 40 MiB per part.
  */
 export const PACKET_DECOMPRESSED_BYTES_MAX = 65_536;
-/** Containers in containers. memberlist sends two levels; it bounds our recursion. */
+/**
+ * Maximum nesting depth of compound and compressed messages, to limit recursion. memberlist sends
+ * two levels.
+ */
 const DEPTH_MAX = 4;
 
-/** Why (a part of) a packet was dropped. One counter per value. */
+/** Reason for dropping a packet or a part of it. Each reason has its own counter. */
 export type PacketDrop =
   | MessageDrop
   | CompressionDrop
@@ -31,15 +34,17 @@ export type PacketDrop =
   | 'truncated-compound'
   | 'too-deep';
 
-/** What a UDP payload holds: the messages in order, and a reason for each that was dropped. */
+/**
+ * Contents of a UDP payload: the decoded messages in order, and a reason for each dropped message.
+ */
 export interface DecodedPacket {
   readonly messages: readonly Message[];
   readonly drops: readonly PacketDrop[];
 }
 
 /**
- * Splits a UDP payload, without label and encryption, into messages. Never throws; work is bounded by
- * the packet's length and {@link PACKET_DECOMPRESSED_BYTES_MAX}.
+ * Splits a decrypted UDP payload without a label into messages. Never throws. The work is bounded
+ * by the packet's length and {@link PACKET_DECOMPRESSED_BYTES_MAX}.
  *
  * @param defaultPort - See {@link decodeMessage}.
  */
@@ -81,7 +86,7 @@ class PacketDecoder implements DecodedPacket {
     const limits = { inMax: Number.POSITIVE_INFINITY, outMax: this.#decompressedLeft };
     const inner = decompress(bytes, limits);
     if (typeof inner === 'string') {
-      // A part that was too much says so, and takes the rest of the room with it.
+      // An oversized part uses up the packet's whole decompression budget.
       if (inner === 'too-large') this.#decompressedLeft = 0;
       this.drops.push(inner === 'truncated' ? 'bad-compression' : inner);
       return;
@@ -106,9 +111,9 @@ class PacketDecoder implements DecodedPacket {
 }
 
 /**
- * Packs encoded messages into one: bare if there is one, else a compound.
+ * Packs encoded messages into a compound message. Returns a single message unchanged.
  *
- * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX}.
+ * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX} messages.
  */
 export function encodeCompound(messages: readonly Uint8Array[]): Uint8Array {
   const [only] = messages;
@@ -119,7 +124,7 @@ export function encodeCompound(messages: readonly Uint8Array[]): Uint8Array {
   return writer.finish();
 }
 
-/** Puts a CRC in front: receivers of protocol 5 and later check it. */
+/** Prepends a CRC header, which receivers of protocol 5 and later verify. */
 export function withChecksum(body: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(CRC_HEADER_BYTES + body.length);
   bytes[0] = MESSAGE_TYPE.hasCrc;
@@ -129,10 +134,10 @@ export function withChecksum(body: Uint8Array): Uint8Array {
 }
 
 /**
- * Packs encoded messages into one UDP payload that is neither compressed nor encrypted.
+ * Packs encoded messages into one UDP payload, without compression or encryption.
  *
- * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX}.
- * @param checksum - Whether to put a CRC in front.
+ * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX} messages.
+ * @param checksum - True to prepend a CRC header.
  */
 export function encodePacket(messages: readonly Uint8Array[], checksum: boolean): Uint8Array {
   const body = encodeCompound(messages);

@@ -15,27 +15,29 @@ import type { Wire } from './wire.ts';
 
 /** First protocol version whose receivers check a CRC (memberlist net.go `rawSendMsgPacket`). */
 const CRC_VERSION = 5;
-/** Minimum size of a packet that is compressed. LZW saves few bytes of a smaller one, and costs both sides CPU time. */
+/**
+ * Minimum packet size for compression. On smaller packets, LZW saves few bytes and costs both sides
+ * CPU time.
+ */
 const COMPRESS_BYTES_MIN = 768;
 
-/** Broadcasts, and who gets them. */
+/** Queue of broadcasts, and the kind of members that may receive them. */
 export interface BroadcastSource {
   readonly queue: BroadcastQueue;
-  /** Whether only weft nodes understand what is in it. */
+  /** True if only weft nodes understand the queued broadcasts. */
   readonly weftOnly: boolean;
 }
 
-/** What {@link PacketSender} works on. */
 export interface PacketSenderParts {
   readonly tuning: GossipTuning;
   readonly table: MemberTable;
   readonly outbox: Outbox;
   readonly wire: Wire;
-  /** Sources of piggybacked broadcasts: a later one gets the room that the earlier left. */
+  /** Sources of piggybacked broadcasts, in order of priority. */
   readonly queues: readonly BroadcastSource[];
 }
 
-/** Packs messages into packets, with queued broadcasts in the room that is left. */
+/** Packs messages into packets and fills the remaining space with queued broadcasts. */
 export class PacketSender {
   readonly #parts: PacketSenderParts;
 
@@ -44,9 +46,9 @@ export class PacketSender {
   }
 
   /**
-   * Sends `messages` in one packet, broadcasts behind them.
+   * Sends `messages` in one packet, followed by piggybacked broadcasts.
    *
-   * @param node - Name of the receiver, or empty if it is not known.
+   * @param node - Name of the receiver, or empty if unknown.
    */
   send(to: PeerAddress, node: string, messages: readonly Message[]): void {
     const own = messages.map(encodeMessage);
@@ -60,7 +62,7 @@ export class PacketSender {
     if (broadcasts.length > 0) this.#emit(to, node, broadcasts);
   }
 
-  /** Sends encoded user messages in a packet each, to a node that is known to check CRCs. */
+  /** Sends each encoded user message in its own packet. The receiver must support CRCs. */
   sendUser(to: PeerAddress, messages: readonly Uint8Array[]): void {
     for (const message of messages) this.#push(to, [message], true);
   }

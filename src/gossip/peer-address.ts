@@ -1,30 +1,30 @@
 import { Address6 } from 'ip-address';
 import { formatIpv4, parseIpv4 } from '../core/address.ts';
 
-/** Where a node is reached by UDP and TCP alike. */
+/** Gossip address of a node, used for both UDP and TCP. */
 export interface PeerAddress {
   /** IPv4 dotted quad, or IPv6 in the form of RFC 5952, without brackets. */
   readonly address: string;
   readonly port: number;
 }
 
-/** The longest valid form of an IPv6 address with an embedded IPv4 one. */
+/** Maximum text length of an IPv6 address, reached with an embedded IPv4 address. */
 const ADDRESS_TEXT_LENGTH_MAX = 45;
 
-/** `a.b.c.d:port` or `[v6]:port`; equal for equal peers. */
+/** Formats a peer as `a.b.c.d:port` or `[v6]:port`. The result can serve as a map key. */
 export function formatPeer(peer: PeerAddress): string {
   return peer.address.includes(':')
     ? `[${peer.address}]:${peer.port}`
     : `${peer.address}:${peer.port}`;
 }
 
-/** Whether two peers are the same address and port. */
+/** Checks whether two peers have the same address and port. */
 export function samePeer(a: PeerAddress, b: PeerAddress): boolean {
   return a.port === b.port && a.address === b.address;
 }
 
 /**
- * The 4 or 16 bytes of `address` in network order, as memberlist carries it (Go's `net.IP`).
+ * Encodes `address` as 4 or 16 bytes in network order, as memberlist does (Go's `net.IP`).
  *
  * @throws {RangeError} if `address` is neither an IPv4 nor an IPv6 address
  */
@@ -33,7 +33,7 @@ export function addressBytes(address: string): Uint8Array {
     const value = parseIpv4(address);
     return Uint8Array.of(value >>> 24, value >>> 16, value >>> 8, value);
   }
-  // Zones ("%eth0") and prefix lengths, which Address6 takes, mean nothing to another node.
+  // `Address6` accepts zones ("%eth0") and prefix lengths, which are meaningless to other nodes.
   const plain = address.length <= ADDRESS_TEXT_LENGTH_MAX && /^[\da-f:.]+$/i.test(address);
   if (!plain || !Address6.isValid(address)) {
     throw new RangeError(
@@ -47,8 +47,8 @@ export function addressBytes(address: string): Uint8Array {
 }
 
 /**
- * The text of an address of 4 or 16 bytes. An IPv4-mapped IPv6 address, which Go's `net.IP` may
- * hold for IPv4, becomes a dotted quad.
+ * Formats an IP address of 4 or 16 bytes. An IPv4-mapped IPv6 address, which Go's `net.IP` may use
+ * for IPv4, becomes a dotted quad.
  *
  * @returns undefined if `bytes` has another length
  */

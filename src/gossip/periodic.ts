@@ -1,9 +1,9 @@
-/** Something that is due every so often. Missed turns are skipped, not made up for. */
+/** Schedule of a periodic action. Missed runs are skipped. */
 export class Periodic {
   #nextMs: number;
   #lastMs = Number.NEGATIVE_INFINITY;
 
-  /** @param firstMs - When it is due first. */
+  /** @param firstMs - Time of the first run. */
   constructor(firstMs: number) {
     this.#nextMs = firstMs;
   }
@@ -13,8 +13,9 @@ export class Periodic {
   }
 
   /**
-   * @param intervalMs - Time until the turn after this one.
-   * @returns whether it is due; if so the next turn is set
+   * Checks whether the action is due, and if so schedules the next run.
+   *
+   * @param intervalMs - Interval until the next run.
    */
   take(nowMs: number, intervalMs: number): boolean {
     if (nowMs < this.#nextMs) return false;
@@ -24,7 +25,10 @@ export class Periodic {
     return true;
   }
 
-  /** Makes it due as soon as `pauseMs` have passed since the last turn, if that is earlier. */
+  /**
+   * Moves the next run forward to `pauseMs` after the previous run, or to now if that time has
+   * passed.
+   */
   hasten(nowMs: number, pauseMs: number): void {
     this.#nextMs = Math.min(this.#nextMs, Math.max(nowMs, this.#lastMs + pauseMs));
   }

@@ -5,13 +5,19 @@ import type { MemberTable } from './member-table.ts';
 import type { Ack, IndirectPing, Message, Nack, Ping, PingSource } from './messages.ts';
 import type { PeerAddress } from './peer-address.ts';
 
-/** Pings that this node does for others at once; one more is dropped. Our own bound. */
+/**
+ * Maximum number of concurrent pings on behalf of other nodes. Further requests are dropped.
+ * Specific to weft.
+ */
 export const RELAYS_MAX = 1_024;
-/** First protocol version that answers indirect pings with nacks, and TCP pings (net.go). */
+/** First protocol versions that support nacks and TCP pings (memberlist net.go). */
 const NACK_VERSION = 4;
 const STREAM_PING_VERSION = 3;
 
-/** What the prober wants done. `node` is the receiver's name if it is known, else empty. */
+/**
+ * Action that the prober asks its caller to perform. In a 'send', `node` is the receiver's name, or
+ * empty if unknown.
+ */
 export type ProbeAction =
   | {
       readonly kind: 'send';
@@ -27,21 +33,27 @@ export type ProbeAction =
     }
   | { readonly kind: 'suspect'; readonly node: string; readonly incarnation: number };
 
-/** The one probe under way. */
+/** State of the probe in progress. */
 interface Probe {
   readonly sequence: number;
   readonly target: PeerAddress & { readonly name: string; readonly incarnation: number };
   readonly streamPing: boolean;
-  /** When indirect pings start, and when the target becomes a suspect. */
+  /**
+   * Deadline of the direct ping, when indirect pings start. At `untilMs`, the target becomes a
+   * suspect.
+   */
   readonly directUntilMs: number;
   readonly untilMs: number;
   phase: 'direct' | 'indirect';
-  /** Nacks asked for and received: those missing tell that this node itself is unwell. */
+  /**
+   * Number of nacks requested. Missing nacks indicate that this node itself is unhealthy
+   * (Lifeguard).
+   */
   nacksExpected: number;
   nacks: number;
 }
 
-/** A ping done for another node. */
+/** Ping sent on behalf of another node, in response to an indirect ping. */
 interface Relay {
   readonly origin: PeerAddress & { readonly node: string };
   readonly sequence: number;
@@ -49,20 +61,20 @@ interface Relay {
   readonly untilMs: number;
 }
 
-/** What {@link Prober} needs of its surroundings. */
 export interface ProberParts {
   readonly tuning: GossipTuning;
   readonly table: MemberTable;
   readonly awareness: Awareness;
   readonly self: PeerAddress & { readonly name: string };
-  /** The first sequence number, hard to guess: an ack is only its number. */
+  /** First sequence number. Must be hard to guess, because only this number identifies an ack. */
   readonly firstSequence: number;
 }
 
 /**
- * SWIM's failure detector (section 3.1): one member per protocol period is pinged directly, then
- * through others, then suspected. Also does the pings that others ask for. memberlist `probeNode`
- * and `handleIndirectPing` with their waits turned into deadlines.
+ * SWIM's failure detector (section 3.1). In each protocol period, the prober pings one member
+ * directly, then indirectly, and finally suspects it. The prober also relays indirect pings for
+ * other members. Follows memberlist's `probeNode` and `handleIndirectPing`, with deadlines instead
+ * of blocking waits.
  */
 export class Prober {
   readonly #parts: ProberParts;
@@ -70,7 +82,10 @@ export class Prober {
   #sequence: number;
   #probe: Probe | undefined;
   #lossAtMs = Number.NEGATIVE_INFINITY;
-  /** By the sequence of our ping. BOUNDED by {@link RELAYS_MAX}; each ends after a ping timeout. */
+  /**
+   * Pending relays by local sequence number. BOUNDED by {@link RELAYS_MAX}; each expires after the
+   * ping timeout.
+   */
   readonly #relays = new Map<number, Relay>();
 
   constructor(parts: ProberParts) {
@@ -80,7 +95,7 @@ export class Prober {
     this.#sequence = parts.firstSequence;
   }
 
-  /** Whether a probe is under way; another one must wait for its end. */
+  /** True while a probe is in progress. Only one probe runs at a time. */
   get busy(): boolean {
     return this.#probe !== undefined;
   }
@@ -90,7 +105,7 @@ export class Prober {
     return this.#lossAtMs;
   }
 
-  /** Starts to probe the next member of the ring, if there is one. */
+  /** Starts to probe the next live member in probe order, if any. */
   begin(nowMs: number): ProbeAction[] {
     const { tuning, table, awareness, self } = this.#parts;
     const member = table.nextOnRing(
@@ -111,13 +126,13 @@ export class Prober {
     };
     const messages: Message[] = [{ kind: 'ping', sequence, node: name, source: this.#source }];
     if (member.state === 'suspect' && tuning.buddySystem) {
-      // The suspect must hear of it in time to refute.
+      // Notify the suspect so that it can refute in time (Lifeguard's buddy system).
       messages.push({ kind: 'suspect', incarnation, node: name, from: self.name });
     }
     return [{ kind: 'send', to: { address, port }, node: name, messages }];
   }
 
-  /** Moves on what has waited long enough. */
+  /** Handles the timeouts of relayed pings and of the current probe. */
   expire(nowMs: number): ProbeAction[] {
     const actions: ProbeAction[] = [];
     for (const [sequence, relay] of this.#relays) {
@@ -133,7 +148,10 @@ export class Prober {
     return actions;
   }
 
-  /** @returns what to do now that `ack` came: an answer to who asked for the ping, or nothing */
+  /**
+   * Handles an ack: completes the current probe, or forwards the ack of a relayed ping to its
+   * origin.
+   */
   ack({ sequence }: Ack): ProbeAction[] {
     if (this.#probe?.sequence === sequence) {
       this.#probe = undefined;
@@ -150,7 +168,7 @@ export class Prober {
     if (probe?.sequence === sequence && probe.nacks < probe.nacksExpected) probe.nacks++;
   }
 
-  /** Pings for another node; undefined if there are too many of these already. */
+  /** Pings a target on behalf of another node. Returns undefined if too many relays are pending. */
   relay(request: IndirectPing, from: PeerAddress, nowMs: number): ProbeAction[] | undefined {
     if (this.#relays.size >= RELAYS_MAX) return undefined;
     const sequence = this.#nextSequence();
@@ -165,9 +183,9 @@ export class Prober {
     return [{ kind: 'send', to: request.target, node, messages: [ping] }];
   }
 
-  /** When {@link expire} has something to do next; Infinity if nothing is pending. */
+  /** Returns the time at which {@link expire} is next due, or Infinity if nothing is pending. */
   nextDeadlineMs(): number {
-    // Relays all wait equally long, so the first one in is the first one out.
+    // All relays have the same timeout, so the oldest relay expires first.
     const [relay] = this.#relays.values();
     const relayMs = relay?.untilMs ?? Number.POSITIVE_INFINITY;
     if (this.#probe === undefined) return relayMs;
@@ -209,7 +227,7 @@ export class Prober {
   #fail(probe: Probe): ProbeAction {
     this.#probe = undefined;
     const missing = probe.nacksExpected - probe.nacks;
-    // Without helpers that nack, any failure may be this node's own.
+    // If no nacks were requested, any failed probe may be this node's own fault.
     this.#parts.awareness.apply(probe.nacksExpected > 0 ? missing : 1);
     return { kind: 'suspect', node: probe.target.name, incarnation: probe.target.incarnation };
   }

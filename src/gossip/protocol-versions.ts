@@ -1,39 +1,43 @@
 import type { MemberState } from './member.ts';
 import { VERSIONS_BYTES } from './messages.ts';
 
-/** A member or a node that a push/pull tells of. */
+/** State and protocol versions of a known member or of a node listed in a push/pull. */
 export interface Versioned {
   readonly state: MemberState;
-  /** Protocol min, max, current, delegate min, max, current; absent or short in old nodes. */
+  /**
+   * Minimum, maximum and current version of the protocol, then of the delegate. Empty or shorter
+   * for old nodes.
+   */
   readonly versions: Uint8Array;
 }
 
-/** A pair of versions that is negotiated: where its minimum, maximum and current one stand. */
+/**
+ * Kinds of version, each with the offset of its minimum, maximum and current value in `versions`.
+ */
 const KINDS = [
   ['protocol', 0],
   ['delegate', 3],
 ] as const;
 
-/** Which version no two of the nodes agree on. */
+/** Kind of version on which the nodes are incompatible. */
 export type VersionConflict = (typeof KINDS)[number][0];
 
 /**
- * Whether each node speaks a version that all live ones understand, of the protocol and of the
- * delegate (memberlist state.go `verifyProtocol`): a range is asked of those alive, but every node
- * must speak a version within it. A node that a push/pull tells of without versions speaks none.
- * Unlike in memberlist, a known member without versions is left out: one such rumour would end all
- * exchanges with everyone.
+ * Checks that each node's current protocol and delegate versions are supported by all alive nodes
+ * (memberlist state.go `verifyProtocol`). A remote node without versions counts as version 0.
+ * Unlike memberlist, the check skips known members without versions. Otherwise one such alive
+ * message would block every later push/pull.
  *
- * @param remote - Nodes that a push/pull tells of.
- * @param known - Members known here, this node included.
- * @returns what does not fit; undefined if all do
+ * @param remote - Nodes listed in a push/pull.
+ * @param known - Known members, including this node.
+ * @returns the kind of version that conflicts, or undefined if all nodes are compatible
  */
 export function versionConflict(
   remote: readonly Versioned[],
   known: Iterable<Versioned>,
 ): VersionConflict | undefined {
-  const sayers = [...known].filter(({ versions }) => versions.length >= VERSIONS_BYTES);
-  const all = [...remote, ...sayers];
+  const versioned = [...known].filter(({ versions }) => versions.length >= VERSIONS_BYTES);
+  const all = [...remote, ...versioned];
   for (const [kind, at] of KINDS) {
     let min = 0;
     let max = 0xff;

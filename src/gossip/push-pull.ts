@@ -12,14 +12,19 @@ import {
   type StreamTerms,
 } from './stream-envelope.ts';
 
-/** Largest user state or user message (memberlist `maxPushStateBytes`, `maxUserMsgBytes`). */
+/**
+ * Maximum size of a user state or user message (memberlist `maxPushStateBytes`, `maxUserMsgBytes`).
+ */
 export const STATE_BYTES_MAX: number = 20 * 1_024 * 1_024;
-/** Most members that one push/pull may carry. */
+/** Maximum number of members in one push/pull. */
 const NODES_MAX = 65_536;
-/** Largest encoding of one struct on a stream: a node state with all fields at their limits. */
+/**
+ * Maximum encoded size of one struct on a stream. Fits a node state with all fields at their
+ * limits.
+ */
 const STREAM_STRUCT_BYTES_MAX = 4_096;
 
-/** A member as a push/pull carries it (memberlist `pushNodeState`). */
+/** State of one member in a push/pull (memberlist `pushNodeState`). */
 export interface PushPullNode extends Omit<Alive, 'kind'> {
   readonly state: MemberState;
 }
@@ -29,11 +34,11 @@ export interface PushPull {
   readonly kind: 'pushPull';
   readonly join: boolean;
   readonly nodes: readonly PushPullNode[];
-  /** Opaque to the membership protocol. */
+  /** Application state, which is opaque to the membership protocol. */
   readonly userState: Uint8Array;
 }
 
-/** What a stream may carry: see {@link StreamReader}. */
+/** Message on a TCP stream. See {@link StreamReader}. */
 export type StreamMessage =
   | PushPull
   | { readonly kind: 'ping'; readonly sequence: number; readonly node: string }
@@ -41,10 +46,10 @@ export type StreamMessage =
   | { readonly kind: 'user'; readonly payload: Uint8Array }
   | { readonly kind: 'error'; readonly text: string };
 
-/** Why a stream was given up. One counter per value. */
+/** Reason for dropping a stream. Each reason has its own counter. */
 export type StreamDrop = EnvelopeDrop | 'malformed' | 'unknown-type';
 
-/** What {@link StreamReader.push} has so far; 'more' needs more bytes. */
+/** Result of {@link StreamReader.push}. 'more' means that the message is still incomplete. */
 export type StreamResult =
   | { readonly kind: 'more' }
   | { readonly kind: 'message'; readonly message: StreamMessage }
@@ -63,10 +68,10 @@ export function encodePushPull(
   return writer.bytes(userState).finish();
 }
 
-/** Members are values: each is encoded once, however many push/pulls carry it. */
+/** Cache of encoded members. Members are immutable, so each is encoded only once. */
 const ENCODED_NODES = new WeakMap<Member, Uint8Array>();
 
-/** A member as memberlist's `pushNodeState`. */
+/** Encodes a member as memberlist's `pushNodeState`. */
 function encodedNode(node: Member): Uint8Array {
   const known = ENCODED_NODES.get(node);
   if (known !== undefined) return known;
@@ -90,38 +95,45 @@ export function encodeUserStream(payload: Uint8Array): Uint8Array {
   return writer.bytes(payload).finish();
 }
 
-/** What a reader asks of a stream, and takes for a port where none is told (protocol 1). */
+/**
+ * Settings of a {@link StreamReader}. `defaultPort` applies to members listed without a port
+ * (protocol 1).
+ */
 export interface StreamReaderTerms extends StreamTerms {
   readonly defaultPort?: number;
 }
 
 /**
- * Reads one message from a TCP stream, in chunks as they come. Messages have no length in front, so
- * each struct is tried as soon as it may be whole. BOUNDED by {@link STREAM_BYTES_MAX}.
+ * Reads one message from a TCP stream, chunk by chunk. Messages have no length prefix, so the
+ * reader retries the current struct after each chunk. BOUNDED by {@link STREAM_BYTES_MAX}.
  */
 export class StreamReader {
   readonly #terms: StreamReaderTerms;
   #bytes = new Uint8Array(4_096);
   #length = 0;
-  /** Start of the next struct; 0 before the layers around the message have been taken off. */
+  /** Offset of the next struct. 0 until the label, encryption and compression have been removed. */
   #offset = 0;
-  /** Whether the message came in one piece, so that nothing can follow. */
+  /**
+   * True if the message was encrypted or compressed as a whole, so that no more bytes can follow.
+   */
   #whole = false;
   #type: number | undefined;
   #header: { join: boolean; nodesLeft: number; userBytes: number } | undefined;
   readonly #nodes: PushPullNode[] = [];
 
-  /** @param terms - By default what is neither labelled nor encrypted is read. */
+  /** @param terms - Expected label and encryption. The default expects neither. */
   constructor(terms: StreamReaderTerms = PLAIN_TERMS) {
     this.#terms = terms;
   }
 
-  /** Bytes that this reader keeps in memory. */
+  /** Number of buffered bytes. */
   get size(): number {
     return this.#length;
   }
 
-  /** Takes more bytes; after a message or a drop the reader is done. */
+  /**
+   * Consumes the next chunk of the stream. Do not call again after a 'message' or 'drop' result.
+   */
   push(chunk: Uint8Array): StreamResult {
     if (this.#length + chunk.length > STREAM_BYTES_MAX) return drop('too-large');
     this.#append(chunk);
@@ -179,7 +191,7 @@ export class StreamReader {
     return message({ kind: 'pushPull', join, nodes: this.#nodes, userState });
   }
 
-  /** memberlist `userMsgHeader`, then the payload. */
+  /** Reads memberlist's `userMsgHeader` and the payload that follows it. */
   #user(): StreamResult {
     if (this.#header === undefined) {
       const fields = this.#struct();
@@ -204,7 +216,7 @@ export class StreamReader {
     return fields.failed ? drop('malformed') : message(result);
   }
 
-  /** The next struct, if it is whole. */
+  /** Reads the next struct. Returns a 'more' or 'drop' result if it is incomplete or malformed. */
   #struct(): FieldReader | StreamResult {
     const end = Math.min(this.#length, this.#offset + STREAM_STRUCT_BYTES_MAX);
     const result: MsgpackResult = decodeMsgpack(this.#bytes.subarray(0, end), this.#offset);

@@ -1,25 +1,25 @@
-/** Names that silence is kept about at once; of more nothing is said. */
+/** Maximum number of rate-limited names. Messages about further names are dropped. */
 const NAMES_MAX = 4_096;
 
-/** Keeps what would be said again and again to once in a while. BOUNDED by {@link NAMES_MAX}. */
+/** Limits repeated messages to one per name and interval. BOUNDED by {@link NAMES_MAX}. */
 export class RateLimiter {
-  readonly #quietMs: number;
+  readonly #intervalMs: number;
   readonly #untilMs = new Map<string, number>();
 
-  /** @param quietMs - Silence after something was said. */
-  constructor(quietMs: number) {
-    this.#quietMs = quietMs;
+  /** @param intervalMs - Minimum interval between two messages for one name. */
+  constructor(intervalMs: number) {
+    this.#intervalMs = intervalMs;
   }
 
-  /** @returns whether something may be said about, or to, `name`; then there is silence for a while */
-  break(name: string, nowMs: number): boolean {
+  /** Checks whether a message for `name` is allowed now, and if so starts a new interval. */
+  allow(name: string, nowMs: number): boolean {
     const untilMs = this.#untilMs.get(name);
     if (untilMs === undefined ? this.#untilMs.size >= NAMES_MAX : nowMs < untilMs) return false;
-    this.#untilMs.set(name, nowMs + this.#quietMs);
+    this.#untilMs.set(name, nowMs + this.#intervalMs);
     return true;
   }
 
-  /** Forgets silence that is over. */
+  /** Removes the names whose interval has ended. */
   expire(nowMs: number): void {
     for (const [name, untilMs] of this.#untilMs) {
       if (untilMs <= nowMs) this.#untilMs.delete(name);

@@ -9,22 +9,24 @@ import { Periodic } from './periodic.ts';
 /** Maximum number of remembered seeds. A further seed replaces the least recently listed one. */
 export const SEEDS_MAX = 64;
 
-/** What a {@link Reconnector} works on. */
 export interface ReconnectorParts {
   readonly tuning: GossipTuning;
   readonly random: Random;
   readonly table: MemberTable;
   readonly outbox: Outbox;
-  /** Failed members that are not in the table any more. */
+  /** Returns the failed members that were reaped from the member table. */
   readonly failed: () => Iterable<Member>;
 }
 
-/** Whom to look for: seeds while this node is alone, and members that were lost, so that partitions heal. */
+/**
+ * Chooses peers to contact so that partitions heal: seeds while this node is alone, otherwise
+ * failed members and lost seeds.
+ */
 export class Reconnector {
   readonly #parts: ReconnectorParts;
-  /** BOUNDED by {@link SEEDS_MAX}. */
+  /** Remembered seeds, least recently listed first. BOUNDED by {@link SEEDS_MAX}. */
   readonly #seeds = new Map<string, PeerAddress>();
-  /** Seeds of the last list. BOUNDED by {@link SEEDS_MAX}. */
+  /** Seeds passed to the latest call of {@link list}. BOUNDED by {@link SEEDS_MAX}. */
   #listed: ReadonlySet<string> = new Set();
   #joinTurn: Periodic;
   readonly #reconnectTurn: Periodic;
@@ -36,13 +38,17 @@ export class Reconnector {
     this.#reconnectTurn = new Periodic(nowMs + random.next() * tuning.reconnectIntervalMs);
   }
 
-  /** Time at which {@link tick} is due. A node with peers reconnects at the ticks of its probes. */
+  /**
+   * Time at which {@link tick} is due. A node with peers needs no timer, because its probes trigger
+   * ticks.
+   */
   get nextMs(): number {
     return this.#parts.table.liveCount <= 1 ? this.#joinTurn.nextMs : Number.POSITIVE_INFINITY;
   }
 
   /**
-   * Takes the current list of seeds. All members get the same list, so only a few of them contact a new seed.
+   * Updates the list of seeds. All members get the same list, so only a random few contact each new
+   * seed.
    *
    * @returns the new seeds to start a push/pull with now
    */
@@ -54,11 +60,11 @@ export class Reconnector {
     const share = tuning.gossipNodes / table.liveCount;
     const chosen = before.size === 0 ? added : added.filter(() => random.next() < share);
     if (chosen.length > 0) this.#joinTurn = new Periodic(nowMs + tuning.joinRetryMs);
-    // One answer is enough. A node that stays alone tries all seeds.
+    // One responding seed is enough. If this node stays alone, the retry contacts all seeds.
     return chosen.slice(0, tuning.gossipNodes);
   }
 
-  /** Remembers seeds. @returns the seeds that no live member has the address of */
+  /** Remembers `seeds` and returns those that are not live members. */
   add(seeds: readonly PeerAddress[]): PeerAddress[] {
     if (seeds.length > SEEDS_MAX) this.#parts.outbox.count('seeds_full');
     for (const seed of seeds.slice(0, SEEDS_MAX)) {
@@ -71,21 +77,21 @@ export class Reconnector {
     return this.#lostSeeds().filter((seed) => seeds.includes(seed));
   }
 
-  /** @returns whom to start a push/pull with now */
+  /** Returns the peers that are due for a push/pull to join or reconnect. */
   tick(nowMs: number): PeerAddress[] {
     const { tuning, table } = this.#parts;
     const isAlone = table.liveCount <= 1;
     const joins = this.#joinTurn.take(nowMs, tuning.joinRetryMs);
     const reconnects = this.#reconnectTurn.take(nowMs, tuning.reconnectIntervalMs);
     if (isAlone) return joins ? this.#lostSeeds() : [];
-    return reconnects ? this.#someoneLost() : [];
+    return reconnects ? this.#pickLostPeer() : [];
   }
 
   /**
-   * A failed member, or a seed that is no member now, or none. On average each one is tried once per
-   * interval by some live member (serf `reconnect`).
+   * Picks at most one failed member or lost seed at random. Across the cluster, each lost peer is
+   * tried about once per interval (serf `reconnect`).
    */
-  #someoneLost(): PeerAddress[] {
+  #pickLostPeer(): PeerAddress[] {
     const { random, table, failed } = this.#parts;
     const dead = [...table.troubled()].filter(({ state }) => state === 'dead');
     const lost = [...dead, ...failed(), ...this.#lostSeeds()];
@@ -94,7 +100,7 @@ export class Reconnector {
     return peer === undefined ? [] : [peer];
   }
 
-  /** Seeds that no live member has the address of. */
+  /** Returns the seeds that are not live members. */
   #lostSeeds(): PeerAddress[] {
     const lost = new Map(this.#seeds);
     if (lost.size === 0) return [];

@@ -1,78 +1,84 @@
 import type { Outbox } from './effects.ts';
 import { isNewer, type RecordVersion } from './endpoint-delta.ts';
 import { encodeEndpointMessage } from './endpoint-encoder.ts';
-import type { ConfirmQuestion } from './endpoint-messages.ts';
+import type { ConfirmRequest } from './endpoint-messages.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import type { PeerAddress } from './peer-address.ts';
 
-/** How long members may take to confirm. Who is alive and well does within a round of gossip or two. */
+/** Timeout for members to confirm. A healthy member confirms within one or two gossip rounds. */
 export const CONFIRM_MS_MAX = 5_000;
-/** Records that one question may be about; they fit one packet. */
+/** Maximum number of records in one confirmation request, so that the request fits one packet. */
 export const CONFIRM_RECORDS_MAX = 8;
-/** Members that have not confirmed are asked again after so long: questions and answers get lost. */
-const ASK_INTERVAL_MS = 100;
-/** Questions under way, and questions of others that wait for a record. Our own bounds. */
+/** Interval between retransmissions of a request to members that have not confirmed. */
+const RESEND_INTERVAL_MS = 100;
+/** Maximum numbers of pending own requests, and of peers' requests that wait for a record. */
 const WAITS_MAX = 256;
-const QUESTIONS_MAX = 1_024;
+const HELD_MAX = 1_024;
 
-/** What {@link RecordConfirmation} needs of its surroundings. */
 export interface RecordConfirmationParts {
   readonly table: Pick<EndpointTable, 'ownVersion' | 'versionOf'>;
   readonly outbox: Outbox;
-  /** Live members that keep endpoint tables, this node not among them. */
+  /** Lists the other live members that keep endpoint tables. */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
-  /** Sends encoded user messages, a packet each. */
+  /** Sends encoded user messages, one per packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-  /** Fetches what is missing here of `node`'s record from `from`. */
+  /** Fetches the missing changes of `node`'s record from the peer `from`. */
   readonly fetch: (node: string, from: PeerAddress, nowMs: number) => void;
   /** Reports a version of this node's record that all members have confirmed. */
   readonly onConfirmed: (version: RecordVersion) => void;
 }
 
-interface Wait extends ConfirmQuestion {
+interface Wait extends ConfirmRequest {
   readonly ownVersion: RecordVersion;
   /** Names of the members that have not confirmed. */
   readonly missing: Set<string>;
   readonly untilMs: number;
 }
 
-/** A question that cannot be answered yet. */
-interface Held extends ConfirmQuestion {
+/** Request from a peer that waits until the requested record versions arrive. */
+interface Held extends ConfirmRequest {
   readonly to: PeerAddress;
 }
 
 /**
- * How a node gets to know that all others act by what is announced. It asks each live member
- * ('confirm'), and each answers itself ('confirmed') when its agent says so: when its data plane does
- * what these versions of the records say, or newer ones. Nothing is promised for members that come
- * later: they begin with what the records say then.
+ * Lets a node find out when all peers have applied its announcements. The node sends 'confirm' to
+ * each live member. A member responds with 'confirmed' once its data plane has applied the listed
+ * record versions or newer versions. Members that join later are not asked, because they start from
+ * the current records.
  */
 export class RecordConfirmation {
   readonly #parts: RecordConfirmationParts;
-  /** By id, oldest first. BOUNDED by {@link WAITS_MAX}. */
+  /** This node's pending requests by ID, oldest first. BOUNDED by {@link WAITS_MAX}. */
   readonly #waits = new Map<number, Wait>();
-  /** By who asked, and id. BOUNDED by {@link QUESTIONS_MAX}; what has no room is asked again. */
+  /**
+   * Peers' waiting requests by sender and ID. BOUNDED by {@link HELD_MAX}; peers resend
+   * evicted requests.
+   */
   readonly #held = new Map<string, Held>();
   #nextId: number;
   #askMs = Number.POSITIVE_INFINITY;
 
-  /** @param firstId - Not one that an earlier life of this node has used lately. */
+  /**
+   * @param firstId - First request ID. Must differ from the IDs that this node used before a
+   *   restart.
+   */
   constructor(parts: RecordConfirmationParts, firstId: number) {
     this.#parts = parts;
     this.#nextId = firstId;
   }
 
-  /** When {@link tick} is due. */
+  /** Time at which {@link tick} is due. */
   get nextMs(): number {
     return this.#askMs;
   }
 
   /**
-   * Asks all to confirm this node's record and those of `nodes`, as they are now. A 'settled' event tells
-   * how that ended.
+   * Asks all peers to confirm the current versions of this node's record and of the records of
+   * `nodes`. A 'settled' event reports the result.
    *
-   * @param nodes - Further ones than {@link CONFIRM_RECORDS_MAX} allows are left out.
-   * @returns the id that the event has
+   * @param nodes - Owners of further records. Records beyond {@link CONFIRM_RECORDS_MAX} are
+   *   ignored.
+   * @returns the ID that the 'settled' event will carry
    */
   start(nodes: readonly string[], nowMs: number): number {
     const { table, peers } = this.#parts;
@@ -91,7 +97,7 @@ export class RecordConfirmation {
     return id;
   }
 
-  /** Asks again whom it has to, and gives up what has taken too long. */
+  /** Resends unconfirmed requests, and settles requests that are complete or have timed out. */
   tick(nowMs: number): void {
     if (nowMs < this.#askMs) return;
     this.#askMs = Number.POSITIVE_INFINITY;
@@ -103,50 +109,54 @@ export class RecordConfirmation {
     this.#ask([...this.#waits.values()], nowMs);
   }
 
-  /** Another node asks. What is not here is fetched from it. */
-  asked(question: ConfirmQuestion, from: PeerAddress, nowMs: number): void {
-    const held = { to: from, id: question.id, versions: question.versions };
-    const missing = this.#missing(question);
+  /** Handles a peer's confirmation request. Fetches any missing record versions from that peer. */
+  requested(request: ConfirmRequest, from: PeerAddress, nowMs: number): void {
+    const held = { to: from, id: request.id, versions: request.versions };
+    const missing = this.#missing(request);
     if (missing.length === 0) {
-      this.#tell(held);
+      this.#report(held);
       return;
     }
-    const key = `${from.address} ${from.port} ${question.id}`;
-    if (this.#held.size >= QUESTIONS_MAX) this.#held.clear(); // all are asked again, soon
+    const key = `${from.address} ${from.port} ${request.id}`;
+    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers soon resend their requests.
     this.#held.set(key, held);
     for (const node of missing) this.#parts.fetch(node, from, nowMs);
   }
 
-  /** A newer version of `node`'s record is here: it may be what was asked for. */
+  /** Rechecks the waiting requests after a newer version of `node`'s record has arrived. */
   applied(node: string): void {
     for (const [key, held] of this.#held) {
       if (held.versions.every((version) => version.node !== node)) continue;
       if (this.#missing(held).length > 0) continue;
       this.#held.delete(key);
-      this.#tell(held);
+      this.#report(held);
     }
   }
 
-  /** Answers a question. @param by - This node's name. */
+  /**
+   * Sends the response to a confirmation request.
+   *
+   * @param by - This node's name.
+   */
   answer(to: PeerAddress, id: number, by: string): void {
     this.#parts.send(to, [encodeEndpointMessage({ kind: 'confirmed', id, by })]);
   }
 
-  /** The member `by` has answered. */
+  /** Records that the member `by` has confirmed the request `id`. */
   confirmed(id: number, by: string): void {
     const wait = this.#waits.get(id);
     if (wait?.missing.delete(by) === true && wait.missing.size === 0) this.#finish(wait);
   }
 
-  /** Names of the nodes of whose records something is missing here. */
-  #missing({ versions }: ConfirmQuestion): string[] {
+  /** Returns the owners of the requested records that are missing or outdated on this node. */
+  #missing({ versions }: ConfirmRequest): string[] {
     return versions.flatMap((version) => {
       const known = this.#parts.table.versionOf(version.node);
       return known === undefined || isNewer(version, known) ? [version.node] : [];
     });
   }
 
-  #tell({ to, id }: Held): void {
+  #report({ to, id }: Held): void {
     this.#parts.outbox.event({ kind: 'confirm', to, id });
   }
 
@@ -158,13 +168,13 @@ export class RecordConfirmation {
 
   #ask(waits: readonly Wait[], nowMs: number): void {
     if (waits.length === 0) return;
-    this.#askMs = Math.min(this.#askMs, nowMs + ASK_INTERVAL_MS);
-    const questions = waits.map(({ id, versions, missing }) => ({
+    this.#askMs = Math.min(this.#askMs, nowMs + RESEND_INTERVAL_MS);
+    const requests = waits.map(({ id, versions, missing }) => ({
       missing,
       message: encodeEndpointMessage({ kind: 'confirm', id, versions }),
     }));
     for (const peer of this.#parts.peers()) {
-      const open = questions.filter(({ missing }) => missing.has(peer.name));
+      const open = requests.filter(({ missing }) => missing.has(peer.name));
       if (open.length > 0)
         this.#parts.send(
           peer,

@@ -2,10 +2,13 @@ import type { EndpointRecord } from './endpoint-record.ts';
 import { HashTree } from './hash-tree.ts';
 import { NameIndex } from './name-index.ts';
 
-/** What the membership protocol thinks of a record's owner. */
+/** Membership state of a record's owner. */
 export type OwnerState = 'live' | 'failed' | 'left';
 
-/** Why a record is not visible. 'unknown': it has come before news of its owner. */
+/**
+ * Reason why a record is hidden. 'unknown' means that the record arrived before its owner's alive
+ * message.
+ */
 type AbsenceState = Exclude<OwnerState, 'live'> | 'unknown';
 
 interface Absence {
@@ -14,22 +17,22 @@ interface Absence {
 }
 
 /**
- * Records by the node that owns them, with what is known of the owner, and the sums of those that
- * are visible: whose owner is a live member. A record must change only while it is not in here: see
- * {@link RecordStore.take}. BOUNDED by whoever puts records in.
+ * Storage for records and their owners' states, with a hash tree over the visible records. A record
+ * is visible while its owner is a live member. Remove a record with {@link RecordStore.take} before
+ * modifying it. BOUNDED by the caller.
  */
 export class RecordStore {
-  /** Owners, and nodes that a record is kept of. */
+  /** Slots of all live owners and of all nodes with a stored record. */
   #index = new NameIndex();
-  /** By slot. */
+  /** Records by slot. */
   #records: (EndpointRecord | undefined)[] = [];
-  /** By slot: where its record is in the tree. Apart from them, as all are searched for a few. */
+  /** Hash tree leaf of each record, by slot. A separate array makes range scans fast. */
   #leaves: number[] = [];
-  /** By slot; owners that live are not in it. */
+  /** State of each owner that is not live, by slot. */
   readonly #absent = new Map<number, Absence>();
-  /** Slots of records that have deletions to be forgotten in time. */
+  /** Slots of the records that contain tombstones. */
   readonly #withDeletions = new Set<number>();
-  /** Sums of the records that are visible. */
+  /** Hash tree over the visible records. */
   readonly #tree = new HashTree();
   #bytes = 0;
   #recordCount = 0;
@@ -38,24 +41,24 @@ export class RecordStore {
     return this.#recordCount;
   }
 
-  /** Names that are kept: of owners that live, and of all records. */
+  /** Number of tracked node names: live members plus the owners of stored records. */
   get nameCount(): number {
     return this.#index.size;
   }
 
-  /** Records that have come before news of their owner. */
+  /** Number of records whose owner is not yet a known member. */
   get unknownCount(): number {
     let unknown = 0;
     for (const { state } of this.#absent.values()) if (state === 'unknown') unknown++;
     return unknown;
   }
 
-  /** Memory of all records, roughly. */
+  /** Approximate memory use of all records. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Sums of all visible records. */
+  /** Hash tree over the visible records. */
   get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#tree;
   }
@@ -65,12 +68,12 @@ export class RecordStore {
     return slot === undefined ? undefined : this.#records[slot];
   }
 
-  /** All records, hidden ones included. */
+  /** Yields all records, including hidden records. */
   *all(): Generator<EndpointRecord, void, undefined> {
     for (const record of this.#records) if (record !== undefined) yield record;
   }
 
-  /** Records in leaves [`first`, `last`) of the tree, hidden ones included. */
+  /** Returns the records in the hash tree leaves [`first`, `last`), including hidden records. */
   inLeaves(first: number, last: number): EndpointRecord[] {
     const found: EndpointRecord[] = [];
     for (const [slot, leaf] of this.#leaves.entries()) {
@@ -80,32 +83,36 @@ export class RecordStore {
     return found;
   }
 
-  /** The records of owners that live. */
+  /** Yields the records of live owners. */
   *visible(): Generator<EndpointRecord, void, undefined> {
     for (const [slot, record] of this.#records.entries()) {
       if (record !== undefined && !this.#absent.has(slot)) yield record;
     }
   }
 
-  /** The records that have deletions, as of now. */
+  /** Returns a snapshot of the records that contain tombstones. */
   withDeletions(): EndpointRecord[] {
     const records = Array.from(this.#withDeletions, (slot) => this.#records[slot]);
     return records.filter((record) => record !== undefined);
   }
 
-  /** Whether `node` is known as a live member. */
+  /** Checks whether `node` is a live member. */
   isLive(node: string): boolean {
     const slot = this.#index.get(node);
     return slot !== undefined && !this.#absent.has(slot);
   }
 
-  /** Notes what is known of `node`. @returns its record if that is now shown or hidden by it */
+  /**
+   * Sets the membership state of `node`.
+   *
+   * @returns the node's record if its visibility changed
+   */
   setOwner(node: string, state: OwnerState, nowMs: number): EndpointRecord | undefined {
     const slot = this.#index.add(node);
     const record = this.#records[slot];
     const absence = this.#absent.get(slot);
     if (record === undefined && state !== 'live') {
-      // Nothing to hide; a record that comes yet waits for news of its owner, as any does.
+      // The node has no record to hide. A record that arrives later starts in the 'unknown' state.
       this.#absent.delete(slot);
       this.#index.delete(node);
       return undefined;
@@ -120,8 +127,8 @@ export class RecordStore {
   }
 
   /**
-   * Puts a record in, where its node has none; it counts from now on. One whose owner is not known
-   * waits for news of it.
+   * Stores a record for a node that has none. The record of an unknown owner stays hidden until the
+   * owner is live.
    */
   put(record: EndpointRecord, nowMs: number): void {
     const isKnown = this.#index.get(record.node) !== undefined;
@@ -135,7 +142,7 @@ export class RecordStore {
     if (!this.#absent.has(slot)) this.#tree.add(record.fingerprint);
   }
 
-  /** Takes a record out, if there is one; what is known of its owner stays. */
+  /** Removes the record of `node`, if any, but keeps the owner's state. */
   take(node: string): void {
     const slot = this.#index.get(node);
     const record = slot === undefined ? undefined : this.#records[slot];
@@ -147,7 +154,7 @@ export class RecordStore {
     if (!this.#absent.has(slot)) this.#tree.remove(record.fingerprint);
   }
 
-  /** Forgets owners that are absent for longer than `keepMs`, and their records. */
+  /** Removes owners that have been absent for longer than `keepMs`, together with their records. */
   forgetAbsent(keepMs: Readonly<Record<AbsenceState, number>>, nowMs: number): void {
     for (const [slot, { state, sinceMs }] of this.#absent) {
       const name = this.#index.nameOf(slot);
@@ -158,7 +165,7 @@ export class RecordStore {
     }
   }
 
-  /** Becomes a copy of `other`; the records are the same objects. */
+  /** Replaces the store's contents with a shallow copy of `other`. */
   adopt(other: RecordStore): void {
     this.#index = other.#index.clone();
     this.#records = other.#records.slice();

@@ -1,17 +1,31 @@
 import { bytesEqual } from './bytes.ts';
 
-// Sealed bytes are (memberlist security.go):
+// Gossip encryption with AES-GCM, in the format of memberlist security.go:
 //
 //   | version, 1 byte | nonce, 12 bytes | ciphertext | tag, 16 bytes |
 //
-// AES-GCM. Version 0, of protocol 1, pads the plaintext to whole blocks of 16 bytes as PKCS #7 does,
-// with a block more if it is whole; version 1 does not pad.
+// Version 0 (protocol 1) pads the plaintext to 16-byte blocks with PKCS #7, always adding at least
+// one byte. Version 1 does not pad.
 
-/** AES-GCM, by the size of the key: 16, 24 or 32 bytes. */
+/** Size of a nonce. Random nonces are safe for 2^32 messages per key (NIST SP 800-38D, 8.3). */
+export const NONCE_BYTES = 12;
+const HEADER_BYTES = 1 + NONCE_BYTES;
+const TAG_BYTES = 16;
+const BLOCK_BYTES = 16;
+
+/** Valid key sizes in bytes, for AES-128, AES-192 and AES-256. */
+const KEY_SIZES: readonly number[] = [16, 24, 32];
+/**
+ * Maximum number of keys in a keyring, because an undecryptable packet costs one attempt per key.
+ * memberlist has no limit.
+ */
+export const KEYS_MAX = 32;
+
+/** AES-GCM implementation. The key size of 16, 24 or 32 bytes selects the AES variant. */
 export interface GossipCipher {
-  /** @returns ciphertext and tag */
+  /** Encrypts `plaintext` and returns the ciphertext followed by the tag. */
   seal(key: Uint8Array, nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Uint8Array;
-  /** @returns the plaintext; undefined if `sealed` was not made with this key, nonce and data */
+  /** Decrypts `sealed`. Returns undefined if authentication fails. */
   open(
     key: Uint8Array,
     nonce: Uint8Array,
@@ -20,37 +34,38 @@ export interface GossipCipher {
   ): Uint8Array | undefined;
 }
 
-/** 0 for peers of protocol 1, 1 for all others (net.go `encryptionVersion`). */
+/** Version of the encryption format: 0 for protocol 1, otherwise 1 (net.go `encryptionVersion`). */
 export type SealVersion = 0 | 1;
 
-/** Bytes of a nonce. It is random: 2^32 sealed messages per key are safe (NIST SP 800-38D, 8.3). */
-export const NONCE_BYTES = 12;
-const HEADER_BYTES = 1 + NONCE_BYTES;
-const TAG_BYTES = 16;
-const BLOCK_BYTES = 16;
-
-/** Why sealed bytes were not opened. */
+/** Reason why decryption failed. */
 export type SealDrop = 'not-encrypted' | 'undecryptable';
 
-/** Bytes of `plaintextBytes` when sealed. */
+export interface SealOptions {
+  readonly cipher: GossipCipher;
+  readonly key: Uint8Array;
+  /** Nonce of {@link NONCE_BYTES}, which must be unique for this key. */
+  readonly nonce: Uint8Array;
+  readonly version?: SealVersion;
+}
+
+/** Reason why a key was rejected. Sizes are in bytes. The detail never includes key material. */
+export type KeyringErrorDetail =
+  | { readonly code: 'KEY_SIZE'; readonly bytes: number }
+  | { readonly code: 'KEY_UNKNOWN' }
+  | { readonly code: 'KEY_IS_PRIMARY' }
+  | { readonly code: 'KEYRING_FULL'; readonly keysMax: number }
+  | { readonly code: 'NO_CIPHER' };
+
+/** Returns the encrypted size of a plaintext of `plaintextBytes`. */
 export function sealedBytes(version: SealVersion, plaintextBytes: number): number {
   const padding = version === 0 ? BLOCK_BYTES - (plaintextBytes % BLOCK_BYTES) : 0;
   return HEADER_BYTES + plaintextBytes + padding + TAG_BYTES;
 }
 
-/** What {@link seal} seals with. */
-export interface SealOptions {
-  readonly cipher: GossipCipher;
-  readonly key: Uint8Array;
-  /** {@link NONCE_BYTES}, never used before with this key. */
-  readonly nonce: Uint8Array;
-  readonly version?: SealVersion;
-}
-
 /**
- * Seals `plaintext`.
+ * Encrypts `plaintext` in memberlist's format.
  *
- * @param data - Authenticated with it, and not part of the result.
+ * @param data - Associated data, which is authenticated but not included in the result.
  */
 export function seal(plaintext: Uint8Array, data: Uint8Array, options: SealOptions): Uint8Array {
   const { cipher, key, nonce, version = 1 } = options;
@@ -62,7 +77,10 @@ export function seal(plaintext: Uint8Array, data: Uint8Array, options: SealOptio
   return result;
 }
 
-/** Opens what {@link seal} made with any of `keys`. 'not-encrypted': no sealed bytes begin so. */
+/**
+ * Decrypts the output of {@link seal}, trying each of `keys`. Returns 'not-encrypted' if the
+ * version byte is invalid.
+ */
 export function open(
   sealed: Uint8Array,
   data: Uint8Array,
@@ -80,34 +98,10 @@ export function open(
   return 'undecryptable';
 }
 
-function padded(plaintext: Uint8Array): Uint8Array {
-  const padding = BLOCK_BYTES - (plaintext.length % BLOCK_BYTES);
-  const result = new Uint8Array(plaintext.length + padding).fill(padding);
-  result.set(plaintext);
-  return result;
-}
-
-/** @returns undefined if this is not padded: memberlist would crash, or take it for shorter */
-function unpadded(bytes: Uint8Array): Uint8Array | undefined {
-  const padding = bytes.at(-1) ?? 0;
-  const sane = padding >= 1 && padding <= BLOCK_BYTES && padding <= bytes.length;
-  return sane ? bytes.subarray(0, bytes.length - padding) : undefined;
-}
-
-/** Sizes of a key in bytes: AES-128, AES-192, AES-256. */
-export const KEY_SIZES: readonly number[] = [16, 24, 32];
-/** Keys of one ring: what no key opens costs a try with each. Our own bound; memberlist has none. */
-export const KEYS_MAX = 32;
-
-/** Why a key cannot be used. Sizes are in bytes; no key is ever told. */
-export type KeyringErrorDetail =
-  | { readonly code: 'KEY_SIZE'; readonly bytes: number }
-  | { readonly code: 'KEY_UNKNOWN' }
-  | { readonly code: 'KEY_IS_PRIMARY' }
-  | { readonly code: 'KEYRING_FULL'; readonly keysMax: number }
-  | { readonly code: 'NO_CIPHER' };
-
-/** A refusal the caller is expected to handle. Match on `detail.code`, never on `message`. */
+/**
+ * Error for a rejected key, which callers should handle. Match on `detail.code`, never on
+ * `message`.
+ */
 export class KeyringError extends Error {
   override readonly name = 'KeyringError';
   readonly detail: KeyringErrorDetail;
@@ -119,36 +113,36 @@ export class KeyringError extends Error {
 }
 
 /**
- * The keys of gossip encryption (memberlist keyring.go). The first one is primary: it alone seals.
- * All of them open. To change a key without a loss it is installed on all nodes, then used on all,
- * then the old one is removed. BOUNDED by {@link KEYS_MAX}.
+ * Keys for gossip encryption (memberlist keyring.go). The first key is the primary key, which
+ * encrypts. All keys decrypt. To rotate without loss, install the new key everywhere, make it
+ * primary everywhere, and then remove the old key. BOUNDED by {@link KEYS_MAX}.
  */
 export class Keyring {
   #keys: readonly Uint8Array[] = [];
 
   /**
-   * @param keys - The primary one first; a key that is there twice counts once.
-   * @throws {KeyringError} if a key has a wrong size, or there are too many
+   * @param keys - Initial keys, primary key first. Duplicates are ignored.
+   * @throws {KeyringError} if a key has an invalid size, or there are too many keys
    */
   constructor(keys: readonly Uint8Array[] = []) {
     for (const key of keys) this.install(key);
   }
 
-  /** All keys, the primary one first. The arrays are the same ones as long as a key is installed. */
+  /** All keys, primary key first. Each key keeps its object identity while it is installed. */
   get keys(): readonly Uint8Array[] {
     return this.#keys;
   }
 
-  /** The key that seals; undefined if the ring is empty. */
+  /** Key that encrypts outgoing messages. Undefined if the keyring is empty. */
   get primary(): Uint8Array | undefined {
     return this.#keys[0];
   }
 
   /**
-   * Adds a copy of `key`, which then opens; the first key of an empty ring seals, too. One that is
-   * there already stays where it is.
+   * Adds a copy of `key` for decryption, unless it is already installed. The first key of an empty
+   * keyring becomes the primary key.
    *
-   * @throws {KeyringError} if its size is wrong, or the ring is full
+   * @throws {KeyringError} if the key has an invalid size, or the keyring is full
    */
   install(key: Uint8Array): void {
     if (!KEY_SIZES.includes(key.length)) {
@@ -160,19 +154,23 @@ export class Keyring {
     if (this.#find(key) !== undefined) return;
     if (this.#keys.length >= KEYS_MAX) {
       throw new KeyringError(
-        `Cannot install another gossip key: there are ${KEYS_MAX}, expected at most as many`,
+        `Cannot install another gossip key: the keyring is full, expected at most ${KEYS_MAX} keys`,
         { code: 'KEYRING_FULL', keysMax: KEYS_MAX },
       );
     }
     this.#keys = [...this.#keys, key.slice()];
   }
 
-  /** Makes an installed key the primary one. @throws {KeyringError} if it is not installed */
+  /**
+   * Makes an installed key the primary key.
+   *
+   * @throws {KeyringError} if the key is not installed
+   */
   use(key: Uint8Array): void {
     const known = this.#find(key);
     if (known === undefined) {
       throw new KeyringError(
-        'Cannot seal with a gossip key that is not installed: expected one of the keyring',
+        'Cannot make this gossip key primary: expected a key that is installed in the keyring',
         { code: 'KEY_UNKNOWN' },
       );
     }
@@ -180,15 +178,15 @@ export class Keyring {
   }
 
   /**
-   * Removes a key; one that is not there is as good as removed.
+   * Removes a key. Does nothing if the key is not installed.
    *
-   * @throws {KeyringError} if it is the primary one
+   * @throws {KeyringError} if the key is the primary key
    */
   remove(key: Uint8Array): void {
     const known = this.#find(key);
     if (known !== undefined && known === this.primary) {
       throw new KeyringError(
-        'Cannot remove the primary gossip key: expected one that does not seal',
+        'Cannot remove the primary gossip key: expected a key that is not primary',
         { code: 'KEY_IS_PRIMARY' },
       );
     }
@@ -198,4 +196,21 @@ export class Keyring {
   #find(key: Uint8Array): Uint8Array | undefined {
     return this.#keys.find((other) => bytesEqual(other, key));
   }
+}
+
+function padded(plaintext: Uint8Array): Uint8Array {
+  const padding = BLOCK_BYTES - (plaintext.length % BLOCK_BYTES);
+  const result = new Uint8Array(plaintext.length + padding).fill(padding);
+  result.set(plaintext);
+  return result;
+}
+
+/**
+ * Removes PKCS #7 padding. Returns undefined for invalid padding, on which memberlist would crash
+ * or truncate.
+ */
+function unpadded(bytes: Uint8Array): Uint8Array | undefined {
+  const padding = bytes.at(-1) ?? 0;
+  const sane = padding >= 1 && padding <= BLOCK_BYTES && padding <= bytes.length;
+  return sane ? bytes.subarray(0, bytes.length - padding) : undefined;
 }

@@ -14,48 +14,65 @@ import {
   type SerfState,
 } from './serf-messages.ts';
 
-/** How long an intent about a node that is no member is kept (serf `RecentIntentTimeout`). */
-const INTENT_KEPT_MS = 300_000;
-/** Room for the containers around a broadcast: CRC, compound. One that never fits would stay. */
+/** Retention time of an intent about a node that is not a member (serf `RecentIntentTimeout`). */
+const INTENT_RETENTION_MS = 300_000;
+/**
+ * Space reserved for a packet's CRC and compound headers. An oversized broadcast would stay queued
+ * forever.
+ */
 const PACKET_OVERHEAD_BYTES = 16;
 
-/** What {@link SerfDelegate} needs of its surroundings. */
+/**
+ * Number of recent Lamport times that are remembered (serf config.go `EventBuffer`, `QueryBuffer`).
+ */
+export const RECENT_TIMES = 512;
+/**
+ * Maximum number of remembered messages per Lamport time, far above normal load. serf has no limit.
+ */
+export const RECENT_PER_TIME_MAX = 64;
+
 export interface SerfDelegateParts {
   readonly tuning: Pick<GossipTuning, 'membersMax' | 'packetBytesMax'>;
   readonly outbox: Pick<Outbox, 'count'>;
-  /** Broadcasts to all members, whatever they run. */
+  /** Queue of broadcasts for all members, both weft nodes and serf agents. */
   readonly queue: Pick<BroadcastQueue, 'push' | 'has'>;
   /** This node's name. */
   readonly self: string;
-  /** All known members, the failed ones that were reaped included. */
+  /** Lists all known members, including failed members that were reaped. */
   readonly members: () => Iterable<{ readonly name: string; readonly state: MemberState }>;
-  /** State of a member; undefined if there is none of this name. */
+  /** Returns the state of a member, or undefined if the member is unknown. */
   readonly stateOf: (name: string) => MemberState | undefined;
-  /** A failed member has left, by a forced leave. */
+  /** Marks a failed member as left, for example after a force-leave. */
   readonly declareLeft: (name: string) => void;
 }
 
-/** The last word on whether a member stays. */
+/** Latest join or leave intent of a member. */
 interface Status {
   /** Lamport time of the last intent. */
   time: number;
-  /** It said that it leaves: when it goes, it has not failed. */
+  /** True if the member has announced its leave, so that its departure is not a failure. */
   leaving: boolean;
 }
 
 /**
- * What serf adds to memberlist, as far as a member has to take part in it (serf delegate.go,
- * serf.go): the Lamport clocks, the intents to join and to leave, and passing on events and queries,
- * which are not answered. Broadcasts go to the queue.
+ * Result of the duplicate check. Only a 'new' message is rebroadcast. An 'old' message is too old
+ * to check, and a 'full' message cannot be remembered.
+ */
+export type Admission = 'new' | 'seen' | 'old' | 'full';
+
+/**
+ * Implements the part of serf that every member must run (serf delegate.go, serf.go). This covers
+ * the Lamport clocks and the join and leave intents. Events and queries are rebroadcast, but
+ * queries get no response.
  */
 export class SerfDelegate {
   readonly #parts: SerfDelegateParts;
   readonly #clock = new LamportClock();
   readonly #events = new RecentMessages();
   readonly #queries = new RecentMessages();
-  /** BOUNDED by the members: see {@link collect}. */
+  /** Latest intent by member name. BOUNDED by the number of members: see {@link collect}. */
   readonly #statuses = new Map<string, Status>();
-  /** Last intents about nodes that are no members. BOUNDED by `membersMax` of the tuning. */
+  /** Latest intents about nodes that are not members. BOUNDED by `membersMax`. */
   readonly #intents = new Map<string, Intent & { readonly untilMs: number }>();
   #leaving = false;
 
@@ -63,17 +80,17 @@ export class SerfDelegate {
     this.#parts = parts;
   }
 
-  /** Handles the payload of a `user` message; what is new in a cluster is passed on, once. */
+  /** Handles the payload of a serf `user` message. Rebroadcasts each new message once. */
   receive(payload: Uint8Array, nowMs: number): void {
     const message = decodeSerfMessage(payload);
     if (typeof message === 'string') {
       this.#parts.outbox.count(`serf_message_${message}`);
-    } else if (this.#takesOn(message, nowMs)) {
+    } else if (this.#shouldRebroadcast(message, nowMs)) {
       this.#broadcast(keyOf(message), payload);
     }
   }
 
-  /** Serf's part of the state to push, with `weft` in it. */
+  /** Encodes the user state for a push/pull: serf's state, with `weft` embedded. */
   wrapState(weft: Uint8Array): Uint8Array {
     const members = [...this.#parts.members()];
     const serf: SerfState = {
@@ -88,31 +105,31 @@ export class SerfDelegate {
     return encodeUserState({ serf, weft });
   }
 
-  /** Merges serf's part of a push/pull. To be called when the members in it are known. */
+  /** Merges serf's state from a push/pull. Call after merging the push/pull's members. */
   merge(state: SerfState, nowMs: number): void {
-    // Nothing was said yet at the times that a state tells of.
+    // The peer has not yet used its current clock values, so witness the preceding times.
     this.#clock.witness(Math.max(0, state.time - 1));
     this.#events.clock.witness(Math.max(0, state.eventTime - 1));
     this.#queries.clock.witness(Math.max(0, state.queryTime - 1));
     const left = new Set(state.left);
     for (const node of left) {
-      // When it left is not told, but that was after the intent that is.
+      // The state omits the time of the leave. The leave must be later than the last listed intent.
       const time = Math.min((state.statusTimes.get(node) ?? 0) + 1, Number.MAX_SAFE_INTEGER);
-      this.#heed({ kind: 'leave', time, node }, nowMs);
+      this.#applyIntent({ kind: 'leave', time, node }, nowMs);
     }
     for (const [node, time] of state.statusTimes) {
-      if (!left.has(node) && time > 0) this.#heed({ kind: 'join', time, node }, nowMs);
+      if (!left.has(node) && time > 0) this.#applyIntent({ kind: 'join', time, node }, nowMs);
     }
   }
 
-  /** Tells all that this node is here to stay, at a time beyond all that was said of it. */
+  /** Broadcasts a join intent that supersedes all known intents about this node. */
   announceJoin(): void {
-    // Serf does not step on first. With one step more it outbids what others make of a leave of this
-    // node's last life when they push their state: that leave's time and 1.
+    // Unlike serf, increment the clock first. Peers that merge a push/pull date this node's
+    // previous leave one tick late, and the join must be later still.
     this.#announce('join', this.#clock.increment());
   }
 
-  /** Tells all that this node is about to leave; what is said of it is not refuted any more. */
+  /** Broadcasts a leave intent. This node stops refuting leave intents about itself afterwards. */
   announceLeave(): void {
     this.#leaving = true;
     const { time } = this.#clock;
@@ -120,12 +137,12 @@ export class SerfDelegate {
     this.#announce('leave', time);
   }
 
-  /** Whether the last intent of this node has been sent as often as broadcasts are. */
+  /** True once this node's latest intent has been fully retransmitted. */
   get announced(): boolean {
     return !this.#parts.queue.has(intentKey(this.#parts.self));
   }
 
-  /** Takes note of what happened to a member. */
+  /** Applies a member's pending intent when the member joins, returns or fails. */
   memberChanged(change: MemberChange, name: string): void {
     if (change === 'joined' || change === 'returned') {
       const intent = this.#intents.get(name);
@@ -138,7 +155,7 @@ export class SerfDelegate {
     }
   }
 
-  /** Forgets what is kept of nodes that are no members any more, and old intents. */
+  /** Discards the status of former members, and expired intents. */
   collect(nowMs: number): void {
     for (const name of this.#statuses.keys()) {
       if (this.#parts.stateOf(name) === undefined) this.#statuses.delete(name);
@@ -148,9 +165,10 @@ export class SerfDelegate {
     }
   }
 
-  /** Whether others should hear of `message` from here. */
-  #takesOn(message: SerfMessage, nowMs: number): boolean {
-    if (message.kind !== 'event' && message.kind !== 'query') return this.#heed(message, nowMs);
+  /** Processes `message` and returns true if it must be rebroadcast. */
+  #shouldRebroadcast(message: SerfMessage, nowMs: number): boolean {
+    if (message.kind !== 'event' && message.kind !== 'query')
+      return this.#applyIntent(message, nowMs);
     const recent = message.kind === 'event' ? this.#events : this.#queries;
     const admission = recent.admit(message.time, keyOf(message));
     if (admission === 'old' || admission === 'full') {
@@ -159,8 +177,12 @@ export class SerfDelegate {
     return admission === 'new' && (message.kind === 'event' || message.broadcast);
   }
 
-  /** serf.go `handleNodeJoinIntent`, `handleNodeLeaveIntent`. @returns whether it is news */
-  #heed(intent: Intent, nowMs: number): boolean {
+  /**
+   * Applies a join or leave intent (serf.go `handleNodeJoinIntent`, `handleNodeLeaveIntent`).
+   *
+   * @returns true if the intent is new and must be rebroadcast
+   */
+  #applyIntent(intent: Intent, nowMs: number): boolean {
     const { kind, time, node } = intent;
     const { self, stateOf, declareLeft } = this.#parts;
     this.#clock.witness(time);
@@ -183,11 +205,11 @@ export class SerfDelegate {
     const known = this.#intents.get(node);
     if (known !== undefined && time <= known.time) return false;
     if (known === undefined && this.#intents.size >= this.#parts.tuning.membersMax) {
-      // In place of another one it would let that one pass as new again, and so on for ever.
+      // Do not evict. An evicted intent would look new again and be rebroadcast forever.
       this.#parts.outbox.count('serf_intents_full');
       return false;
     }
-    this.#intents.set(node, { ...intent, untilMs: nowMs + INTENT_KEPT_MS });
+    this.#intents.set(node, { ...intent, untilMs: nowMs + INTENT_RETENTION_MS });
     return true;
   }
 
@@ -219,42 +241,15 @@ export class SerfDelegate {
   }
 }
 
-function intentKey(node: string): string {
-  return `intent ${node}`;
-}
-
-/** What makes a message the same as another one of its time, as serf has it. */
-function keyOf(message: SerfMessage): string {
-  switch (message.kind) {
-    case 'event': {
-      const { name, payload, time } = message;
-      const contents = `${name.length} ${crc32(name)} ${payload.length} ${crc32(payload)}`;
-      return `event ${time} ${contents}`;
-    }
-    case 'query':
-      return `query ${message.time} ${message.id}`;
-    default:
-      return intentKey(message.node);
-  }
-}
-
-/** Times that are remembered (serf config.go `EventBuffer`, `QueryBuffer`). */
-export const RECENT_TIMES = 512;
-/** Messages of one time. Serf has no bound; so many are sent at once by no cluster. */
-export const RECENT_PER_TIME_MAX = 64;
-
-/** 'new' is to be passed on; 'old' may have been seen or not; 'full' has no room to be known again. */
-export type Admission = 'new' | 'seen' | 'old' | 'full';
-
 /**
- * Tells messages apart that were not seen yet, by their Lamport time and a key (serf.go
- * `handleUserEvent`, `handleQuery`). BOUNDED by {@link RECENT_TIMES} and {@link RECENT_PER_TIME_MAX}.
+ * Detects duplicate messages by their Lamport time and a key (serf.go `handleUserEvent`,
+ * `handleQuery`). BOUNDED by {@link RECENT_TIMES} and {@link RECENT_PER_TIME_MAX}.
  */
 export class RecentMessages {
   readonly clock: LamportClock = new LamportClock();
   readonly #slots: { time: number; keys: Set<string> }[] = [];
 
-  /** Takes note of a message; its time is witnessed. */
+  /** Witnesses a message's Lamport time, and records the message if it is new. */
   admit(time: number, key: string): Admission {
     this.clock.witness(time);
     if (time + RECENT_TIMES < this.clock.time) return 'old';
@@ -268,5 +263,24 @@ export class RecentMessages {
     if (slot.keys.size >= RECENT_PER_TIME_MAX) return 'full';
     slot.keys.add(key);
     return 'new';
+  }
+}
+
+function intentKey(node: string): string {
+  return `intent ${node}`;
+}
+
+/** Returns the key by which serf recognizes duplicates of a message. */
+function keyOf(message: SerfMessage): string {
+  switch (message.kind) {
+    case 'event': {
+      const { name, payload, time } = message;
+      const contents = `${name.length} ${crc32(name)} ${payload.length} ${crc32(payload)}`;
+      return `event ${time} ${contents}`;
+    }
+    case 'query':
+      return `query ${message.time} ${message.id}`;
+    default:
+      return intentKey(message.node);
   }
 }

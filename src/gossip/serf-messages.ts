@@ -4,7 +4,7 @@ import { decodeMsgpack, type MsgpackInput, type MsgpackValue, writeMsgpack } fro
 import { STATE_BYTES_MAX } from './push-pull.ts';
 
 /** The first byte of serf's user messages and user state (serf messages.go `messageType`). */
-export const SERF_TYPE = {
+const SERF_TYPE = {
   leave: 0,
   join: 1,
   pushPull: 2,
@@ -17,17 +17,26 @@ export const SERF_TYPE = {
   relay: 9,
 } as const;
 
-/** Flag of a query that is meant for its receiver alone (`queryFlagNoBroadcast`). */
+/** Query flag that forbids rebroadcasting (serf `queryFlagNoBroadcast`). */
 const QUERY_NO_BROADCAST = 2;
 
-/** "I join" or "I (or whoever was made to) leave", at a Lamport time of the members' clock. */
+/**
+ * Maximum Lamport time. serf's 64-bit clock wraps around. This clock saturates instead, so it stays
+ * monotonic and exact for any input.
+ */
+export const LAMPORT_TIME_MAX: number = Number.MAX_SAFE_INTEGER;
+
+/**
+ * Announcement that `node` joins or leaves, with a Lamport time of the member clock. Another node
+ * may force a leave.
+ */
 export interface Intent {
   readonly kind: 'join' | 'leave';
   readonly time: number;
   readonly node: string;
 }
 
-/** Something for whoever listens to it, at a time of the events' clock. */
+/** Custom serf event, with a Lamport time of the event clock. */
 export interface UserEvent {
   readonly kind: 'event';
   readonly time: number;
@@ -35,26 +44,29 @@ export interface UserEvent {
   readonly payload: Uint8Array;
 }
 
-/** A question to all, at a time of the queries' clock. */
+/** Serf query to all members, with a Lamport time of the query clock. */
 export interface Query {
   readonly kind: 'query';
   readonly time: number;
-  /** Chosen by chance where the query was made. */
+  /** Random ID chosen by the query's originator. */
   readonly id: number;
   readonly broadcast: boolean;
 }
 
-/** What of serf's messages a node without queries and handlers of its own has to do with. */
+/** Serf messages that weft handles. weft sends no queries and has no event handlers. */
 export type SerfMessage = Intent | UserEvent | Query;
 
-/** 'ignored': meant for who asks queries or serves as a relay of answers, which weft does not. */
+/**
+ * Reason for dropping a serf message. 'ignored' covers responses, key requests and relays, which
+ * weft does not use.
+ */
 export type SerfDrop = 'malformed' | 'ignored' | 'unknown';
 
-/** Serf's part of a push/pull (`messagePushPull`), without the recent events that it carries. */
+/** Serf's state in a push/pull (`messagePushPull`), without the list of recent events. */
 export interface SerfState {
-  /** Of the members' clock: that of the next intent, as all three. */
+  /** Next Lamport time of the member clock. `eventTime` and `queryTime` are also next times. */
   readonly time: number;
-  /** The time of the last intent about each member, 0 if there was none. */
+  /** Lamport time of the latest intent about each member, or 0 if there was none. */
   readonly statusTimes: ReadonlyMap<string, number>;
   readonly left: readonly string[];
   readonly eventTime: number;
@@ -64,7 +76,7 @@ export interface SerfState {
 /** The user state of a push/pull. */
 export interface UserState {
   readonly serf: SerfState;
-  /** What weft nodes tell each other; undefined from all others. */
+  /** State that weft nodes exchange. Undefined if the sender is not a weft node. */
   readonly weft: Uint8Array | undefined;
 }
 
@@ -76,7 +88,7 @@ export function encodeIntent({ kind, time, node }: Intent): Uint8Array {
   return writer.finish();
 }
 
-/** Decodes the payload of a `user` message. No view of it is in the result. */
+/** Decodes the payload of a serf `user` message. The result shares no memory with `payload`. */
 export function decodeSerfMessage(payload: Uint8Array): SerfMessage | SerfDrop {
   const type = payload[0];
   switch (type) {
@@ -101,7 +113,7 @@ export function decodeSerfMessage(payload: Uint8Array): SerfMessage | SerfDrop {
 }
 
 /**
- * Encodes the user state of a push/pull: serf's struct, and weft's state as one more field, which
+ * Encodes the user state of a push/pull as serf's struct. weft's state is an extra field, which
  * serf's decoder skips.
  */
 export function encodeUserState({ serf, weft }: UserState): Uint8Array {
@@ -122,8 +134,8 @@ export function encodeUserState({ serf, weft }: UserState): Uint8Array {
 /**
  * Decodes the user state of a push/pull.
  *
- * @returns what it holds, or why it is dropped: 'foreign' is neither serf's nor weft's, 'empty' that
- *   of a memberlist without either
+ * @returns the state, or a drop reason: 'empty' from a plain memberlist node, 'foreign' from an
+ *   application other than serf or weft
  */
 export function decodeUserState(
   userState: Uint8Array,
@@ -143,6 +155,28 @@ export function decodeUserState(
   const weft = fields.present('Weft') ? fields.bytes('Weft', STATE_BYTES_MAX) : undefined;
   if (fields.failed || statusTimes === undefined || left === undefined) return 'malformed';
   return { serf: { ...serf, statusTimes, left }, weft };
+}
+
+/** Lamport clock that stays ahead of every time it has witnessed (serf lamport.go). */
+export class LamportClock {
+  // Current time. Starts at 1, because 0 marks a member without any intent (serf.go `Create`).
+  #time = 1;
+
+  /** Lamport time for the next message. */
+  get time(): number {
+    return this.#time;
+  }
+
+  /** Increments the clock and returns the new time. */
+  increment(): number {
+    this.#time = Math.min(this.#time + 1, LAMPORT_TIME_MAX);
+    return this.#time;
+  }
+
+  /** Advances the clock past `time`, an integer in [0, {@link LAMPORT_TIME_MAX}]. */
+  witness(time: number): void {
+    if (time >= this.#time) this.#time = Math.min(time + 1, LAMPORT_TIME_MAX);
+  }
 }
 
 function readMessage(type: number, fields: FieldReader): SerfMessage {
@@ -190,35 +224,10 @@ function readNames(values: readonly MsgpackValue[]): string[] | undefined {
   return names;
 }
 
-/** Of at most as many characters as a name has bytes: longer ones name no member and do no harm. */
+/**
+ * Checks a node name's length in characters instead of bytes. A name with too many bytes matches no
+ * member and is harmless.
+ */
 function isNodeName(name: string): boolean {
   return name !== '' && name.length <= NODE_NAME_BYTES_MAX;
-}
-
-/**
- * Largest time. Serf's has 64 bits and wraps; this one stays where it is, so that whatever is heard,
- * it never goes back and remains an exact number.
- */
-export const LAMPORT_TIME_MAX: number = Number.MAX_SAFE_INTEGER;
-
-/** A logical clock that is ahead of every time it was shown (serf lamport.go). */
-export class LamportClock {
-  // From 1: 0 is the time of a member that nothing was said about yet (serf.go `Create`).
-  #time = 1;
-
-  /** The time of whatever is said next. */
-  get time(): number {
-    return this.#time;
-  }
-
-  /** Steps on. @returns the new time */
-  increment(): number {
-    this.#time = Math.min(this.#time + 1, LAMPORT_TIME_MAX);
-    return this.#time;
-  }
-
-  /** Gets ahead of `time`, an integer in [0, {@link LAMPORT_TIME_MAX}]. */
-  witness(time: number): void {
-    if (time >= this.#time) this.#time = Math.min(time + 1, LAMPORT_TIME_MAX);
-  }
 }

@@ -3,37 +3,38 @@ import { checkLabel, type LabelDrop } from './label.ts';
 import { MESSAGE_TYPE } from './messages.ts';
 import type { SealDrop } from './sealing.ts';
 
-// What a stream carries (memberlist net.go `readStream`, `encryptLocalState`):
+// Layers around a stream message (memberlist net.go `readStream`, `encryptLocalState`):
 //
-//   [label header] [type 10, sealed length as 4 bytes, sealed bytes of] [compressed message of] message
+//   [label header] [type 10, encrypted length in 4 bytes, encryption of] [compression of] message
 //
-// Each part in brackets may be missing. The first five bytes and the label are authenticated.
+// Each part in brackets is optional. The encryption authenticates its five header bytes and the
+// label.
 
-/** Largest sealed or compressed form of a message (memberlist `maxPushStateBytes`). */
-export const SEALED_BYTES_MAX: number = 20 * 1_024 * 1_024;
-/** Largest message, however it came (memberlist `maxDecompressedBytes`). */
+/** Maximum size of an encrypted or compressed message (memberlist `maxPushStateBytes`). */
+const SEALED_BYTES_MAX: number = 20 * 1_024 * 1_024;
+/** Maximum size of a plain or decompressed message (memberlist `maxDecompressedBytes`). */
 export const STREAM_BYTES_MAX: number = 2 * SEALED_BYTES_MAX;
-/** Bytes in front of sealed ones: type, their number. */
+/** Size of the header before an encrypted message: a type byte and a 32-bit length. */
 export const SEAL_HEADER_BYTES = 5;
 
-/** What a node asks of a stream before it reads its message. */
+/** Label and encryption that a node expects on a stream. */
 export interface StreamTerms {
-  /** The label header that must be in front; none at all if undefined, as in answers. */
+  /** Label header that must start the stream. Undefined for responses, which have no label. */
   readonly labelHeader: Uint8Array | undefined;
-  /** Opens sealed bytes; undefined if encryption is not configured. */
+  /** Decrypts a message. Undefined if encryption is not configured. */
   readonly open: ((sealed: Uint8Array, header: Uint8Array) => Uint8Array | SealDrop) | undefined;
-  /** Whether a stream that is not encrypted is refused. */
+  /** True if unencrypted streams are refused. */
   readonly strict: boolean;
 }
 
-/** Terms that take what is neither labelled nor encrypted. */
+/** Settings for a stream without label or encryption. */
 export const PLAIN_TERMS: StreamTerms = {
   labelHeader: undefined,
   open: undefined,
   strict: false,
 };
 
-/** Why a stream was given up before its message was read. */
+/** Reason for dropping a stream before its message is parsed. */
 export type EnvelopeDrop =
   | LabelDrop
   | SealDrop
@@ -42,11 +43,12 @@ export type EnvelopeDrop =
   | 'truncated';
 
 /**
- * Looks for the message in what has come of a stream so far. Declared lengths are judged before
- * their bytes have come; what is sealed or compressed is opened once, when it is whole.
+ * Removes the label, encryption and compression from the bytes received so far. Checks declared
+ * lengths before their bytes arrive. Decrypts and decompresses only once, when the data is
+ * complete.
  *
- * @returns 'more' if more bytes are needed; the bytes from the message on, `whole` if no more will
- *   come for it; or why it is given up
+ * @returns 'more' if more input is needed, a drop reason, or the message bytes. `whole` is true if
+ *   no further bytes belong to the message
  */
 export function openEnvelope(
   bytes: Uint8Array,
@@ -82,13 +84,13 @@ function openSealed(bytes: Uint8Array, { open }: StreamTerms): Uint8Array | Enve
   const end = SEAL_HEADER_BYTES + length;
   if (bytes.length < end) return 'more';
   const opened = open(bytes.subarray(SEAL_HEADER_BYTES, end), bytes.subarray(0, SEAL_HEADER_BYTES));
-  // What follows type 10 claims to be encrypted, whatever it is.
+  // Type 10 declares the data as encrypted, so an invalid version byte counts as undecryptable.
   return opened === 'not-encrypted' ? 'undecryptable' : opened;
 }
 
 /**
- * What to tell a peer whose stream was refused, in a message of type `error`. As memberlist
- * (`handleConn`), nothing is said to another cluster, nor of a message that was malformed.
+ * Texts of the `error` message for a refused stream, by drop reason. As in memberlist
+ * (`handleConn`), a wrong label or a malformed message gets no response.
  */
 export const REFUSALS: ReadonlyMap<string, string> = new Map<EnvelopeDrop, string>([
   ['encryption-not-configured', 'remote state is encrypted and encryption is not configured'],

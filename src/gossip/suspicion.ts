@@ -1,6 +1,6 @@
-/** The window of one suspicion, see {@link suspicionTimeoutMs}. */
+/** Inputs of the suspicion timeout. See {@link suspicionTimeoutMs}. */
 export interface SuspicionWindow {
-  /** Independent confirmations seen, and how many bring the timeout down to `minMs`. */
+  /** Number of independent confirmations. At `confirmationsWanted`, the timeout reaches `minMs`. */
   readonly confirmations: number;
   readonly confirmationsWanted: number;
   readonly minMs: number;
@@ -8,8 +8,9 @@ export interface SuspicionWindow {
 }
 
 /**
- * Time from the start of a suspicion until its member is declared dead: starts at `maxMs` and falls
- * with the logarithm of confirmations (Lifeguard, section IV-B; memberlist suspicion.go).
+ * Returns the time from the start of a suspicion until the suspect is declared dead. The timeout
+ * starts at `maxMs` and falls logarithmically with confirmations (Lifeguard, section IV-B;
+ * memberlist suspicion.go).
  */
 export function suspicionTimeoutMs(window: SuspicionWindow): number {
   if (window.confirmationsWanted < 1) return window.minMs;
@@ -19,61 +20,72 @@ export function suspicionTimeoutMs(window: SuspicionWindow): number {
 }
 
 /**
- * The shortest suspicion in a cluster of `members` (memberlist `suspicionTimeout`).
+ * Returns the minimum suspicion timeout for a cluster of `members` (memberlist `suspicionTimeout`).
  *
- * @param members - Members known, this node included.
+ * @param members - Number of known members, including this node.
  */
 export function suspicionMinMs(mult: number, members: number, probeIntervalMs: number): number {
   const nodeScale = Math.max(1, Math.log10(Math.max(1, members)));
   return Math.floor((mult * Math.floor(nodeScale * 1_000) * probeIntervalMs) / 1_000);
 }
 
-/** How a suspicion that begins is treated. */
+/** Parameters of a new suspicion. */
 export interface SuspicionTerms extends Omit<SuspicionWindow, 'confirmations'> {
-  /** The suspect is told so often, until as many confirm it as are wanted. */
-  readonly tellMs: number;
+  /** Interval between notifications to the suspect while confirmations are missing. */
+  readonly notifyIntervalMs: number;
 }
 
-/** One member's time to refute. */
+/** Suspicion timer of one member, which must refute before the timer expires. */
 export class Suspicion {
   readonly #startMs: number;
   readonly #window: SuspicionTerms;
-  #toldMs: number;
-  /** Who has accused. BOUNDED by `confirmationsWanted` + 1. */
+  #notifiedAtMs: number;
+  /** Members that have reported the suspicion. BOUNDED by `confirmationsWanted` + 1. */
   readonly #accusers: Set<string>;
 
-  /** @param from - The first accuser; hearing it again confirms nothing. */
+  /**
+   * @param from - Member that raised the suspicion. Its repeated reports do not count as
+   *   confirmations.
+   */
   constructor(from: string, startMs: number, window: SuspicionTerms) {
     this.#startMs = startMs;
     this.#window = window;
-    this.#toldMs = startMs;
+    this.#notifiedAtMs = startMs;
     this.#accusers = new Set([from]);
   }
 
-  /** When the member is to be declared dead, if it has not refuted. */
+  /** Time at which the suspect is declared dead unless it refutes. */
   get deadlineMs(): number {
     return this.#startMs + suspicionTimeoutMs({ ...this.#window, confirmations: this.#confirmed });
   }
 
-  /** When there is something to do: to declare the member dead, or to tell it. */
+  /** Time of the next action: declaring the suspect dead or notifying it. */
   get nextMs(): number {
-    return Math.min(this.deadlineMs, this.#toldMs + this.#tellMs);
+    return Math.min(this.deadlineMs, this.#notifiedAtMs + this.#notifyIntervalMs);
   }
 
-  /** @returns whether the suspect should be told now; if so it is taken as told */
-  takeTell(nowMs: number): boolean {
-    if (nowMs < this.#toldMs + this.#tellMs) return false;
-    this.#toldMs = nowMs;
+  /** Checks whether a notification to the suspect is due, and if so records it as sent. */
+  takeNotification(nowMs: number): boolean {
+    if (nowMs < this.#notifiedAtMs + this.#notifyIntervalMs) return false;
+    this.#notifiedAtMs = nowMs;
     return true;
   }
 
-  /** Once it is confirmed all nodes hold it, and one word of each is enough. */
-  get #tellMs(): number {
-    const { confirmationsWanted, minMs, tellMs } = this.#window;
-    return this.#confirmed < confirmationsWanted ? tellMs : Math.max(tellMs, minMs / 2);
+  /**
+   * Interval between notifications. Longer once the suspicion is confirmed, because every node then
+   * notifies the suspect.
+   */
+  get #notifyIntervalMs(): number {
+    const { confirmationsWanted, minMs, notifyIntervalMs } = this.#window;
+    return this.#confirmed < confirmationsWanted
+      ? notifyIntervalMs
+      : Math.max(notifyIntervalMs, minMs / 2);
   }
 
-  /** @returns true if `from` is news that others should hear of */
+  /**
+   * Records a confirmation by `from`. Returns true if the confirmation counts and must be
+   * rebroadcast.
+   */
   confirm(from: string): boolean {
     if (this.#confirmed >= this.#window.confirmationsWanted || this.#accusers.has(from))
       return false;

@@ -16,36 +16,35 @@ import type { PushPullNode } from './push-pull.ts';
 import { Reconnector } from './reconnector.ts';
 import type { Wire } from './wire.ts';
 
-/** Rounds of gossip come so many times as often as usual at most. Our own. */
-const HASTE = 4;
+/** Maximum factor by which early gossip rounds shorten the gossip interval. Specific to weft. */
+const EARLY_GOSSIP_FACTOR = 4;
 
-/** This node, as others will know it. */
+/** Identity that this node advertises to other members. */
 export interface SelfConfig extends PeerAddress {
   readonly name: string;
   readonly meta: Uint8Array;
   readonly versions: Uint8Array;
 }
 
-/** What {@link Swim} needs of its surroundings. */
 export interface SwimParts {
   readonly tuning: GossipTuning;
   readonly random: Random;
   readonly outbox: Outbox;
   readonly wire: Wire;
-  /** User messages, which ride where rumours leave room. */
+  /** Queues of user messages, which fill the packet space left by membership broadcasts. */
   readonly queues: readonly BroadcastSource[];
-  /** Encodes a push/pull to start, user state included. */
+  /** Encodes this node's state for a push/pull, including the user state. */
   readonly encodeState: (join: boolean) => Uint8Array;
-  /** See {@link Sharing}. */
+  /** Returns one shared object for all equal copies of a member. See {@link Sharing}. */
   readonly share?: ((member: Member) => Member) | undefined;
 }
 
 /**
- * The membership protocol: SWIM with suspicion, round-robin probes and memberlist's push/pull, as a
- * state machine. Inputs come with the time; what must be done goes to the outbox.
+ * Membership state machine: SWIM with suspicion, round-robin probes and memberlist's push/pull.
+ * Inputs carry the current time, and effects go to the outbox.
  */
 export class Swim {
-  /** For user messages to single nodes. */
+  /** Packet sender, exposed for sending user messages to individual nodes. */
   readonly sender: PacketSender;
   readonly #parts: SwimParts;
   readonly #self: SelfConfig;
@@ -58,7 +57,7 @@ export class Swim {
   readonly #probeTurn: Periodic;
   readonly #gossipTurn: Periodic;
   #pushPullTurn: Periodic;
-  /** Undefined unless a leave is being broadcast. */
+  /** Deadline for broadcasting the leave. Undefined when no leave is in progress. */
   #leaveDeadlineMs: number | undefined;
 
   constructor(parts: SwimParts, self: SelfConfig, nowMs: number) {
@@ -70,18 +69,18 @@ export class Swim {
     this.#awareness = new Awareness(tuning.awarenessMaxMultiplier);
     const { outbox, wire } = parts;
     const shared = { tuning, table: this.#table, awareness: this.#awareness, outbox };
-    const rumours = { queue: this.#queue, weftOnly: false };
-    this.sender = new PacketSender({ ...shared, wire, queues: [rumours, ...parts.queues] });
-    const tell = (to: PeerAddress, rumour: MemberUpdate): void =>
-      this.sender.send(to, '', [rumour]);
+    const memberUpdates = { queue: this.#queue, weftOnly: false };
+    this.sender = new PacketSender({ ...shared, wire, queues: [memberUpdates, ...parts.queues] });
+    const sendDirect = (to: PeerAddress, update: MemberUpdate): void =>
+      this.sender.send(to, '', [update]);
     const { share } = parts;
     this.#membership = new Membership(
-      { ...shared, queue: this.#queue, tell, share },
+      { ...shared, queue: this.#queue, sendDirect, share },
       newMember({ ...self, node: self.name, incarnation: 1 }),
     );
     const firstSequence = Math.floor(random.next() * 0x1_0000_0000);
     this.#prober = new Prober({ ...shared, self, firstSequence });
-    // A random start keeps nodes that were started together from acting together.
+    // Random offsets keep the timers of nodes that start together from firing together.
     const turn = (intervalMs: number): Periodic => new Periodic(nowMs + random.next() * intervalMs);
     this.#probeTurn = turn(tuning.probeIntervalMs);
     this.#gossipTurn = turn(tuning.gossipIntervalMs);
@@ -90,12 +89,12 @@ export class Swim {
     this.#reconnector = new Reconnector({ ...shared, random, failed }, nowMs);
   }
 
-  /** 0 if this node keeps up; see {@link Awareness}. */
+  /** Lifeguard's local health score, where 0 means healthy. See {@link Awareness}. */
   get localHealth(): number {
     return this.#awareness.score;
   }
 
-  /** Whether the goodbye was said. */
+  /** True once this node has started to leave. */
   get leaving(): boolean {
     return this.#membership.leaving;
   }
@@ -110,64 +109,73 @@ export class Swim {
     return this.#prober.lossAtMs;
   }
 
-  /** True while news of members waits for transmission. */
-  get hasRumours(): boolean {
+  /** True while membership broadcasts are queued. */
+  get hasMemberBroadcasts(): boolean {
     return this.#queue.size > 0;
   }
 
-  /** True while no timeout runs and nothing waits for a round of gossip. Rounds need no timer then. */
+  /**
+   * True while no timeout is pending and no broadcast can be sent. Gossip rounds need no timer
+   * then.
+   */
   get isAtRest(): boolean {
     const timeoutMs = Math.min(this.#prober.nextDeadlineMs(), this.#membership.nextDeadlineMs());
     if (Number.isFinite(timeoutMs) || this.#leaveDeadlineMs !== undefined) return false;
     return this.#table.size <= 1 || !this.#hasBroadcasts();
   }
 
-  /** This node first, then all others, reaped failed ones included. */
+  /** Returns views of all members, including reaped failed members. This node comes first. */
   members(): MemberView[] {
     const { self } = this.#membership;
     return [self, ...this.allMembers().filter((member) => member !== self)].map(viewMember);
   }
 
-  /** All members, reaped failed ones included. */
+  /** Returns all members, including reaped failed members. */
   allMembers(): readonly Member[] {
     return [...this.#table.values(), ...this.#membership.failed()];
   }
 
-  /** The member of this name, be it a failed one that was reaped. */
+  /** Finds a member by name, including failed members that were reaped. */
   find(name: string): Member | undefined {
     return this.#membership.find(name);
   }
 
-  /** See {@link Membership.declareLeft}. */
+  /** Marks a failed member as left. See {@link Membership.declareLeft}. */
   declareLeft(name: string): void {
     this.#membership.declareLeft(name);
   }
 
-  /** Members that are alive, suspects apart, and all that are in the table. */
+  /** Counts the alive members, excluding suspects, and all members in the table. */
   memberCounts(): { readonly alive: number; readonly known: number } {
     let suspects = 0;
     for (const { state } of this.#table.troubled()) if (state === 'suspect') suspects++;
     return { alive: this.#table.liveCount - suspects, known: this.#table.size };
   }
 
-  /** Members to tell another node of in a push/pull. */
+  /** Returns the members to list in a push/pull. */
   stateToPush(): Iterable<Member> {
     return this.#table.values();
   }
 
-  /** Takes the current list of seeds, and exchanges state with new seeds that are not live members. */
+  /**
+   * Updates the list of seeds, and starts push/pulls with some of the new seeds that are not live
+   * members.
+   */
   join(seeds: readonly PeerAddress[], nowMs: number): void {
     const others = seeds.filter((seed) => !samePeer(seed, this.#self));
     for (const seed of this.#reconnector.list(others, nowMs)) this.exchange(seed, 'join');
   }
 
-  /** Remembers further seeds, and exchanges state with each one that is not a live member. */
+  /** Remembers further seeds, and starts a push/pull with each seed that is not a live member. */
   seek(seeds: readonly PeerAddress[]): void {
     const others = seeds.filter((seed) => !samePeer(seed, this.#self));
     for (const seed of this.#reconnector.add(others)) this.exchange(seed, 'join');
   }
 
-  /** Says goodbye; 'leaveFinished' follows when it has been sent often enough. */
+  /**
+   * Broadcasts this node's leave. A 'leaveFinished' event follows when the broadcast completes or
+   * times out.
+   */
   leave(nowMs: number): void {
     if (this.#membership.leaving) return;
     this.#membership.leave(nowMs);
@@ -175,7 +183,7 @@ export class Swim {
     this.#finishLeave(nowMs);
   }
 
-  /** Handles one message of a packet; user messages are not its business. */
+  /** Handles one probe or membership message from a packet. */
   receive(message: Exclude<Message, { kind: 'user' }>, from: PeerAddress, nowMs: number): void {
     switch (message.kind) {
       case 'ping': {
@@ -204,19 +212,21 @@ export class Swim {
     }
   }
 
-  /** Starts with `members`, as if all had been heard of before. */
+  /** Loads `members` from a snapshot, without events or broadcasts. */
   restore(members: Iterable<Member>, nowMs: number): void {
     for (const member of members) if (member.name !== this.#self.name) this.#table.put(member);
     this.#restored(nowMs);
   }
 
-  /** Starts with the members that `other` knows, this node among them. */
+  /** Copies the member table of `other`, which must include this node. */
   adopt(other: Swim, nowMs: number): void {
     this.#table.adopt(other.#table);
     this.#restored(nowMs);
   }
 
-  /** Nothing is to be told, and push/pulls come as rarely as in a cluster of this size. */
+  /**
+   * Clears the broadcast queue after a restore, and reschedules push/pull for the new cluster size.
+   */
   #restored(nowMs: number): void {
     this.#queue.clear();
     this.#pushPullTurn = new Periodic(nowMs + this.#parts.random.next() * this.#pushPullMs());
@@ -226,18 +236,20 @@ export class Swim {
     return scaledPushPullMs(this.#parts.tuning.pushPullIntervalMs, this.#table.size);
   }
 
-  /** Makes the next round of gossip come soon: there is something to tell after there was nothing. */
+  /** Schedules an early gossip round. Call when a broadcast enters an empty queue. */
   hasten(nowMs: number): void {
-    this.#gossipTurn.hasten(nowMs, this.#parts.tuning.gossipIntervalMs / HASTE);
+    this.#gossipTurn.hasten(nowMs, this.#parts.tuning.gossipIntervalMs / EARLY_GOSSIP_FACTOR);
   }
 
-  /** Tells `to` what is thought of the member `node` here, as a push/pull would of all. */
-  tellOf(to: PeerAddress, node: string): void {
-    const rumour = this.#membership.rumourOf(node);
-    if (rumour !== undefined) this.sender.send(to, '', [rumour]);
+  /** Sends this node's view of the state of the member `node` to the peer `to`. */
+  sendMemberState(to: PeerAddress, node: string): void {
+    const update = this.#membership.updateOf(node);
+    if (update !== undefined) this.sender.send(to, '', [update]);
   }
 
-  /** Whether a live member has this address; its port may have been translated on the way. */
+  /**
+   * Checks whether a live member has this IP address. Ignores the port, which NAT may have changed.
+   */
   isPeer({ address }: PeerAddress): boolean {
     for (const member of this.#table.values()) {
       if (member.address === address && isLive(member)) return true;
@@ -246,8 +258,8 @@ export class Swim {
   }
 
   /**
-   * Whether all these nodes and the known members understand each other. If not, the push/pull that
-   * told of them must not be merged, nor its user state (memberlist `mergeRemoteState`).
+   * Checks whether `nodes` and the known members have compatible protocol versions. If not, the
+   * caller must discard the push/pull, including its user state (memberlist `mergeRemoteState`).
    */
   understands(nodes: readonly PushPullNode[]): boolean {
     const conflict = versionConflict(nodes, this.#table.values());
@@ -260,7 +272,9 @@ export class Swim {
     this.#membership.merge(nodes, nowMs);
   }
 
-  /** Does what is due at `nowMs`. */
+  /**
+   * Runs the timeouts, probes, gossip rounds, push/pulls and reconnects that are due at `nowMs`.
+   */
   tick(nowMs: number): void {
     const { tuning } = this.#parts;
     this.#changing(nowMs, () => this.#membership.expire(nowMs));
@@ -280,7 +294,7 @@ export class Swim {
     this.#finishLeave(nowMs);
   }
 
-  /** When {@link tick} is due next. */
+  /** Returns the time at which {@link tick} is next due. */
   nextDeadlineMs(): number {
     return Math.min(
       this.#prober.busy ? Number.POSITIVE_INFINITY : this.#probeTurn.nextMs,
@@ -292,7 +306,7 @@ export class Swim {
     );
   }
 
-  /** Up to `count` other members that `accept` takes, at random. */
+  /** Picks up to `count` random members that satisfy `accept`, excluding this node. */
   pick(count: number, accept: (member: Member) => boolean): Member[] {
     return this.#table.pick(count, (member) => member.name !== this.#self.name && accept(member));
   }
@@ -321,14 +335,17 @@ export class Swim {
     }
   }
 
-  /** A change of the membership: what is there to tell after there was nothing is told soon. */
+  /**
+   * Runs a membership `change`. Schedules an early gossip round if the change queues the first
+   * broadcast.
+   */
   #changing(nowMs: number, change: () => void): void {
     const wasQuiet = this.#queue.size === 0;
     change();
     if (wasQuiet && this.#queue.size > 0) this.hasten(nowMs);
   }
 
-  /** Sends queued rumours to random members, the recently dead included. */
+  /** Sends queued broadcasts to random members, including recently dead members. */
   #gossip(nowMs: number): void {
     const { tuning } = this.#parts;
     if (!this.#hasBroadcasts()) return;
@@ -345,15 +362,15 @@ export class Swim {
 
   #finishLeave(nowMs: number): void {
     if (this.#leaveDeadlineMs === undefined) return;
-    // After its own leave, whoever still lives is another one.
-    const told = !this.#queue.has(this.#self.name) || this.#table.liveCount === 0;
-    if (!told && nowMs < this.#leaveDeadlineMs) return;
+    // This node has already left, so `liveCount` counts only other members.
+    const isAnnounced = !this.#queue.has(this.#self.name) || this.#table.liveCount === 0;
+    if (!isAnnounced && nowMs < this.#leaveDeadlineMs) return;
     this.#leaveDeadlineMs = undefined;
     this.#parts.outbox.event({ kind: 'leaveFinished' });
   }
 }
 
-/** Only the address: a member or a seed may carry more. */
+/** Copies only the address and port of a member or seed. */
 function plainPeer({ address, port }: PeerAddress): PeerAddress {
   return { address, port };
 }

@@ -28,45 +28,49 @@ import { REFUSALS, SEAL_HEADER_BYTES } from './stream-envelope.ts';
 /** Bytes that encryption adds to a packet. */
 const SEAL_OVERHEAD_BYTES = sealedBytes(1, 0);
 
-/** What {@link Wire} works with. */
 export interface WireDeps {
-  /** For nonces. */
+  /** Source of random nonces. */
   readonly random: Random;
-  /** Without one no keys can be set. */
+  /** Cipher for gossip encryption. Keys cannot be set without a cipher. */
   readonly cipher?: GossipCipher | undefined;
 }
 
-/** How the nodes of a cluster write to each other; all must have the same label. */
+/** Wire format options. All nodes of a cluster must use the same label. */
 export interface WireOptions {
-  /** See label.ts; none by default. */
+  /** Cluster label, empty by default. See label.ts. */
   readonly label?: string | undefined;
-  /** Whether what is sent is compressed; what comes may always be. True by default. */
+  /**
+   * True (the default) if outgoing messages are compressed. Compressed input is always accepted.
+   */
   readonly compression?: boolean | undefined;
-  /** Of members that are told of without one, as protocol 1 does: this node's own. */
+  /** Port for members listed without a port, as in protocol 1. Should be this node's own port. */
   readonly defaultPort?: number;
 }
 
-/** How the keys are used: memberlist's `GossipVerifyOutgoing` and `GossipVerifyIncoming`. */
+/** Encryption mode: memberlist's `GossipVerifyOutgoing` and `GossipVerifyIncoming`. */
 export interface KeyUse {
-  /** Whether what is sent is encrypted. */
+  /** True if outgoing messages are encrypted. */
   readonly seal: boolean;
-  /** Whether what comes unencrypted is refused. */
+  /** True if unencrypted incoming messages are refused. */
   readonly strict: boolean;
 }
 
 /**
- * Who wrote a stream's message: who opened the stream, or the other side. Only the first puts the
- * label header in front.
+ * Direction of a stream message. Only the request, sent by the node that connects, has a label
+ * header.
  */
 export type StreamSide = 'request' | 'reply';
 
-/** Maximum number of nonces drawn at a time. A call for random bytes costs as much as sealing a packet. */
+/**
+ * Maximum number of nonces generated at a time. A call for random bytes costs as much as encrypting
+ * a packet.
+ */
 const NONCES_MAX = 64;
 
 /**
- * The outer layers of packets and streams, as memberlist puts them on (net.go `rawSendMsgPacket`,
- * `rawSendMsgStream`) and takes them off (`ingestPacket`, `readStream`): compression, checksum,
- * encryption, label. Bad input is a reason, never a throw.
+ * Adds and removes the outer layers of packets and streams: compression, checksum, encryption and
+ * label. Follows memberlist net.go (`rawSendMsgPacket`, `rawSendMsgStream`, `ingestPacket`,
+ * `readStream`). Invalid input yields a drop reason and never throws.
  */
 export class Wire {
   readonly #random: Random;
@@ -90,28 +94,30 @@ export class Wire {
     this.#defaultPort = options.defaultPort ?? 0;
   }
 
-  /** The keys in use; an empty ring is no encryption. */
+  /** Current keyring. An empty keyring disables encryption. */
   get keyring(): Keyring {
     return this.#keyring;
   }
 
-  /** Bytes that label and encryption add to a packet as things are; checksum not included. */
+  /**
+   * Bytes that the label and the current encryption mode add to a packet, excluding the checksum.
+   */
   get packetOverheadBytes(): number {
     const sealing = this.#sealingKey() === undefined ? 0 : SEAL_OVERHEAD_BYTES;
     return this.#labelHeader.length + sealing;
   }
 
-  /** What {@link packetOverheadBytes} is at most, with whatever keys. */
+  /** Maximum of {@link packetOverheadBytes}, reached when encryption is enabled. */
   get packetOverheadBytesMax(): number {
     return this.#labelHeader.length + SEAL_OVERHEAD_BYTES;
   }
 
   /**
-   * Replaces all keys. To turn encryption on in a running cluster, give all nodes the keys without
-   * `seal` and `strict`, then with `seal`, then with both.
+   * Replaces all keys. To enable encryption in a running cluster, first install the keys on all
+   * nodes without `seal` and `strict`. Then enable `seal` everywhere, and finally `strict`.
    *
-   * @param keys - The one that seals first; none is no encryption.
-   * @throws {KeyringError} if one cannot be used; then all stay as they were
+   * @param keys - Keys, primary key first. An empty list disables encryption.
+   * @throws {KeyringError} if a key is invalid; the current keys then stay in use
    */
   setKeys(keys: readonly Uint8Array[], use: KeyUse): void {
     if (keys.length > 0 && this.#cipher === undefined) {
@@ -127,9 +133,9 @@ export class Wire {
   /**
    * Packs encoded messages into one UDP payload.
    *
-   * @param messages - 1 to 255.
-   * @param checksum - Whether the receiver checks a CRC: protocol 5 and later.
-   * @param compressBytesMin - Smaller packets are not compressed.
+   * @param messages - 1 to 255 messages.
+   * @param checksum - True if the receiver verifies CRCs (protocol 5 and later).
+   * @param compressBytesMin - Minimum packet size for compression.
    */
   sealPacket(messages: readonly Uint8Array[], checksum: boolean, compressBytesMin = 0): Uint8Array {
     let bytes = encodeCompound(messages);
@@ -141,9 +147,9 @@ export class Wire {
     return withFront(this.#labelHeader, bytes);
   }
 
-  /** Splits a UDP payload into messages, in whatever form memberlist takes it. */
+  /** Decodes a UDP payload into messages. Accepts every packet format that memberlist accepts. */
   openPacket(packet: Uint8Array): DecodedPacket {
-    // Whatever array this is, copies of its parts are to be copies: a Buffer's `slice()` is none.
+    // The decoders rely on `slice()` to copy, which a Buffer's `slice()` does not do.
     const bytes = new Uint8Array(packet.buffer, packet.byteOffset, packet.length);
     const start = checkLabel(bytes, this.#labelHeader);
     if (start === 'truncated') return dropped(bytes.length === 0 ? 'empty' : 'bad-label');
@@ -157,7 +163,7 @@ export class Wire {
     return decodePacket(body, this.#defaultPort);
   }
 
-  /** Puts the layers of a stream around a whole encoded message. */
+  /** Compresses, encrypts and labels an encoded stream message, as configured. */
   sealStream(message: Uint8Array, side: StreamSide): Uint8Array {
     let bytes = this.#compression ? compress(message, false) : message;
     const key = this.#sealingKey();
@@ -170,7 +176,11 @@ export class Wire {
     return side === 'request' ? withFront(this.#labelHeader, bytes) : bytes;
   }
 
-  /** @param side - Who writes what is to be read. */
+  /**
+   * Creates a reader for one stream message.
+   *
+   * @param side - Direction of the message to read.
+   */
   streamReader(side: StreamSide): StreamReader {
     const encrypted = this.#keyring.primary !== undefined;
     return new StreamReader({
@@ -183,7 +193,7 @@ export class Wire {
     });
   }
 
-  /** The answer to a stream that was given up; undefined if it gets none. */
+  /** Returns the error response for a dropped stream, or undefined if `reason` gets no response. */
   refusal(reason: string): Uint8Array | undefined {
     const text = REFUSALS.get(reason);
     if (text === undefined) return undefined;

@@ -26,7 +26,7 @@ const hex = (text: string): Uint8Array =>
   Uint8Array.from(Buffer.from(text.replaceAll(' ', ''), 'hex'));
 const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 
-/** Raw as text and maps as objects, as the oracle gives them. */
+/** Converts raw values to text and maps to objects, to match the output of @msgpack/msgpack. */
 function plain(value: MsgpackValue): unknown {
   if (value instanceof Uint8Array) return utf8Text(value);
   if (value instanceof Map) {
@@ -36,9 +36,10 @@ function plain(value: MsgpackValue): unknown {
   return value;
 }
 
-// str8, which the old specification lacks, is what the oracle picks for 32 to 255 bytes.
+// Strings stay short, because @msgpack/msgpack encodes 32 to 255 bytes as str8, which the old
+// specification lacks.
 const shortText = fc.string({ maxLength: 10 });
-const key = shortText.filter((value) => value !== '__proto__'); // which the oracle refuses to read
+const key = shortText.filter((value) => value !== '__proto__'); // The oracle rejects this key.
 const scalar = fc.oneof(
   fc.constant(null),
   fc.boolean(),
@@ -56,7 +57,7 @@ const { tree } = fc.letrec<{ tree: MsgpackInput }>((tie) => ({
   ),
 }));
 
-test('encodeMsgpack() is what @msgpack/msgpack reads, and decodeMsgpack() reads what it writes', (t) => {
+test('encodeMsgpack() and decodeMsgpack() interoperate with @msgpack/msgpack', (t) => {
   fc.assert(
     fc.property(tree, (value) => {
       const own = encodeMsgpack(value);
@@ -82,12 +83,12 @@ test('encodeMsgpack() is what @msgpack/msgpack reads, and decodeMsgpack() reads 
   t.end();
 });
 
-test('decodeMsgpack() gives a reason for what is no value', (t) => {
+test('decodeMsgpack() returns a fault for invalid input', (t) => {
   for (const [text, fault] of [
     ['', 'truncated'],
     ['a161', undefined],
     ['a2 61', 'truncated'],
-    ['db ffffffff', 'truncated'], // a raw of 4 GiB
+    ['db ffffffff', 'truncated'], // a raw value of 4 GiB
     ['dd ffffffff 00', 'truncated'],
     ['df ffffffff a0 00', 'truncated'],
     ['ce 0102', 'truncated'],
@@ -115,7 +116,7 @@ test('crc32() has the check value of CRC-32/ISO-HDLC', (t) => {
   t.end();
 });
 
-test('addresses are 4 or 16 bytes, IPv4-mapped ones are IPv4', (t) => {
+test('addresses encode to 4 or 16 bytes, and IPv4-mapped addresses decode as IPv4', (t) => {
   for (const [text, bytes] of [
     ['127.0.0.1', '7f000001'],
     ['255.255.255.255', 'ffffffff'],
@@ -137,7 +138,7 @@ const serf: { packets: Record<string, string> } = JSON.parse(
   readFileSync(new URL('./vectors/serf-plain.json', import.meta.url), 'utf8'),
 );
 
-test('decodePacket() reads what serf sends, and encodePacket() gives the same bytes back', (t) => {
+test('decodePacket() decodes packets captured from serf, and encodePacket() reproduces them', (t) => {
   const aliveB: Message = {
     kind: 'alive',
     incarnation: 1,
@@ -175,7 +176,7 @@ test('decodePacket() reads what serf sends, and encodePacket() gives the same by
   t.end();
 });
 
-test('decodePacket() gives a reason for each part that it drops', (t) => {
+test('decodePacket() returns a reason for each part that it drops', (t) => {
   const ack = encodeMessage({ kind: 'ack', sequence: 7 });
   const good: Message = { kind: 'ack', sequence: 7 };
   const nested = (depth: number): Uint8Array => (depth === 0 ? ack : encodePart(nested(depth - 1)));
@@ -206,7 +207,7 @@ test('decodePacket() gives a reason for each part that it drops', (t) => {
     [hex('09'), [], ['bad-compression']],
     [hex('09 80'), [], ['bad-compression']],
     [hex('09 82 a4416c676f 01 a3427566 a3 000302'), [], ['unsupported-compression']],
-    [hex('09 82 a4416c676f 00 a3427566 a3 000302'), [], ['bad-compression']], // nothing in it
+    [hex('09 82 a4416c676f 00 a3427566 a3 000302'), [], ['bad-compression']], // empty contents
     [hex('09 82 a4416c676f 00 a3427566 da ffff 00'), [], ['bad-compression']],
     [hex('06 80'), [], ['unexpected-type']],
     [hex('0d 80'), [], ['unexpected-type']],
@@ -266,7 +267,7 @@ const message: fc.Arbitrary<Message> = fc
     return value as Message;
   });
 
-test('decodeMessage() undoes encodeMessage()', (t) => {
+test('decodeMessage() is the inverse of encodeMessage()', (t) => {
   fc.assert(
     fc.property(message, (value) => {
       t.same(decodeMessage(encodeMessage(value)), value);
@@ -307,7 +308,7 @@ test('StreamReader reads a push/pull in chunks of any size', (t) => {
   t.end();
 });
 
-test('StreamReader drops what is no message as soon as that is sure', (t) => {
+test('StreamReader drops an invalid stream as early as possible', (t) => {
   const endless = new Uint8Array(8_000).fill(0x61);
   endless.set(hex('06 83 a54e6f646573 db 00ffffff'));
   for (const [bytes, reason] of [
@@ -318,11 +319,11 @@ test('StreamReader drops what is no message as soon as that is sure', (t) => {
     [hex('09 82 a4416c676f 00 a3427566 db 01400001'), 'too-large'], // 20 MiB and a byte
     [hex('0a 00'), 'encryption-not-configured'],
     [hex('f4 00'), 'unknown-type'],
-    [hex('06 01'), 'malformed'], // the header is no map
+    [hex('06 01'), 'malformed'], // the header is not a map
     [hex('06 81 a54e6f646573 ce 7fffffff'), 'malformed'], // 2^31 nodes
     [hex('06 81 ac557365725374617465 4c656e ce 7fffffff'), 'malformed'], // 2 GiB of user state
     [hex('06 81 a54e6f646573 01 80'), 'malformed'], // a node without a name
-    [endless, 'malformed'], // a header that goes on for 16 MiB
+    [endless, 'malformed'], // a header of 16 MiB
     [hex('08 81 aa557365724d73674c656e ff'), 'malformed'],
   ] as const) {
     t.same(new StreamReader().push(bytes), { kind: 'drop', reason }, toHex(bytes.subarray(0, 40)));

@@ -1,4 +1,4 @@
-// The work that seeds, changes and idling cause, counted in exchanges, packets and ticks.
+// Tests the cost of seeds, changes and idling, measured in push/pulls, packets and ticks.
 import { test } from 'tap';
 import type { Effect } from '../../src/gossip/effects.ts';
 import { MachineTime } from '../../src/gossip/machine-time.ts';
@@ -7,7 +7,7 @@ import { Wire } from '../../src/gossip/wire.ts';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { GossipSim, seededRandom } from '../support/gossip-sim.ts';
 
-/** Makes an idle cluster without periodic push/pulls. */
+/** Creates an idle cluster without periodic push/pulls. */
 function idleCluster(count: number): GossipSim {
   const sim = new GossipSim({ seed: 1, compression: false, tuning: { pushPullIntervalMs: 1e9 } });
   sim.addKnown(count, 1);
@@ -15,7 +15,7 @@ function idleCluster(count: number): GossipSim {
   return sim;
 }
 
-/** Makes an idle cluster whose members have each lost a ping. */
+/** Creates an idle cluster whose members have each lost a ping. */
 function lossyCluster(count: number): GossipSim {
   const sim = idleCluster(count);
   sim.loss = 1;
@@ -25,7 +25,7 @@ function lossyCluster(count: number): GossipSim {
   return sim;
 }
 
-/** Counts the packets that each member gets for one change, beside the three of an idle second. */
+/** Counts the packets per member for one change, excluding the three packets of an idle second. */
 function packetsOfChange(sim: GossipSim, value: number): number {
   const before = sim.packets;
   change(sim, value);
@@ -33,7 +33,7 @@ function packetsOfChange(sim: GossipSim, value: number): number {
   return Math.round((sim.packets - before) / sim.running().length) - 3;
 }
 
-/** Makes a change whose packet to one member is lost. */
+/** Announces a change and drops its packet to `member`. */
 function changeMissedBy(sim: GossipSim, member: string): void {
   sim.partition((from, to) => from === 'n0' && to === member);
   change(sim, 1);
@@ -50,7 +50,7 @@ function change(sim: GossipSim, value: number): void {
   sim.announce('n0');
 }
 
-test('a node exchanges state with new seeds that are not alive, and with those it seeks', async (t) => {
+test('join() contacts only new seeds that are not members, and seek() also contacts known seeds', async (t) => {
   const sim = idleCluster(3);
   const ask = (way: 'join' | 'seek', ...names: string[]): readonly string[] =>
     exchanges(
@@ -63,13 +63,13 @@ test('a node exchanges state with new seeds that are not alive, and with those i
   t.same(ask('join', 'n1', 'n2', 'n8'), []);
   t.same(ask('seek', 'n1', 'n8'), ['10.0.0.8']);
   t.same(ask('join', 'n1'), []);
-  t.same(ask('join', 'n1', 'n8'), ['10.0.0.8'], 'a seed that returns');
+  t.same(ask('join', 'n1', 'n8'), ['10.0.0.8'], 'a seed that is listed again is new');
   for (let index = 0; index < SEEDS_MAX; index++) ask('join', `n${100 + index}`);
   t.equal(ask('join', 'n20', 'n21', 'n22', 'n23').length, 3, 'three at a time');
-  t.same(ask('seek', 'n9'), ['10.0.0.9'], 'old seeds make room');
+  t.same(ask('seek', 'n9'), ['10.0.0.9'], 'old seeds are evicted');
 });
 
-test('a node that stays alone retries its seeds a whole interval after the join', async (t) => {
+test('a node that stays alone retries its seeds one full interval after the join', async (t) => {
   const sim = new GossipSim({ seed: 1 });
   const node = sim.add('n0', []);
   sim.run(1_900);
@@ -82,12 +82,12 @@ test('a node that stays alone retries its seeds a whole interval after the join'
 
 test('few members of a large cluster contact a new seed', async (t) => {
   const sim = idleCluster(60);
-  const tellAll = (...names: string[]): number => {
+  const joinAll = (...names: string[]): number => {
     const seeds = names.map((name) => sim.peer(name));
     return sim.running().flatMap(({ gossip }) => exchanges(gossip.join(seeds, sim.nowMs))).length;
   };
-  t.equal(tellAll('n0', 'n1'), 0);
-  const count = tellAll('n0', 'n1', 'n99');
+  t.equal(joinAll('n0', 'n1'), 0);
+  const count = joinAll('n0', 'n1', 'n99');
   t.ok(count >= 1 && count <= 8, `${count} exchanges`);
 });
 
@@ -100,14 +100,14 @@ test('an idle node sends a ping, an ack and a summary each second, and sleeps be
   t.ok(Math.max(...sleepsMs) > 800);
 });
 
-test('nonces that are drawn together are used once each', async (t) => {
+test('nonces that are generated in one batch are each used once', async (t) => {
   const wire = new Wire({ random: seededRandom(1), cipher: new NodeGossipCipher() });
   wire.setKeys([new Uint8Array(32)], { seal: true, strict: true });
   const packets = Array.from({ length: 200 }, () => wire.sealPacket([Uint8Array.of(8, 1)], false));
   t.equal(new Set(packets.map(String)).size, 200);
 });
 
-test('a planned rest counts in full, and a stall does not', async (t) => {
+test('MachineTime counts a planned idle period in full, but caps a stall', async (t) => {
   const time = new MachineTime(0, 250);
   t.equal(time.advance(1_000, 1_000), 1_000);
   t.equal(time.advance(60_000, 2_000), 2_250);
@@ -132,7 +132,7 @@ test('an owner sends its changes twice for five minutes after a lost ping', asyn
   t.ok(sim.converged());
 });
 
-test('a member that misses a change has the change after its next summary', async (t) => {
+test('a member that misses a change receives it after its next summary', async (t) => {
   const sim = idleCluster(20);
   changeMissedBy(sim, 'n5');
   t.not(sim.visible('n5'), sim.visible('n0'));
@@ -140,7 +140,7 @@ test('a member that misses a change has the change after its next summary', asyn
   t.equal(sim.visible('n5'), sim.visible('n0'));
 });
 
-test('a single difference of summaries causes no further summaries', async (t) => {
+test('a single summary mismatch causes no extra summaries', async (t) => {
   const sim = idleCluster(20);
   changeMissedBy(sim, 'n5');
   sim.run(2_000);
@@ -158,7 +158,7 @@ test('a change reaches a member that its owner cannot reach', async (t) => {
   t.equal(sim.visible('n5'), sim.visible('n0'));
 });
 
-test('the repeat and the next change each make up for a lost packet', async (t) => {
+test('both the retransmission and the next change repair a lost direct broadcast', async (t) => {
   const sim = lossyCluster(20);
   for (const [index, makeUp] of [() => sim.run(200), () => change(sim, 9)].entries()) {
     sim.loss = 1;
@@ -174,14 +174,14 @@ test('a change that all members have confirmed is not repeated', async (t) => {
   const sim = lossyCluster(20);
   const before = sim.packets;
   change(sim, 1);
-  sim.run(6); // a question that overtakes the change causes a fetch
+  sim.run(6); // A request that overtakes the change would cause a fetch.
   sim.askConfirmation('n0');
   sim.run(994);
   t.ok(sim.converged());
-  t.equal(Math.round((sim.packets - before) / 20), 3 + 3, 'change, question and answer');
+  t.equal(Math.round((sim.packets - before) / 20), 3 + 3, 'change, request and response');
 });
 
-test('the confirmation of an earlier change cancels no repeat', async (t) => {
+test('confirming an earlier change does not cancel the retransmission of a later change', async (t) => {
   const sim = lossyCluster(20);
   change(sim, 1);
   sim.askConfirmation('n0');

@@ -7,7 +7,7 @@ import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../src/gossip/hash-tree.
 import { CONFIRM_RECORDS_MAX } from '../../src/gossip/record-confirmation.ts';
 import { content, copy, newTable } from '../support/endpoint-tables.ts';
 
-/** Versions as a table with these nodes lists them. */
+/** Returns the record versions of a table that contains `nodes`. */
 function versionsOf(nodes: readonly string[]) {
   const table = newTable('self');
   for (const node of nodes) {
@@ -18,7 +18,7 @@ function versionsOf(nodes: readonly string[]) {
   return versions.map((version) => ({ ...version, isLive: true }));
 }
 
-test('windows cover their range without a hole, and each digest fits in its packet', (t) => {
+test('windows cover their range without gaps, and each digest fits one packet', (t) => {
   const nodes = Array.from({ length: 400 }, (_, index) => `node-${index}`);
   const versions = versionsOf(nodes);
   const range = { first: 0, last: TREE_LEAVES };
@@ -52,7 +52,7 @@ test('windows cover their range without a hole, and each digest fits in its pack
   t.end();
 });
 
-test('a leaf that does not fit in a packet is left to a stream', (t) => {
+test('packWindows() returns a leaf that does not fit one packet as the rest', (t) => {
   const [some] = versionsOf(['a']);
   const crowd = Array.from({ length: 40 }, (_, index) => ({
     ...some!,
@@ -81,7 +81,7 @@ const DELTA = {
 const VERSION = { node: 'a', generation: 1, version: 2, isLive: true };
 const WINDOW = { first: 0, last: TREE_LEAVES, versions: [VERSION] };
 
-test('what is said of endpoints is read as it was written', (t) => {
+test('every endpoint message survives an encode and decode round trip', (t) => {
   const messages: readonly EndpointMessage[] = [
     { kind: 'delta', delta: DELTA },
     { kind: 'repair', delta: { ...DELTA, full: true } },
@@ -114,20 +114,20 @@ test('what is said of endpoints is read as it was written', (t) => {
   t.end();
 });
 
-test('messages that are not ours, or broken, are told apart', (t) => {
+test('the endpoint decoder distinguishes foreign messages from malformed messages', (t) => {
   t.equal(decodeEndpointMessage(Uint8Array.of(2, 0x80)), 'foreign');
   t.equal(decodeEndpointMessage(Uint8Array.of(0)), 'foreign');
   t.equal(decodeEndpointMessage(new Uint8Array()), 'foreign');
   t.equal(decodeEndpointMessage(Uint8Array.of(0x57, 5)), 'malformed');
-  t.match(decodeEndpointMessage(Uint8Array.of(0x57, 4, 0x80)), { windows: [] }, 'an empty one');
+  t.match(decodeEndpointMessage(Uint8Array.of(0x57, 4, 0x80)), { windows: [] }, 'an empty digest');
   t.equal(decodeEndpointMessage(Uint8Array.of(0x57, 12, 0x80)), 'malformed');
   const version = { node: 'a', generation: 1, version: 2 };
   const versions = Array.from({ length: CONFIRM_RECORDS_MAX + 1 }, () => version);
   const question = encodeEndpointPayload({ kind: 'confirm', id: 1, versions });
-  t.equal(decodeEndpointMessage(question), 'malformed', 'about too much');
+  t.equal(decodeEndpointMessage(question), 'malformed', 'too many records');
   const [entry] = DELTA.entries;
   for (const wrong of [
-    { ...DELTA, entries: [{ ...entry!, version: 3 }] }, // outside of the delta
+    { ...DELTA, entries: [{ ...entry!, version: 3 }] }, // version outside the delta's range
     { ...DELTA, since: 2, entries: [] },
     { ...DELTA, node: '', entries: [] },
     { ...DELTA, entries: [{ ...entry!, content: '{' }] },

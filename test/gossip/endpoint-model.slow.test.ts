@@ -1,4 +1,5 @@
-// Random lives of a few nodes, whose messages come late, twice, out of order or not at all, against oracles.
+// Runs a few nodes through random histories and checks them against oracles. Messages are delayed,
+// duplicated, reordered and lost.
 import fc from 'fast-check';
 import { test } from 'tap';
 import { BroadcastQueue } from '../../src/gossip/broadcast-queue.ts';
@@ -12,17 +13,20 @@ import type { OwnerState } from '../../src/gossip/record-store.ts';
 import { seededRandom } from '../support/gossip-sim.ts';
 
 const NAMES = ['a', 'b', 'c', 'd'];
-/** All of one letter: what entries take can then be counted. */
+/** Entry keys. Each key has one message, so that entry sizes are easy to compute. */
 const KEYS = ['k', 'l', 'm', 'n', 'o'];
-/** Small, several to a packet, and one that no packet holds. */
+/**
+ * Value sizes: tiny values, values that fill part of a packet, and a value too large for any
+ * packet.
+ */
 const SIZES = [1, 1, 2, 500, 700, 3_000];
 const ENTRY_BYTES = 161;
 const { tombstoneMs, streamTimeoutMs } = LAN_TUNING;
 
 type Step = readonly [what: number, who: number, at: number, chance: number];
 
-/** A message on its way; `ask` and `answer` are a stream's. */
-interface Letter {
+/** Message in transit. 'ask' and 'answer' are the request and response of a stream. */
+interface InFlight {
   readonly kind: 'packet' | 'ask' | 'answer';
   readonly from: string;
   readonly to: string;
@@ -35,10 +39,10 @@ class Node {
   readonly outbox = new Outbox();
   readonly table: EndpointTable;
   readonly sync: EndpointSync;
-  /** What all changes that were reported add up to. */
+  /** Visible endpoints, reconstructed from all reported changes. */
   readonly shown = new Map<string, string>();
 
-  constructor(name: string, generation: number, nowMs: number, post: (letter: Letter) => void) {
+  constructor(name: string, generation: number, nowMs: number, post: (message: InFlight) => void) {
     this.name = name;
     this.table = new EndpointTable(name, generation, { tuning: LAN_TUNING }, nowMs);
     this.table.collect(nowMs);
@@ -61,7 +65,7 @@ class Node {
       },
       peers: () => [],
       lossAtMs: () => 0,
-      tellOf: () => {},
+      sendMemberState: () => {},
       isPeer: () => true,
       ask: (to, payload) => post({ kind: 'ask', ...peer(to), payload }),
     });
@@ -75,7 +79,7 @@ class Node {
   }
 
   setOwner(name: string, state: OwnerState, nowMs: number): void {
-    this.foldEvents(); // which came before
+    this.foldEvents(); // Apply earlier events first.
     this.fold(this.table.setOwner(name, state, nowMs));
   }
 
@@ -101,13 +105,13 @@ class Node {
     }
   }
 
-  /** Compares what is kept in step with what it is made from. */
+  /** Checks the reported changes, hash tree and counters against the table's records. */
   check(): void {
     this.foldEvents();
     const visible = [...this.table.visible()].map(
       ({ node, key, value }) => [`${node}/${key}`, String(value)] as const,
     );
-    require(same(new Map(visible), this.shown), 'what was reported adds up to what is visible');
+    require(same(new Map(visible), this.shown), 'reported changes match the visible endpoints');
     require(sameTree(this.table), 'sums are those of the visible records');
     const all = new EndpointTable(this.name, 0, { tuning: LAN_TUNING }, 0);
     all.adopt(this.table);
@@ -145,7 +149,7 @@ function sameTree(table: EndpointTable): boolean {
 
 class World {
   readonly nodes = new Map<string, Node>();
-  letters: Letter[] = [];
+  inFlight: InFlight[] = [];
   nowMs = 0;
   #newest = 1_000;
   readonly #setBack = new Set<string>();
@@ -155,7 +159,7 @@ class World {
   }
 
   start(name: string, generation: number): void {
-    const node = new Node(name, generation, this.nowMs, (letter) => this.letters.push(letter));
+    const node = new Node(name, generation, this.nowMs, (message) => this.inFlight.push(message));
     this.nodes.set(name, node);
   }
 
@@ -165,7 +169,9 @@ class World {
     return node;
   }
 
-  /** A new life with nothing of the last one; once the clock may have been set back before it. */
+  /**
+   * Restarts a node with empty state. `setBack` simulates a clock set back, at most once per node.
+   */
   restart(old: Node, setBack: boolean): void {
     this.#newest = Math.max(this.#newest, old.table.ownVersion.generation) + 10;
     const isBack = setBack && !this.#setBack.has(old.name);
@@ -173,7 +179,7 @@ class World {
     this.start(old.name, isBack ? this.#setBack.size : this.#newest);
   }
 
-  deliver({ kind, from, to, payload }: Letter): void {
+  deliver({ kind, from, to, payload }: InFlight): void {
     const node = this.nodes.get(to);
     const peer = { address: from, port: 1 };
     if (kind === 'packet') node?.sync.receive(payload, peer, this.nowMs);
@@ -181,11 +187,11 @@ class World {
     else {
       const answer = node?.sync.serve(payload);
       const back = { kind: 'answer', from: to, to: from } as const;
-      if (answer !== undefined) this.letters.push({ ...back, payload: answer });
+      if (answer !== undefined) this.inFlight.push({ ...back, payload: answer });
     }
   }
 
-  /** One round of broadcasts, to all. */
+  /** Sends the node's queued broadcasts once to every other node. */
   flush(node: Node): void {
     node.sync.flush(this.nowMs);
     const messages = node.queue.take(100_000, 0, 1, 255);
@@ -193,7 +199,7 @@ class World {
       if (to === node.name) continue;
       for (const bytes of messages) {
         if (bytes[0] !== MESSAGE_TYPE.user) throw new Error('Not a user message');
-        this.letters.push({ kind: 'packet', from: node.name, to, payload: bytes.subarray(1) });
+        this.inFlight.push({ kind: 'packet', from: node.name, to, payload: bytes.subarray(1) });
       }
     }
   }
@@ -218,16 +224,16 @@ class World {
     else this.restart(node, chance % 4 === 0);
   }
 
-  /** Some one of those on their way: it may stay for another time, or get lost. */
+  /** Picks one message in transit and delivers, duplicates or drops it. */
   #deliverSome(chance: number, fate: number): void {
-    const place = chance % Math.max(1, this.letters.length);
-    const letter = this.letters[place];
-    if (letter === undefined) return;
-    if (fate % 8 !== 0) this.letters.splice(place, 1);
-    if (fate % 8 !== 1) this.deliver(letter);
+    const place = chance % Math.max(1, this.inFlight.length);
+    const message = this.inFlight[place];
+    if (message === undefined) return;
+    if (fate % 8 !== 0) this.inFlight.splice(place, 1);
+    if (fate % 8 !== 1) this.deliver(message);
   }
 
-  /** All hear of all, and nothing is lost any more, until nobody has anything to say. */
+  /** Marks all nodes as live and runs anti-entropy without loss until the tables can converge. */
   settle(): void {
     this.nowMs += streamTimeoutMs;
     for (const node of this.nodes.values()) {
@@ -241,8 +247,12 @@ class World {
         const others = NAMES.filter((name) => name !== node.name);
         node.sync.sendSummaries(others.map((address) => ({ address, port: 1 })));
       }
-      for (let letter = this.letters.shift(); letter !== undefined; letter = this.letters.shift()) {
-        this.deliver(letter);
+      for (
+        let message = this.inFlight.shift();
+        message !== undefined;
+        message = this.inFlight.shift()
+      ) {
+        this.deliver(message);
       }
     }
   }
@@ -254,14 +264,15 @@ const steps = fc.array(fc.tuple(fc.nat(39), fc.nat(3), fc.nat(19), fc.nat(9_999)
   size: 'max',
 });
 
-test('whatever happens to messages, tables are what they report, and become equal', (t) => {
+test('tables match their reported changes and converge despite any message faults', (t) => {
   let checked = 0;
   fc.assert(
     fc.property(steps, (all) => {
       const world = new World();
       for (const step of all) {
         world.step(step);
-        // One of those that the step may have changed: all of them each time take minutes.
+        // Check only one node that the step may have changed. Checking all nodes would take
+        // minutes.
         world.node(checked % 2 === 0 ? step[1] : step[2]).check();
         checked++;
       }
@@ -276,7 +287,7 @@ test('whatever happens to messages, tables are what they report, and become equa
       const sums = new Set([...world.nodes.values()].map(({ table }) => table.summary()));
       require(sums.size === 1, 'all have the same sums');
       for (const { shown } of world.nodes.values()) {
-        require(same(shown, truth), 'all see what the owners say');
+        require(same(shown, truth), 'every node sees the endpoints of every owner');
       }
     }),
     { numRuns: Number(process.env.MODEL_RUNS ?? 40) },

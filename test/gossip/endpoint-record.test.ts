@@ -6,7 +6,7 @@ import { encodeDeltas } from '../../src/gossip/endpoint-packing.ts';
 import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
 import { content } from '../support/endpoint-tables.ts';
 
-/** Everything that `record` holds, to compare. */
+/** Formats the version and entries of `record` for comparison. */
 function dump(record: EndpointRecord): string {
   const entries = [...record.live()].map((entry) => `${entry.key}=${entry.content}`);
   return `${record.version}: ${entries.sort().join(' ')}`;
@@ -17,7 +17,7 @@ const writes = fc.array(
   { minLength: 1, maxLength: 40 },
 );
 
-test('a copy that gets all deltas, in any order and more than once, equals the record', (t) => {
+test('a copy equals the record after receiving all deltas, in any order and with duplicates', (t) => {
   fc.assert(
     fc.property(
       writes,
@@ -42,7 +42,7 @@ test('a copy that gets all deltas, in any order and more than once, equals the r
         const mirror = new EndpointRecord('n', 1);
         for (const delta of order)
           if (delta.version > delta.since) mirror.apply(delta, 0, new Map());
-        // Many gaps at once may be forgotten: the last word comes from a repair.
+        // The record tracks only a few gaps, so a final repair may be needed.
         if (mirror.version < record.version)
           mirror.apply(record.deltaSince(mirror.version), 0, new Map());
         t.equal(dump(mirror), dump(record));
@@ -53,7 +53,7 @@ test('a copy that gets all deltas, in any order and more than once, equals the r
   t.end();
 });
 
-test('a copy from before forgotten deletions gets them by a full delta, in parts too', (t) => {
+test('a full delta, even in parts, updates a copy that predates expired tombstones', (t) => {
   fc.assert(
     fc.property(writes, writes, fc.integer({ min: 150, max: 400 }), (before, after, bytesMax) => {
       const record = new EndpointRecord('n', 1);
@@ -85,7 +85,7 @@ test('a copy from before forgotten deletions gets them by a full delta, in parts
   t.end();
 });
 
-test('deltaSince() gives what changed, however long ago and however often', (t) => {
+test('deltaSince() returns the latest state of each entry changed since any version', (t) => {
   const keys = fc.integer({ min: 0, max: 40 });
   const changes = fc.array(fc.tuple(keys, fc.option(fc.nat(9))), { minLength: 1, maxLength: 60 });
   fc.assert(
@@ -110,7 +110,7 @@ test('deltaSince() gives what changed, however long ago and however often', (t) 
   t.end();
 });
 
-test('a record that has as many entries as may be can be changed, and all of it replaced', (t) => {
+test('a record with the maximum number of entries can be updated and fully replaced', (t) => {
   const record = new EndpointRecord('n', 1);
   const count = RECORD_ENTRIES_MAX;
   for (let index = 0; index < count; index++) record.write(`old${index}`, content(index), 0);
@@ -131,7 +131,7 @@ test('a record that has as many entries as may be can be changed, and all of it 
   t.end();
 });
 
-test('apply() says what a delta did', (t) => {
+test('apply() reports whether a delta was applied, stale or beyond a gap', (t) => {
   const record = new EndpointRecord('n', 1);
   for (let index = 1; index <= 6; index++) record.write(`k${index}`, content(index), 0);
   const part = (since: number, version: number): Delta => {

@@ -13,14 +13,14 @@ import { seededRandom } from '../support/gossip-sim.ts';
 
 const PEER = { address: '10.0.0.9', port: 7946 };
 
-/** An EndpointSync of node `name`, and what it does. */
+/** Creates an EndpointSync for the node `name` and records its output. */
 function newSync(name: string) {
   const table = newTable(name);
   const queue = new BroadcastQueue(100);
   const sent: Uint8Array[] = [];
-  const asked: Uint8Array[] = [];
-  const askedOf: string[] = [];
-  const told: string[] = [];
+  const requests: Uint8Array[] = [];
+  const requestedFrom: string[] = [];
+  const statesSent: string[] = [];
   let largest = 0;
   const sync = new EndpointSync({
     tuning: LAN_TUNING,
@@ -36,16 +36,16 @@ function newSync(name: string) {
     },
     peers: () => [],
     lossAtMs: () => 0,
-    tellOf: (_to, node) => told.push(node),
+    sendMemberState: (_to, node) => statesSent.push(node),
     isPeer: () => true,
     ask: (to, payload) => {
-      asked.push(payload);
-      askedOf.push(to.address);
+      requests.push(payload);
+      requestedFrom.push(to.address);
     },
   });
   sync.flush(0);
   queue.take(10_000, 0, 1, 255);
-  /** Takes encoded messages, and gives what is sent in answer. */
+  /** Delivers encoded messages and returns the responses. */
   const receive = (messages: readonly Uint8Array[]): Uint8Array[] => {
     for (const bytes of messages) sync.receive(bytes.subarray(1), PEER, 0);
     return sent.splice(0);
@@ -55,10 +55,23 @@ function newSync(name: string) {
     return sent.splice(0);
   };
   const largestSent = (): number => largest;
-  return { table, queue, sync, asked, askedOf, told, receive, summary, largest: largestSent };
+  return {
+    table,
+    queue,
+    sync,
+    requests,
+    requestedFrom,
+    statesSent,
+    receive,
+    summary,
+    largest: largestSent,
+  };
 }
 
-/** Lets `a` and `b` talk about the summary of `a` until neither has anything to say by packet. */
+/**
+ * Runs the UDP anti-entropy exchange that starts with the summary of `a`. Returns the message
+ * kinds.
+ */
 function compare(a: ReturnType<typeof newSync>, b: ReturnType<typeof newSync>): string[] {
   const kinds: string[] = [];
   let messages = a.summary();
@@ -70,10 +83,10 @@ function compare(a: ReturnType<typeof newSync>, b: ReturnType<typeof newSync>): 
   return kinds;
 }
 
-/** Answers what `a` asks of `b` by stream until it asks no more. @returns the sizes of the answers */
+/** Serves the pull requests of `a` from `b` until the pull ends. Returns the response sizes. */
 function pull(a: ReturnType<typeof newSync>, b: ReturnType<typeof newSync>): number[] {
   const sizes: number[] = [];
-  for (let payload = a.asked.shift(); payload !== undefined; payload = a.asked.shift()) {
+  for (let payload = a.requests.shift(); payload !== undefined; payload = a.requests.shift()) {
     const answer = b.sync.serve(payload)!;
     sizes.push(answer.length);
     a.sync.answered(PEER, answer, 0);
@@ -81,7 +94,7 @@ function pull(a: ReturnType<typeof newSync>, b: ReturnType<typeof newSync>): num
   return sizes;
 }
 
-test('a delta that brings news is passed on once; one that does not never is', (t) => {
+test('a new delta is rebroadcast once, and a known delta is never rebroadcast', (t) => {
   const { table, queue, sync, receive } = newSync('o');
   table.setOwner('a', 'live', 0);
   const owner = newTable('a');
@@ -89,38 +102,38 @@ test('a delta that brings news is passed on once; one that does not never is', (
   const whole = owner.deltaFor('a', undefined)!;
   const tail = owner.deltaFor('a', { node: 'a', generation: 1, version: 2 })!;
   const encode = (delta: Delta): Uint8Array[] => encodeDeltas(delta, 'delta', 1_384, 8).messages;
-  const passedOn = (delta: Delta): number => {
+  const rebroadcasts = (delta: Delta): number => {
     receive(encode(delta));
     return queue.take(10_000, 0, 1, 255).length;
   };
-  t.equal(passedOn(tail), 0, 'useless without what came before');
-  t.equal(passedOn({ ...whole, version: 2, entries: whole.entries.slice(0, 1) }), 1);
+  t.equal(rebroadcasts(tail), 0, 'the start of the record is missing');
+  t.equal(rebroadcasts({ ...whole, version: 2, entries: whole.entries.slice(0, 1) }), 1);
   owner.setLocal('k9', 9);
   const ahead = owner.deltaFor('a', { node: 'a', generation: 1, version: 4 })!;
-  t.equal(passedOn(ahead), 1, 'ahead of a gap, but news');
-  t.equal(passedOn(ahead), 0);
-  t.equal(passedOn(tail), 1);
-  t.equal(passedOn(whole), 0);
+  t.equal(rebroadcasts(ahead), 1, 'new data beyond a gap');
+  t.equal(rebroadcasts(ahead), 0);
+  t.equal(rebroadcasts(tail), 1);
+  t.equal(rebroadcasts(whole), 0);
   t.equal(dumpTable(table), 'a/k0=0 a/k1=1 a/k2=2 a/k9=9');
   t.equal(sync.stats.repairs, 0);
-  t.same([...sync.stats.lagMs], [], 'who says not when has no lag');
+  t.same([...sync.stats.lagMs], [], 'a delta without a timestamp has no lag');
   const late = owner.deltaFor('a', { node: 'a', generation: 1, version: 5 });
   t.equal(late, undefined);
   owner.setLocal('k9', 10);
   const update = owner.deltaFor('a', { node: 'a', generation: 1, version: 5 })!;
-  t.equal(passedOn({ ...update, atMs: 750 }), 1);
+  t.equal(rebroadcasts({ ...update, atMs: 750 }), 1);
   t.same([...sync.stats.lagMs], [['a', 250]]);
   t.end();
 });
 
-test('summaries that differ lead to digests and repairs, and then they are equal', (t) => {
+test('differing summaries lead to digests and repairs until the tables are equal', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   a.table.setOwner('b', 'live', 0);
   b.table.setOwner('a', 'live', 0);
   a.table.setLocal('x', 1);
   t.same(compare(a, b), ['summary', 'digest', 'repair', 'digest', 'repair']);
   t.equal(a.table.summary(), b.table.summary());
-  t.same(compare(a, b), ['summary'], 'equal: nothing to say');
+  t.same(compare(a, b), ['summary'], 'an equal summary gets no response');
   t.same([a.sync.stats.repairs, b.sync.stats.repairs, b.sync.stats.mismatches], [1, 1, 1]);
   for (let entry = 0; entry < 200; entry++) a.table.setLocal(`k${entry}`, 'x'.repeat(100));
   t.same(compare(a, b), ['summary', 'digest', 'behind'], 'too much for packets');
@@ -129,19 +142,23 @@ test('summaries that differ lead to digests and repairs, and then they are equal
   t.end();
 });
 
-test('nodes with the same records that disagree on a member tell each other of it', (t) => {
+test('anti-entropy sends a member state when nodes with equal records disagree on that member', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) for (const node of ['a', 'b']) table.setOwner(node, 'live', 0);
   compare(a, b);
   b.table.setOwner('a', 'failed', 0);
   compare(a, b);
-  t.same([a.told, b.told], [['a'], []], 'whoever sees that the other is wrong');
-  t.same(b.table.setOwner('a', 'live', 0), undefined, 'which has no endpoints');
+  t.same(
+    [a.statesSent, b.statesSent],
+    [['a'], []],
+    'only the receiver of the digest sends the state',
+  );
+  t.same(b.table.setOwner('a', 'live', 0), undefined, 'node a has no endpoints');
   t.same(compare(a, b), ['summary']);
   t.end();
 });
 
-test('in a large cluster a difference is found by sums, and costs a few packets', (t) => {
+test('in a large cluster, the hash tree locates a difference in a few packets', (t) => {
   for (const [count, kinds] of [
     [300, ['summary', 'branches', 'digest', 'repair']],
     [8_000, ['summary', 'branches', 'leaves', 'digest', 'digest', 'repair']],
@@ -170,7 +187,7 @@ test('in a large cluster a difference is found by sums, and costs a few packets'
   t.end();
 });
 
-test('nodes of the longest names come to agree, and no message is larger than a packet', (t) => {
+test('tables with maximum-length node names converge, and every message fits one packet', (t) => {
   for (const [count, lacking] of [
     [4_000, 1],
     [4_000, 300],
@@ -187,7 +204,7 @@ test('nodes of the longest names come to agree, and no message is larger than a 
     a.table.restore(records, 0);
     b.table.restore(records.slice(lacking), 0);
     for (const { node } of records) b.table.setOwner(node, 'live', 0);
-    b.table.setLocal('own', 1); // which a lacks
+    b.table.setLocal('own', 1); // Node a lacks this entry.
     for (let round = 0; round < 40 && a.table.summary() !== b.table.summary(); round++) {
       const [from, to] = round % 2 === 0 ? [a, b] : [b, a];
       compare(from, to);
@@ -201,7 +218,7 @@ test('nodes of the longest names come to agree, and no message is larger than a 
   t.end();
 });
 
-test('a node that is new pulls all tables in bounded parts, a large record among them', (t) => {
+test('a new node pulls the whole table, including a large record, in bounded responses', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) for (const node of ['a', 'b']) table.setOwner(node, 'live', 0);
   const large = new EndpointRecord('large', 1);
@@ -214,14 +231,14 @@ test('a node that is new pulls all tables in bounded parts, a large record among
   const sizes = pull(b, a);
   t.ok(sizes.length > 5, `${sizes.length} answers`);
   t.ok(Math.max(...sizes) < 400_000, `of ${Math.max(...sizes)} bytes at most`);
-  compare(a, b); // b's own record, which a lacks, goes the other way
+  compare(a, b); // This sends b's own record to a.
   t.equal(a.table.summary(), b.table.summary());
   t.equal(dumpTable(a.table), dumpTable(b.table));
   t.equal(a.table.bytes, b.table.bytes);
   t.end();
 });
 
-test('a large copy from before forgotten deletions is brought up to date in parts', (t) => {
+test('a large copy that predates expired tombstones is updated in several pull responses', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) {
     for (const node of ['a', 'b', 'large']) table.setOwner(node, 'live', 0);
@@ -241,23 +258,23 @@ test('a large copy from before forgotten deletions is brought up to date in part
   t.end();
 });
 
-test('a pull that nobody answers, or that brings nothing, ends', (t) => {
+test('a pull ends when it gets no response or makes no progress', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   b.sync.pullFrom(PEER, 0);
   b.sync.pullFrom(PEER, 1);
-  t.equal(b.asked.length, 1, 'one at a time');
+  t.equal(b.requests.length, 1, 'one at a time');
   b.sync.pullFrom(PEER, LAN_TUNING.streamTimeoutMs);
-  t.equal(b.asked.length, 2, 'after its time is over');
-  b.asked.splice(0);
+  t.equal(b.requests.length, 2, 'another pull starts after the timeout');
+  b.requests.splice(0);
   const nothing = encodeEndpointPayload({ kind: 'pulled', deltas: [], next: 0 });
   b.sync.answered(PEER, nothing, 0);
-  t.equal(b.asked.length, 0);
+  t.equal(b.requests.length, 0);
   a.sync.answered(PEER, encodeEndpointPayload({ kind: 'summary', summary: '' }), 0);
   t.equal(a.sync.serve(nothing), undefined);
   t.end();
 });
 
-test('what two others have is fetched once, a part from each, and what one owes from a third', (t) => {
+test('two pulls split the range without overlap, and a third peer replaces a silent peer', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   const records = Array.from({ length: 900 }, (_, index) => new EndpointRecord(`n${index}`, 1));
   for (const record of records) {
@@ -268,10 +285,10 @@ test('what two others have is fetched once, a part from each, and what one owes 
   const peers = ['10.0.0.1', '10.0.0.2', '10.0.0.3'].map((address) => ({ address, port: 7946 }));
   const [first, second, third] = peers as [typeof PEER, typeof PEER, typeof PEER];
   let came = 0;
-  /** All that is asked is answered, but what is asked of `mute`. */
+  /** Serves all pull requests except those sent to the address `mute`. */
   const exchange = (mute?: string): void => {
-    for (let payload = b.asked.shift(); payload !== undefined; payload = b.asked.shift()) {
-      const address = b.askedOf.shift();
+    for (let payload = b.requests.shift(); payload !== undefined; payload = b.requests.shift()) {
+      const address = b.requestedFrom.shift();
       if (address === mute) continue;
       const answer = a.sync.serve(payload)!;
       const decoded = decodeEndpointMessage(answer);
@@ -282,18 +299,18 @@ test('what two others have is fetched once, a part from each, and what one owes 
   };
   b.sync.pullFrom(first, 0);
   b.sync.pullFrom(second, 0);
-  t.same(b.askedOf, [first.address, second.address]);
+  t.same(b.requestedFrom, [first.address, second.address]);
   b.sync.receive(encodeEndpointPayload({ kind: 'behind', first: 10, last: 20 }), third, 0);
-  t.equal(b.asked.length, 2, 'no more at once');
+  t.equal(b.requests.length, 2, 'at most two concurrent pulls');
   exchange(second.address);
   const half = came;
   t.ok(half > 400 && half < 600, `${half} records of the first`);
   b.sync.receive(encodeEndpointPayload({ kind: 'behind', first: 2_100, last: 2_110 }), third, 1);
-  t.equal(b.asked.length, 0, 'is left to the second');
+  t.equal(b.requests.length, 0, 'the second pull already covers the range');
   const { streamTimeoutMs } = LAN_TUNING;
   b.sync.pullFrom(third, streamTimeoutMs);
   exchange();
-  t.equal(came, records.length + 1, 'each record once, the own one of who has them too');
+  t.equal(came, records.length + 1, 'each record arrives once, plus the record of the server');
   for (const { node } of records) t.same(b.table.versionOf(node), a.table.versionOf(node));
   t.end();
 });

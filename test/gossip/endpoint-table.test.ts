@@ -13,7 +13,7 @@ import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-re
 import { differingSums, HashTree, leafOf, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
 import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
 
-test('records are visible while their owner lives', (t) => {
+test('a record is visible while its owner is live', (t) => {
   const a = newTable('a');
   const b = newTable('b');
   a.setLocal('x', 1);
@@ -39,7 +39,7 @@ test('records are visible while their owner lives', (t) => {
   });
   t.equal(a.summary() === b.summary(), false, 'b has a record of its own');
   t.same(b.setOwner('a', 'failed', 1), { node: 'a', added: [], changed: [], removed: ['x', 'z'] });
-  t.equal(b.deltaFor('a', undefined), undefined, 'the dead are not passed on');
+  t.equal(b.deltaFor('a', undefined), undefined, 'the record of a dead node is not sent');
   a.setLocal('x', 5);
   t.equal(copy(a, b, 'a')?.change, undefined, 'still hidden');
   b.setOwner('a', 'live', 2);
@@ -47,7 +47,7 @@ test('records are visible while their owner lives', (t) => {
   t.end();
 });
 
-test('a higher generation replaces the record, a lower one is stale', (t) => {
+test('a higher generation replaces the record, and a lower generation is stale', (t) => {
   const observer = newTable('o');
   observer.setOwner('a', 'live', 0);
   const first = newTable('a', 1);
@@ -69,11 +69,15 @@ test('a higher generation replaces the record, a lower one is stale', (t) => {
   });
   t.equal(observer.apply(first.deltaFor('a', undefined)!, 0).result, 'stale');
   const empty = newTable('a', 3);
-  t.match(copy(empty, observer, 'a')?.change?.removed, ['both', 'new'], 'an empty life too');
+  t.match(
+    copy(empty, observer, 'a')?.change?.removed,
+    ['both', 'new'],
+    'an empty generation also replaces it',
+  );
   t.end();
 });
 
-test('a node whose generation was used before outbids its own past', (t) => {
+test('a node raises its generation above a newer copy of its own record', (t) => {
   const now = newTable('a', 5);
   now.setLocal('x', 1);
   const version = now.ownVersion;
@@ -86,7 +90,7 @@ test('a node whose generation was used before outbids its own past', (t) => {
   t.end();
 });
 
-test('collect() forgets the departed after their time', (t) => {
+test('collect() discards the records of absent nodes after their retention time', (t) => {
   const table = newTable('o');
   for (const [node, state] of [
     ['l', 'left'],
@@ -111,7 +115,7 @@ test('collect() forgets the departed after their time', (t) => {
   t.end();
 });
 
-test('what is too large is refused with a code', (t) => {
+test('setLocal() refuses an oversized key or value with an error code', (t) => {
   const table = newTable('a');
   let deep: unknown[] = [];
   for (let index = 0; index < 40; index++) deep = [deep];
@@ -125,7 +129,7 @@ test('what is too large is refused with a code', (t) => {
       detail: { code },
     });
   }
-  t.equal(dumpTable(table), '', 'nothing half-done');
+  t.equal(dumpTable(table), '', 'the table is unchanged');
   t.equal(jsonDepth('{"a[[[":"\\"[[[",  "b":[[1],{}]}'), 3);
   for (const [text, isDeep] of [
     ['[{'.repeat(16), false],
@@ -140,7 +144,7 @@ test('what is too large is refused with a code', (t) => {
   t.end();
 });
 
-test('a node says no more than others have room for', (t) => {
+test('a node limits the size of its own record, so that peers can store it', (t) => {
   const table = newTable('a');
   const most = 'x'.repeat(ENDPOINT_VALUE_BYTES_MAX - 2);
   const detail = { code: 'RECORD_TOO_LARGE', bytesMax: RECORD_BYTES_MAX };
@@ -151,14 +155,14 @@ test('a node says no more than others have room for', (t) => {
   };
   t.throws(fill, tooLarge);
   t.ok(table.bytes <= RECORD_BYTES_MAX && table.bytes > RECORD_BYTES_MAX - 2 * most.length);
-  t.ok(table.setLocal('k0', most.replace('x', 'y')), 'what does not grow is never refused');
+  t.ok(table.setLocal('k0', most.replace('x', 'y')), 'a change of equal size is accepted');
   t.ok(table.setLocal('k0', 1));
   t.ok(table.setLocal('small', 1));
   t.throws(fill, tooLarge);
   t.end();
 });
 
-test('the tree tells in which leaves two tables differ, whatever the order of changes', (t) => {
+test('the hash tree finds the leaves in which two tables differ, in any order of changes', (t) => {
   const nodes = fc.uniqueArray(fc.integer({ min: 0, max: 400 }), { maxLength: 60 });
   fc.assert(
     fc.property(nodes, nodes, (mine, theirs) => {

@@ -10,7 +10,7 @@ const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const PACKETS = 100_000;
 const MEMBERS_MAX = 64;
 
-/** Every message type, about nodes that exist. */
+/** Returns one valid message of each probe and membership type. */
 function validMessages(): Message[] {
   const source = { address: '10.0.0.2', port: 7946, node: 'n2' };
   const target = { address: '10.0.0.3', port: 7946 };
@@ -33,7 +33,7 @@ function validMessages(): Message[] {
   ];
 }
 
-/** Packets that a live node sends, its endpoint messages among them. */
+/** Returns valid packets, including the endpoint messages of a running node. */
 function validPackets(): Uint8Array[] {
   const messages = validMessages().map(encodeMessage);
   const random = seededRandom(SEED);
@@ -48,7 +48,7 @@ function validPackets(): Uint8Array[] {
   return [...messages, encodePacket(messages, true), encodePacket(messages, false), ...sent];
 }
 
-test(`${PACKETS} mutated packets: nothing thrown, all tables within bounds`, (t) => {
+test(`${PACKETS} mutated packets cause no exception and keep all tables within bounds`, (t) => {
   const random = seededRandom(SEED);
   const below = (limit: number): number => Math.floor(random.next() * limit);
   const tuning = { membersMax: MEMBERS_MAX, queueMax: 128 };
@@ -79,17 +79,17 @@ test(`${PACKETS} mutated packets: nothing thrown, all tables within bounds`, (t)
   t.equal(members[0]?.name, 'self');
   t.equal(members[0]?.state, 'alive');
   t.ok(effects < PACKETS * 12, `${effects} effects`);
-  t.ok((gossip.counters().packet_malformed ?? 0) > 1_000, 'and they were counted');
+  t.ok((gossip.counters().packet_malformed ?? 0) > 1_000, 'malformed packets are counted');
   t.end();
 });
 
-test('random bytes are dropped and never answered', (t) => {
+test('random bytes are dropped without a response', (t) => {
   const random = seededRandom(SEED);
   const config = { name: 'self', address: '10.0.0.1', port: 7946, generation: 1 };
   const gossip = new Gossip({ random }, config, 0);
   for (let index = 0; index < 20_000; index++) {
     const bytes = random.bytes(Math.floor(random.next() * 64));
-    const isUser = bytes[0] === 8; // which any bytes are
+    const isUser = bytes[0] === 8; // Any bytes form a valid user message.
     const effects = gossip.packet(bytes, { address: '10.0.0.9', port: 7946 }, 0);
     if (effects.length > 0 && !isUser) t.fail(`Answered ${Buffer.from(bytes).toString('hex')}`);
   }

@@ -1,4 +1,4 @@
-// What a member, or whoever can send to the gossip port, may try: no crash, no growth, no amplification.
+// Tests that hostile input to the gossip port causes no crash, unbounded growth or amplification.
 import { test } from 'tap';
 import { BroadcastQueue } from '../../src/gossip/broadcast-queue.ts';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
@@ -22,13 +22,16 @@ function newTable(node: string): EndpointTable {
   return new EndpointTable(node, 1, { tuning: LAN_TUNING }, 0);
 }
 
-/** A node's tables, what it sends, and what it asks. `known` are the addresses of its members. */
+/**
+ * Creates an EndpointSync and records its packets and pull requests. `known` lists the addresses of
+ * its members.
+ */
 function newSync(name: string, known: readonly PeerAddress[] = [PEER]) {
   const table = newTable(name);
   const queue = new BroadcastQueue(100);
   const outbox = new Outbox();
   const sent: Uint8Array[] = [];
-  const asked: Uint8Array[] = [];
+  const requests: Uint8Array[] = [];
   const sync = new EndpointSync({
     tuning: LAN_TUNING,
     random: seededRandom(1),
@@ -40,16 +43,16 @@ function newSync(name: string, known: readonly PeerAddress[] = [PEER]) {
     send: (_to, messages) => sent.push(...messages),
     peers: () => [],
     lossAtMs: () => 0,
-    tellOf: () => {},
+    sendMemberState: () => {},
     isPeer: ({ address }) => known.some((peer) => peer.address === address),
-    ask: (_to, payload) => asked.push(payload),
+    ask: (_to, payload) => requests.push(payload),
   });
   sync.flush(0);
   queue.take(10_000, 0, 1, 255);
-  return { table, queue, outbox, sync, sent, asked };
+  return { table, queue, outbox, sync, sent, requests };
 }
 
-test('what comes from port 0 is not answered: sockets throw when they send there', (t) => {
+test('a packet from port 0 gets no response, because sending there would throw', (t) => {
   const config = { name: 'self', address: '10.0.0.1', port: 7946, generation: 1 };
   const gossip = new Gossip({ random: seededRandom(1) }, config, 0);
   const ping = encodeMessage({ kind: 'ping', sequence: 1, node: 'self' });
@@ -59,7 +62,7 @@ test('what comes from port 0 is not answered: sockets throw when they send there
   t.end();
 });
 
-test('a record that is full can still be changed, and one that is all different replaced', (t) => {
+test('a full record can be updated and fully replaced, but cannot grow', (t) => {
   const [owner, copy] = [new EndpointRecord('n', 1), new EndpointRecord('n', 1)];
   for (let key = 0; key < RECORD_ENTRIES_MAX; key++) owner.write(`k${key}`, '1', 0);
   t.equal(copy.apply(owner.deltaSince(0), 0, new Map()), 'applied');
@@ -79,7 +82,7 @@ test('a record that is full can still be changed, and one that is all different 
   t.end();
 });
 
-test('a delta that has a key twice changes what is visible as it reports', (t) => {
+test('a delta with a duplicate key reports the change once', (t) => {
   const table = newTable('self');
   table.setOwner('n', 'live', 0);
   const delta: Delta = {
@@ -98,7 +101,7 @@ test('a delta that has a key twice changes what is visible as it reports', (t) =
   t.end();
 });
 
-test('news that fits in no packet is taken, and not queued for ever', (t) => {
+test('a delta that fits no packet is applied but not queued for rebroadcast', (t) => {
   const { sync, queue, table } = newSync('self');
   table.setOwner('n', 'live', 0);
   const delta: Delta = {
@@ -116,7 +119,7 @@ test('news that fits in no packet is taken, and not queued for ever', (t) => {
   t.end();
 });
 
-test('a value of more parts than any message has is refused before they are made', (t) => {
+test('decodeMsgpack() refuses input with too many values', (t) => {
   const items = MSGPACK_VALUES_MAX;
   const bytes = new Uint8Array(5 + items).fill(0x80);
   bytes[0] = 0xdd;
@@ -127,7 +130,7 @@ test('a value of more parts than any message has is refused before they are made
   t.end();
 });
 
-/** What one small message makes of a node with much to say. */
+/** Sends `payload` repeatedly to a node with a large table. Returns the node's work and output. */
 function floodedBy(payload: Uint8Array, times: number, from = PEER) {
   const node = newSync('self');
   for (let owner = 0; owner < 300; owner++) {
@@ -148,7 +151,7 @@ function floodedBy(payload: Uint8Array, times: number, from = PEER) {
 
 const NOTHING = { first: 0, last: TREE_LEAVES, versions: [] };
 
-test('a digest that lists nothing does not make a node look at all that it has', (t) => {
+test('an empty digest does not make a node build deltas for its whole table', (t) => {
   const payload = encodeEndpointPayload({ kind: 'digest', windows: [NOTHING], answer: true });
   const { looked, sent } = floodedBy(payload, 1);
   t.ok(looked < 50, `${looked} records looked at`);
@@ -158,45 +161,45 @@ test('a digest that lists nothing does not make a node look at all that it has',
   );
   const windows = Array.from({ length: 50 }, () => NOTHING);
   const many = encodeEndpointPayload({ kind: 'digest', windows, answer: true });
-  t.equal(decodeEndpointMessage(many), 'malformed', 'the same leaves again and again');
+  t.equal(decodeEndpointMessage(many), 'malformed', 'windows that repeat the same leaves');
   t.end();
 });
 
-test('repairs go to members alone, and to them so many between two summaries', (t) => {
-  const small = { first: 0, last: 32, versions: [] }; // some 2 records
+test('multi-packet repairs go only to members, and are limited per summary interval', (t) => {
+  const small = { first: 0, last: 32, versions: [] }; // about 2 records
   const payload = encodeEndpointPayload({ kind: 'digest', windows: [small], answer: true });
   const stranger = { address: '192.0.2.1', port: 53 };
   const once = floodedBy(payload, 1);
   t.ok(once.sent.length > 2, `${once.sent.length} repairs to a member`);
   const spoofed = floodedBy(payload, 1, stranger);
-  t.ok(spoofed.bytes < 1_500, `${spoofed.bytes} bytes to a stranger`);
+  t.ok(spoofed.bytes < 1_500, `${spoofed.bytes} bytes to a non-member`);
   const flooded = floodedBy(payload, 10_000);
-  t.ok(flooded.bytes < 2_000_000, `${flooded.bytes} bytes however often it is asked`);
+  t.ok(flooded.bytes < 2_000_000, `${flooded.bytes} bytes for 10,000 requests`);
   t.ok((flooded.outbox.counters().endpoint_answers_full ?? 0) > 0);
   const before = flooded.sent.length;
   flooded.sync.sendSummaries([]);
   flooded.sync.receive(payload, PEER, 0);
-  t.ok(flooded.sent.length > before, 'then it answers again');
+  t.ok(flooded.sent.length > before, 'responses resume in the next interval');
   t.end();
 });
 
-test('a node pulls from members alone', (t) => {
+test('a node pulls only from members', (t) => {
   const behind = encodeEndpointPayload({ kind: 'behind', first: 0, last: TREE_LEAVES });
-  const { sync, asked } = newSync('self');
+  const { sync, requests } = newSync('self');
   for (let host = 0; host < 10; host++) {
     sync.receive(behind, { address: `192.0.2.${host}`, port: 7946 }, 0);
   }
-  t.equal(asked.length, 0, 'nobody is connected to');
+  t.equal(requests.length, 0, 'non-members trigger no pull');
   sync.receive(behind, PEER, 0);
-  t.equal(asked.length, 1, 'and the places are free for those that are');
+  t.equal(requests.length, 1, 'the pull slots stay free for members');
   t.end();
 });
 
-test('a pull of which the answers promise and never bring anything ends', (t) => {
-  const { sync, asked } = newSync('self');
+test('a pull ends when its responses keep resuming without new data', (t) => {
+  const { sync, requests } = newSync('self');
   sync.pullFrom(PEER, 0);
   let rounds = 0;
-  for (; asked.splice(0).length > 0 && rounds < 100_000; rounds++) {
+  for (; requests.splice(0).length > 0 && rounds < 100_000; rounds++) {
     const resume = { node: 'n', until: rounds };
     sync.answered(PEER, encodeEndpointPayload({ kind: 'pulled', deltas: [], next: 0, resume }), 0);
   }
@@ -204,7 +207,7 @@ test('a pull of which the answers promise and never bring anything ends', (t) =>
   t.end();
 });
 
-test('records of nodes that nobody has heard of leave room for those of members', (t) => {
+test('records of unknown nodes leave room for the records of members', (t) => {
   const tuning = { ...LAN_TUNING, membersMax: 100 };
   const table = new EndpointTable('self', 1, { tuning }, 0);
   const apply = (node: string) => {
@@ -217,18 +220,18 @@ test('records of nodes that nobody has heard of leave room for those of members'
   table.setOwner('member', 'live', 0);
   t.equal(apply('member'), 'applied');
   table.setOwner('stranger0', 'live', 0);
-  t.equal([...table.visible()].length, 2, 'one that is heard of is shown');
-  t.equal(apply('another'), 'applied', 'and its place is free');
+  t.equal([...table.visible()].length, 2, 'the record appears when its owner joins');
+  t.equal(apply('another'), 'applied', 'another unknown node then has room');
   t.end();
 });
 
-test('a pull that fails leaves its place to others at once', (t) => {
-  const { sync, asked } = newSync('self');
+test('a failed pull frees its slot immediately', (t) => {
+  const { sync, requests } = newSync('self');
   for (let host = 1; host <= 3; host++) sync.pullFrom({ ...PEER, address: `10.0.0.${host}` }, 0);
-  t.equal(asked.length, 2);
+  t.equal(requests.length, 2);
   sync.unanswered({ ...PEER, address: '10.0.0.1' });
   sync.pullFrom({ ...PEER, address: '10.0.0.3' }, 0);
-  t.equal(asked.length, 3);
+  t.equal(requests.length, 3);
   t.end();
 });
 

@@ -53,19 +53,19 @@ test('a keyring installs, uses and removes keys as memberlist does', (t) => {
   const ring = new Keyring([KEY_2]);
   refuses(t, () => ring.use(KEY_3), 'KEY_UNKNOWN');
   ring.install(KEY_3);
-  t.same(ring.keys, [KEY_2, KEY_3], 'a new key does not seal');
+  t.same(ring.keys, [KEY_2, KEY_3], 'a new key is not primary');
   ring.install(KEY_3);
   ring.use(KEY_3);
   t.same(ring.keys, [KEY_3, KEY_2]);
   refuses(t, () => ring.remove(KEY_3), 'KEY_IS_PRIMARY');
   ring.remove(KEY_2);
   ring.remove(KEY_1);
-  t.same(ring.keys, [KEY_3], 'what is not there is as good as removed');
+  t.same(ring.keys, [KEY_3], 'removing an unknown key does nothing');
   new Keyring().remove(KEY_1);
   t.end();
 });
 
-test('a keyring refuses what is no key, and more than it has room for', (t) => {
+test('a keyring refuses invalid key sizes and too many keys', (t) => {
   for (const size of [16, 24, 32]) t.equal(new Keyring([filled(size, 1)]).keys.length, 1);
   for (const size of [0, 1, 15, 17, 31, 33, 64]) {
     refuses(t, () => new Keyring([filled(size, 1)]), 'KEY_SIZE');
@@ -77,7 +77,7 @@ test('a keyring refuses what is no key, and more than it has room for', (t) => {
   const mine = filled(16, 200);
   const copied = new Keyring([mine]);
   mine.fill(0);
-  t.same(copied.primary, filled(16, 200), 'a keyring has copies');
+  t.same(copied.primary, filled(16, 200), 'the keyring copies its keys');
   const config = { name: 'a', address: '127.0.0.1', port: 1, generation: 1 };
   const use = { seal: true, strict: true };
   const without = new Gossip({ random: seededRandom(1) }, config, 0);
@@ -90,7 +90,7 @@ test('a keyring refuses what is no key, and more than it has room for', (t) => {
   t.end();
 });
 
-test('any key of a ring opens what was sealed; a removed one does not', (t) => {
+test('every installed key decrypts, and a removed key does not', (t) => {
   const ring = new Keyring([KEY_1, KEY_2, KEY_3]);
   for (const version of [0, 1] as const) {
     for (const key of [KEY_1, KEY_3]) {
@@ -99,7 +99,11 @@ test('any key of a ring opens what was sealed; a removed one does not', (t) => {
       t.equal(sealed.length, version === 0 ? 61 : 57);
       t.equal(sealed[0], version);
       t.same(open(sealed, EXTRA, { cipher, keys: ring.keys }), PLAINTEXT);
-      t.equal(open(sealed, bytes(), { cipher, keys: ring.keys }), 'undecryptable', 'other data');
+      t.equal(
+        open(sealed, bytes(), { cipher, keys: ring.keys }),
+        'undecryptable',
+        'wrong associated data',
+      );
       for (const cut of [1, 28, sealed.length - 1]) {
         t.equal(open(sealed.subarray(0, cut), EXTRA, { cipher, keys: ring.keys }), 'undecryptable');
       }
@@ -113,7 +117,7 @@ test('any key of a ring opens what was sealed; a removed one does not', (t) => {
   t.end();
 });
 
-test('version 0 is padded to whole blocks, and what is not is dropped', (t) => {
+test('encryption version 0 pads to whole blocks, and invalid padding is dropped', (t) => {
   for (let length = 0; length <= 255; length++) {
     const sealed = seal(filled(length, length), EXTRA, {
       cipher,
@@ -138,7 +142,7 @@ test('version 0 is padded to whole blocks, and what is not is dropped', (t) => {
   t.end();
 });
 
-test('NodeGossipCipher seals and opens as @noble/ciphers does', (t) => {
+test('NodeGossipCipher encrypts and decrypts like @noble/ciphers', (t) => {
   const sized = (length: number): fc.Arbitrary<Uint8Array> =>
     fc.uint8Array({ minLength: length, maxLength: length });
   const key = fc.constantFrom(16, 24, 32).chain(sized);

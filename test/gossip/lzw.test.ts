@@ -10,7 +10,7 @@ const go: {
   readonly rows: readonly (readonly [number, number, number, string])[];
 } = JSON.parse(readFileSync(new URL('./vectors/lzw.json', import.meta.url), 'utf8'));
 
-/** The generator that the vectors' provenance describes. */
+/** Generates the pseudo-random input described in the provenance of vectors/lzw.json. */
 function generated(mask: number, length: number): Uint8Array {
   let x = 1;
   return Uint8Array.from({ length }, () => {
@@ -19,7 +19,7 @@ function generated(mask: number, length: number): Uint8Array {
   });
 }
 
-/** Codes of 9 bits and more as a writer without any cleverness would write them. */
+/** Packs codes of the given widths into bytes, least significant bit first. */
 function codes(list: readonly (readonly [code: number, width: number])[]): Uint8Array {
   let bits = '';
   for (const [code, width] of list) bits = code.toString(2).padStart(width, '0') + bits;
@@ -27,7 +27,7 @@ function codes(list: readonly (readonly [code: number, width: number])[]): Uint8
   return Uint8Array.from(bits.match(/.{8}/g) ?? [], (byte) => Number.parseInt(byte, 2)).reverse();
 }
 
-test('lzwCompress() writes what Go writes, around each change of the code width and each restart', (t) => {
+test('lzwCompress() matches the output of Go at each code width change and dictionary reset', (t) => {
   for (const [text, hex] of Object.entries(go.text)) {
     t.equal(Buffer.from(lzwCompress(utf8Bytes(text)) ?? []).toString('hex'), hex, text);
   }
@@ -40,8 +40,8 @@ test('lzwCompress() writes what Go writes, around each change of the code width 
       `${mask} ${length}`,
     );
     const back = lzwDecompress(output, length);
-    t.ok(typeof back !== 'string' && Buffer.compare(back, input) === 0, 'and it is read again');
-    t.equal(lzwCompress(input, outLength - 1), undefined, 'a smaller output is not to be had');
+    t.ok(typeof back !== 'string' && Buffer.compare(back, input) === 0, 'the output decompresses');
+    t.equal(lzwCompress(input, outLength - 1), undefined, 'the output exceeds the limit');
     t.equal(lzwCompress(input, outLength)?.length, outLength);
     t.equal(lzwDecompress(output, length - 1), 'too-large');
     t.equal(lzwDecompress(output.subarray(0, -1), length), 'truncated');
@@ -49,7 +49,7 @@ test('lzwCompress() writes what Go writes, around each change of the code width 
   t.end();
 });
 
-test('lzwDecompress() undoes lzwCompress()', (t) => {
+test('lzwDecompress() is the inverse of lzwCompress()', (t) => {
   const bytes = fc.oneof(
     fc.uint8Array({ maxLength: 2_000 }),
     fc.array(fc.constantFrom(0, 1, 255), { maxLength: 8_000 }).map((list) => Uint8Array.from(list)),
@@ -74,13 +74,13 @@ test('lzwDecompress() undoes lzwCompress()', (t) => {
   t.end();
 });
 
-test('lzwDecompress() reads all that Go reads, and gives a reason for the rest', (t) => {
+test('lzwDecompress() accepts the same input as Go, and returns a fault for other input', (t) => {
   const clear: readonly [number, number] = [256, 9];
   const end: readonly [number, number] = [257, 9];
   for (const [name, list, expected] of [
     ['no clear in front', [[65, 9], [66, 9], end], 'AB'],
     ['a clear at any time', [clear, [65, 9], clear, clear, [66, 9], end], 'AB'],
-    ['the entry that is being made', [clear, [65, 9], [258, 9], [259, 9], end], 'AAAAAA'],
+    ['the incomplete entry', [clear, [65, 9], [258, 9], [259, 9], end], 'AAAAAA'],
     [
       'an entry made before a clear',
       [clear, [65, 9], [66, 9], clear, [258, 9], end],
@@ -98,8 +98,9 @@ test('lzwDecompress() reads all that Go reads, and gives a reason for the rest',
   t.end();
 });
 
-test('lzwDecompress() goes on with a full table until it is told to clear', (t) => {
-  // A writer that never clears: 4,096 - 258 literals fill the table, further codes make no entries.
+test('lzwDecompress() keeps decoding with a full dictionary until a clear code', (t) => {
+  // The input has no clear code. 4,096 - 258 literals fill the dictionary, and later codes add no
+  // entries.
   const width = (index: number): number => Math.min(12, Math.max(9, 32 - Math.clz32(index + 257)));
   const literals = Array.from({ length: 5_000 }, (_, index): [number, number] => [
     index & 255,
@@ -108,7 +109,7 @@ test('lzwDecompress() goes on with a full table until it is told to clear', (t) 
   const list = [...literals, [4_095, 12], [4_095, 12], [300, 12], [257, 12]] as const;
   const output = lzwDecompress(codes(list), 10_000);
   if (typeof output === 'string') throw new Error(output);
-  // Entry 258 + n is what literals n and n + 1 stand for.
+  // Entry 258 + n decodes to the literals n and n + 1.
   const entry = (code: number): number[] => [(code - 258) & 255, (code - 257) & 255];
   const expected = [...literals.map(([byte]) => byte), ...entry(4_095), ...entry(4_095)];
   t.same([...output], [...expected, ...entry(300)]);

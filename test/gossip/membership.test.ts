@@ -28,22 +28,23 @@ function alive(node: string, incarnation: number, change: Partial<Alive> = {}): 
   return { kind: 'alive', node, incarnation, address, port: 7946, ...fixed, ...change };
 }
 
-/** A membership of 'self' and its surroundings. */
+/** Creates a Membership for the node 'self', with its dependencies. */
 function setUp(tuning = LAN_TUNING, own: Partial<Alive> = {}) {
   const table = new MemberTable(seededRandom(1));
   const queue = new BroadcastQueue(tuning.queueMax);
   const awareness = new Awareness(tuning.awarenessMaxMultiplier);
   const outbox = new Outbox();
-  const told: [PeerAddress, MemberUpdate][] = [];
+  const sentDirect: [PeerAddress, MemberUpdate][] = [];
   const self = newMember(alive('self', 1, { address: '10.0.0.1', ...own }));
-  const tell = (to: PeerAddress, rumour: MemberUpdate): number => told.push([to, rumour]);
-  const membership = new Membership({ tuning, table, queue, awareness, outbox, tell }, self);
-  queue.take(2_000, 2, 1, 255); // its own birth
-  return { membership, table, queue, awareness, outbox, told };
+  const sendDirect = (to: PeerAddress, update: MemberUpdate): number =>
+    sentDirect.push([to, update]);
+  const membership = new Membership({ tuning, table, queue, awareness, outbox, sendDirect }, self);
+  queue.take(2_000, 2, 1, 255); // Discard the node's initial alive broadcast.
+  return { membership, table, queue, awareness, outbox, sentDirect };
 }
 
-/** "suspect 3" as a rumour about `node`. */
-function rumour(text: string, node: string): MemberUpdate {
+/** Builds a membership message about `node` from text such as "suspect 3". */
+function updateFrom(text: string, node: string): MemberUpdate {
   const [kind = '', incarnation] = text.split(' ');
   if (kind === 'alive') return alive(node, Number(incarnation));
   const from = kind === 'left' ? node : 'accuser';
@@ -60,8 +61,8 @@ function changes(effects: readonly Effect[]): string {
     .join(' ');
 }
 
-// SWIM section 4.2, with memberlist's "left" beside "dead". `+` marks what is gossiped on.
-for (const [known, heard, state, event] of [
+// The table follows SWIM section 4.2, plus memberlist's "left" state. `+` marks a rebroadcast.
+for (const [known, received, state, event] of [
   ['alive 3', 'alive 2', 'alive 3', ''],
   ['alive 3', 'alive 3', 'alive 3', ''],
   ['alive 3', 'alive 4', 'alive 4', '+'],
@@ -74,7 +75,7 @@ for (const [known, heard, state, event] of [
   ['suspect 3', 'alive 3', 'suspect 3', ''], // only a higher incarnation refutes
   ['suspect 3', 'alive 4', 'alive 4', 'refuted +'],
   ['suspect 3', 'suspect 2', 'suspect 3', ''],
-  ['suspect 3', 'suspect 3', 'suspect 3', ''], // the same accuser again
+  ['suspect 3', 'suspect 3', 'suspect 3', ''], // a repeat from the same sender
   ['suspect 3', 'dead 2', 'suspect 3', ''],
   ['suspect 3', 'dead 3', 'dead 3', 'failed +'],
   ['suspect 3', 'left 3', 'left 3', 'left +'],
@@ -87,13 +88,13 @@ for (const [known, heard, state, event] of [
   ['left 3', 'alive 4', 'alive 4', 'joined +'],
   ['left 3', 'dead 3', 'left 3', ''],
 ] as const) {
-  test(`a member that is ${known} and is heard to be ${heard} is ${state}`, (t) => {
+  test(`a member in state ${known} is ${state} after the message ${received}`, (t) => {
     const { membership, table, queue, outbox } = setUp();
     membership.apply(alive('m', 3), 0);
-    if (!known.startsWith('alive')) membership.apply(rumour(known, 'm'), 0);
+    if (!known.startsWith('alive')) membership.apply(updateFrom(known, 'm'), 0);
     queue.take(2_000, 2, 1, 255);
     outbox.drain();
-    membership.apply(rumour(heard, 'm'), 10);
+    membership.apply(updateFrom(received, 'm'), 10);
     const member = table.get('m');
     t.equal(`${member?.state} ${member?.incarnation}`, state);
     t.equal([changes(outbox.drain()), queue.has('m') ? '+' : ''].join(' ').trim(), event);
@@ -102,52 +103,54 @@ for (const [known, heard, state, event] of [
   });
 }
 
-test('rumours about unknown members: only alive makes one', (t) => {
+test('only a valid alive message adds an unknown member', (t) => {
   const { membership, table, queue } = setUp();
   for (const text of ['suspect 3', 'dead 3', 'left 3', 'alive 0']) {
-    membership.apply(rumour(text, 'm'), 0);
+    membership.apply(updateFrom(text, 'm'), 0);
     t.equal(table.get('m'), undefined, text);
     t.notOk(queue.has('m'), text);
   }
   membership.apply(alive('m', 1, { versions: Uint8Array.of(3, 2, 2) }), 0);
-  t.equal(table.get('m'), undefined, 'protocol versions that cannot be');
+  t.equal(table.get('m'), undefined, 'invalid protocol versions');
   membership.apply(alive('m', 1), 0);
   t.equal(table.get('m')?.state, 'alive');
   t.end();
 });
 
-test('this node refutes what is said against it, above the accusation', (t) => {
-  for (const [heard, incarnation] of [
+test('a node refutes a message about itself with a higher incarnation', (t) => {
+  for (const [received, incarnation] of [
     ['suspect 1', 2],
     ['suspect 7', 8],
     ['dead 1', 2],
     ['left 4', 5],
-    ['alive 6', 7], // an older life of this node, still remembered
+    ['alive 6', 7], // a message from an earlier run of this node
     ['suspect 0', 1],
-    ['alive 1', 1], // its own words
+    ['alive 1', 1], // this node's own message
     ['suspect 4294967295', 0xffff_ffff],
   ] as const) {
     const { membership, queue, awareness } = setUp();
     const same = { address: '10.0.0.1' };
-    const isAlive = heard.startsWith('alive');
+    const isAlive = received.startsWith('alive');
     membership.apply(
-      isAlive ? { ...alive('self', Number(heard.slice(6))), ...same } : rumour(heard, 'self'),
+      isAlive
+        ? { ...alive('self', Number(received.slice(6))), ...same }
+        : updateFrom(received, 'self'),
       5,
     );
-    t.equal(membership.self.incarnation, incarnation, heard);
+    t.equal(membership.self.incarnation, incarnation, received);
     t.equal(membership.self.state, 'alive');
-    t.equal(queue.has('self'), incarnation > 1, 'says so to all');
-    t.equal(awareness.score, incarnation > 1 ? 1 : 0, 'being accused is a bad sign');
+    t.equal(queue.has('self'), incarnation > 1, 'the refutation is broadcast');
+    t.equal(awareness.score, incarnation > 1 ? 1 : 0, 'a refutation raises the health score');
   }
   t.end();
 });
 
-test('a leaving node is left, and refutes nothing', (t) => {
+test('a leaving node is marked as left and refutes nothing', (t) => {
   const { membership, queue } = setUp();
   membership.leave(5);
   const [bytes] = queue.take(2_000, 2, 9, 1);
   t.match(decodeMessage(bytes ?? new Uint8Array()), { kind: 'dead', node: 'self', from: 'self' });
-  membership.apply(rumour('suspect 9', 'self'), 6);
+  membership.apply(updateFrom('suspect 9', 'self'), 6);
   membership.apply({ ...alive('self', 9), address: '10.0.0.1' }, 6);
   t.equal(`${membership.self.state} ${membership.self.incarnation}`, 'left 1');
   t.end();
@@ -163,14 +166,14 @@ test('another address for a known name is a conflict, unless the member has left
   t.equal(changes(outbox.drain()), 'conflict conflict', 'one per member and second');
   t.equal(outbox.counters().name_conflict, 3);
   t.equal(table.get('m')?.port, 7946);
-  membership.apply(rumour('left 1', 'm'), 30);
+  membership.apply(updateFrom('left 1', 'm'), 30);
   membership.apply(alive('m', 1, { port: 1 }), 40);
   t.equal(changes(outbox.drain()), 'left joined');
   t.equal(table.get('m')?.port, 1);
   t.end();
 });
 
-test('a member that has moved is taken at its new address, and what still names the old one is ignored', (t) => {
+test('a member that has moved is accepted at its new address, and its old address is ignored', (t) => {
   const { membership, table, outbox, queue } = setUp();
   const movedAt = (time: string, port: number): Partial<Alive> => ({
     meta: encodeTags(new Map([[MOVED_TAG, time]])),
@@ -182,7 +185,7 @@ test('a member that has moved is taken at its new address, and what still names 
   t.equal(
     changes(outbox.drain()),
     'updated',
-    'the incarnation may be lower: the node has started anew',
+    'the incarnation may be lower: the node has restarted',
   );
   t.equal(table.get('m')?.port, 1);
   membership.apply(alive('m', 8), 20);
@@ -191,18 +194,18 @@ test('a member that has moved is taken at its new address, and what still names 
   t.equal(table.get('m')?.port, 1);
   membership.apply(alive('m', 8, movedAt('1000', 2)), 30);
   membership.apply(alive('m', 8, movedAt('soon', 2)), 30);
-  t.equal(changes(outbox.drain()), 'conflict', 'two nodes that moved at one time are two nodes');
-  membership.apply(rumour('dead 1', 'm'), 40);
+  t.equal(changes(outbox.drain()), 'conflict', 'equal move times at two addresses conflict');
+  membership.apply(updateFrom('dead 1', 'm'), 40);
   membership.apply(alive('m', 1, movedAt('1001', 3)), 40);
   t.equal(changes(outbox.drain()), 'failed returned');
 
   membership.apply({ ...alive('self', 5, movedAt('1000', 1)), address: '10.0.0.1' }, 50);
-  t.equal(changes(outbox.drain()), 'conflict', 'this node has not moved: another one has its name');
+  t.equal(changes(outbox.drain()), 'conflict', 'another node claims the name of this node');
   t.equal(queue.has('self'), false);
   t.end();
 });
 
-test('a node that has moved outbids what others still say of its old address', (t) => {
+test('a node that has moved refutes alive messages with its old address', (t) => {
   const meta = encodeTags(new Map([[MOVED_TAG, '1000']]));
   const { membership, queue, outbox } = setUp(LAN_TUNING, { meta });
   membership.apply({ ...alive('self', 5), address: '10.0.0.9' }, 5);
@@ -216,7 +219,7 @@ test('a node that has moved outbids what others still say of its old address', (
 test('a dead member may get another address after deadNodeReclaimMs', (t) => {
   const { membership, outbox } = setUp({ ...LAN_TUNING, deadNodeReclaimMs: 1_000 });
   membership.apply(alive('m', 1), 0);
-  membership.apply(rumour('dead 1', 'm'), 100);
+  membership.apply(updateFrom('dead 1', 'm'), 100);
   outbox.drain();
   membership.apply(alive('m', 1, { port: 1 }), 1_100);
   t.equal(changes(outbox.drain()), 'conflict');
@@ -225,14 +228,14 @@ test('a dead member may get another address after deadNodeReclaimMs', (t) => {
   t.end();
 });
 
-test('meta and a refutation are reported; a suspect that says nothing dies at its deadline', (t) => {
+test('changes are reported, and a silent suspect is declared dead at its deadline and later reaped', (t) => {
   const { membership, outbox, table } = setUp();
   membership.apply(alive('m', 1), 0);
   membership.apply(alive('m', 2, { meta: Uint8Array.of(1) }), 0);
-  membership.apply(rumour('suspect 2', 'm'), 0);
+  membership.apply(updateFrom('suspect 2', 'm'), 0);
   t.equal(changes(outbox.drain()), 'joined updated suspected');
-  // Two members: no one can confirm, so the time is the shortest, 4 * log10 * 1 s.
-  t.equal(membership.nextDeadlineMs(), 2_000, 'first it is told, twice as seldom as it is probed');
+  // No third member can confirm, so the minimum timeout of 4 s applies.
+  t.equal(membership.nextDeadlineMs(), 2_000, 'the suspect is notified after two probe intervals');
   membership.expire(3_999);
   t.equal(table.get('m')?.state, 'suspect');
   t.equal(membership.nextDeadlineMs(), 4_000);
@@ -253,7 +256,7 @@ test('meta and a refutation are reported; a suspect that says nothing dies at it
   t.end();
 });
 
-test('confirmations shorten a suspicion, and each new one is gossiped on', (t) => {
+test('each new confirmation shortens a suspicion and is rebroadcast', (t) => {
   const { membership, queue, table } = setUp();
   for (const node of 'abcdef') membership.apply(alive(node, 1), 0);
   const suspect = (from: string): void =>
@@ -271,52 +274,52 @@ test('confirmations shorten a suspicion, and each new one is gossiped on', (t) =
   t.equal(deadline(), Math.floor(24_000 - (Math.log(2) / Math.log(3)) * 20_000));
   t.ok(isNews('d'));
   t.equal(deadline(), 4_000);
-  t.notOk(isNews('e'), 'enough');
+  t.notOk(isNews('e'), 'further confirmations are ignored');
   t.end();
 });
 
-test('a suspect is told of it directly: every two seconds, and once when all suspect it', (t) => {
-  const { membership, told } = setUp();
+test('a suspect is notified every two seconds, and only once if the suspicion is confirmed', (t) => {
+  const { membership, sentDirect } = setUp();
   for (const node of 'abcdef') membership.apply(alive(node, 1), 0);
   const suspect = (from: string): void =>
     membership.apply({ kind: 'suspect', node: 'a', incarnation: 1, from }, 0);
   suspect('b');
   for (let nowMs = 0; nowMs <= 6_000; nowMs += 100) membership.expire(nowMs);
-  t.equal(told.length, 3);
-  t.match(told[0], [{ address: '10.0.0.97' }, { kind: 'suspect', node: 'a', from: 'self' }]);
+  t.equal(sentDirect.length, 3);
+  t.match(sentDirect[0], [{ address: '10.0.0.97' }, { kind: 'suspect', node: 'a', from: 'self' }]);
   const all = setUp();
   for (const node of 'abcdef') all.membership.apply(alive(node, 1), 0);
   for (const from of 'bcd') {
     all.membership.apply({ kind: 'suspect', node: 'a', incarnation: 1, from }, 0);
   }
   for (let nowMs = 0; nowMs < 4_000; nowMs += 100) all.membership.expire(nowMs);
-  t.equal(all.told.length, 1);
+  t.equal(all.sentDirect.length, 1);
   t.end();
 });
 
-test('who accuses this node of what it has refuted hears of that, once a second', (t) => {
-  const { membership, told, queue } = setUp();
-  membership.apply(rumour('suspect 1', 'self'), 0); // refuted by incarnation 2
+test('a node resends its refutation to an outdated accuser, at most once a second', (t) => {
+  const { membership, sentDirect, queue } = setUp();
+  membership.apply(updateFrom('suspect 1', 'self'), 0); // refuted by incarnation 2
   queue.take(2_000, 2, 99, 255);
   const from = { address: '10.0.0.9', port: 7 };
-  for (const [heard, nowMs] of [
+  for (const [received, nowMs] of [
     ['suspect 1', 10],
     ['dead 1', 20],
     ['suspect 0', 1_010],
   ] as const) {
-    membership.apply(rumour(heard, 'self'), nowMs, from);
+    membership.apply(updateFrom(received, 'self'), nowMs, from);
   }
-  membership.apply(rumour('suspect 1', 'other'), 3_000, from);
-  t.match(told, [
+  membership.apply(updateFrom('suspect 1', 'other'), 3_000, from);
+  t.match(sentDirect, [
     [from, { kind: 'alive', node: 'self', incarnation: 2 }],
     [from, { kind: 'alive', node: 'self', incarnation: 2 }],
   ]);
-  t.equal(told.length, 2);
+  t.equal(sentDirect.length, 2);
   t.equal(membership.self.incarnation, 2, 'nothing new to refute');
   t.end();
 });
 
-test('a push/pull suspects the dead and believes the left', (t) => {
+test('a push/pull turns dead members into suspects and accepts left members', (t) => {
   const { membership, table } = setUp();
   for (const node of 'abc') membership.apply(alive(node, 1), 0);
   const node = (name: string, state: Member['state']) => ({ ...alive(name, 1), state });
@@ -329,33 +332,33 @@ test('a push/pull suspects the dead and believes the left', (t) => {
   t.end();
 });
 
-test('a member that lives for someone but is dead here is told so, to refute', (t) => {
-  const { membership, told } = setUp();
+test('a dead member that a peer reports as alive is notified so that it can refute', (t) => {
+  const { membership, sentDirect } = setUp();
   membership.apply(alive('m', 3), 0);
-  membership.apply(rumour('dead 3', 'm'), 0);
+  membership.apply(updateFrom('dead 3', 'm'), 0);
   membership.apply(alive('m', 3), 10);
   membership.apply(alive('m', 3), 20);
-  t.match(told, [[{ port: 7946 }, { kind: 'suspect', node: 'm', incarnation: 3 }]]);
-  t.equal(told.length, 1, 'once a second');
+  t.match(sentDirect, [[{ port: 7946 }, { kind: 'suspect', node: 'm', incarnation: 3 }]]);
+  t.equal(sentDirect.length, 1, 'once a second');
   t.end();
 });
 
-test('the member table is bounded: the longest dead make room, the living do not', (t) => {
+test('a full member table evicts the longest-dead member, but never a live member', (t) => {
   const { membership, table, outbox } = setUp({ ...LAN_TUNING, membersMax: 3 });
   for (const node of 'abc') membership.apply(alive(node, 1), 0);
   t.equal(table.size, 3);
   t.equal(table.get('c'), undefined);
   t.equal(outbox.counters().members_full, 1);
-  membership.apply(rumour('dead 1', 'a'), 10);
+  membership.apply(updateFrom('dead 1', 'a'), 10);
   membership.apply(alive('c', 1), 20);
   t.equal(table.get('c')?.state, 'alive');
   t.equal(table.get('a'), undefined);
   t.end();
 });
 
-test('memberlist has the same figures', (t) => {
+test('suspicion timeouts, retransmit limits and push/pull scaling match memberlist', (t) => {
   for (const [confirmations, timeoutMs] of [
-    [0, 30_000], // suspicion_test.go, with the elapsed time added
+    [0, 30_000], // from memberlist suspicion_test.go, plus the elapsed time
     [1, 16_000],
     [2, 7_810],
     [3, 2_000],
@@ -382,7 +385,12 @@ test('memberlist has the same figures', (t) => {
     [1, 32, 33, 64, 65, 128].map((n) => scaledPushPullMs(1, n)),
     [1, 1, 2, 2, 3, 3],
   );
-  const alone = new Suspicion('b', 100, { confirmationsWanted: 0, minMs: 5, maxMs: 30, tellMs: 2 });
+  const alone = new Suspicion('b', 100, {
+    confirmationsWanted: 0,
+    minMs: 5,
+    maxMs: 30,
+    notifyIntervalMs: 2,
+  });
   t.equal(alone.deadlineMs, 105);
   const awareness = new Awareness(8);
   for (const delta of [-3, 1, 20, -1]) awareness.apply(delta);
@@ -393,7 +401,7 @@ test('memberlist has the same figures', (t) => {
   t.end();
 });
 
-test('BroadcastQueue sends the least sent first, a limited number of times', (t) => {
+test('BroadcastQueue sends the least sent broadcast first, a limited number of times', (t) => {
   const queue = new BroadcastQueue(3);
   const take = (free: number, transmitsMax = 2, countMax = 255): string =>
     queue
@@ -404,19 +412,19 @@ test('BroadcastQueue sends the least sent first, a limited number of times', (t)
   queue.push('b', new Uint8Array(20).fill(2));
   queue.push('c', new Uint8Array(10).fill(3));
   t.equal(take(24), '2', 'the largest that fits');
-  t.equal(take(24), '3 1', 'then those not sent yet, the newest first');
+  t.equal(take(24), '3 1', 'then unsent broadcasts, newest first');
   t.equal(take(24, 2, 1), '2');
   t.notOk(queue.has('b'), 'sent twice is enough');
   queue.push('a', new Uint8Array(10).fill(4));
-  t.equal(take(12), '4', 'newer words about the same replace the older');
+  t.equal(take(12), '4', 'a broadcast replaces an older one of the same name');
   queue.push('d', new Uint8Array(1));
   queue.push('e', new Uint8Array(1));
   t.equal(queue.size, 3, 'bounded');
-  t.ok(queue.has('d') && queue.has('e'), 'the most sent one went');
+  t.ok(queue.has('d') && queue.has('e'), 'the most sent broadcast was dropped');
   t.end();
 });
 
-test('BroadcastQueue picks what a sort of all would pick', (t) => {
+test('BroadcastQueue picks the same broadcasts as a fully sorted list', (t) => {
   const step = fc.oneof(
     fc.record({ name: fc.integer({ min: 0, max: 30 }), size: fc.integer({ min: 1, max: 40 }) }),
     fc.record({ free: fc.integer({ min: 0, max: 200 }), count: fc.integer({ min: 1, max: 9 }) }),
@@ -471,7 +479,7 @@ function setUpProber(names: string) {
   };
 }
 
-test('a probe pings, then asks three others and TCP, then accuses', (t) => {
+test('a probe pings directly, then indirectly and over TCP, and then suspects the target', (t) => {
   const { prober, awareness } = setUpProber('abcde');
   const [ping] = prober.begin(1_000);
   if (ping?.kind !== 'send') throw new Error('No ping');
@@ -487,17 +495,17 @@ test('a probe pings, then asks three others and TCP, then accuses', (t) => {
   t.equal(prober.nextDeadlineMs(), 2_000);
   prober.nack({ kind: 'nack', sequence: 0 });
   t.match(prober.expire(2_000), [{ kind: 'suspect', node: ping.node, incarnation: 1 }]);
-  t.equal(awareness.score, 2, 'two of three helpers did not even say that they failed');
+  t.equal(awareness.score, 2, 'two of three nacks are missing');
   t.notOk(prober.busy);
   const [next] = prober.begin(2_000);
   t.equal(prober.nextDeadlineMs(), 2_500);
   t.same(prober.ack({ kind: 'ack', sequence: 1 }), []);
-  t.equal(awareness.score, 1, 'an answer heals');
+  t.equal(awareness.score, 1, 'an ack lowers the health score');
   t.not(next?.kind === 'send' && next.node, ping.node, 'round robin');
   t.end();
 });
 
-test('a suspect is told so by who probes it; the dead are not probed', (t) => {
+test('a probe notifies a suspect, and skips dead and left members', (t) => {
   const { prober, table } = setUpProber('ab');
   table.put({ ...table.get('a')!, state: 'suspect' });
   table.put({ ...table.get('b')!, state: 'dead' });
@@ -508,7 +516,7 @@ test('a suspect is told so by who probes it; the dead are not probed', (t) => {
   t.end();
 });
 
-test('a ping for another is answered with its number: ack, or nack when the time is over', (t) => {
+test('an indirect ping gets an ack, or a nack after the timeout, with its own sequence number', (t) => {
   const { prober } = setUpProber('a');
   const from = { address: '10.0.0.9', port: 9 };
   const target = { address: '10.0.0.97', port: 7946 };
@@ -537,7 +545,8 @@ test('a ping for another is answered with its number: ack, or nack when the time
 test('MemberTable probes each member once per round', (t) => {
   const table = new MemberTable(seededRandom(3));
   for (let index = 0; index < 20; index++) table.put(newMember(alive(String(index), 1)));
-  for (let skipped = 0; skipped < 20; skipped++) table.nextOnRing(() => true); // joins came mid-round
+  // Finish the round in which the members were added.
+  for (let skipped = 0; skipped < 20; skipped++) table.nextOnRing(() => true);
   for (let round = 0; round < 5; round++) {
     const seen = new Set<string>();
     for (let turn = 0; turn < table.size; turn++) seen.add(table.nextOnRing(() => true)!.name);
@@ -553,7 +562,7 @@ test('MemberTable probes each member once per round', (t) => {
   t.end();
 });
 
-test('MachineTime neither goes back nor jumps', (t) => {
+test('MachineTime never moves backward and caps forward jumps', (t) => {
   const time = new MachineTime(1_000, 250);
   t.equal(time.advance(1_100), 1_100);
   t.equal(time.advance(500), 1_100, 'the clock was set back');

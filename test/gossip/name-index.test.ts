@@ -5,7 +5,7 @@ import { NameIndex } from '../../src/gossip/name-index.ts';
 const names = fc.integer({ min: 0, max: 60 }).map((number) => `node-${number}`);
 const steps = fc.array(fc.record({ add: fc.boolean(), name: names }), { maxLength: 400 });
 
-test('NameIndex gives each name one slot, as a Map would, and reuses those of removed names', (t) => {
+test('NameIndex gives each name one slot and reuses the slots of removed names', (t) => {
   fc.assert(
     fc.property(steps, (all) => {
       const index = new NameIndex();
@@ -24,7 +24,7 @@ test('NameIndex gives each name one slot, as a Map would, and reuses those of re
         most = Math.max(most, oracle.size);
       }
       t.equal(index.size, oracle.size);
-      t.equal(index.limit, most, 'as many slots as there ever were names');
+      t.equal(index.limit, most, 'the slot count equals the peak number of names');
       for (let number = 0; number <= 60; number++) {
         const name = `node-${number}`;
         t.equal(index.get(name), oracle.get(name));
@@ -36,7 +36,7 @@ test('NameIndex gives each name one slot, as a Map would, and reuses those of re
   t.end();
 });
 
-test("a clone has the same slots, and what becomes of either is not the other's", (t) => {
+test('a NameIndex clone has the same slots and changes independently', (t) => {
   const index = new NameIndex();
   for (const name of ['a', 'b', 'c']) index.add(name);
   const copy = index.clone();

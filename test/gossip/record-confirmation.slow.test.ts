@@ -1,4 +1,4 @@
-// How a node gets to know that all others have what it announces.
+// Tests how a node finds out that all peers have applied its announcements.
 import fc from 'fast-check';
 import { test } from 'tap';
 import { CONFIRM_MS_MAX } from '../../src/gossip/record-confirmation.ts';
@@ -13,7 +13,10 @@ function cluster(count: number, options: { readonly seed: number; readonly loss?
   return sim;
 }
 
-/** How a question of `name` ended, and who did not confirm; undefined as long as it has not. */
+/**
+ * Returns the members that did not confirm the request `id` of `name`, or undefined while it is
+ * pending.
+ */
 function outcome(sim: GossipSim, name: string, id: number): readonly string[] | undefined {
   for (const { event } of sim.get(name).events) {
     if (event.kind === 'settled' && event.id === id) return event.missing;
@@ -21,7 +24,7 @@ function outcome(sim: GossipSim, name: string, id: number): readonly string[] | 
   return undefined;
 }
 
-/** What each running node sees of the endpoint `task` of `owner`. */
+/** Returns each running node's copy of the endpoint `task` of `owner`. */
 function seen(sim: GossipSim, owner: string): unknown[] {
   return sim.running().map(({ gossip }) => {
     const entries = [...gossip.table.visible()];
@@ -29,7 +32,7 @@ function seen(sim: GossipSim, owner: string): unknown[] {
   });
 }
 
-test('when all have confirmed, all have it: whatever is lost', (t) => {
+test('every node has the change once all have confirmed, even with packet loss', (t) => {
   const run = fc.record({
     seed: fc.integer({ min: 1, max: 10_000 }),
     count: fc.integer({ min: 1, max: 12 }),
@@ -48,7 +51,7 @@ test('when all have confirmed, all have it: whatever is lost', (t) => {
       }, LIMIT_MS);
       const missing = outcome(sim, 'n0', id) ?? ['never'];
       return missing.length > 0
-        ? loss > 0 // bad luck, and said so
+        ? loss > 0 // Only loss may leave members unconfirmed.
         : asItSettled?.every((value) => value === 'draining') === true;
     }),
     { numRuns: 40 },
@@ -56,7 +59,7 @@ test('when all have confirmed, all have it: whatever is lost', (t) => {
   t.end();
 });
 
-test('a hundred nodes confirm in a fraction of the time that gossip takes to reach them', (t) => {
+test('a hundred nodes confirm a change within 300 ms', (t) => {
   const sim = new GossipSim({ compression: false, seed: 7 });
   sim.addKnown(100, 0);
   sim.get('n3').gossip.table.setLocal('task', 'draining');
@@ -68,9 +71,9 @@ test('a hundred nodes confirm in a fraction of the time that gossip takes to rea
   t.end();
 });
 
-test('a question is about other nodes’ records as well', (t) => {
+test('a confirmation request can cover the records of other nodes', (t) => {
   const sim = cluster(30, { seed: 3 });
-  // What n1 has said is known to n0, and not to all.
+  // The change of n1 reaches n0 but not yet every node.
   sim.get('n1').gossip.table.setLocal('task', 'active');
   sim.announce('n1');
   sim.runUntil(() => seen(sim, 'n1')[0] === 'active', LIMIT_MS);
@@ -86,13 +89,13 @@ test('a question is about other nodes’ records as well', (t) => {
   t.end();
 });
 
-test('who does not answer is waited for, until it is known to be gone or the time is over', (t) => {
+test('a request waits for a silent member until it is declared dead or the request times out', (t) => {
   const sim = cluster(10, { seed: 5 });
   sim.kill('n4');
   const id = sim.askConfirmation('n0');
   sim.run(CONFIRM_MS_MAX - 500);
   const isGone = sim.stateOf('n0', 'n4') === 'dead';
-  if (!isGone) t.equal(outcome(sim, 'n0', id), undefined, 'it may be slow');
+  if (!isGone) t.equal(outcome(sim, 'n0', id), undefined, 'the request is still pending');
   sim.run(1_000);
   t.same(outcome(sim, 'n0', id), isGone ? [] : ['n4']);
   sim.runUntil(() => sim.stateOf('n0', 'n4') === 'dead', LIMIT_MS);
@@ -102,12 +105,12 @@ test('who does not answer is waited for, until it is known to be gone or the tim
   t.end();
 });
 
-test('what was lost is asked again', (t) => {
+test('a lost confirmation request is resent', (t) => {
   const sim = cluster(3, { seed: 9 });
   sim.block('n1', 2_000);
   const id = sim.askConfirmation('n0');
   sim.run(300);
-  t.equal(outcome(sim, 'n0', id), undefined, 'one has not heard of it');
+  t.equal(outcome(sim, 'n0', id), undefined, 'n1 has not received the request');
   sim.run(2_000);
   t.same(outcome(sim, 'n0', id), []);
   t.end();

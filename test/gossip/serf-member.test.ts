@@ -1,4 +1,4 @@
-// A node of ours among members that are not: what it sends to whom, and when.
+// Tests which messages a weft node sends, and when, in a cluster with serf agents.
 import { encode as oracleEncode } from '@msgpack/msgpack';
 import { test } from 'tap';
 import type { Effect, GossipEvent, PushPullEffect } from '../../src/gossip/effects.ts';
@@ -35,7 +35,7 @@ function pushed(node: string, peer: PeerAddress, meta: Uint8Array): PushPullNode
   return { node, ...peer, meta, versions, incarnation: 1, state: 'alive' };
 }
 
-/** A node that knows one of weft, one of serf, or both. */
+/** Starts a node that knows a weft member, a serf member, or both. */
 function startNode({ weft = false, serf = false }) {
   const config = { name: 'self', address: '10.0.0.1', port: 7946, generation: 1 };
   const gossip = new Gossip(
@@ -56,7 +56,7 @@ function startNode({ weft = false, serf = false }) {
   return { gossip, merge };
 }
 
-/** Messages in the packets among `effects`, and where they go. */
+/** Returns the messages sent by `effects`, with their destinations. */
 function sent(effects: readonly Effect[]): { readonly to: string; readonly message: Message }[] {
   return effects.flatMap((effect) => {
     if (effect.kind !== 'send') return [];
@@ -73,7 +73,7 @@ function serfMessages(effects: readonly Effect[]) {
   );
 }
 
-/** Ticks until `untilMs`; acks all pings, so that nobody is suspected. */
+/** Ticks until `untilMs` and acks all pings, so that no member is suspected. */
 function run(gossip: Gossip, fromMs: number, untilMs: number): Effect[] {
   const all: Effect[] = [];
   for (let nowMs = fromMs; nowMs < untilMs; nowMs += 50) {
@@ -92,7 +92,7 @@ function eventsOf(effects: readonly Effect[]): GossipEvent[] {
   return effects.flatMap((effect) => (effect.kind === 'event' ? [effect.event] : []));
 }
 
-test('messages about endpoints go to weft nodes alone, rumours and intents to all', (t) => {
+test('endpoint messages go only to weft nodes, and serf intents go to all members', (t) => {
   const { gossip } = startNode({ weft: true, serf: true });
   const effects: Effect[] = [];
   for (let second = 0; second < 30; second++) {
@@ -115,34 +115,37 @@ test('messages about endpoints go to weft nodes alone, rumours and intents to al
   t.end();
 });
 
-test('a node that leaves says its intent first while a member of serf lives', (t) => {
+test('a leaving node broadcasts its leave intent first if a serf member is live', (t) => {
   const { gossip } = startNode({ weft: true, serf: true });
   run(gossip, 0, 5_000);
   const atOnce = gossip.leave(5_000);
   t.same(eventsOf(atOnce), []);
-  t.same(gossip.leave(5_000), [], 'once');
+  t.same(gossip.leave(5_000), [], 'a second leave does nothing');
   const effects = [...atOnce, ...run(gossip, 5_000, 12_000)];
-  const said = sent(effects).flatMap(({ message }) => {
+  const decoded = sent(effects).flatMap(({ message }) => {
     if (message.kind === 'dead' && message.node === 'self') return ['dead'];
     if (message.kind !== 'user' || message.payload[0] !== 0) return [];
     return ['intent'];
   });
-  t.same([...new Set(said)], ['intent', 'dead']);
-  t.ok(said.lastIndexOf('intent') < said.indexOf('dead'), 'the goodbye comes after the intent');
+  t.same([...new Set(decoded)], ['intent', 'dead']);
+  t.ok(
+    decoded.lastIndexOf('intent') < decoded.indexOf('dead'),
+    'the dead message follows the intent',
+  );
   t.ok(eventsOf(effects).some(({ kind }) => kind === 'leaveFinished'));
   t.end();
 });
 
-test('a node among its own kind leaves at once', (t) => {
+test('a node with only weft peers leaves immediately', (t) => {
   const { gossip } = startNode({ weft: true });
   run(gossip, 0, 5_000);
   const effects = [...gossip.leave(5_000), ...run(gossip, 5_000, 5_250)];
-  const said = sent(effects).map(({ message }) => message.kind);
-  t.ok(said.includes('dead'));
+  const decoded = sent(effects).map(({ message }) => message.kind);
+  t.ok(decoded.includes('dead'));
   t.end();
 });
 
-test('a node that joined says so when its first seed has answered, once', (t) => {
+test('a node announces its join once, when the first seed responds', (t) => {
   const { gossip } = startNode({});
   const isJoin = (effect: Effect): effect is PushPullEffect => effect.kind === 'pushPull';
   const [first, second] = gossip.join([WEFT, SERF], 0).filter(isJoin);
@@ -159,7 +162,7 @@ test('a node that joined says so when its first seed has answered, once', (t) =>
   t.same(
     [...new Set(intents.map((intent) => JSON.stringify(intent)))],
     [JSON.stringify({ kind: 'join', time: 31, node: 'self' })],
-    'at a time beyond that of the seed',
+    'the Lamport time is later than the time of the seed',
   );
   t.end();
 });
@@ -176,7 +179,7 @@ test('a state that lists this node as left is refuted', (t) => {
   t.end();
 });
 
-test('a member that was killed after it said that it leaves has left', (t) => {
+test('a member that fails after its leave intent is marked as left', (t) => {
   const { gossip } = startNode({ serf: true });
   const leave = encodeIntent({ kind: 'leave', node: 'serf', time: 9 });
   gossip.streamUser(leave, SERF, 10);
@@ -188,12 +191,12 @@ test('a member that was killed after it said that it leaves has left', (t) => {
   t.end();
 });
 
-test('another node that claims a member’s name is reported, and the member stays', (t) => {
+test('a claim to the name of a member is reported as a conflict, and the member is unchanged', (t) => {
   const { gossip } = startNode({ serf: true });
   const claimed = { address: '10.0.0.9', port: 7946 };
   const { node, ...rest } = pushed('serf', claimed, SERF_META);
-  const rumour = encodeMessage({ kind: 'alive', ...rest, node, incarnation: 99 });
-  const events = eventsOf(gossip.packet(rumour, claimed, 10));
+  const update = encodeMessage({ kind: 'alive', ...rest, node, incarnation: 99 });
+  const events = eventsOf(gossip.packet(update, claimed, 10));
   t.match(events, [{ kind: 'conflict', member: { name: 'serf', ...SERF }, claimed }]);
   t.match(
     gossip.members().find(({ name }) => name === 'serf'),
@@ -202,7 +205,7 @@ test('another node that claims a member’s name is reported, and the member sta
   t.end();
 });
 
-test('a user state that is damaged or of nobody known is counted, its members are merged', (t) => {
+test('a malformed or foreign user state is counted, and the members are still merged', (t) => {
   const { gossip } = startNode({});
   const nodes = [pushed('serf', SERF, SERF_META)];
   for (const userState of [Uint8Array.of(2, 0xc1), Uint8Array.of(0x57, 5), new Uint8Array()]) {
@@ -213,21 +216,23 @@ test('a user state that is damaged or of nobody known is counted, its members ar
   t.end();
 });
 
-test('an intent about a stranger is news again after five minutes', (t) => {
+test('an intent about a non-member is rebroadcast again after five minutes', (t) => {
   const { gossip } = startNode({ serf: true });
   const intent = Uint8Array.of(8, ...encodeIntent({ kind: 'join', node: 'stranger', time: 7 }));
-  const saysAt = (nowMs: number): boolean => {
+  const rebroadcastsAt = (nowMs: number): boolean => {
     const effects = [...gossip.packet(intent, SERF, nowMs), ...run(gossip, nowMs, nowMs + 5_000)];
-    return serfMessages(effects).some((said) => typeof said === 'object' && said.kind === 'join');
+    return serfMessages(effects).some(
+      (decoded) => typeof decoded === 'object' && decoded.kind === 'join',
+    );
   };
-  t.ok(saysAt(0));
-  t.notOk(saysAt(5_000));
+  t.ok(rebroadcastsAt(0));
+  t.notOk(rebroadcastsAt(5_000));
   run(gossip, 10_000, 310_000);
-  t.ok(saysAt(310_000));
+  t.ok(rebroadcastsAt(310_000));
   t.end();
 });
 
-/** What `gossip` has seen of serf's clocks. */
+/** Returns the serf state of `gossip`, including its Lamport clocks. */
 function clocksOf(gossip: Gossip, nowMs: number): SerfState {
   const request = {
     kind: 'pushPull' as const,
@@ -247,7 +252,7 @@ for (const { count, loss } of [
   { count: 10, loss: 0 },
   { count: 40, loss: 0.2 },
 ]) {
-  test(`an event of serf reaches all of ${count} nodes with ${loss * 100} % loss`, (t) => {
+  test(`a serf event reaches all ${count} nodes with ${loss * 100} % loss`, (t) => {
     const sim = new GossipSim({ seed: SEED, loss });
     sim.addMany(count);
     t.not(
@@ -257,28 +262,28 @@ for (const { count, loss } of [
     const fields = oracleEncode({ CC: false, LTime: 900, Name: 'deploy', Payload: null });
     const event = Uint8Array.of(8, 3, ...fields);
     sim.inject('n3', event, 'n5');
-    const allHeard = (): boolean =>
+    const allReceived = (): boolean =>
       sim.running().every(({ gossip }) => clocksOf(gossip, sim.nowMs).eventTime === 901);
-    t.not(sim.runUntil(allHeard, 60_000), undefined);
+    t.not(sim.runUntil(allReceived, 60_000), undefined);
     t.notOk(
       sim
         .running()
         .some(({ gossip }) => Object.keys(gossip.counters()).some((n) => /serf/.test(n))),
-      'and none complains',
+      'no node drops a serf message',
     );
     t.end();
   });
 }
 
-test('a rumour that comes when all is told goes out within a quarter of the interval', (t) => {
+test('a broadcast that enters an empty queue is sent within a quarter of the gossip interval', (t) => {
   for (let atMs = 5_000; atMs < 5_200; atMs += 50) {
     const { gossip } = startNode({ weft: true, serf: true });
     run(gossip, 0, atMs);
-    const rumour = { kind: 'suspect', node: 'serf', incarnation: 1, from: 'weft' } as const;
-    const effects = [...gossip.packet(encodeMessage(rumour), WEFT, atMs)];
+    const update = { kind: 'suspect', node: 'serf', incarnation: 1, from: 'weft' } as const;
+    const effects = [...gossip.packet(encodeMessage(update), WEFT, atMs)];
     effects.push(...run(gossip, atMs, atMs + 51));
-    const told = sent(effects).filter(({ message }) => message.kind === 'suspect');
-    t.ok(told.length > 0, `a suspicion that came at ${atMs} ms`);
+    const suspicions = sent(effects).filter(({ message }) => message.kind === 'suspect');
+    t.ok(suspicions.length > 0, `a suspicion that came at ${atMs} ms`);
   }
   t.end();
 });

@@ -40,12 +40,12 @@ function hex(text: string | undefined): Uint8Array {
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
-/** A message as the JavaScript msgpack library writes it. */
+/** Encodes a serf message with @msgpack/msgpack. */
 function foreign(type: number, fields: unknown): Uint8Array {
   return Uint8Array.of(type, ...oracleEncode(fields, { useBigInt64: true }));
 }
 
-test('tags are read as serf writes them, and a role alone as old serf did', (t) => {
+test('decodeTags() reads serf tags and the plain role of old serf versions', (t) => {
   const tagsOf = (meta: Uint8Array) => Object.fromEntries(decodeTags(meta));
   t.same(tagsOf(hex(vectors.metas['role=web'])), { role: 'web' });
   t.same(tagsOf(hex(vectors.metas['zone=x'])), { zone: 'x' });
@@ -53,18 +53,18 @@ test('tags are read as serf writes them, and a role alone as old serf did', (t) 
   t.same(tagsOf(text('web')), { role: 'web' });
   t.same(tagsOf(new Uint8Array()), {});
   for (const damaged of ['ff', 'ff81', 'ff81a4726f6c65', 'ff9100', 'ff8101a178', 'fffe', 'fe80']) {
-    t.same(tagsOf(hex(damaged)), {}, `nothing is said of ${damaged}`);
+    t.same(tagsOf(hex(damaged)), {}, `malformed metadata ${damaged} has no tags`);
   }
   const mixed = Uint8Array.of(0xff, ...oracleEncode({ n: 1, list: ['x'], zone: 'é' }));
-  t.same(tagsOf(mixed), { zone: 'é' }, 'what is no text is left out');
+  t.same(tagsOf(mixed), { zone: 'é' }, 'non-text values are omitted');
   t.end();
 });
 
-test('tags of a weft node are what any decoder reads, and mark it as one', (t) => {
+test('encodeTags() writes standard MessagePack that marks the node as a weft node', (t) => {
   const short = fc.string({ maxLength: 20, unit: 'grapheme' });
   fc.assert(
     fc.property(fc.dictionary(short, short, { maxKeys: 4 }), (record) => {
-      // The oracle refuses to read the second one as a key.
+      // @msgpack/msgpack rejects `__proto__` as a key.
       const others = ['role', '__proto__'];
       const tags = new Map(Object.entries(record).filter(([name]) => !others.includes(name)));
       const meta = encodeTags(tags);
@@ -77,8 +77,8 @@ test('tags of a weft node are what any decoder reads, and mark it as one', (t) =
     { numRuns: 50 },
   );
   const roleLast = Uint8Array.of(0xff, ...oracleEncode({ zone: 'x', role: 'weft' }));
-  t.ok(isWeftMeta(roleLast), 'wherever the role is');
-  t.ok(isWeftMeta(text('weft')), 'and in whatever form');
+  t.ok(isWeftMeta(roleLast), 'the role need not be first');
+  t.ok(isWeftMeta(text('weft')), 'a plain role also counts');
   for (const meta of [text('web'), text('role=weft'), new Uint8Array(), hex('ff80')]) {
     t.notOk(isWeftMeta(meta));
   }
@@ -94,7 +94,7 @@ test('tags of a weft node are what any decoder reads, and mark it as one', (t) =
   t.end();
 });
 
-test('messages of serf are read, and intents are written as serf does', (t) => {
+test('serf messages are decoded, and intents are encoded as serf encodes them', (t) => {
   const join: Intent = { kind: 'join', time: 1, node: 'c' };
   const leave: Intent = { kind: 'leave', time: 2, node: 'c' };
   const { messages } = vectors;
@@ -122,7 +122,7 @@ test('messages of serf are read, and intents are written as serf does', (t) => {
   t.end();
 });
 
-test('what is no message of serf is malformed', (t) => {
+test('invalid serf messages are reported as malformed', (t) => {
   const name = 'n'.repeat(256);
   const cases: [string, number, unknown][] = [
     ['no map', 1, [1, 'a']],
@@ -140,19 +140,23 @@ test('what is no message of serf is malformed', (t) => {
   for (const [what, type, fields] of cases) {
     t.equal(decodeSerfMessage(foreign(type, fields)), 'malformed', what);
   }
-  t.equal(decodeSerfMessage(foreign(4, { Flags: 2 })) instanceof Object, true, 'zeros may lack');
+  t.equal(
+    decodeSerfMessage(foreign(4, { Flags: 2 })) instanceof Object,
+    true,
+    'zero fields may be omitted',
+  );
   const quiet = decodeSerfMessage(foreign(4, { LTime: 9, ID: 7, Flags: 3 }));
   t.same(quiet, { kind: 'query', time: 9, id: 7, broadcast: false });
   for (const message of Object.values(vectors.messages).map(hex)) {
     for (let length = 1; length < message.length; length++) {
       const part = decodeSerfMessage(message.subarray(0, length));
-      t.ok(part === 'malformed' || part === 'ignored', 'one that ends early');
+      t.ok(part === 'malformed' || part === 'ignored', 'a truncated message');
     }
   }
   t.end();
 });
 
-test('the state of serf is read, and written as serf does', (t) => {
+test('the push/pull state is decoded and encoded as serf does', (t) => {
   const read = (name: string) => decodeUserState(hex(vectors.states[name]));
   const fresh: SerfState = {
     time: 1,
@@ -171,7 +175,7 @@ test('the state of serf is read, and written as serf does', (t) => {
     serf: { time: 3, eventTime: 2, queryTime: 2, left: ['c'], statusTimes: new Map(times) },
     weft: undefined,
   });
-  // Serf sends the whole ring of its events, we none.
+  // serf sends its whole event buffer, but weft sends an empty list.
   const nils = `dc0200${'c0'.repeat(512)}`;
   const bytes = vectors.states.fresh?.replace(nils, '90');
   t.same(encodeUserState({ serf: fresh, weft: undefined }), hex(bytes));
@@ -193,13 +197,13 @@ test('the state of serf is read, and written as serf does', (t) => {
   t.end();
 });
 
-// The oracle refuses to read this one as a key.
+// @msgpack/msgpack rejects `__proto__` as a key.
 const nodeName = fc
   .string({ minLength: 1, maxLength: 12, unit: 'grapheme' })
   .filter((name) => name !== '__proto__');
 const time = fc.oneof(fc.nat({ max: 3 }), fc.maxSafeNat(), fc.constant(LAMPORT_TIME_MAX));
 
-test('any user state is read as it was written, by another decoder, too', (t) => {
+test('any user state survives a round trip, and @msgpack/msgpack can decode it', (t) => {
   const states: fc.Arbitrary<UserState> = fc.record({
     serf: fc.record({
       time,
@@ -224,7 +228,7 @@ test('any user state is read as it was written, by another decoder, too', (t) =>
   t.end();
 });
 
-test('a Lamport clock is ahead of all that it was shown, and never beyond its last time', (t) => {
+test('a Lamport clock stays ahead of all witnessed times and saturates at its maximum', (t) => {
   const steps = fc.array(fc.oneof(fc.constant('step' as const), time), { maxLength: 30 });
   fc.assert(
     fc.property(steps, (taken) => {
@@ -246,13 +250,13 @@ test('a Lamport clock is ahead of all that it was shown, and never beyond its la
   t.end();
 });
 
-test('a message is new once, whatever is heard in between', (t) => {
+test('RecentMessages admits each message as new at most once', (t) => {
   const nearby = fc.nat({ max: 700 });
-  const heard = fc.array(fc.tuple(nearby, fc.nat({ max: 3 })), { maxLength: 200 });
+  const inputs = fc.array(fc.tuple(nearby, fc.nat({ max: 3 })), { maxLength: 200 });
   fc.assert(
-    fc.property(heard, (messages) => {
+    fc.property(inputs, (messages) => {
       const recent = new RecentMessages();
-      // The oracle forgets nothing.
+      // The oracle remembers every message.
       const seen = new Set<string>();
       let latest = 0;
       for (const [at, id] of messages) {
@@ -273,11 +277,15 @@ test('a message is new once, whatever is heard in between', (t) => {
   t.equal(recent.admit(LAMPORT_TIME_MAX, 'last'), 'new');
   t.equal(recent.admit(LAMPORT_TIME_MAX, 'last'), 'seen');
   t.equal(recent.admit(5, 'again'), 'old');
-  t.equal(recent.admit(LAMPORT_TIME_MAX - RECENT_TIMES, 'other'), 'old', 'its place is taken');
+  t.equal(
+    recent.admit(LAMPORT_TIME_MAX - RECENT_TIMES, 'other'),
+    'old',
+    'a newer time occupies its slot',
+  );
   t.end();
 });
 
-/** A delegate of 'self' among members that the test makes up. */
+/** Creates a SerfDelegate for the node 'self' with fake members. */
 function setUp(states: Record<string, MemberState>, membersMax = 8) {
   const members = new Map<string, MemberState>(Object.entries({ self: 'alive', ...states }));
   const queue = new Map<string, Uint8Array>();
@@ -299,37 +307,37 @@ function setUp(states: Record<string, MemberState>, membersMax = 8) {
       delegate.memberChanged('left', name);
     },
   });
-  const hear = (kind: Intent['kind'], node: string, at: number, nowMs = 0): void =>
+  const receiveIntent = (kind: Intent['kind'], node: string, at: number, nowMs = 0): void =>
     delegate.receive(encodeIntent({ kind, node, time: at }), nowMs);
   const change = (name: string, state: MemberState, what: MemberChange): void => {
     members.set(name, state);
     delegate.memberChanged(what, name);
   };
-  /** Payloads that are broadcast since the last call. */
+  /** Returns the payloads queued for broadcast since the last call. */
   const queued = (): Uint8Array[] => {
     const messages = [...queue.values()];
     queue.clear();
     if (messages.some(([type]) => type !== 8)) throw new Error('Not a user message');
     return messages.map((bytes) => bytes.subarray(1));
   };
-  const said = () => queued().map(decodeSerfMessage);
+  const broadcasts = () => queued().map(decodeSerfMessage);
   const state = (): SerfState => {
     const decoded = decodeUserState(delegate.wrapState(Uint8Array.of(1)));
     if (typeof decoded === 'string') throw new Error(decoded);
     return decoded.serf;
   };
-  return { delegate, members, counts, left, hear, change, queued, said, state };
+  return { delegate, members, counts, left, receiveIntent, change, queued, broadcasts, state };
 }
 
-test('an intent about a member is passed on if it is newer than what was said', (t) => {
-  const { hear, said, state } = setUp({ a: 'alive' });
-  hear('join', 'a', 3);
-  t.same(said(), [{ kind: 'join', node: 'a', time: 3 }]);
-  for (const at of [3, 2, 0]) hear('leave', 'a', at);
-  hear('join', 'a', 3);
-  t.same(said(), [], 'what is not newer is not');
-  hear('leave', 'a', 9);
-  t.same(said(), [{ kind: 'leave', node: 'a', time: 9 }]);
+test('an intent about a member is rebroadcast only if it is newer than the known intent', (t) => {
+  const { receiveIntent, broadcasts, state } = setUp({ a: 'alive' });
+  receiveIntent('join', 'a', 3);
+  t.same(broadcasts(), [{ kind: 'join', node: 'a', time: 3 }]);
+  for (const at of [3, 2, 0]) receiveIntent('leave', 'a', at);
+  receiveIntent('join', 'a', 3);
+  t.same(broadcasts(), [], 'older intents are not rebroadcast');
+  receiveIntent('leave', 'a', 9);
+  t.same(broadcasts(), [{ kind: 'leave', node: 'a', time: 9 }]);
   t.equal(state().time, 10, 'the clock is ahead');
   t.same(
     [...state().statusTimes],
@@ -341,34 +349,38 @@ test('an intent about a member is passed on if it is newer than what was said', 
   t.end();
 });
 
-test('a leave intent about this node is refuted, until it leaves', (t) => {
-  const { delegate, hear, said, state } = setUp({ a: 'alive' });
-  hear('leave', 'self', 40);
-  const [refutation] = said();
+test('a leave intent about this node is refuted unless the node is leaving', (t) => {
+  const { delegate, receiveIntent, broadcasts, state } = setUp({ a: 'alive' });
+  receiveIntent('leave', 'self', 40);
+  const [refutation] = broadcasts();
   t.match(refutation, { kind: 'join', node: 'self' });
   t.ok((refutation as Intent).time > 40);
-  hear('leave', 'self', 40);
-  hear('leave', 'self', (refutation as Intent).time);
-  t.same(said(), [], 'an older one needs no answer');
+  receiveIntent('leave', 'self', 40);
+  receiveIntent('leave', 'self', (refutation as Intent).time);
+  t.same(broadcasts(), [], 'an older intent needs no refutation');
   delegate.announceLeave();
-  t.notOk(delegate.announced, 'it is not said yet');
-  const [leave] = said();
+  t.notOk(delegate.announced, 'the intent is still queued');
+  const [leave] = broadcasts();
   t.ok(delegate.announced);
   t.match(leave, { kind: 'leave', node: 'self' });
   t.ok((leave as Intent).time > (refutation as Intent).time);
-  hear('leave', 'self', 1_000);
-  t.same(said(), [{ kind: 'leave', node: 'self', time: 1_000 }], 'another says so, too');
-  hear('leave', 'self', LAMPORT_TIME_MAX);
-  t.equal(state().time, LAMPORT_TIME_MAX, 'the clock stays where it ends');
+  receiveIntent('leave', 'self', 1_000);
+  t.same(
+    broadcasts(),
+    [{ kind: 'leave', node: 'self', time: 1_000 }],
+    'a later leave intent is rebroadcast',
+  );
+  receiveIntent('leave', 'self', LAMPORT_TIME_MAX);
+  t.equal(state().time, LAMPORT_TIME_MAX, 'the clock saturates');
   t.end();
 });
 
-test('the last Lamport time cannot be outbid, and is answered once', (t) => {
-  const { hear, said, state } = setUp({});
-  hear('leave', 'self', LAMPORT_TIME_MAX);
-  t.same(said(), [{ kind: 'join', node: 'self', time: LAMPORT_TIME_MAX }]);
-  hear('leave', 'self', LAMPORT_TIME_MAX);
-  t.same(said(), []);
+test('a leave intent at the maximum Lamport time is refuted only once', (t) => {
+  const { receiveIntent, broadcasts, state } = setUp({});
+  receiveIntent('leave', 'self', LAMPORT_TIME_MAX);
+  t.same(broadcasts(), [{ kind: 'join', node: 'self', time: LAMPORT_TIME_MAX }]);
+  receiveIntent('leave', 'self', LAMPORT_TIME_MAX);
+  t.same(broadcasts(), []);
   t.equal(state().time, LAMPORT_TIME_MAX);
   t.end();
 });
@@ -378,87 +390,95 @@ for (const { before, change, after } of [
   { before: 'join', change: 'failed', after: [] },
   { before: 'leave', change: 'left', after: [] },
 ] as const) {
-  test(`a member that was to ${before}, and then ${change}`, (t) => {
-    const { hear, left, change: happen } = setUp({ a: 'alive' });
-    hear('leave', 'a', 5);
-    if (before === 'join') hear('join', 'a', 6);
+  const outcome = after.length > 0 ? 'is marked as left' : 'keeps its state';
+  test(`a member that has ${change} after a ${before} intent ${outcome}`, (t) => {
+    const { receiveIntent, left, change: happen } = setUp({ a: 'alive' });
+    receiveIntent('leave', 'a', 5);
+    if (before === 'join') receiveIntent('join', 'a', 6);
     happen('a', change === 'failed' ? 'dead' : 'left', change);
-    t.same(left, after, after.length > 0 ? 'has left' : 'is what it is');
+    t.same(left, after, after.length > 0 ? 'has left' : 'keeps its state');
     t.end();
   });
 }
 
-test('a failed member that is made to leave has left; one that returned stays', (t) => {
-  const { delegate, hear, left, change, state } = setUp({ a: 'dead', b: 'dead' });
-  hear('leave', 'a', 5);
+test('a force-leave marks a failed member as left, and no longer applies after it rejoins', (t) => {
+  const { delegate, receiveIntent, left, change, state } = setUp({ a: 'dead', b: 'dead' });
+  receiveIntent('leave', 'a', 5);
   t.same(left, ['a']);
-  t.same(state().left, ['a'], 'and others are told with the state');
-  hear('leave', 'a', 6);
+  t.same(state().left, ['a'], 'the push/pull state lists it as left');
+  receiveIntent('leave', 'a', 6);
   t.same(left, ['a']);
   change('a', 'alive', 'joined');
   change('a', 'dead', 'failed');
-  t.same(left, ['a'], 'what was said of the life before does not count');
+  t.same(left, ['a'], 'an intent from before the rejoin is ignored');
   const others = { time: 9, eventTime: 0, queryTime: 0 };
   delegate.merge({ ...others, left: ['b'], statusTimes: new Map([['b', 7]]) }, 0);
-  t.same(left, ['a', 'b'], 'a state tells of it as well');
+  t.same(left, ['a', 'b'], 'a push/pull state also carries the leave');
   t.equal(state().statusTimes.get('b'), 8);
   t.end();
 });
 
-test('the clocks of a state are those of what is said next', (t) => {
+test('merging a state advances each Lamport clock to the next time of the peer', (t) => {
   const { delegate, state } = setUp({});
-  const told = { time: 30, eventTime: 40, queryTime: 50, left: [], statusTimes: new Map() };
-  delegate.merge(told, 0);
+  const remote = { time: 30, eventTime: 40, queryTime: 50, left: [], statusTimes: new Map() };
+  delegate.merge(remote, 0);
   const { time: members, eventTime, queryTime } = state();
   t.same([members, eventTime, queryTime], [30, 40, 50]);
-  delegate.merge({ ...told, time: 0, eventTime: 0, queryTime: 0 }, 0);
+  delegate.merge({ ...remote, time: 0, eventTime: 0, queryTime: 0 }, 0);
   t.same(state().eventTime, 40);
   t.end();
 });
 
-test('intents about strangers are kept for when they come, bounded, and forgotten', (t) => {
-  const { delegate, members, hear, left, change, said, counts, state } = setUp({}, 2);
-  hear('leave', 'a', 5);
-  hear('join', 'b', 6);
-  t.equal(said().length, 2, 'they are passed on');
-  hear('leave', 'a', 5);
-  hear('leave', 'a', 4);
-  t.equal(said().length, 0, 'once');
-  hear('join', 'c', 9);
-  t.equal(said().length, 0, 'and no more than can be kept');
+test('intents about non-members are kept until they join, are bounded, and expire', (t) => {
+  const { delegate, members, receiveIntent, left, change, broadcasts, counts, state } = setUp(
+    {},
+    2,
+  );
+  receiveIntent('leave', 'a', 5);
+  receiveIntent('join', 'b', 6);
+  t.equal(broadcasts().length, 2, 'both intents are rebroadcast');
+  receiveIntent('leave', 'a', 5);
+  receiveIntent('leave', 'a', 4);
+  t.equal(broadcasts().length, 0, 'duplicates are not rebroadcast');
+  receiveIntent('join', 'c', 9);
+  t.equal(broadcasts().length, 0, 'an intent beyond the limit is not rebroadcast');
   t.same(counts, ['serf_intents_full']);
   change('a', 'alive', 'joined');
   t.equal(state().statusTimes.get('a'), 5);
   change('a', 'dead', 'failed');
-  t.same(left, ['a'], 'it said that it would go');
+  t.same(left, ['a'], 'the stored leave intent applies');
   members.delete('a');
   delegate.collect(299_999);
-  hear('join', 'b', 6, 299_999);
-  t.equal(said().length, 0);
+  receiveIntent('join', 'b', 6, 299_999);
+  t.equal(broadcasts().length, 0);
   delegate.collect(300_000);
-  hear('join', 'b', 6, 300_000);
-  t.equal(said().length, 1, 'after five minutes it is new again');
+  receiveIntent('join', 'b', 6, 300_000);
+  t.equal(broadcasts().length, 1, 'after five minutes it is new again');
   change('a', 'alive', 'joined');
   t.equal(state().statusTimes.get('a'), 0, 'a member that was forgotten is new as well');
   t.end();
 });
 
-test('events and queries are passed on once as they came, and nothing is answered', (t) => {
-  const { delegate, said, counts, state } = setUp({ a: 'alive' });
+test('events and queries are rebroadcast once, unchanged, and get no response', (t) => {
+  const { delegate, broadcasts, counts, state } = setUp({ a: 'alive' });
   const event = hex(vectors.messages.event);
   const query = hex(vectors.messages.query);
   for (let times = 0; times < 3; times++) {
     delegate.receive(event, 0);
     delegate.receive(query, 0);
   }
-  t.same(said(), [decodeSerfMessage(event), decodeSerfMessage(query)]);
+  t.same(broadcasts(), [decodeSerfMessage(event), decodeSerfMessage(query)]);
   const clocks = state();
-  t.same([clocks.eventTime, clocks.queryTime, clocks.time], [2, 2, 1], 'clocks of their own');
+  t.same(
+    [clocks.eventTime, clocks.queryTime, clocks.time],
+    [2, 2, 1],
+    'the three clocks are independent',
+  );
   delegate.receive(foreign(3, { LTime: 1, Name: 'deploy', Payload: 'v2', CC: true }), 0);
   delegate.receive(foreign(3, { LTime: 2, Name: 'deploy', Payload: 'v1', CC: true }), 0);
-  t.equal(said().length, 2, 'another payload and another time are other events');
+  t.equal(broadcasts().length, 2, 'another payload and another time are other events');
   delegate.receive(foreign(4, { LTime: 3, ID: 1, Flags: 2 }), 0);
-  t.equal(said().length, 0, 'a query for this node alone is not');
+  t.equal(broadcasts().length, 0, 'a no-broadcast query is not rebroadcast');
   t.same(counts, []);
   delegate.receive(hex(vectors.messages.relay), 0);
   delegate.receive(hex(vectors.messages.queryResponse), 0);
@@ -467,7 +487,7 @@ test('events and queries are passed on once as they came, and nothing is answere
   delegate.receive(foreign(3, { LTime: 9, Name: 'large', Payload: 'x'.repeat(1_400) }), 0);
   delegate.receive(foreign(3, { LTime: 5_000, Name: 'late' }), 0);
   delegate.receive(foreign(3, { LTime: 9, Name: 'old' }), 0);
-  t.equal(said().length, 1);
+  t.equal(broadcasts().length, 1);
   t.same(counts, [
     ...['serf_message_ignored', 'serf_message_ignored', 'serf_message_unknown'],
     ...['serf_message_malformed', 'serf_message_too_large', 'serf_event_old'],
@@ -475,7 +495,7 @@ test('events and queries are passed on once as they came, and nothing is answere
   t.end();
 });
 
-test('in any cluster, whatever is said is passed on by each node once, and then all is quiet', (t) => {
+test('each node rebroadcasts any serf message at most once, so that gossip ends', (t) => {
   const message = fc.oneof(
     fc
       .record({ kind: fc.constantFrom('join', 'leave'), node: nodeName, time })
@@ -483,9 +503,9 @@ test('in any cluster, whatever is said is passed on by each node once, and then 
     fc.record({ LTime: fc.nat({ max: 600 }), Name: nodeName }).map((fields) => foreign(3, fields)),
     fc.record({ LTime: fc.nat({ max: 600 }), ID: fc.nat({ max: 3 }) }).map((f) => foreign(4, f)),
   );
-  const heard = fc.array(fc.tuple(message, fc.nat({ max: 3 })), { maxLength: 20 });
+  const inputs = fc.array(fc.tuple(message, fc.nat({ max: 3 })), { maxLength: 20 });
   fc.assert(
-    fc.property(heard, fc.nat(), (messages, seed) => {
+    fc.property(inputs, fc.nat(), (messages, seed) => {
       const nodes = [0, 1, 2, 3].map(() => setUp({ a: 'alive', b: 'dead' }, 4));
       const passedOn = new Set<string>();
       const pending = messages.map(([bytes, to]) => ({ bytes, to }));
@@ -497,7 +517,7 @@ test('in any cluster, whatever is said is passed on by each node once, and then 
         node.delegate.receive(next.bytes, 0);
         for (const bytes of node.queued()) {
           const key = `${from} ${Buffer.from(bytes).toString('hex')}`;
-          t.notOk(passedOn.has(key), 'no node passes the same on twice');
+          t.notOk(passedOn.has(key), 'no node rebroadcasts a message twice');
           passedOn.add(key);
           for (const to of nodes.keys()) if (to !== from) pending.push({ bytes, to });
         }

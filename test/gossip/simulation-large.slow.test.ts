@@ -2,12 +2,12 @@ import { test } from 'tap';
 import { GossipChaos } from '../support/gossip-chaos.ts';
 import { GossipSim } from '../support/gossip-sim.ts';
 
-/** A run is a function of its seed; set GOSSIP_SEED to replay or to look for others. */
+/** Seed that determines the run. Set GOSSIP_SEED to replay a run or to try other runs. */
 const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const NODES = 1_000;
 const ENDPOINTS = 100;
 
-test(`${NODES} nodes with ${ENDPOINTS} endpoints each are equal again after all that can go wrong`, (t) => {
+test(`${NODES} nodes with ${ENDPOINTS} endpoints each converge after loss, restarts and partitions`, (t) => {
   const sim = new GossipSim({
     seed: SEED,
     loss: 0.05,
@@ -33,7 +33,7 @@ test(`${NODES} nodes with ${ENDPOINTS} endpoints each are equal again after all 
   t.ok(healMs !== undefined, `equal ${healMs} ms after it ended (replay with GOSSIP_SEED=${SEED})`);
   const expected = chaos.expected();
   for (const name of ['n0', 'n1', `n${NODES - 1}`]) {
-    t.ok(sim.visible(name) === expected, `${name} sees what each node says, and nothing else`);
+    t.ok(sim.visible(name) === expected, `${name} sees exactly the announced endpoints`);
   }
   t.end();
 });

@@ -2,11 +2,11 @@ import { test } from 'tap';
 import { GossipChaos } from '../support/gossip-chaos.ts';
 import { GossipSim } from '../support/gossip-sim.ts';
 
-/** A run is a function of its seed; set GOSSIP_SEED to replay or to look for others. */
+/** Seed that determines the run. Set GOSSIP_SEED to replay a run or to try other runs. */
 const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const LIMIT_MS = 60_000;
 
-/** A cluster of `count` nodes that know each other, each with one endpoint. */
+/** Creates a cluster of `count` nodes with one endpoint each. */
 function cluster(
   count: number,
   options: { readonly seed: number; readonly loss?: number },
@@ -17,16 +17,16 @@ function cluster(
   return sim;
 }
 
-/** What is said when a run goes wrong. */
+/** Adds replay instructions to an assertion message. */
 const seedOf = (seed: number, what: string): string =>
   `${what} (seed ${seed}; replay all with GOSSIP_SEED=${SEED})`;
 
-/** Whether all running nodes have the same visible endpoints. */
+/** Checks whether all running nodes have the same visible endpoints. */
 function sameEndpoints(sim: GossipSim): boolean {
   return new Set(sim.running().map(({ name }) => sim.visible(name))).size === 1;
 }
 
-/** How often `change` of `member` was reported, on all nodes. */
+/** Counts the events of kind `change` about `member` across all nodes. */
 function count(sim: GossipSim, change: string, member: string): number {
   const events = [...sim.nodes.values()].flatMap((node) => node.events);
   return events.filter(
@@ -42,7 +42,7 @@ for (const [index, nodes, loss] of [
   [3, 30, 0.2],
 ] as const) {
   const seed = SEED + index;
-  test(`${nodes} nodes with ${loss * 100} % loss converge, and on each later change`, (t) => {
+  test(`${nodes} nodes with ${loss * 100} % loss converge after joining and after each change`, (t) => {
     const sim = cluster(nodes, { seed, loss });
     const joinMs = sim.runUntil(() => sim.converged(), LIMIT_MS);
     t.ok(joinMs !== undefined && joinMs < 10_000, seedOf(seed, `joined in ${joinMs} ms`));
@@ -56,14 +56,14 @@ for (const [index, nodes, loss] of [
     t.ok(changeMs !== undefined && changeMs < 5_000, seedOf(seed, `changed in ${changeMs} ms`));
     t.equal([...sim.get('n0').gossip.table.visible()].length, nodes + 1);
     t.ok(sameEndpoints(sim));
-    sim.run(90_000); // past the life of tombstones
-    t.ok(sim.converged() && sameEndpoints(sim), seedOf(seed, 'and it stays so'));
+    sim.run(90_000); // longer than the retention time of tombstones
+    t.ok(sim.converged() && sameEndpoints(sim), seedOf(seed, 'the tables stay equal'));
     t.same(sim.get('n0').gossip.counters(), {}, 'nothing was dropped');
     t.end();
   });
 }
 
-test('a killed node is failed for all within seconds, and its endpoints are hidden', (t) => {
+test('all nodes declare a killed node dead within seconds and hide its endpoints', (t) => {
   const seed = SEED + 10;
   const sim = cluster(20, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
@@ -72,21 +72,21 @@ test('a killed node is failed for all within seconds, and its endpoints are hidd
     sim.running().every(({ name }) => sim.stateOf(name, 'n7') === 'dead');
   const failedMs = sim.runUntil(failed, LIMIT_MS);
   t.ok(failedMs !== undefined && failedMs < 15_000, seedOf(seed, `failed in ${failedMs} ms`));
-  t.equal(count(sim, 'failed', 'n7'), 19, 'once for each');
+  t.equal(count(sim, 'failed', 'n7'), 19, 'each node reports the failure once');
   t.notOk(sim.visible('n3').includes('n7'));
   t.equal(
     sim.running().some(({ name }) => sim.stateOf(name, 'n8') !== 'alive'),
     false,
-    'no one else',
+    'another node stays alive',
   );
   sim.run(LIMIT_MS);
   t.equal(sim.stateOf('n3', 'n7'), 'dead', 'still listed when reaped');
   t.end();
 });
 
-test('a node that comes back with a higher generation has only its new endpoints', (t) => {
+test('a node that restarts with a higher generation has only its new endpoints', (t) => {
   for (const [offset, downMs] of [
-    [20, 500], // before anyone has noticed
+    [20, 500], // before the failure is detected
     [21, 12_000],
     [22, 60_000], // after it was reaped
   ] as const) {
@@ -105,7 +105,7 @@ test('a node that comes back with a higher generation has only its new endpoints
   t.end();
 });
 
-test('a restarted node that has no seeds is found by the others', (t) => {
+test('peers reconnect to a restarted node that has no seeds', (t) => {
   const seed = SEED + 25;
   const sim = cluster(5, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
@@ -117,25 +117,29 @@ test('a restarted node that has no seeds is found by the others', (t) => {
   t.end();
 });
 
-test('a suspicion that is refuted never becomes a death', (t) => {
+test('a suspect that refutes is never declared dead', (t) => {
   const seed = SEED + 30;
   const sim = cluster(10, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
-  // One node hears nothing for less than the time that suspects have.
+  // One node is partitioned for less than the suspicion timeout.
   sim.partition((a, b) => a === 'n5' || b === 'n5');
   sim.runUntil(() => count(sim, 'suspected', 'n5') > 0, 10_000);
   sim.run(1_500);
   sim.heal();
   t.ok(count(sim, 'suspected', 'n5') > 0, seedOf(seed, 'it was suspected'));
   sim.run(30_000);
-  t.equal(count(sim, 'failed', 'n5'), 0, seedOf(seed, 'it was not given up'));
-  t.equal(count(sim, 'refuted', 'n5'), count(sim, 'suspected', 'n5'), 'all heard the refutation');
+  t.equal(count(sim, 'failed', 'n5'), 0, seedOf(seed, 'it was not declared dead'));
+  t.equal(
+    count(sim, 'refuted', 'n5'),
+    count(sim, 'suspected', 'n5'),
+    'all received the refutation',
+  );
   t.ok(sim.converged());
   t.ok(sim.get('n5').gossip.members()[0]!.incarnation > 1);
   t.end();
 });
 
-test('a partition heals: all return, and the tables are equal again', (t) => {
+test('after a partition heals, all members return and the tables converge', (t) => {
   const half = (name: string): number => Number(name.slice(1)) % 2;
   for (const [offset, cutMs, loss] of [
     [40, 20_000, 0],
@@ -165,7 +169,7 @@ test('a partition heals: all return, and the tables are equal again', (t) => {
   t.end();
 });
 
-test('a node that leaves is left, not failed, and is told when it may go', (t) => {
+test('a node that leaves is reported as left, not failed, and gets a leaveFinished event', (t) => {
   const seed = SEED + 50;
   const sim = cluster(15, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
@@ -184,11 +188,15 @@ test('a node that leaves is left, not failed, and is told when it may go', (t) =
   const alone = new GossipSim({ seed });
   alone.add('n0', []);
   alone.leave('n0');
-  t.match(alone.get('n0').events, [{ event: { kind: 'leaveFinished' } }], 'no one to tell');
+  t.match(
+    alone.get('n0').events,
+    [{ event: { kind: 'leaveFinished' } }],
+    'a lone node leaves immediately',
+  );
   t.end();
 });
 
-test('a node whose only seed is not up yet joins when it is', (t) => {
+test('a node joins as soon as its only seed starts', (t) => {
   const seed = SEED + 60;
   const sim = new GossipSim({ seed });
   sim.add('n1', ['n0']);
@@ -199,7 +207,7 @@ test('a node whose only seed is not up yet joins when it is', (t) => {
   t.end();
 });
 
-test('UDP that is lost wholly does not fail a member that answers by TCP', (t) => {
+test('total UDP loss does not fail a member that responds over TCP', (t) => {
   const seed = SEED + 70;
   const sim = cluster(3, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
@@ -210,7 +218,7 @@ test('UDP that is lost wholly does not fail a member that answers by TCP', (t) =
 });
 
 for (const [index, nodes] of [3, 8, 20].entries()) {
-  test(`${nodes} nodes are equal again after all that can go wrong`, (t) => {
+  test(`${nodes} nodes converge after loss, restarts, stalls, clock jumps and partitions`, (t) => {
     const seed = SEED + 80 + index;
     const sim = new GossipSim({
       seed,

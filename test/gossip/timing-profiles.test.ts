@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { checkTuning, type GossipTuning, LAN_TUNING } from '../../src/gossip/config.ts';
 import { LOCAL_TUNING, PROFILE_TUNINGS, WAN_TUNING } from '../../src/gossip/gossip-config.ts';
 
-/** The fields that memberlist has, by its names for them. */
+/** Returns the tuning values under memberlist's field names. */
 function memberlist(tuning: GossipTuning): Readonly<Record<string, number>> {
   return {
     TCPTimeout: tuning.streamTimeoutMs,
@@ -21,7 +21,7 @@ function memberlist(tuning: GossipTuning): Readonly<Record<string, number>> {
   };
 }
 
-/** memberlist's config.go. */
+/** Expected values, from memberlist's config.go. */
 const LAN = {
   TCPTimeout: 10_000,
   IndirectChecks: 3,
@@ -65,7 +65,7 @@ for (const [name, tuning, expected] of [
   ['wan', WAN_TUNING, WAN],
   ['local', LOCAL_TUNING, LOCAL],
 ] as const) {
-  test(`profile ${name} is memberlist's`, (t) => {
+  test(`the ${name} profile matches the values of memberlist`, (t) => {
     t.same(memberlist(tuning), expected);
     t.equal(PROFILE_TUNINGS[name], tuning);
     t.doesNotThrow(() => checkTuning(tuning));

@@ -25,7 +25,7 @@ const FAST: Partial<GossipTuning> = {
   joinRetryMs: 50,
 };
 
-/** A port that was free a moment ago, for UDP and TCP. */
+/** Finds a port that is currently free for both UDP and TCP. */
 async function freePort(): Promise<number> {
   const server = createServer().listen(0, HOST);
   await once(server, 'listening');
@@ -43,7 +43,7 @@ async function freePort(): Promise<number> {
   return isFree ? port : await freePort();
 }
 
-/** A node on loopback, and a way to wait for what it reports. */
+/** Starts a node on loopback, with helpers to wait for its events and counters. */
 async function startNode(t: Test, name: string, change: Partial<GossipConfig> = {}) {
   const port = await freePort();
   const config = { name, address: HOST, port, generation: 1, tuning: FAST, ...change };
@@ -58,14 +58,14 @@ async function startNode(t: Test, name: string, change: Partial<GossipConfig> = 
   const transport = new GossipTransport({ gossip, clock, log: SILENT_LOG }, { onEvent });
   await transport.start();
   t.teardown(() => transport.close());
-  const heard = async (wanted: (event: GossipEvent) => boolean): Promise<void> => {
+  const waitFor = async (wanted: (event: GossipEvent) => boolean): Promise<void> => {
     while (!events.some(wanted)) {
       await new Promise<void>((resolve) => {
         wake = resolve;
       });
     }
   };
-  /** Waits until each counter has at least this value; they are looked at as packets come. */
+  /** Polls until each counter has reached its value in `wanted`. */
   const counted = async (wanted: Readonly<Record<string, number>>): Promise<void> => {
     const lacks = (): boolean => {
       const counters = transport.counters();
@@ -73,7 +73,7 @@ async function startNode(t: Test, name: string, change: Partial<GossipConfig> = 
     };
     while (lacks()) await new Promise((resolve) => setImmediate(resolve));
   };
-  return { name, port, gossip, transport, heard, counted, peer: { address: HOST, port } };
+  return { name, port, gossip, transport, waitFor, counted, peer: { address: HOST, port } };
 }
 
 const isChange = (change: string, name: string) => (event: GossipEvent) =>
@@ -83,14 +83,14 @@ const hasEndpoint = (node: string) => (event: GossipEvent) =>
 const lostEndpoint = (node: string) => (event: GossipEvent) =>
   event.kind === 'endpoints' && event.node === node && event.removed.length > 0;
 
-test('three nodes on real sockets join, share endpoints, and see one die and one leave', async (t) => {
+test('three nodes on real sockets join, share endpoints, and detect a failure and a leave', async (t) => {
   const [a, b, c] = [await startNode(t, 'a'), await startNode(t, 'b'), await startNode(t, 'c')];
   const all = [a, b, c];
   for (const { name, gossip } of all) gossip.table.setLocal('task', { on: name });
   b.transport.join([a.peer]);
   c.transport.join([a.peer, c.peer]);
   for (const node of all) {
-    for (const { name } of all) if (name !== node.name) await node.heard(hasEndpoint(name));
+    for (const { name } of all) if (name !== node.name) await node.waitFor(hasEndpoint(name));
   }
   t.same(
     a.gossip.members().map(({ state }) => state),
@@ -99,21 +99,21 @@ test('three nodes on real sockets join, share endpoints, and see one die and one
   b.gossip.table.setLocal('late', 1);
   await Promise.all(
     [a, c].map((node) =>
-      node.heard(
+      node.waitFor(
         (event) => event.kind === 'endpoints' && event.added.some(({ key }) => key === 'late'),
       ),
     ),
   );
   await c.transport.close();
   await c.transport.close();
-  await Promise.all([a, b].map((node) => node.heard(isChange('failed', 'c'))));
-  await Promise.all([a, b].map((node) => node.heard(lostEndpoint('c'))));
+  await Promise.all([a, b].map((node) => node.waitFor(isChange('failed', 'c'))));
+  await Promise.all([a, b].map((node) => node.waitFor(lostEndpoint('c'))));
   await b.transport.leave();
-  await a.heard(isChange('left', 'b'));
+  await a.waitFor(isChange('left', 'b'));
   t.notOk(Object.keys(a.transport.counters()).some((name) => name.includes('malformed')));
 });
 
-test('garbage by UDP and TCP is counted, and the node goes on', async (t) => {
+test('garbage over UDP and TCP is counted, and the node keeps working', async (t) => {
   const node = await startNode(t, 'a', { tuning: { ...FAST, streamTimeoutMs: 200 } });
   const udp = createSocket('udp4');
   t.teardown(() => udp.close());
@@ -136,7 +136,7 @@ test('garbage by UDP and TCP is counted, and the node goes on', async (t) => {
     [8, 0x80], // an empty user message
     [0, 0x81, 0xa4, 0x4e, 0x6f, 0x64, 0x65, 0xa1, 0x7a], // a ping for z
     [244, 1, 0x7a], // a label
-    [6, 0x83], // stops in the middle
+    [6, 0x83], // a truncated message
   ]) {
     t.equal((await converse(Uint8Array.from(bytes))).length, 0, `no answer to ${bytes}`);
   }
@@ -159,7 +159,7 @@ test('garbage by UDP and TCP is counted, and the node goes on', async (t) => {
   t.equal(answers, 0);
   const other = await startNode(t, 'b');
   other.transport.join([node.peer]);
-  await node.heard(isChange('joined', 'b'));
+  await node.waitFor(isChange('joined', 'b'));
   const { counters } = node.transport;
   t.match(counters.call(node.transport), {
     packet_malformed: 2,
@@ -171,7 +171,7 @@ test('garbage by UDP and TCP is counted, and the node goes on', async (t) => {
   });
 });
 
-test('a TCP ping is answered; a port in use is an error that says so', async (t) => {
+test('a TCP ping gets an ack, and a port in use causes a descriptive error', async (t) => {
   const node = await startNode(t, 'a', { compression: false });
   const socket = connect({ host: HOST, port: node.port });
   socket.write(
@@ -201,7 +201,7 @@ test('a TCP ping is answered; a port in use is an error that says so', async (t)
   });
 });
 
-test('Gossip refuses what cannot be a node', (t) => {
+test('Gossip refuses an invalid node configuration or seed', (t) => {
   const config = { name: 'a', address: HOST, port: 1, generation: 1 };
   for (const change of [
     { name: '' },
@@ -227,13 +227,13 @@ const KEY_B = new Uint8Array(24).fill(2);
 const KEY_C = new Uint8Array(32).fill(3);
 const STRICT = { seal: true, strict: true };
 
-test('encryption, compression and a label on real sockets; other keys and labels are refused', async (t) => {
+test('encryption, compression and labels work on real sockets, and wrong keys or labels are refused', async (t) => {
   const label = 'blue';
   const started: Awaited<ReturnType<typeof startNode>>[] = [];
   for (const [name, change, keys] of [
     ['a', { label }, [KEY_C]],
     ['b', { label, compression: false }, [KEY_C]],
-    ['c', { label }, [KEY_A, KEY_C]], // seals with a key that the others lack
+    ['c', { label }, [KEY_A, KEY_C]], // encrypts with a key that the other nodes lack
     ['d', {}, [KEY_C]],
     ['e', { label }, []],
   ] as const) {
@@ -245,12 +245,12 @@ test('encryption, compression and a label on real sockets; other keys and labels
   if (!a || !b || !c || !d || !e) throw new Error('five nodes were started');
   for (const { name, gossip } of started) gossip.table.setLocal('task', { on: name });
   b.transport.join([a.peer]);
-  await Promise.all([a.heard(hasEndpoint('b')), b.heard(hasEndpoint('a'))]);
+  await Promise.all([a.waitFor(hasEndpoint('b')), b.waitFor(hasEndpoint('a'))]);
   for (const stranger of [c, d, e]) stranger.transport.join([a.peer]);
-  // The stream of each is refused by `a`, which says why unless it is another cluster's.
+  // Node `a` refuses each stream. It responds with the reason unless the label is wrong.
   await a.counted({ stream_undecryptable: 1, stream_not_encrypted: 1, stream_wrong_label: 1 });
-  await c.counted({ stream_refused: 1 }); // it opens what `a` seals
-  await e.counted({ stream_encryption_not_configured: 1 }); // and this one does not
+  await c.counted({ stream_refused: 1 }); // Node `c` can decrypt the refusal.
+  await e.counted({ stream_encryption_not_configured: 1 }); // Node `e` cannot decrypt the refusal.
   const sendTo = async (from: typeof a, to: typeof a): Promise<void> => {
     const udp = createSocket('udp4');
     const ping = { kind: 'ping', sequence: 1, node: to.name } as const;
@@ -270,39 +270,39 @@ test('encryption, compression and a label on real sockets; other keys and labels
   );
 });
 
-test('keys are changed under way: installed, used, the old one removed, and nothing is lost', async (t) => {
+test('a running cluster enables encryption and rotates keys without losing messages', async (t) => {
   const [a, b, c] = [await startNode(t, 'a'), await startNode(t, 'b'), await startNode(t, 'c')];
   const all = [a, b, c];
   const [old, fresh] = [KEY_B, KEY_C];
   let round = 0;
-  /** Something that each says after the step is heard by all others. */
+  /** Changes an endpoint on each node and waits until all other nodes have the change. */
   const talk = async (): Promise<void> => {
     const value = ++round;
     for (const { gossip } of all) gossip.table.setLocal('round', value);
-    const says = (node: string) => (event: GossipEvent) =>
+    const hasRound = (node: string) => (event: GossipEvent) =>
       event.kind === 'endpoints' &&
       event.node === node &&
       [...event.added, ...event.changed].some((entry) => entry.value === value);
     for (const node of all) {
-      for (const { name } of all) if (name !== node.name) await node.heard(says(name));
+      for (const { name } of all) if (name !== node.name) await node.waitFor(hasRound(name));
     }
   };
   for (const node of [b, c]) node.transport.join([a.peer]);
   await talk();
   const lenient = { seal: false, strict: false };
   for (const [keys, use] of [
-    // Turned on: first all can read, then all write, then nothing else is taken.
+    // Enable encryption: install the key, then encrypt, then refuse plaintext.
     [[old], lenient],
     [[old], { ...lenient, seal: true }],
     [[old], STRICT],
-    // Changed.
+    // Rotate the key.
     [[old, fresh], STRICT],
     [[fresh, old], STRICT],
     [[fresh], STRICT],
   ] as const) {
     for (const node of all) {
       node.gossip.setKeys(keys, use);
-      await talk(); // also while the nodes differ
+      await talk(); // This also runs while the nodes' keys differ.
     }
   }
   t.equal(round, 1 + 6 * 3);
@@ -316,10 +316,10 @@ test('keys are changed under way: installed, used, the old one removed, and noth
   }
 });
 
-test('a user message by TCP is taken like one by UDP', async (t) => {
+test('a user message over TCP is handled like a user message over UDP', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')];
   a.transport.join([b.peer]);
-  await a.heard(isChange('joined', 'b'));
+  await a.waitFor(isChange('joined', 'b'));
   const socket = connect({ host: HOST, port: a.port });
   const payload = Buffer.from('no message of ours');
   const header = Buffer.from('0881aa557365724d73674c656e', 'hex');
@@ -330,7 +330,7 @@ test('a user message by TCP is taken like one by UDP', async (t) => {
   t.match(a.transport.counters(), { serf_message_unknown: 1 });
 });
 
-test('a state exchange with nodes that speak no common version is not merged', (t) => {
+test('a push/pull with incompatible protocol versions is not merged', (t) => {
   const config = { name: 'a', address: HOST, port: 1, generation: 1 };
   const gossip = new Gossip({ random: seededRandom(1) }, config, 0);
   const stranger = {

@@ -35,7 +35,7 @@ interface Capture {
   readonly label?: string;
   readonly key?: string;
   readonly packets: readonly string[];
-  /** Both directions of each stream, its opener's first. */
+  /** Captured streams, as alternating requests and responses. */
   readonly streams: readonly string[];
 }
 
@@ -62,7 +62,7 @@ function makeWire(options: WireOptions = {}, keys: readonly Uint8Array[] = [], u
   return wire;
 }
 
-/** A wire with a capture's label and key, whose one nonce is the one that stands at `nonceAt`. */
+/** Creates a Wire with a capture's label and key that reuses the captured nonce at `nonceAt`. */
 function replaying(
   capture: Capture,
   bytes: Uint8Array,
@@ -80,7 +80,7 @@ function memberOf({ state, ...node }: PushPullNode): Member {
   return { ...newMember(node), state };
 }
 
-test('packets of serf and memberlist are read, and written again byte for byte', (t) => {
+test('captured serf and memberlist packets are decoded and re-encoded byte for byte', (t) => {
   const seen: string[] = [];
   for (const capture of captures) {
     for (const [index, text] of capture.packets.entries()) {
@@ -92,7 +92,7 @@ test('packets of serf and memberlist are read, and written again byte for byte',
       t.ok(messages.length > 0);
       const kinds = messages.map(({ kind }) => kind);
       seen.push(`${capture.name} ${kinds.join('+')}`);
-      // serf puts coordinates into acks, which are read over here.
+      // serf adds network coordinates to acks, which weft's decoder discards.
       if (kinds.includes('ack')) continue;
       const encoded = messages.map(encodeMessage);
       const again = [true, false].map((crc) =>
@@ -114,7 +114,7 @@ test('packets of serf and memberlist are read, and written again byte for byte',
   t.end();
 });
 
-test('state exchanges of serf and memberlist are read, and written again byte for byte', (t) => {
+test('captured serf and memberlist push/pulls are decoded and re-encoded byte for byte', (t) => {
   let count = 0;
   for (const capture of captures) {
     for (const [index, text] of capture.streams.entries()) {
@@ -147,8 +147,8 @@ test('state exchanges of serf and memberlist are read, and written again byte fo
   t.end();
 });
 
-test('a label stands in front of packets and opened streams, as in memberlist', (t) => {
-  // label_test.go
+test('a label precedes packets and stream requests, as in memberlist', (t) => {
+  // These cases come from memberlist's label_test.go.
   t.same(labelHeader(''), hex(''));
   t.same(labelHeader('foo'), Uint8Array.of(244, 3, ...ascii('foo')));
   t.equal(labelHeader('a'.repeat(255)).length, 257);
@@ -183,7 +183,7 @@ test('a label stands in front of packets and opened streams, as in memberlist', 
   const ping = encodeMessage(PING);
   t.same(wire.sealPacket([ping], false), Uint8Array.of(244, 3, ...ascii('foo'), ...ping));
   t.same(wire.sealStream(ping, 'request'), Uint8Array.of(244, 3, ...ascii('foo'), ...ping));
-  t.same(wire.sealStream(ping, 'reply'), ping, 'an answer has no label header');
+  t.same(wire.sealStream(ping, 'reply'), ping, 'a response has no label header');
   // net.go `encryptLocalState`: type, length and label are authenticated, in both directions.
   const keyed = makeWire({ label: 'foo', compression: false }, [KEYS[0]]);
   const keys = { cipher, keys: [KEYS[0]] };
@@ -214,7 +214,7 @@ const forms = fc.record({
   checksum: fc.boolean(),
 });
 
-test('what a wire seals, one with the same label and keys opens, and no other does', (t) => {
+test('only a Wire with the same label and keys decodes packets and streams', (t) => {
   fc.assert(
     fc.property(
       forms,
@@ -229,7 +229,7 @@ test('what a wire seals, one with the same label and keys opens, and no other do
         const innerBytes = encoded.reduce((sum, { length }) => sum + length + 2, 2) + 5;
         t.ok(
           packet.length <= innerBytes + wire.packetOverheadBytes,
-          'the overhead is what is said',
+          'the overhead is at most packetOverheadBytes',
         );
         const other = makeWire({ label, compression: theirCompression }, [...keys].reverse());
         t.same(other.openPacket(packet), { messages, drops: [] });
@@ -262,7 +262,7 @@ test('what a wire seals, one with the same label and keys opens, and no other do
   t.end();
 });
 
-test('a packet is read in every form that memberlist reads', (t) => {
+test('Wire decodes every packet format that memberlist accepts', (t) => {
   const ack: Message = { kind: 'ack', sequence: 1 };
   const user: Message = { kind: 'user', payload: new Uint8Array(300) };
   const [a, u] = [encodeMessage(ack), encodeMessage(user)];
@@ -273,7 +273,7 @@ test('a packet is read in every form that memberlist reads', (t) => {
     return writer.finish();
   };
   const packed = compress(u, true);
-  if (packed === undefined) throw new Error('zeros gain');
+  if (packed === undefined) throw new Error('Zeros must be compressible');
   const wire = makeWire({ label: 'x' }, [KEYS[0]]);
   const labelled = (bytes: Uint8Array): Uint8Array => Uint8Array.of(244, 1, 0x78, ...bytes);
   const sealed = (bytes: Uint8Array, version: 0 | 1): Uint8Array =>
@@ -295,7 +295,7 @@ test('a packet is read in every form that memberlist reads', (t) => {
     }
   }
   t.same(wire.openPacket(labelled(a)).drops, ['not-encrypted']);
-  const ping = labelled(encodeMessage(PING)); // begins as version 0 does
+  const ping = labelled(encodeMessage(PING)); // Type byte 0 looks like encryption version 0.
   t.same(wire.openPacket(ping).drops, ['undecryptable']);
   t.same(wire.openPacket(hex('')).drops, ['empty']);
   t.same(wire.openPacket(hex('f401')).drops, ['bad-label']);
@@ -307,7 +307,7 @@ test('a packet is read in every form that memberlist reads', (t) => {
   t.end();
 });
 
-test('nothing is decompressed to more than a bound, however it is packed', (t) => {
+test('the decompressed size of packets and streams is bounded', (t) => {
   const zeros = (length: number): Uint8Array =>
     encodeMessage({ kind: 'user', payload: new Uint8Array(length - 1) });
   const limit = PACKET_DECOMPRESSED_BYTES_MAX;
@@ -318,22 +318,23 @@ test('nothing is decompressed to more than a bound, however it is packed', (t) =
   for (let index = 0; index < 6; index++) writer.uint16(part.length);
   for (let index = 0; index < 6; index++) writer.bytes(part);
   const { messages, drops } = decodePacket(writer.finish());
-  t.equal(messages.length, 4, 'the parts of a packet have one bound together');
+  t.equal(messages.length, 4, 'the parts of a packet share one limit');
   t.same(drops, ['too-large', 'too-large']);
   const big = compress(new Uint8Array(STREAM_BYTES_MAX + 1), false);
   t.ok(big.length < 1_000_000);
   t.same(new StreamReader().push(big), { kind: 'drop', reason: 'too-large' });
-  // util_test.go: between the limit of the wire and that of what comes out is taken.
+  // As in memberlist's util_test.go, output between the compressed and decompressed limits is
+  // accepted.
   const fits = compress(new Uint8Array(STREAM_BYTES_MAX / 2 + 1), false);
   const out = decompress(fits, { inMax: fits.length, outMax: STREAM_BYTES_MAX });
   t.equal(out.length, STREAM_BYTES_MAX / 2 + 1);
   const testing = decompress(compress(ascii('testing'), false), { inMax: 100, outMax: 100 });
   t.same(testing, ascii('testing'));
-  t.equal(compress(ascii('testing'), true), undefined, 'nothing is gained');
+  t.equal(compress(ascii('testing'), true), undefined, 'compression would not save bytes');
   t.end();
 });
 
-test('a stream is given up as soon as it is known to be of no use, with what the peer is told', (t) => {
+test('an invalid stream is dropped early, with an error response where memberlist sends one', (t) => {
   const plain = makeWire({ compression: false });
   const keyed = makeWire({ compression: false }, [KEYS[0]]);
   const lenient = makeWire({ compression: false }, [KEYS[0]], { seal: true, strict: false });
@@ -350,7 +351,7 @@ test('a stream is given up as soon as it is known to be of no use, with what the
     nonce: random.bytes(12),
   });
   const { pushPull, user } = MESSAGE_TYPE;
-  for (const [name, wire, bytes, reason, told] of [
+  for (const [name, wire, bytes, reason, hasResponse] of [
     [
       'encrypted',
       plain,
@@ -366,18 +367,18 @@ test('a stream is given up as soon as it is known to be of no use, with what the
       'undecryptable',
       true,
     ],
-    ['more than 20 MiB sealed', keyed, hex('0a 01400001'), 'too-large', true],
+    ['more than 20 MiB encrypted', keyed, hex('0a 01400001'), 'too-large', true],
     [
-      'nothing in it',
+      'empty plaintext',
       keyed,
       Uint8Array.of(...hex('0a 0000001d'), ...sealedEmpty),
       'truncated',
       false,
     ],
-    ['too short to be sealed', keyed, hex('0a 00000003 010203'), 'undecryptable', true],
-    ['no sealed bytes', keyed, hex('0a 00000001 0c'), 'undecryptable', true],
+    ['ciphertext too short', keyed, hex('0a 00000003 010203'), 'undecryptable', true],
+    ['invalid encryption version', keyed, hex('0a 00000001 0c'), 'undecryptable', true],
     [
-      'half a message, sealed',
+      'half a message, encrypted',
       keyed,
       keyed.sealStream(ping.subarray(0, 5), 'request'),
       'truncated',
@@ -389,7 +390,7 @@ test('a stream is given up as soon as it is known to be of no use, with what the
     ['two labels', labelled, hex('f4 01 78 f4 01 78'), 'unknown-type', false],
     ['compressed twice', plain, compress(compress(ping, false), false), 'unknown-type', false],
     ['half a message, compressed', plain, compress(ping.subarray(0, 5), false), 'truncated', false],
-    // net_test.go
+    // These cases come from memberlist's net_test.go.
     [
       'nodes',
       plain,
@@ -408,10 +409,10 @@ test('a stream is given up as soon as it is known to be of no use, with what the
   ] as const) {
     t.same(wire.streamReader('request').push(bytes), { kind: 'drop', reason }, name);
     const refusal = wire.refusal(reason);
-    t.equal(refusal !== undefined, told, `${name}: told`);
+    t.equal(refusal !== undefined, hasResponse, `${name}: error response`);
     if (refusal === undefined) continue;
-    const heard = wire.streamReader('reply').push(refusal);
-    t.match(heard, { kind: 'message', message: { kind: 'error', text: /^[a-z].*/ } });
+    const received = wire.streamReader('reply').push(refusal);
+    t.match(received, { kind: 'message', message: { kind: 'error', text: /^[a-z].*/ } });
   }
   const read = { kind: 'message', message: { kind: 'ping', sequence: 7, node: 'a' } };
   t.same(lenient.streamReader('request').push(ping), read);
@@ -420,7 +421,7 @@ test('a stream is given up as soon as it is known to be of no use, with what the
   t.end();
 });
 
-test('a member without a port, as protocol 1 has them, gets that of this node', (t) => {
+test('a member listed without a port (protocol 1) gets the port of this node', (t) => {
   const wire = makeWire({ defaultPort: 7_946, compression: false });
   const fields = { Addr: hex('0a000001'), Incarnation: 1, Meta: null, Vsn: null };
   const struct = (type: number, value: MsgpackInput): Uint8Array => {
@@ -454,7 +455,7 @@ test('a member without a port, as protocol 1 has them, gets that of this node', 
   t.end();
 });
 
-test('versionConflict() decides as memberlist does', (t) => {
+test('versionConflict() gives the same results as memberlist', (t) => {
   type Range = readonly [min: number, max: number, current: number];
   const node = (
     versions: readonly number[],
@@ -463,7 +464,7 @@ test('versionConflict() decides as memberlist does', (t) => {
     state,
     versions: Uint8Array.from(versions),
   });
-  // state_test.go `TestVerifyProtocol`
+  // These cases come from `TestVerifyProtocol` in memberlist's state_test.go.
   for (const [a, b, expected] of [
     [[[0, 0, 0]], [[0, 0, 0]], true],
     [[[0, 0, 0]], [[0, 1, 0]], true],
@@ -499,26 +500,31 @@ test('versionConflict() decides as memberlist does', (t) => {
   }
   const weft = node([1, 5, 2, 2, 5, 5]);
   t.equal(versionConflict([weft], [weft]), undefined);
-  t.equal(versionConflict([node([1, 5, 2, 0, 0, 0])], [weft]), 'delegate', 'no serf in it');
-  t.equal(versionConflict([node([])], [weft]), 'protocol', 'a node that says nothing');
-  t.equal(versionConflict([weft], [weft, node([])]), undefined, 'a member that said nothing');
+  t.equal(
+    versionConflict([node([1, 5, 2, 0, 0, 0])], [weft]),
+    'delegate',
+    'plain memberlist without serf',
+  );
+  t.equal(versionConflict([node([])], [weft]), 'protocol', 'a remote node without versions');
+  t.equal(versionConflict([weft], [weft, node([])]), undefined, 'a known member without versions');
   t.equal(
     versionConflict([node([3, 5, 5, 2, 5, 5], 'dead')], [weft]),
     undefined,
-    'the dead ask for nothing',
+    'the range of a dead node is ignored',
   );
   t.equal(
     versionConflict([node([1, 5, 9, 2, 5, 5], 'dead')], [weft]),
     'protocol',
-    'but must speak',
+    'the current version of a dead node is checked',
   );
   t.end();
 });
 
-test('packets keep to their size with the longest label and keys, and rumours still fit in them', (t) => {
+test('packets stay within their size with the longest label and encryption, and broadcasts still fit', (t) => {
   const tuning = { packetBytesMax: 1_400 };
-  // Of its own, since the properties above take as many numbers of the common one as they happen to need. By
-  // about one seed in ten, 1 among them, `a` probes somebody and gives him up before it has told `b` of him.
+  // Use a separate generator, because the property tests above consume a varying amount of the
+  // shared generator. About one seed in ten, including 1, makes `a` declare a member dead before
+  // announcing it to `b`.
   const chance = seededRandom(2);
   const config = { address: '10.0.0.1', port: 7_946, generation: 1, label: 'x'.repeat(255) };
   const make = (name: string): Gossip => {
@@ -547,7 +553,7 @@ test('packets keep to their size with the longest label and keys, and rumours st
   for (let index = 0; index < 60; index++) a.table.setLocal(`key-${index}`, 'v'.repeat(40 + index));
   let largest = 0;
   const joined = new Set<string>();
-  /** Hands the packets among `effects` to `to`, and gives what that one does because of them. */
+  /** Delivers the packets in `effects` to `to` and returns the resulting effects. */
   const deliver = (effects: readonly Effect[], to: Gossip, nowMs: number): Effect[] =>
     effects.flatMap((effect) => {
       if (effect.kind === 'event' && effect.event.kind === 'member') {
@@ -558,14 +564,15 @@ test('packets keep to their size with the longest label and keys, and rumours st
       return to.packet(effect.bytes, from, nowMs);
     });
   for (let nowMs = 0; nowMs < 60_000; nowMs += 100) {
-    // What `a` says goes to `b`, whoever it is for; what `b` asks because of it is answered.
+    // All packets from `a` go to `b`, whatever their destination. Responses are delivered both
+    // ways.
     const answers = deliver(deliver(a.tick(nowMs), b, nowMs), a, nowMs);
     deliver(deliver(answers, b, nowMs), a, nowMs);
   }
   t.ok(largest <= tuning.packetBytesMax, `${largest} bytes at most`);
   t.ok(largest > tuning.packetBytesMax - 100, `${largest} bytes: the room is used`);
-  t.equal(joined.size, 30, 'the other node heard of everyone');
-  const heard = [...b.table.visible()].filter(({ node }) => node === 'a');
-  t.equal(heard.length, 60, 'and of all endpoints, without a stream');
+  t.equal(joined.size, 30, 'b received all members');
+  const received = [...b.table.visible()].filter(({ node }) => node === 'a');
+  t.equal(received.length, 60, 'b received all endpoints over UDP');
   t.end();
 });
