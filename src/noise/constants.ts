@@ -1,39 +1,56 @@
 import { invariant } from '../core/invariant.ts';
 
-// Protocol: both ends must agree. The times are WireGuard's (whitepaper section 6.1 and
-// wireguard-go device/constants.go).
+// Protocol constants, on which both peers must agree. The times are WireGuard's (whitepaper section
+// 6.1 and wireguard-go device/constants.go).
 
-/** An initiator makes a new session for one of this age that still sends. */
+/** Session age at which the initiator rekeys, if the session is still sending. */
 export const REKEY_AFTER_MS = 120_000;
-/** No session sends or receives past this age. */
+/** Maximum age of a session. An older session neither sends nor receives. */
 export const REJECT_AFTER_MS = 180_000;
-/** Messages after which a session is renewed: far below the 2^64 that a counter can name. */
+/** Number of sent messages that triggers a rekey, far below the counter's limit of 2^64. */
 export const REKEY_AFTER_MESSAGES: number = 2 ** 60;
-/** How long an unanswered initiation is given before the next one. */
+/** Timeout for the response to an initiation. The initiator then retries. */
 export const REKEY_TIMEOUT_MS = 5_000;
-/** At most this is added to each {@link REKEY_TIMEOUT_MS}, so that two peers do not stay in step. */
+/** Maximum jitter added to {@link REKEY_TIMEOUT_MS}, so that two peers do not retry in lockstep. */
 export const REKEY_JITTER_MS_MAX = 334;
-/** How long an unanswered handshake is tried before what waits for it is given up. */
+/**
+ * Timeout for a handshake including all retries. Packets that wait for the session are then
+ * dropped.
+ */
 export const REKEY_ATTEMPT_MS = 90_000;
-/** Who received data and had nothing to say for so long sends an empty message. */
+/** Delay after which a node that has received data but sent nothing sends a keepalive. */
 export const KEEPALIVE_MS = 10_000;
-/** Lifetime of the secret that cookies are made with, and of a cookie at its receiver. */
+/** Lifetime of the cookie secret, and of a received cookie. */
 export const COOKIE_MS = 120_000;
-/** Least time between two initiations of one peer that are answered. */
+/** Minimum interval between two accepted initiations from one peer. */
 export const INITIATION_INTERVAL_MS = 20;
 
-// Implementation: tune freely.
+// Implementation constants, which can be tuned without affecting compatibility.
 
-/** Of two initiations that cross within this time, the one of the smaller public key goes on. */
+/**
+ * Window in which initiations from both peers count as simultaneous. The peer with the smaller
+ * public key wins.
+ */
 export const CROSSING_MS = 1_000;
-/** Handshake messages per second past which senders must prove their address by a cookie. */
+/**
+ * Maximum number of handshake messages per second before senders must prove their address with a
+ * cookie.
+ */
 export const UNLOADED_MESSAGES_PER_SECOND = 100;
-/** How long a node stays under load after it was (wireguard-go `UnderLoadAfterTime`). */
+/**
+ * Time for which a node stays under load after the rate drops (wireguard-go `UnderLoadAfterTime`).
+ */
 export const UNDER_LOAD_MS = 1_000;
-/** Handshakes per second of one address under load, and how many of them at once (wireguard-go ratelimiter). */
+/**
+ * Maximum rate and burst of handshake messages per source address under load (wireguard-go
+ * ratelimiter).
+ */
 export const LOADED_MESSAGES_PER_SECOND = 20;
 export const LOADED_BURST = 5;
-/** Addresses that are limited at a time under load; further ones must wait. */
+/**
+ * Maximum number of rate-limited source addresses. Under load, messages from further addresses are
+ * dropped.
+ */
 export const LIMITED_ADDRESSES_MAX = 4_096;
 
 invariant(

@@ -4,11 +4,13 @@ import { COOKIE_MS } from './constants.ts';
 import { concatBytes, equalBytes, KEY_BYTES, labelBytes, type NoiseCrypto } from './crypto.ts';
 import { COOKIE_NONCE_BYTES, encodeCookieReply, MAC_BYTES } from './handshake-messages.ts';
 
-// The denial-of-service defence of WireGuard, whitepaper section 5.4.7. mac1 shows that the sender knows
-// whom it talks to; mac2, which a node asks for only under load, that it receives at its address. Where
-// WireGuard has keyed BLAKE2s, this has HMAC-SHA256 truncated to 16 bytes: one hash serves the whole
-// suite. A cookie reply is sealed by XChaCha20-Poly1305 as there: its nonces are random under a lasting
-// key, and 24 bytes can be drawn for ever where the 12 of AES-GCM would collide in time.
+// WireGuard's denial-of-service defense (whitepaper section 5.4.7). mac1 proves that the sender
+// knows the receiver's public key. mac2, required only under load, proves that the sender can
+// receive at its source address.
+//
+// The MACs use HMAC-SHA256 truncated to 16 bytes instead of keyed BLAKE2s, so the suite needs only
+// one hash. Cookie replies use XChaCha20-Poly1305, as in WireGuard. Their nonces are random under a
+// long-term key, and the 12-byte nonces of AES-GCM would eventually collide.
 
 const LABEL_MAC1 = labelBytes('mac1----');
 const LABEL_COOKIE = labelBytes('cookie--');
@@ -25,14 +27,15 @@ function cookieKeyOf(crypto: NoiseCrypto, publicKey: Uint8Array): Uint8Array {
   return crypto.sha256(concatBytes(LABEL_COOKIE, publicKey));
 }
 
-/** What cookies depend on from outside. */
 export interface CookieDeps {
   readonly crypto: NoiseCrypto;
   readonly clock: Clock;
   readonly random: Random;
 }
 
-/** The receiver's side: checks MACs and hands cookies out. It keeps no state per sender. */
+/**
+ * Verifies the MACs of incoming handshake messages and issues cookies. Keeps no per-sender state.
+ */
 export class CookieChecker {
   readonly #deps: CookieDeps;
   readonly #mac1Key: Uint8Array;
@@ -40,21 +43,24 @@ export class CookieChecker {
   #secret: Uint8Array = new Uint8Array(KEY_BYTES);
   #secretUntilMs = Number.NEGATIVE_INFINITY;
 
-  /** @param publicKey - This node's own static key. */
+  /** @param publicKey - This node's static public key. */
   constructor(deps: CookieDeps, publicKey: Uint8Array) {
     this.#deps = deps;
     this.#mac1Key = mac1KeyOf(deps.crypto, publicKey);
     this.#cookieKey = cookieKeyOf(deps.crypto, publicKey);
   }
 
-  /** Whether the initiation or response `message` is meant for this node. */
+  /** Checks whether an initiation or response has a valid mac1 for this node's public key. */
   hasMac1(message: Uint8Array): boolean {
     const body = message.subarray(0, -2 * MAC_BYTES);
     const mac1 = message.subarray(-2 * MAC_BYTES, -MAC_BYTES);
     return equalBytes(truncatedMac(this.#deps.crypto, this.#mac1Key, body), mac1);
   }
 
-  /** Whether `message` proves by a cookie that its sender receives at `source`. */
+  /**
+   * Checks whether `message` has a valid mac2, which proves that its sender can receive at
+   * `source`.
+   */
   hasMac2(message: Uint8Array, source: Uint8Array): boolean {
     if (this.#deps.clock.nowMs() >= this.#secretUntilMs) return false;
     const body = message.subarray(0, -MAC_BYTES);
@@ -63,11 +69,12 @@ export class CookieChecker {
   }
 
   /**
-   * The answer to an initiation or response that has no valid mac2.
+   * Creates the cookie reply to an initiation or response that lacks a valid mac2.
    *
-   * @param message - That message; its mac1 is authenticated, so that only its sender can use the reply.
-   * @param sender - Its sender index.
-   * @param source - The address and port that it came from, in any form.
+   * @param message - Received message. Its mac1 is the associated data, which binds the reply to
+   *   this message.
+   * @param sender - Sender index of the message.
+   * @param source - Source address and port of the message, in any consistent encoding.
    */
   reply(message: Uint8Array, sender: number, source: Uint8Array): Uint8Array {
     const { clock, random } = this.#deps;
@@ -87,7 +94,7 @@ export class CookieChecker {
   }
 }
 
-/** The sender's side for one peer: adds MACs, and keeps the last cookie that the peer gave. */
+/** Adds MACs to the handshake messages for one peer, and stores that peer's latest cookie. */
 export class CookieJar {
   readonly #deps: CookieDeps;
   readonly #mac1Key: Uint8Array;
@@ -96,14 +103,14 @@ export class CookieJar {
   #cookie: Uint8Array | undefined;
   #cookieUntilMs = 0;
 
-  /** @param publicKey - The peer's static key. */
+  /** @param publicKey - The peer's static public key. */
   constructor(deps: CookieDeps, publicKey: Uint8Array) {
     this.#deps = deps;
     this.#mac1Key = mac1KeyOf(deps.crypto, publicKey);
     this.#cookieKey = cookieKeyOf(deps.crypto, publicKey);
   }
 
-  /** Fills in the MACs of `message`, in place: mac2 stays zero without a fresh cookie. */
+  /** Writes mac1 and mac2 into `message`. mac2 stays zero without an unexpired cookie. */
   addMacs(message: Uint8Array): void {
     const { crypto, clock } = this.#deps;
     const mac1 = truncatedMac(crypto, this.#mac1Key, message.subarray(0, -2 * MAC_BYTES));
@@ -114,14 +121,17 @@ export class CookieJar {
     message.set(mac2, message.length - MAC_BYTES);
   }
 
-  /** Keeps the cookie of a reply; false if it does not answer the last message. */
+  /**
+   * Decrypts and stores the cookie of a cookie reply. Returns false if the reply does not match the
+   * last message sent.
+   */
   accept(nonce: Uint8Array, sealedCookie: Uint8Array): boolean {
     if (this.#lastMac1 === undefined) return false;
     try {
       const cipher = xchacha20poly1305(this.#cookieKey, nonce, this.#lastMac1);
       this.#cookie = cipher.decrypt(sealedCookie);
     } catch {
-      return false; // The library's only word for a wrong tag.
+      return false; // The library reports an invalid tag only by throwing.
     }
     this.#cookieUntilMs = this.#deps.clock.nowMs() + COOKIE_MS;
     return true;

@@ -3,28 +3,32 @@ export const KEY_BYTES = 32;
 /** Size of the authentication tag of AES-GCM and XChaCha20-Poly1305. */
 export const TAG_BYTES = 16;
 
-/** An X25519 key pair (RFC 7748), both halves as 32 raw bytes. */
+/** X25519 key pair (RFC 7748). Each key has 32 raw bytes. */
 export interface KeyPair {
   readonly privateKey: Uint8Array;
   readonly publicKey: Uint8Array;
 }
 
 /**
- * The primitives of `25519_AESGCM_SHA256`, as an argument: the fast ones are Node's, and pure code
- * sees no `node:` module. All byte strings are the caller's; nothing is kept or changed.
+ * Cryptographic primitives of `25519_AESGCM_SHA256`. They are injected because the fast
+ * implementations are Node's, and pure code imports no `node:` module. Implementations must not
+ * keep or modify their arguments.
  */
 export interface NoiseCrypto {
-  /** A fresh key pair from the machine's randomness. */
+  /** Generates a key pair from the system's random source. */
   generateKeyPair(): KeyPair;
-  /** The key pair of a private key. */
+  /** Derives the key pair of a private key. */
   keyPair(privateKey: Uint8Array): KeyPair;
-  /** X25519; undefined where the result would be all zeros (RFC 7748 section 6.1). */
+  /**
+   * Computes the X25519 shared secret. Returns undefined if the result is all zeros (RFC 7748
+   * section 6.1).
+   */
   dh(privateKey: Uint8Array, publicKey: Uint8Array): Uint8Array | undefined;
   sha256(data: Uint8Array): Uint8Array;
   hmacSha256(key: Uint8Array, data: Uint8Array): Uint8Array;
-  /** AES-256-GCM with a 12-byte nonce; the 16-byte tag follows the ciphertext. */
+  /** Encrypts with AES-256-GCM and a 12-byte nonce. The 16-byte tag follows the ciphertext. */
   seal(key: Uint8Array, nonce: Uint8Array, ad: Uint8Array, plaintext: Uint8Array): Uint8Array;
-  /** The plaintext; undefined if the tag is wrong. */
+  /** Decrypts with AES-256-GCM. Returns undefined if the tag is invalid. */
   open(
     key: Uint8Array,
     nonce: Uint8Array,
@@ -33,7 +37,7 @@ export interface NoiseCrypto {
   ): Uint8Array | undefined;
 }
 
-/** Whether two byte strings are equal, in a time that depends on their lengths alone. */
+/** Compares two byte strings in constant time. The time depends only on their lengths. */
 export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false;
   let difference = 0;
@@ -43,7 +47,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return difference === 0;
 }
 
-/** `parts` one after the other. */
+/** Concatenates `parts` into a new array. */
 export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
   const joined = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
   let offset = 0;
@@ -54,12 +58,12 @@ export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
-/** The ASCII bytes of a protocol's label. */
+/** Encodes a protocol label as ASCII. */
 export function labelBytes(label: string): Uint8Array {
   return Uint8Array.from(label, (character) => character.charCodeAt(0));
 }
 
-/** Lower-case hex: what keys are compared and shown by. */
+/** Encodes `bytes` as lowercase hex, the form in which keys are compared and displayed. */
 export function toHex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
 }

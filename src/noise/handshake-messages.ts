@@ -1,18 +1,21 @@
 import { TAG_BYTES } from './crypto.ts';
 import { INITIATION_OVERHEAD_BYTES, RESPONSE_OVERHEAD_BYTES } from './handshake.ts';
 
-// WireGuard's message shapes (whitepaper section 5.4): type u8, 3 reserved bytes, indexes as
-// little-endian u32. The MACs are truncated HMAC-SHA256, see cookie.ts.
+// WireGuard's message formats (whitepaper section 5.4). Each message starts with a type byte and 3
+// reserved bytes. Indexes are little-endian u32. The MACs are truncated HMAC-SHA256; see cookie.ts.
 //
 //   1 initiation  | sender | Noise message 1 (payload: TAI64N) | mac1 | mac2 |          148 bytes
 //   2 response    | sender | receiver | Noise message 2 | mac1 | mac2 |                  92 bytes
 //   3 cookie      | receiver | nonce 24 | encrypted cookie 32 |                          64 bytes
 //   4 data        | receiver | counter u64 big-endian | ciphertext | tag |        32 bytes and more
 
-/** Size of a TAI64N label. */
+/** Size of a TAI64N timestamp. */
 export const TAI64N_BYTES = 12;
 
-/** First byte of each message; the data plane tells messages from VXLAN, which begins with 8, by it. */
+/**
+ * Message types. The data plane uses this first byte to distinguish messages from VXLAN, which
+ * starts with 8.
+ */
 export const MESSAGE_INITIATION = 1;
 export const MESSAGE_RESPONSE = 2;
 export const MESSAGE_COOKIE_REPLY = 3;
@@ -41,12 +44,16 @@ export const COOKIE_REPLY_BYTES: number = COOKIE_SEALED + MAC_BYTES + TAG_BYTES;
 
 /** Size of a data message's header, counter included. */
 export const DATA_HEADER_BYTES = 16;
-/** Where a data message has its counter. */
+/** Offset of the counter in a data message. */
 export const DATA_COUNTER_OFFSET = 8;
-/** What a data message is longer than what it carries. */
+/** Overhead of a data message: header plus tag. */
 export const DATA_OVERHEAD_BYTES: number = DATA_HEADER_BYTES + TAG_BYTES;
 
-/** A handshake message, taken apart. Byte strings are views into it. */
+/** TAI64 label of the Unix epoch, as two words: 2^62, plus TAI's lead of 10 s over UTC in 1970. */
+const EPOCH_HIGH = 0x4000_0000;
+const EPOCH_LOW = 10;
+
+/** Decoded handshake message. Its byte strings are views into the received datagram. */
 export type HandshakeMessage =
   | {
       readonly type: typeof MESSAGE_INITIATION;
@@ -66,7 +73,9 @@ export type HandshakeMessage =
       readonly sealedCookie: Uint8Array;
     };
 
-/** @returns undefined unless `bytes` has the type and exactly the size of a handshake message */
+/**
+ * Decodes a handshake message. Returns undefined if the type is unknown or the size is not exact.
+ */
 export function decodeHandshake(bytes: Uint8Array): HandshakeMessage | undefined {
   const [type] = bytes;
   if (type === MESSAGE_INITIATION && bytes.length === INITIATION_BYTES) {
@@ -90,14 +99,14 @@ export function decodeHandshake(bytes: Uint8Array): HandshakeMessage | undefined
   return undefined;
 }
 
-/** An initiation without its MACs. */
+/** Encodes a handshake initiation, leaving its MACs zero. */
 export function encodeInitiation(sender: number, noise: Uint8Array): Uint8Array {
   const bytes = startMessage(MESSAGE_INITIATION, INITIATION_BYTES, sender);
   bytes.set(noise, INITIATION_NOISE);
   return bytes;
 }
 
-/** A response without its MACs. */
+/** Encodes a handshake response, leaving its MACs zero. */
 export function encodeResponse(sender: number, receiver: number, noise: Uint8Array): Uint8Array {
   const bytes = startMessage(MESSAGE_RESPONSE, RESPONSE_BYTES, sender);
   writeIndex(bytes, RESPONSE_RECEIVER, receiver);
@@ -105,7 +114,9 @@ export function encodeResponse(sender: number, receiver: number, noise: Uint8Arr
   return bytes;
 }
 
-/** A cookie reply to the sender of the message with sender index `receiver`. */
+/**
+ * Encodes a cookie reply. `receiver` is the sender index of the message that triggered the reply.
+ */
 export function encodeCookieReply(
   receiver: number,
   nonce: Uint8Array,
@@ -117,9 +128,35 @@ export function encodeCookieReply(
   return bytes;
 }
 
-/** The first eight bytes of every data message to the session that its receiver calls `receiver`. */
+/** Returns the first eight bytes of every data message for the peer's session index `receiver`. */
 export function dataHeader(receiver: number): Uint8Array {
   return startMessage(MESSAGE_DATA, DATA_COUNTER_OFFSET, receiver);
+}
+
+/**
+ * Encodes a time as an external TAI64N label (https://cr.yp.to/libtai/tai64.html). Seconds and
+ * nanoseconds are big-endian, so labels sort bytewise. Leap seconds are ignored, as in WireGuard,
+ * because labels only order the initiations of one sender.
+ *
+ * @param epochMs - Milliseconds since the Unix epoch. A fraction becomes nanoseconds.
+ */
+export function tai64n(epochMs: number): Uint8Array {
+  const label = new Uint8Array(TAI64N_BYTES);
+  const view = new DataView(label.buffer);
+  const seconds = Math.floor(epochMs / 1_000);
+  view.setUint32(0, EPOCH_HIGH + Math.floor((seconds + EPOCH_LOW) / 2 ** 32));
+  view.setUint32(4, (seconds + EPOCH_LOW) >>> 0);
+  view.setUint32(8, Math.floor((epochMs - seconds * 1_000) * 1_000_000));
+  return label;
+}
+
+/** Checks whether the TAI64N timestamp `a` is later than `b`. */
+export function isLater(a: Uint8Array, b: Uint8Array): boolean {
+  for (let index = 0; index < TAI64N_BYTES; index += 1) {
+    const difference = (a[index] ?? 0) - (b[index] ?? 0);
+    if (difference !== 0) return difference > 0;
+  }
+  return false;
 }
 
 function startMessage(type: number, length: number, index: number): Uint8Array {
@@ -135,34 +172,4 @@ function readIndex(bytes: Uint8Array, offset: number): number {
 
 function writeIndex(bytes: Uint8Array, offset: number, index: number): void {
   new DataView(bytes.buffer, bytes.byteOffset).setUint32(offset, index, true);
-}
-
-/** 2^62, the label of TAI second 0, plus the 10 s that TAI was ahead of UTC in 1970. */
-const EPOCH_HIGH = 0x4000_0000;
-const EPOCH_LOW = 10;
-
-/**
- * The external TAI64N label of a time: seconds and nanoseconds, highest byte first, so that later labels
- * are greater byte by byte (https://cr.yp.to/libtai/tai64.html). Leap seconds are not counted, as in
- * WireGuard: the label orders a sender's own initiations and is compared with nothing else.
- *
- * @param epochMs - Milliseconds since the Unix epoch; a fraction becomes nanoseconds.
- */
-export function tai64n(epochMs: number): Uint8Array {
-  const label = new Uint8Array(TAI64N_BYTES);
-  const view = new DataView(label.buffer);
-  const seconds = Math.floor(epochMs / 1_000);
-  view.setUint32(0, EPOCH_HIGH + Math.floor((seconds + EPOCH_LOW) / 2 ** 32));
-  view.setUint32(4, (seconds + EPOCH_LOW) >>> 0);
-  view.setUint32(8, Math.floor((epochMs - seconds * 1_000) * 1_000_000));
-  return label;
-}
-
-/** Whether label `a` is later than label `b`. */
-export function isLater(a: Uint8Array, b: Uint8Array): boolean {
-  for (let index = 0; index < TAI64N_BYTES; index += 1) {
-    const difference = (a[index] ?? 0) - (b[index] ?? 0);
-    if (difference !== 0) return difference > 0;
-  }
-  return false;
 }

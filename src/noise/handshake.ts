@@ -7,55 +7,39 @@ import {
   TAG_BYTES,
 } from './crypto.ts';
 
-/** The protocol's name in the Noise specification, section 8; part of every transcript. */
-export const NOISE_PROTOCOL = 'Noise_IK_25519_AESGCM_SHA256';
-/** What message 1 is longer than its payload: ephemeral key, static key, and both tags. */
+/** Protocol name (Noise specification, section 8), which is hashed into every transcript. */
+const NOISE_PROTOCOL = 'Noise_IK_25519_AESGCM_SHA256';
+/** Overhead of handshake message 1: ephemeral key, static key and two tags. */
 export const INITIATION_OVERHEAD_BYTES: number = KEY_BYTES + KEY_BYTES + 2 * TAG_BYTES;
-/** What message 2 is longer than its payload. */
+/** Overhead of handshake message 2: ephemeral key and one tag. */
 export const RESPONSE_OVERHEAD_BYTES: number = KEY_BYTES + TAG_BYTES;
 
 const ENCRYPTED_KEY_BYTES = KEY_BYTES + TAG_BYTES;
 
-/** What a node brings to each of its handshakes. */
+const EMPTY = new Uint8Array();
+const ONE = Uint8Array.of(1);
+
+/** Static keys and settings that a node uses for all of its handshakes. */
 export interface HandshakeIdentity {
   readonly crypto: NoiseCrypto;
   readonly staticKeys: KeyPair;
-  /** Must be equal at both ends. */
+  /** Noise prologue, which must be identical on both peers. */
   readonly prologue: Uint8Array;
 }
 
-/** The keys that a finished handshake gives. */
+/** Transport keys derived from a completed handshake. */
 export interface TransportKeys {
   readonly sendKey: Uint8Array;
   readonly receiveKey: Uint8Array;
   readonly handshakeHash: Uint8Array;
 }
 
-function begin(identity: HandshakeIdentity, responderKey: Uint8Array): SymmetricState {
-  const state = new SymmetricState(identity.crypto, NOISE_PROTOCOL, identity.prologue);
-  state.mixHash(responderKey); // IK's pre-message: <- s
-  return state;
-}
-
-/** Mixes a Diffie-Hellman result in; false if the other's key gives none. */
-function mixDh(
-  state: SymmetricState,
-  crypto: NoiseCrypto,
-  privateKey: Uint8Array,
-  publicKey: Uint8Array,
-): boolean {
-  const secret = crypto.dh(privateKey, publicKey);
-  if (secret === undefined) return false;
-  state.mixKey(secret);
-  return true;
-}
-
 /**
- * The initiator's side of Noise IK: `-> e, es, s, ss` and `<- e, ee, se` (section 7.5). The responder's
- * static key is known beforehand; the initiator's travels encrypted.
+ * Initiator of a Noise IK handshake: `-> e, es, s, ss` and `<- e, ee, se` (section 7.5). The
+ * initiator knows the responder's static key in advance, and sends its own static key encrypted.
  */
 export class InitiatorHandshake {
-  /** Message 1. */
+  /** Handshake message 1, to be sent to the responder. */
   readonly message: Uint8Array;
   readonly #identity: HandshakeIdentity;
   readonly #ephemeral: KeyPair;
@@ -74,10 +58,13 @@ export class InitiatorHandshake {
   }
 
   /**
-   * @param remoteKey - The responder's static key.
-   * @param ephemeral - Used for this handshake alone.
-   * @param payload - Sent encrypted; secret from all but the owner of `remoteKey`'s private half.
-   * @returns undefined if `remoteKey` is a key that nobody can own
+   * Starts a handshake and creates message 1.
+   *
+   * @param remoteKey - The responder's static public key.
+   * @param ephemeral - Key pair for this handshake only.
+   * @param payload - Data to send encrypted. Only the holder of the private key for `remoteKey` can
+   *   read it.
+   * @returns undefined if `remoteKey` is a low-order point
    */
   static start(
     identity: HandshakeIdentity,
@@ -97,9 +84,10 @@ export class InitiatorHandshake {
   }
 
   /**
-   * Reads message 2. A forged one changes nothing: the true one may still come.
+   * Reads message 2. A forged message leaves the state unchanged, so the real response is still
+   * accepted.
    *
-   * @returns its payload and the session's keys; undefined if it is not the answer to message 1
+   * @returns the payload and the transport keys, or undefined if the message fails authentication
    */
   finish(
     message: Uint8Array,
@@ -118,9 +106,15 @@ export class InitiatorHandshake {
   }
 }
 
-/** The responder's side of Noise IK. Message 1 is read in two steps, to stop early at strangers. */
+/**
+ * Responder of a Noise IK handshake. Reads message 1 in two steps, so that unknown initiators are
+ * rejected early.
+ */
 export class ResponderHandshake {
-  /** The initiator's static key. Authentic only once {@link ResponderHandshake.openPayload} succeeds. */
+  /**
+   * The initiator's static key. Authentic only once {@link ResponderHandshake.openPayload}
+   * succeeds.
+   */
   readonly remoteKey: Uint8Array;
   readonly #identity: HandshakeIdentity;
   readonly #remoteEphemeral: Uint8Array;
@@ -141,9 +135,9 @@ export class ResponderHandshake {
   }
 
   /**
-   * Reads who sent message 1.
+   * Decrypts the initiator's static key from message 1.
    *
-   * @returns undefined if it was not made for this node's static key and prologue
+   * @returns undefined if the message was not created for this node's static key and prologue
    */
   static read(identity: HandshakeIdentity, message: Uint8Array): ResponderHandshake | undefined {
     if (message.length < INITIATION_OVERHEAD_BYTES) return undefined;
@@ -158,7 +152,10 @@ export class ResponderHandshake {
     return new ResponderHandshake(identity, message, remoteKey, state);
   }
 
-  /** Proves that the sender owns {@link ResponderHandshake.remoteKey}; undefined if it does not. */
+  /**
+   * Decrypts the payload, which authenticates {@link ResponderHandshake.remoteKey}. Returns
+   * undefined if authentication fails.
+   */
   openPayload(): Uint8Array | undefined {
     const { crypto, staticKeys } = this.#identity;
     if (!mixDh(this.#state, crypto, staticKeys.privateKey, this.remoteKey)) return undefined;
@@ -166,9 +163,9 @@ export class ResponderHandshake {
   }
 
   /**
-   * Makes message 2, after {@link ResponderHandshake.openPayload}.
+   * Creates message 2 and the transport keys. Call after {@link ResponderHandshake.openPayload}.
    *
-   * @returns undefined if the initiator's keys are keys that nobody can own
+   * @returns undefined if one of the initiator's keys is a low-order point
    */
   respond(
     ephemeral: KeyPair,
@@ -185,34 +182,11 @@ export class ResponderHandshake {
   }
 }
 
-const EMPTY = new Uint8Array();
-const ONE = Uint8Array.of(1);
-
-/** HKDF of the Noise specification, section 4.3, with two outputs. */
-function hkdf(
-  crypto: NoiseCrypto,
-  chainingKey: Uint8Array,
-  input: Uint8Array,
-): readonly [Uint8Array, Uint8Array] {
-  const temporary = crypto.hmacSha256(chainingKey, input);
-  const first = crypto.hmacSha256(temporary, ONE);
-  return [first, crypto.hmacSha256(temporary, concatBytes(first, Uint8Array.of(2)))];
-}
-
-/** A nonce of AESGCM: 32 zero bits, then `n` as 64 bits, highest byte first (section 12.4). */
-export function aesGcmNonce(n: number): Uint8Array {
-  const nonce = new Uint8Array(12);
-  const view = new DataView(nonce.buffer);
-  view.setUint32(4, Math.floor(n / 2 ** 32));
-  view.setUint32(8, n >>> 0);
-  return nonce;
-}
-
 /**
- * The symmetric state of a Noise handshake (specification revision 34, section 5.2) together with the
- * cipher state inside it: chaining key, transcript hash, and the key and nonce of the moment.
+ * Noise `SymmetricState` including its `CipherState` (specification revision 34, section 5.2).
+ * Holds the chaining key, the transcript hash, and the current key and nonce.
  */
-export class SymmetricState {
+class SymmetricState {
   readonly #crypto: NoiseCrypto;
   #chainingKey: Uint8Array;
   #hash: Uint8Array;
@@ -220,8 +194,9 @@ export class SymmetricState {
   #nonce = 0;
 
   /**
-   * @param protocolName - At most 32 ASCII characters, as in `Noise_IK_25519_AESGCM_SHA256`.
-   * @param prologue - What both ends must agree on beforehand.
+   * @param protocolName - Name of at most 32 ASCII characters, such as
+   *   `Noise_IK_25519_AESGCM_SHA256`.
+   * @param prologue - Data on which both peers must agree in advance.
    */
   constructor(crypto: NoiseCrypto, protocolName: string, prologue: Uint8Array) {
     this.#crypto = crypto;
@@ -231,7 +206,7 @@ export class SymmetricState {
     this.mixHash(prologue);
   }
 
-  /** The transcript hash: equal at both ends, and unlike that of any other handshake. */
+  /** Transcript hash, which is identical on both peers and unique to this handshake. */
   get handshakeHash(): Uint8Array {
     return this.#hash;
   }
@@ -257,7 +232,10 @@ export class SymmetricState {
     return ciphertext;
   }
 
-  /** @returns undefined, with the state unchanged, if `ciphertext` is not authentic */
+  /**
+   * Decrypts `ciphertext` and mixes it into the hash. Returns undefined and keeps the state if
+   * authentication fails.
+   */
   decryptAndHash(ciphertext: Uint8Array): Uint8Array | undefined {
     if (this.#key === undefined) {
       this.mixHash(ciphertext);
@@ -271,12 +249,15 @@ export class SymmetricState {
     return plaintext;
   }
 
-  /** The initiator's and the responder's sending keys. */
+  /** Derives the sending keys of the initiator and of the responder, in that order. */
   split(): readonly [Uint8Array, Uint8Array] {
     return hkdf(this.#crypto, this.#chainingKey, EMPTY);
   }
 
-  /** An independent copy: reading a message that may be forged must not spoil the original. */
+  /**
+   * Returns an independent copy, so that reading a forged message cannot corrupt the original
+   * state.
+   */
   clone(): SymmetricState {
     const copy = new SymmetricState(this.#crypto, '', EMPTY);
     copy.#chainingKey = this.#chainingKey;
@@ -285,4 +266,45 @@ export class SymmetricState {
     copy.#nonce = this.#nonce;
     return copy;
   }
+}
+
+function begin(identity: HandshakeIdentity, responderKey: Uint8Array): SymmetricState {
+  const state = new SymmetricState(identity.crypto, NOISE_PROTOCOL, identity.prologue);
+  state.mixHash(responderKey); // IK's pre-message: <- s
+  return state;
+}
+
+/**
+ * Mixes a Diffie-Hellman result into the key. Returns false if the public key is a low-order point.
+ */
+function mixDh(
+  state: SymmetricState,
+  crypto: NoiseCrypto,
+  privateKey: Uint8Array,
+  publicKey: Uint8Array,
+): boolean {
+  const secret = crypto.dh(privateKey, publicKey);
+  if (secret === undefined) return false;
+  state.mixKey(secret);
+  return true;
+}
+
+/** Computes Noise's HKDF with two outputs (specification section 4.3). */
+function hkdf(
+  crypto: NoiseCrypto,
+  chainingKey: Uint8Array,
+  input: Uint8Array,
+): readonly [Uint8Array, Uint8Array] {
+  const temporary = crypto.hmacSha256(chainingKey, input);
+  const first = crypto.hmacSha256(temporary, ONE);
+  return [first, crypto.hmacSha256(temporary, concatBytes(first, Uint8Array.of(2)))];
+}
+
+/** Encodes a Noise AESGCM nonce: 32 zero bits, then `n` as 64 bits big-endian (section 12.4). */
+export function aesGcmNonce(n: number): Uint8Array {
+  const nonce = new Uint8Array(12);
+  const view = new DataView(nonce.buffer);
+  view.setUint32(4, Math.floor(n / 2 ** 32));
+  view.setUint32(8, n >>> 0);
+  return nonce;
 }

@@ -1,27 +1,34 @@
 /**
- * Threads that may send by one session. Each counts in a lane of its own, the first byte of the counter;
- * the receiver has a replay window per lane.
+ * Maximum number of threads that send on one session. Each thread has its own counter range, or
+ * lane, selected by the counter's first byte. The receiver keeps one replay window per lane.
  */
 export const SESSION_LANES_MAX = 8;
 
-/** The keys of one session, as both threads need them. Plain values: it crosses by structured clone. */
+/**
+ * Keys of one session. Holds only plain values, because structured clone copies it to the packet
+ * threads.
+ */
 export interface Keypair {
-  /** What the peer writes into its data messages: never 0, at most 31 bits, unique on this node. */
+  /**
+   * Session index that the peer puts in its data messages. Nonzero, at most 31 bits, and unique on
+   * this node.
+   */
   readonly localIndex: number;
-  /** What this node writes into its own, an unsigned 32-bit number. */
+  /** Session index that this node puts in its data messages, an unsigned 32-bit number. */
   readonly remoteIndex: number;
   /** AES-256 keys. */
   readonly sendKey: Uint8Array;
   readonly receiveKey: Uint8Array;
   readonly isInitiator: boolean;
-  /** On the control thread's monotonic clock, in milliseconds. */
+  /** Creation time on the control thread's monotonic clock. */
   readonly createdAtMs: number;
 }
 
 /**
- * The sessions of one peer: data is sent by `current` and accepted under all three, so that a renewal
- * loses nothing. A responder's new session waits as `next` until a message under it has shown that the
- * initiator has it too (wireguard-go `Keypairs`, `BeginSymmetricSession`).
+ * Previous, current and next session of one peer (wireguard-go `Keypairs`,
+ * `BeginSymmetricSession`). Data is sent with `current` and accepted with all three, so a rekey
+ * loses no packets. A responder's new session stays `next` until the initiator's first message
+ * confirms it.
  */
 export class Keypairs {
   #previous: Keypair | undefined;
@@ -36,7 +43,7 @@ export class Keypairs {
     return this.#next;
   }
 
-  /** Those that exist. */
+  /** Returns all existing sessions. */
   all(): Keypair[] {
     return [this.#previous, this.#current, this.#next].filter((pair) => pair !== undefined);
   }
@@ -45,13 +52,16 @@ export class Keypairs {
     return this.all().find((pair) => pair.localIndex === localIndex);
   }
 
-  /** Takes up the session of a handshake that this node began. @returns those that ended by it */
+  /**
+   * Adds the session of a handshake that this node initiated. Returns the sessions that it
+   * displaces.
+   */
   addInitiated(pair: Keypair): Keypair[] {
     const ended = [this.#previous];
     if (this.#next === undefined) {
       this.#previous = this.#current;
     } else {
-      // The peer is about to send by `next`: it has more of a future than `current`.
+      // The peer is about to send with `next`, so keep `next` instead of `current`.
       ended.push(this.#current);
       this.#previous = this.#next;
       this.#next = undefined;
@@ -60,7 +70,10 @@ export class Keypairs {
     return ended.filter((each) => each !== undefined);
   }
 
-  /** Takes up the session of a handshake that the peer began. @returns those that ended by it */
+  /**
+   * Adds the session of a handshake that the peer initiated. Returns the sessions that it
+   * displaces.
+   */
   addAnswered(pair: Keypair): Keypair[] {
     const ended = [this.#previous, this.#next];
     this.#previous = undefined;
@@ -68,7 +81,10 @@ export class Keypairs {
     return ended.filter((each) => each !== undefined);
   }
 
-  /** The peer has shown that it has `next`: it is used from now on. @returns those that ended by it */
+  /**
+   * Promotes `next` to `current` after the peer has used it. Returns the sessions that it
+   * displaces.
+   */
   confirmNext(): Keypair[] {
     if (this.#next === undefined) return [];
     const ended = [this.#previous];
@@ -78,7 +94,7 @@ export class Keypairs {
     return ended.filter((each) => each !== undefined);
   }
 
-  /** Takes those out that `isOver` says. @returns them */
+  /** Removes and returns the sessions that satisfy `isOver`. */
   end(isOver: (pair: Keypair) => boolean): Keypair[] {
     const ended = this.all().filter(isOver);
     const keep = (pair: Keypair | undefined): Keypair | undefined =>

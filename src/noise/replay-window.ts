@@ -1,10 +1,14 @@
-/** Bits of a window's ring. Linux's WireGuard has as many (drivers/net/wireguard/noise.h). */
+/** Number of bits in the ring bitmap, as in Linux's WireGuard (drivers/net/wireguard/noise.h). */
 const RING_BITS = 8_192;
 const RING_WORDS = RING_BITS / 32;
 const WORD_MASK = RING_WORDS - 1;
-/** How far behind the newest counter a message is still taken: the ring but for the word in motion. */
+/**
+ * Maximum distance of an accepted counter behind the newest counter: the ring size minus one word.
+ */
 export const REPLAY_WINDOW: number = RING_BITS - 32;
-/** 32-bit words of a window: a lock, the newest counter (high, low), and the ring. */
+/**
+ * Size of a replay window in 32-bit words: a lock, the newest counter (high, low), and the ring.
+ */
 export const REPLAY_WINDOW_WORDS: number = 3 + RING_WORDS;
 
 const LOCK = 0;
@@ -13,18 +17,19 @@ const NEWEST_LOW = 2;
 const RING = 3;
 
 /**
- * Tells messages that were seen before by their counters: a sliding bitmap as in RFC 6479. It lies in
- * memory of the caller, which several threads may share; all zeros is a window that has seen nothing.
+ * Detects replayed messages by their counters, with a sliding bitmap as in RFC 6479. The caller
+ * provides the memory, which several threads may share. All zeros is an empty window.
  *
- * To be asked after authentication only: who asks for a forged counter moves the window.
+ * Check a counter only after authenticating its message, because a forged counter would move the
+ * window.
  */
 export class ReplayWindow {
   readonly #words: Int32Array;
   readonly #start: number;
 
   /**
-   * @param words - Over an ArrayBuffer, or over a SharedArrayBuffer that several threads see.
-   * @param start - Index of the first of {@link REPLAY_WINDOW_WORDS} words of this window.
+   * @param words - View of an ArrayBuffer, or of a SharedArrayBuffer used by several threads.
+   * @param start - Index of the first of this window's {@link REPLAY_WINDOW_WORDS} words.
    */
   constructor(words: Int32Array, start: number) {
     this.#words = words;
@@ -32,7 +37,7 @@ export class ReplayWindow {
   }
 
   /**
-   * Whether a message with this counter is new; it is not any more afterwards.
+   * Checks whether a counter is new and within the window, and marks the counter as seen.
    *
    * @param high - Upper 32 bits of the counter, as a signed integer.
    * @param low - Lower 32 bits, as a signed integer.
@@ -50,7 +55,8 @@ export class ReplayWindow {
     const start = this.#start;
     const newestHigh = words[start + NEWEST_HIGH] ?? 0;
     const newestLow = words[start + NEWEST_LOW] ?? 0;
-    // Exact while the upper halves are close; further apart, only the sign and the size matter.
+    // The difference is exact for nearby counters. For distant counters, only sign and magnitude
+    // matter.
     const ahead = ((high >>> 0) - (newestHigh >>> 0)) * 2 ** 32 + ((low >>> 0) - (newestLow >>> 0));
     if (ahead > 0) {
       this.#clearBetween(newestLow >>> 5, low >>> 5, ahead > REPLAY_WINDOW);
@@ -66,7 +72,7 @@ export class ReplayWindow {
     return (seen & bit) === 0;
   }
 
-  /** Forgets the words that the window moves over. Word numbers wrap, as the ring does. */
+  /** Clears the ring words that the window slides over. Word indexes wrap around the ring. */
   #clearBetween(from: number, to: number, isAll: boolean): void {
     const words = this.#words;
     const first = this.#start + RING;

@@ -25,43 +25,55 @@ import {
 } from './secure-effects.ts';
 import { type PeerDeps, type PeerSpec, SecurePeer, type SessionActivity } from './secure-peer.ts';
 
-/** One step of the sender's timestamps where its clock has not moved on: 1 microsecond. */
+/**
+ * Minimum increment between handshake timestamps (1 microsecond), used when the clock has not
+ * advanced.
+ */
 const TIMESTAMP_STEP_MS = 0.001;
 
-/** What the channels of a node work with. */
+const SECOND_MS = 1_000;
+
 export interface SecureChannelsDeps {
   readonly identity: HandshakeIdentity;
   readonly clock: Clock;
   readonly random: Random;
   /**
-   * Wall-clock time that no timestamp may be before, in milliseconds since the Unix epoch: peers refuse
-   * a node whose clock was set back between two of its lives.
+   * Lower bound for handshake timestamps, in milliseconds since the Unix epoch. Without it, peers
+   * would reject a node whose clock was set back across a restart.
    */
   readonly timestampFloorMs: number;
 }
 
-/** What `weft status` shows of a peer's channel. */
+/** State of a peer's encrypted channel, as shown by `weft status`. */
 export interface SecureChannelStatus {
   readonly peerId: string;
   readonly endpoint: Endpoint;
   readonly state: 'idle' | 'connecting' | 'established';
-  /** Age of the session that data is sent by. */
+  /** Age of the session that is used for sending. */
   readonly sessionAgeMs: number | undefined;
 }
 
+interface Bucket {
+  tokens: number;
+  filledAtMs: number;
+}
+
 /**
- * All encrypted channels of a node: one state machine without I/O. It is told what arrives, what is
- * wanted and that time passes, and says what to do. Only the data plane seals and opens data.
+ * State machine for the handshakes and sessions of all peers, without I/O. Its inputs are handshake
+ * messages, session requests and timer ticks, and it returns effects. The data plane encrypts and
+ * decrypts the data messages.
  */
 export class SecureChannels {
   readonly #deps: SecureChannelsDeps;
   readonly #peerDeps: PeerDeps;
   readonly #checker: CookieChecker;
   readonly #load: HandshakeLoad;
-  /** BOUNDED by the nodes that the manager vouches for. */
+  /** Peers by node ID. BOUNDED by the number of nodes that the manager authorizes. */
   readonly #peers = new Map<string, SecurePeer>();
   readonly #byKey = new Map<string, SecurePeer>();
-  /** Of every initiation under way and every session. BOUNDED by four per peer. */
+  /**
+   * Peers by the local index of each pending initiation and each session. BOUNDED by four per peer.
+   */
   readonly #byIndex = new Map<number, SecurePeer>();
   #lastTimestampMs: number;
 
@@ -82,7 +94,7 @@ export class SecureChannels {
     };
   }
 
-  /** When {@link SecureChannels.tick} has something to do, on the monotonic clock. */
+  /** Time at which {@link SecureChannels.tick} is next due, on the monotonic clock. */
   get deadlineMs(): number {
     let deadlineMs = Number.POSITIVE_INFINITY;
     for (const peer of this.#peers.values()) deadlineMs = Math.min(deadlineMs, peer.deadlineMs);
@@ -90,8 +102,8 @@ export class SecureChannels {
   }
 
   /**
-   * The whole set of peers. Who is not in it any more, or has another key or address, loses its sessions
-   * at once.
+   * Replaces the set of peers. A peer that is removed, or whose key or address changes, loses its
+   * sessions immediately.
    *
    * @throws {RangeError} if a key is not 32 bytes long
    */
@@ -121,12 +133,12 @@ export class SecureChannels {
     return effects;
   }
 
-  /** The data plane has data for a peer and nothing to send it by. */
+  /** Starts a handshake because the data plane has packets for a peer but no session. */
   wantSession(peerId: string): SecureEffect[] {
     return this.#peers.get(peerId)?.wantSession() ?? [];
   }
 
-  /** A datagram whose first byte is that of a handshake message. */
+  /** Handles a received initiation, response or cookie reply. */
   receive(from: Endpoint, bytes: Uint8Array): SecureEffect[] {
     const message = decodeHandshake(bytes);
     if (message === undefined) return dropped('malformed');
@@ -144,28 +156,28 @@ export class SecureChannels {
     return peer.receiveResponse(message.receiver, message.sender, message.noise, from);
   }
 
-  /** An authentic data message came under a session that waited for one. */
+  /** Handles the first authenticated data message of an unconfirmed session. */
   confirmed(localIndex: number): SecureEffect[] {
     return this.#byIndex.get(localIndex)?.confirmed(localIndex) ?? [];
   }
 
   /**
-   * An authentic data message came from another address than the peer's. Its port stays: data leaves
-   * from other ports than the one that a node listens on.
+   * Updates a peer's address after an authenticated data message from a new address (roaming).
+   * Keeps the port, because the source ports of data differ from the listening port.
    */
   moved(localIndex: number, address: Ip): SecureEffect[] {
     const peer = this.#byIndex.get(localIndex);
     return peer?.moved({ address, port: peer.endpoint.port }) ?? [];
   }
 
-  /** What sessions carried since the last call; about once a second. */
+  /** Handles the sessions' traffic counts since the last call. Call about once a second. */
   active(activities: readonly SessionActivity[]): SecureEffect[] {
     return activities.flatMap(
       (activity) => this.#byIndex.get(activity.localIndex)?.active(activity) ?? [],
     );
   }
 
-  /** Does what is due by now. */
+  /** Runs the timers that are due for all peers. */
   tick(): SecureEffect[] {
     const nowMs = this.#deps.clock.nowMs();
     return [...this.#peers.values()].flatMap((peer) =>
@@ -173,7 +185,7 @@ export class SecureChannels {
     );
   }
 
-  /** One entry per peer. */
+  /** Returns the channel status of each peer. */
   status(): SecureChannelStatus[] {
     const nowMs = this.#deps.clock.nowMs();
     return Array.from(this.#peers.values(), (peer) => {
@@ -187,7 +199,10 @@ export class SecureChannels {
     });
   }
 
-  /** Strangers are stopped before the second, dearer half of an initiation is read. */
+  /**
+   * Handles an initiation. Rejects unknown peers before spending a second Diffie-Hellman operation
+   * on the payload.
+   */
   #receiveInitiation(
     message: HandshakeMessage & { readonly type: typeof MESSAGE_INITIATION },
     from: Endpoint,
@@ -217,7 +232,10 @@ export class SecureChannels {
     return tai64n(this.#lastTimestampMs);
   }
 
-  /** 31 random bits: where a packet loop handles them, they stay small integers. */
+  /**
+   * Reserves a random session index. With 31 bits, the index stays a small integer for V8 in the
+   * packet loop.
+   */
   #newIndex(peer: SecurePeer): number {
     for (;;) {
       const bytes = this.#deps.random.bytes(4);
@@ -229,38 +247,25 @@ export class SecureChannels {
   }
 }
 
-function isSamePeer(a: PeerSpec, b: PeerSpec): boolean {
-  return equalBytes(a.publicKey, b.publicKey) && isSameEndpoint(a.endpoint, b.endpoint);
-}
-
-function dropped(reason: HandshakeDrop): SecureEffect[] {
-  return [{ kind: 'drop', reason }];
-}
-
-const SECOND_MS = 1_000;
-
-interface Bucket {
-  tokens: number;
-  filledAtMs: number;
-}
-
 /**
- * Says when handshake messages come faster than they should be answered, and shares what is answered
- * then between the addresses that have proven themselves by a cookie.
+ * Detects when handshake messages arrive too fast. Under load, rate-limits each source address that
+ * has presented a valid cookie.
  */
-export class HandshakeLoad {
+class HandshakeLoad {
   readonly #clock: Clock;
   #second = Number.NEGATIVE_INFINITY;
   #messages = 0;
   #underLoadUntilMs = Number.NEGATIVE_INFINITY;
-  /** BOUNDED by LIMITED_ADDRESSES_MAX; those that have been quiet longest leave first. */
+  /**
+   * Token buckets by source address, least recently used first. BOUNDED by LIMITED_ADDRESSES_MAX.
+   */
   readonly #buckets = new Map<string, Bucket>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** Counts one message. @returns whether the node is under load with it */
+  /** Counts one handshake message. Returns true if the node is under load. */
   count(): boolean {
     const nowMs = this.#clock.nowMs();
     const second = Math.floor(nowMs / SECOND_MS);
@@ -272,7 +277,7 @@ export class HandshakeLoad {
     return nowMs < this.#underLoadUntilMs;
   }
 
-  /** Whether one more message of `address` may be answered under load. */
+  /** Takes a token from the bucket of `address`. Returns false if the address is rate-limited. */
   allows(address: Ip): boolean {
     const nowMs = this.#clock.nowMs();
     const key = formatIp(address);
@@ -283,13 +288,13 @@ export class HandshakeLoad {
     this.#buckets.delete(key);
     this.#forgetFull(nowMs);
     if (this.#buckets.size >= LIMITED_ADDRESSES_MAX) return false;
-    this.#buckets.set(key, bucket); // Last: the order of the map is that of use.
+    this.#buckets.set(key, bucket); // Reinserting keeps the map in order of use.
     if (bucket.tokens < 1) return false;
     bucket.tokens -= 1;
     return true;
   }
 
-  /** A bucket that has filled up again says no more than none. */
+  /** Deletes buckets that have refilled completely, because a full bucket equals a new bucket. */
   #forgetFull(nowMs: number): void {
     const fullAfterMs = (LOADED_BURST / LOADED_MESSAGES_PER_SECOND) * SECOND_MS;
     for (const [key, bucket] of this.#buckets) {
@@ -297,4 +302,12 @@ export class HandshakeLoad {
       this.#buckets.delete(key);
     }
   }
+}
+
+function isSamePeer(a: PeerSpec, b: PeerSpec): boolean {
+  return equalBytes(a.publicKey, b.publicKey) && isSameEndpoint(a.endpoint, b.endpoint);
+}
+
+function dropped(reason: HandshakeDrop): SecureEffect[] {
+  return [{ kind: 'drop', reason }];
 }

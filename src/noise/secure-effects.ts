@@ -1,65 +1,67 @@
 import type { Ip } from '../core/ip.ts';
 import type { Keypair } from './keypairs.ts';
 
-/** Where a peer's datagrams come from and go to. */
+/** UDP address and port of a peer. */
 export interface Endpoint {
   readonly address: Ip;
   readonly port: number;
 }
 
-/** Whether both are the same address and port. */
+/** Checks whether `a` and `b` have the same address and port. */
 export function isSameEndpoint(a: Endpoint, b: Endpoint): boolean {
   return a.address === b.address && a.port === b.port;
 }
 
-/** Why a handshake message was not acted upon. */
+/** Reasons for dropping a handshake message. */
 export const HANDSHAKE_DROPS = [
-  /** Neither type nor size of a handshake message. */
+  /** The type or size does not match any handshake message. */
   'malformed',
-  /** Made by somebody who does not know this node's key. */
+  /** The sender does not know this node's public key. */
   'bad-mac1',
-  /** Under load, and the sender has not proven its address: it was sent a cookie. */
+  /**
+   * This node is under load, and the message lacks a valid mac2. The sender gets a cookie reply.
+   */
   'cookie-sent',
-  /** Under load, and the address has had its share. */
+  /** This node is under load, and the source address has exceeded its rate limit. */
   'rate-limited',
-  /** Answers no initiation that is under way. */
+  /** The receiver index matches no pending handshake. */
   'unknown-index',
-  /** Not made for this node, or forged. */
+  /** The message is forged or was created for another node. */
   'not-authentic',
-  /** The sender's key is that of no peer: it was removed, or never was one. */
+  /** The sender's static key belongs to no current peer. */
   'unknown-peer',
-  /** An initiation that was seen before, or is older than one that was. */
+  /** The initiation's timestamp is not newer than the peer's previous timestamp. */
   'replayed',
-  /** Initiations of one peer in too short a time. */
+  /** The initiation came too soon after the peer's previous initiation. */
   'flood',
-  /** Both ends began at once, and this node's initiation goes on. */
+  /** Both peers initiated simultaneously, and this node's initiation wins. */
   'crossed',
 ] as const;
 export type HandshakeDrop = (typeof HANDSHAKE_DROPS)[number];
 
-/** What the caller must now do, in order. The state machine itself sends nothing. */
+/** Action that the caller must perform, in order. The state machine performs no I/O itself. */
 export type SecureEffect =
   /** Sends a datagram from the node's VXLAN port. */
   | { readonly kind: 'send'; readonly to: Endpoint; readonly bytes: Uint8Array }
   /**
-   * Gives the data plane a session. It accepts messages under it at once; it sends by it at once if
-   * `isConfirmed`, and otherwise from the first authentic message on.
+   * Installs a session in the data plane, which accepts its messages immediately. Sending starts
+   * immediately if `isConfirmed`, otherwise after the first authenticated message.
    */
   | {
       readonly kind: 'install';
       readonly peerId: string;
       readonly keypair: Keypair;
       readonly isConfirmed: boolean;
-      /** Where its messages go. */
+      /** Destination of the session's messages. */
       readonly to: Endpoint;
     }
-  /** Takes a session from the data plane. */
+  /** Removes a session from the data plane. */
   | { readonly kind: 'remove'; readonly peerId: string; readonly localIndex: number }
-  /** Has the data plane send an empty message by the peer's session. */
+  /** Makes the data plane send a keepalive (an empty data message) to the peer. */
   | { readonly kind: 'keepalive'; readonly peerId: string }
-  /** The peer is at another address: its messages go there. */
+  /** Changes the destination of the peer's messages after the peer has roamed. */
   | { readonly kind: 'move'; readonly peerId: string; readonly to: Endpoint }
-  /** No answer for so long that what waits for a session is not worth keeping. */
+  /** Discards the packets that wait for a session, because the handshake has timed out. */
   | { readonly kind: 'giveUp'; readonly peerId: string }
-  /** Something to count. */
+  /** Counts a dropped handshake message. */
   | { readonly kind: 'drop'; readonly reason: HandshakeDrop };

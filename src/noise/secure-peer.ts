@@ -28,36 +28,36 @@ import {
 } from './secure-effects.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;
-const LONG_AGO = Number.NEGATIVE_INFINITY;
+const DISTANT_PAST = Number.NEGATIVE_INFINITY;
 const EMPTY = new Uint8Array();
 
-/** A node that the manager vouches for. */
+/** Peer node that the manager has authorized. */
 export interface PeerSpec {
-  /** Node id. */
+  /** Node ID of the peer. */
   readonly id: string;
   /** Static X25519 key, 32 bytes. */
   readonly publicKey: Uint8Array;
-  /** Where to begin: an authentic message from elsewhere moves it. */
+  /** Initial address of the peer. An authenticated message from another address replaces it. */
   readonly endpoint: Endpoint;
 }
 
-/** What a session carried since the last time that it was asked. */
+/** Message counts of a session since the previous report. */
 export interface SessionActivity {
   readonly localIndex: number;
-  /** Messages with content. */
+  /** Numbers of data messages with a payload. */
   readonly sent: number;
   readonly received: number;
-  /** Messages without content. */
+  /** Numbers of keepalives, which are data messages without a payload. */
   readonly keepalivesSent: number;
   readonly keepalivesReceived: number;
 }
 
-/** What all peers of a node share. */
+/** Dependencies that all peers of a node share. */
 export interface PeerDeps {
   readonly identity: HandshakeIdentity;
   readonly clock: Clock;
   readonly random: Random;
-  /** A TAI64N label later than all before it. */
+  /** Returns a TAI64N timestamp that is later than all previous timestamps. */
   readonly timestamp: () => Uint8Array;
   /** Reserves a session index for `peer`. */
   readonly newIndex: (peer: SecurePeer) => number;
@@ -67,34 +67,45 @@ export interface PeerDeps {
 interface Attempt {
   readonly handshake: InitiatorHandshake;
   readonly index: number;
-  /** When the first initiation of this attempt was sent. */
+  /** Time at which the first initiation of this attempt was sent. */
   readonly startedAtMs: number;
   readonly sentAtMs: number;
   readonly retryAtMs: number;
 }
 
-/** The handshakes and sessions with one peer: WireGuard's timers (whitepaper section 6) without timers. */
+/**
+ * Handshakes and sessions with one peer. Implements WireGuard's timers (whitepaper section 6) as
+ * deadlines that the caller polls.
+ */
 export class SecurePeer {
   readonly spec: PeerSpec;
   readonly #deps: PeerDeps;
   readonly #keypairs = new Keypairs();
   readonly #cookies: CookieJar;
-  /** Of two crossing initiations, the one of the smaller key goes on. */
-  readonly #isFirst: boolean;
+  /**
+   * True if this node has the smaller public key, so that its initiation wins when both peers
+   * initiate simultaneously.
+   */
+  readonly #winsTie: boolean;
   #endpoint: Endpoint;
-  /** Where the initiation of the unconfirmed session came from. */
+  /** Source address of the initiation that created the unconfirmed session. */
   #nextEndpoint: Endpoint | undefined;
   #attempt: Attempt | undefined;
-  #lastHandshakeSentMs = LONG_AGO;
+  #lastHandshakeSentMs = DISTANT_PAST;
   #lastTimestamp: Uint8Array = new Uint8Array(TAI64N_BYTES);
-  #lastInitiationMs = LONG_AGO;
-  /** What the session with index `#countedIndex` has sent in all. */
-  #sentInAll = 0;
+  #lastInitiationMs = DISTANT_PAST;
+  /** Total number of messages sent on the session with index `#countedIndex`. */
+  #sentTotal = 0;
   #countedIndex = 0;
-  /** When an empty message is due, because data came and nothing went back. */
+  /**
+   * Time at which a keepalive is due, because data was received and nothing has been sent since.
+   */
   #keepaliveAtMs = NEVER;
-  /** When the peer counts as deaf, because data went and nothing came back. */
-  #deafAtMs = NEVER;
+  /**
+   * Time at which a new handshake starts, because data was sent and nothing has been received
+   * since.
+   */
+  #newHandshakeAtMs = NEVER;
 
   constructor(deps: PeerDeps, spec: PeerSpec) {
     const { identity, clock, random } = deps;
@@ -102,36 +113,41 @@ export class SecurePeer {
     this.#deps = deps;
     this.#endpoint = spec.endpoint;
     this.#cookies = new CookieJar({ crypto: identity.crypto, clock, random }, spec.publicKey);
-    this.#isFirst = toHex(identity.staticKeys.publicKey) < toHex(spec.publicKey);
+    this.#winsTie = toHex(identity.staticKeys.publicKey) < toHex(spec.publicKey);
   }
 
   get endpoint(): Endpoint {
     return this.#endpoint;
   }
 
-  /** The session that data is sent by. */
+  /** Session that is used for sending. */
   get session(): Keypair | undefined {
     return this.#keypairs.current;
   }
 
-  /** Whether an initiation of this node waits for its answer. */
+  /** True while this node waits for the response to its initiation. */
   get isConnecting(): boolean {
     return this.#attempt !== undefined;
   }
 
-  /** When {@link SecurePeer.tick} has something to do, on the monotonic clock. */
+  /** Time at which {@link SecurePeer.tick} is next due, on the monotonic clock. */
   get deadlineMs(): number {
     const oldest = Math.min(...this.#keypairs.all().map((pair) => pair.createdAtMs));
     const retryAtMs = this.#attempt?.retryAtMs ?? NEVER;
-    return Math.min(retryAtMs, this.#keepaliveAtMs, this.#deafAtMs, oldest + REJECT_AFTER_MS);
+    return Math.min(
+      retryAtMs,
+      this.#keepaliveAtMs,
+      this.#newHandshakeAtMs,
+      oldest + REJECT_AFTER_MS,
+    );
   }
 
-  /** The data plane has data for the peer and nothing to send it by. */
+  /** Starts a handshake because the data plane has packets for the peer but no session. */
   wantSession(): SecureEffect[] {
     return this.#initiate();
   }
 
-  /** Does what is due by now. */
+  /** Runs the timers that are due: session expiry, keepalive, new handshake and handshake retry. */
   tick(): SecureEffect[] {
     const nowMs = this.#deps.clock.nowMs();
     const ended = this.#keypairs.end((pair) => nowMs - pair.createdAtMs >= REJECT_AFTER_MS);
@@ -140,8 +156,8 @@ export class SecurePeer {
       this.#keepaliveAtMs = NEVER;
       if (this.session !== undefined) effects.push({ kind: 'keepalive', peerId: this.spec.id });
     }
-    if (nowMs >= this.#deafAtMs) {
-      this.#deafAtMs = NEVER;
+    if (nowMs >= this.#newHandshakeAtMs) {
+      this.#newHandshakeAtMs = NEVER;
       effects.push(...this.#initiate());
     }
     if (this.#attempt !== undefined && nowMs >= this.#attempt.retryAtMs) {
@@ -150,19 +166,19 @@ export class SecurePeer {
     return effects;
   }
 
-  /** Takes note of what a session carried: by it sessions are kept alive and renewed. */
+  /** Updates the keepalive and rekey timers from a session's message counts. */
   active(activity: SessionActivity): SecureEffect[] {
     const pair = this.#keypairs.find(activity.localIndex);
     if (pair === undefined) return [];
     const nowMs = this.#deps.clock.nowMs();
     const hasSent = activity.sent + activity.keepalivesSent > 0;
     const hasReceived = activity.received + activity.keepalivesReceived > 0;
-    // Of what happened since the last time, the order is not known. To send after having received is
-    // taken as the last of it: at worst that costs one empty message.
-    if (hasReceived) this.#deafAtMs = NEVER;
+    // The order of sends and receives within a report is unknown. Arm both timers if data flowed
+    // both ways, which at worst costs one extra keepalive.
+    if (hasReceived) this.#newHandshakeAtMs = NEVER;
     if (hasSent) this.#keepaliveAtMs = NEVER;
-    if (activity.sent > 0 && this.#deafAtMs === NEVER) {
-      this.#deafAtMs = nowMs + KEEPALIVE_MS + REKEY_TIMEOUT_MS + this.#jitterMs();
+    if (activity.sent > 0 && this.#newHandshakeAtMs === NEVER) {
+      this.#newHandshakeAtMs = nowMs + KEEPALIVE_MS + REKEY_TIMEOUT_MS + this.#jitterMs();
     }
     if (activity.received > 0 && this.#keepaliveAtMs === NEVER) {
       this.#keepaliveAtMs = nowMs + KEEPALIVE_MS;
@@ -172,7 +188,7 @@ export class SecurePeer {
     return isOld || isUsedUp ? this.#initiate() : [];
   }
 
-  /** An authentic message came under the session `localIndex` for the first time. */
+  /** Confirms the session `localIndex` after its first authenticated message. */
   confirmed(localIndex: number): SecureEffect[] {
     if (this.#keypairs.next?.localIndex !== localIndex) return [];
     const effects = this.#ended(this.#keypairs.confirmNext());
@@ -181,14 +197,14 @@ export class SecurePeer {
     return effects;
   }
 
-  /** An authentic message came from `endpoint`. */
+  /** Updates the peer's address after an authenticated message from `endpoint`. */
   moved(endpoint: Endpoint): SecureEffect[] {
     if (isSameEndpoint(this.#endpoint, endpoint)) return [];
     this.#endpoint = endpoint;
     return [{ kind: 'move', peerId: this.spec.id, to: endpoint }];
   }
 
-  /** An initiation of this peer, whose payload has been authenticated. */
+  /** Handles an authenticated initiation from this peer and creates the response. */
   receiveInitiation(
     handshake: ResponderHandshake,
     sender: number,
@@ -201,7 +217,7 @@ export class SecurePeer {
     this.#lastTimestamp = timestamp;
     this.#lastInitiationMs = nowMs;
     const attempt = this.#attempt;
-    if (this.#isFirst && attempt !== undefined && nowMs - attempt.sentAtMs < CROSSING_MS) {
+    if (this.#winsTie && attempt !== undefined && nowMs - attempt.sentAtMs < CROSSING_MS) {
       return dropped('crossed');
     }
     const response = handshake.respond(this.#deps.identity.crypto.generateKeyPair(), EMPTY);
@@ -214,13 +230,13 @@ export class SecurePeer {
     this.#cookies.addMacs(bytes);
     this.#lastHandshakeSentMs = nowMs;
     this.#nextEndpoint = from;
-    // Keys first: the initiator's data may follow the response's arrival at once.
+    // Install the keys first, because the initiator may send data as soon as the response arrives.
     effects.push(this.#install(keypair, false));
     effects.push({ kind: 'send', to: from, bytes });
     return effects;
   }
 
-  /** A response to the initiation with index `receiver`. */
+  /** Handles the response to the initiation with index `receiver`. */
   receiveResponse(
     receiver: number,
     sender: number,
@@ -232,18 +248,18 @@ export class SecurePeer {
     const finished = attempt.handshake.finish(noise);
     if (finished === undefined) return dropped('not-authentic');
     const nowMs = this.#deps.clock.nowMs();
-    this.#attempt = undefined; // Its index goes on as the session's.
-    this.#deafAtMs = NEVER;
+    this.#attempt = undefined; // The session keeps the attempt's index.
+    this.#newHandshakeAtMs = NEVER;
     const keypair = sessionOf(finished.keys, receiver, sender, true, nowMs);
     const effects = this.#ended(this.#keypairs.addInitiated(keypair));
     this.#endpoint = from;
     effects.push(this.#install(keypair, true));
-    // The responder may not send before it has heard something under the new keys.
+    // The responder cannot send until it has received a message with the new keys.
     effects.push({ kind: 'keepalive', peerId: this.spec.id });
     return effects;
   }
 
-  /** A cookie for the next initiation; the retry that is due anyway will carry it. */
+  /** Stores a received cookie. The next scheduled retry of the initiation will use it. */
   receiveCookie(nonce: Uint8Array, sealedCookie: Uint8Array): SecureEffect[] {
     return this.#cookies.accept(nonce, sealedCookie) ? [] : dropped('not-authentic');
   }
@@ -254,16 +270,19 @@ export class SecurePeer {
     return this.#ended(this.#keypairs.end(() => true));
   }
 
-  /** Messages of a session so far. Only one is counted, since data is sent by one at a time. */
+  /**
+   * Adds a report to the session's total of sent messages and returns the total. Tracks only one
+   * session, because only one session sends at a time.
+   */
   #countSent({ localIndex, sent, keepalivesSent }: SessionActivity): number {
-    if (localIndex !== this.#countedIndex) this.#sentInAll = 0;
+    if (localIndex !== this.#countedIndex) this.#sentTotal = 0;
     this.#countedIndex = localIndex;
-    this.#sentInAll += sent + keepalivesSent;
-    return this.#sentInAll;
+    this.#sentTotal += sent + keepalivesSent;
+    return this.#sentTotal;
   }
 
   #isOld(pair: Keypair, nowMs: number, hasSent: boolean, hasReceived: boolean): boolean {
-    // Only the initiator renews by age, or both would at once.
+    // Only the initiator rekeys by age. Otherwise both peers would rekey simultaneously.
     if (pair !== this.#keypairs.current || !pair.isInitiator) return false;
     const ageMs = nowMs - pair.createdAtMs;
     const lastMomentMs = REJECT_AFTER_MS - KEEPALIVE_MS - REKEY_TIMEOUT_MS;
@@ -291,7 +310,7 @@ export class SecurePeer {
     const ephemeral = identity.crypto.generateKeyPair();
     const { publicKey } = this.spec;
     const handshake = InitiatorHandshake.start(identity, publicKey, ephemeral, timestamp());
-    if (handshake === undefined) return []; // A key that nobody can own: nobody will answer.
+    if (handshake === undefined) return []; // The peer's key is a low-order point.
     const index = newIndex(this);
     const bytes = encodeInitiation(index, handshake.message);
     this.#cookies.addMacs(bytes);

@@ -14,13 +14,13 @@ import {
   tai64n,
 } from '../../src/noise/handshake-messages.ts';
 
-test('messages have the sizes of WireGuard', (t) => {
+test('messages have the same sizes as in WireGuard', (t) => {
   t.same([INITIATION_BYTES, RESPONSE_BYTES, COOKIE_REPLY_BYTES], [148, 92, 64]);
   t.equal(DATA_OVERHEAD_BYTES, 32);
   t.end();
 });
 
-test('what is encoded is decoded', (t) => {
+test('handshake messages survive an encode and decode round trip', (t) => {
   const noise1 = new Uint8Array(randomBytes(108));
   const initiation = encodeInitiation(0xfedc_ba98, noise1);
   t.same(initiation.subarray(0, 8), [1, 0, 0, 0, 0x98, 0xba, 0xdc, 0xfe]);
@@ -39,7 +39,7 @@ test('what is encoded is decoded', (t) => {
   t.end();
 });
 
-test('nothing but the exact type and size is a handshake message', (t) => {
+test('decodeHandshake() requires a known type and its exact size', (t) => {
   for (const [type, size] of [
     [1, INITIATION_BYTES],
     [2, RESPONSE_BYTES],
@@ -59,8 +59,9 @@ test('nothing but the exact type and size is a handshake message', (t) => {
   t.end();
 });
 
-test('TAI64N labels are those of the specification, and in order', (t) => {
-  // https://cr.yp.to/libtai/tai64.html: 4000000000000000 is the beginning of 1970 TAI, ten seconds before UTC's.
+test('TAI64N labels match the specification and sort by time', (t) => {
+  // Label 4000000000000000 is the start of 1970 in TAI, ten seconds before the start of 1970 in UTC
+  // (https://cr.yp.to/libtai/tai64.html).
   const label = (ms: number): string => Buffer.from(tai64n(ms)).toString('hex');
   t.equal(label(0), '400000000000000a00000000');
   t.equal(label(1.5), '400000000000000a0016e360');

@@ -32,7 +32,7 @@ function identity(privateKey: string, prologue: string): HandshakeIdentity {
 }
 
 for (const vector of vectors) {
-  test(`Noise_IK_25519_AESGCM_SHA256 as in ${vector.source}`, (t) => {
+  test(`Noise_IK_25519_AESGCM_SHA256 matches the vector from ${vector.source}`, (t) => {
     const [first, second, ...transport] = vector.messages;
     const initiator = InitiatorHandshake.start(
       identity(vector.init_static, vector.init_prologue),
@@ -47,7 +47,7 @@ for (const vector of vectors) {
       bytes(first!.ciphertext),
     );
     const initiatorKey = crypto.keyPair(bytes(vector.init_static)).publicKey;
-    t.same(responder?.remoteKey, initiatorKey, 'the responder learns who it is');
+    t.same(responder?.remoteKey, initiatorKey, 'the responder gets the key of the initiator');
     t.equal(hex(responder?.openPayload()), first!.payload, 'payload 1');
 
     const ephemeral = crypto.keyPair(bytes(vector.resp_ephemeral));
@@ -61,7 +61,7 @@ for (const vector of vectors) {
     t.same(finished?.keys.handshakeHash, response?.keys.handshakeHash);
     if (vector.handshake_hash) t.equal(hex(finished?.keys.handshakeHash), vector.handshake_hash);
     for (const [index, { payload, ciphertext }] of transport.entries()) {
-      // The initiator sends first, then they take turns, each with its own key and counter.
+      // The peers alternate, initiator first. Each peer has its own key and counter.
       const key = (index % 2 === 0 ? finished : response)!.keys.sendKey;
       const nonce = aesGcmNonce(index >> 1);
       const sealed = crypto.seal(key, nonce, new Uint8Array(), bytes(payload));
@@ -72,12 +72,12 @@ for (const vector of vectors) {
   });
 }
 
-test('there are vectors of two independent implementations', (t) => {
+test('the Noise vectors come from two independent implementations', (t) => {
   t.equal(new Set(vectors.map(({ source }) => source.split('/')[3])).size, 2);
   t.end();
 });
 
-/** A handshake between fresh nodes: both sides, and message 2. */
+/** Creates two new identities and starts a handshake from alice to bob. */
 function exchange(prologues: readonly [string, string] = ['', '']) {
   const alice = { crypto, staticKeys: crypto.generateKeyPair(), prologue: bytes(prologues[0]) };
   const bob = { crypto, staticKeys: crypto.generateKeyPair(), prologue: bytes(prologues[1]) };
@@ -87,18 +87,18 @@ function exchange(prologues: readonly [string, string] = ['', '']) {
   return { alice, bob, initiator };
 }
 
-test('a message 1 is refused wherever one bit of it is wrong', (t) => {
+test('handshake message 1 is refused if any byte has a flipped bit', (t) => {
   const { bob, initiator } = exchange();
   for (let index = 0; index < initiator.message.length; index += 1) {
     const forged = initiator.message.slice();
-    forged[index]! ^= 1 << (index % 7); // X25519 ignores the top bit of a key
+    forged[index]! ^= 1 << (index % 7); // X25519 ignores the top bit of a key.
     const read = ResponderHandshake.read(bob, forged);
     t.equal(read?.openPayload(), undefined, `byte ${index}`);
   }
   t.end();
 });
 
-test('a message 2 is refused wherever one bit is wrong, and the true one is taken afterwards', (t) => {
+test('a corrupted handshake message 2 is refused, and the real message is still accepted', (t) => {
   const { bob, initiator } = exchange();
   const responder = ResponderHandshake.read(bob, initiator.message)!;
   responder.openPayload();
@@ -112,13 +112,13 @@ test('a message 2 is refused wherever one bit is wrong, and the true one is take
   t.end();
 });
 
-test('ends with different prologues do not understand each other', (t) => {
+test('a handshake fails if the prologues differ', (t) => {
   const { bob, initiator } = exchange(['01', '02']);
   t.equal(ResponderHandshake.read(bob, initiator.message), undefined);
   t.end();
 });
 
-test('keys that nobody can own are refused', (t) => {
+test('low-order public keys are refused', (t) => {
   const { alice, bob, initiator } = exchange();
   const payload = new Uint8Array();
   for (const low of [new Uint8Array(32), Uint8Array.of(1, ...new Uint8Array(31))]) {
@@ -131,7 +131,7 @@ test('keys that nobody can own are refused', (t) => {
   t.end();
 });
 
-test('messages that are too short are refused', (t) => {
+test('truncated handshake messages are refused', (t) => {
   const { bob, initiator } = exchange();
   for (const length of [0, 1, 31, 32, 79, 95]) {
     t.equal(ResponderHandshake.read(bob, initiator.message.subarray(0, length)), undefined);

@@ -2,7 +2,10 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { REPLAY_WINDOW, REPLAY_WINDOW_WORDS, ReplayWindow } from '../../src/noise/replay-window.ts';
 
-/** What the window must do, kept as a set: every counter once, if it is not too far behind the newest. */
+/**
+ * Reference model of the replay window. Accepts each counter once, unless it is too far behind the
+ * newest counter.
+ */
 class SlowWindow {
   readonly #seen = new Set<bigint>();
   #newest = 0n;
@@ -29,12 +32,12 @@ function makeWindow(): (counter: bigint) => boolean {
 const W = BigInt(REPLAY_WINDOW);
 const TOP = 2n ** 64n - 1n;
 
-test('the window holds at least the 2048 messages that it promises', (t) => {
+test('the replay window covers at least 2048 messages', (t) => {
   t.ok(REPLAY_WINDOW >= 2_048);
   t.end();
 });
 
-test('a numbered list of counters is taken or refused as in RFC 6479', (t) => {
+test('a fixed sequence of counters is accepted or refused as in RFC 6479', (t) => {
   const accept = makeWindow();
   const steps: readonly (readonly [bigint, boolean])[] = [
     [0n, true],
@@ -50,15 +53,15 @@ test('a numbered list of counters is taken or refused as in RFC 6479', (t) => {
     [W - 1n, false],
     [2n, true],
     [W + 16n, true],
-    [3n, false], // left the window
+    [3n, false], // too old for the window
     [W + 16n, false],
-    [16n, true], // its last counter
+    [16n, true], // oldest counter in the window
     [15n, false],
-    [W * 3n, true], // a jump past all of it
+    [W * 3n, true], // a jump past the whole window
     [W * 2n, true],
     [W * 2n - 1n, false],
     [W * 2n + 1n, true],
-    [2n ** 32n - 1n, true], // over the edge of the lower half
+    [2n ** 32n - 1n, true], // crosses the 32-bit boundary
     [2n ** 32n, true],
     [2n ** 32n - 1n, false],
     [2n ** 32n - 2n, true],
@@ -76,7 +79,7 @@ test('a numbered list of counters is taken or refused as in RFC 6479', (t) => {
   t.end();
 });
 
-test('the window agrees with a set of all counters seen', (t) => {
+test('the replay window matches a reference model that stores every counter', (t) => {
   const step = fc.oneof(
     { weight: 6, arbitrary: fc.bigInt({ min: -40n, max: 40n }) },
     { weight: 2, arbitrary: fc.bigInt({ min: -W - 40n, max: W + 40n }) },

@@ -21,7 +21,7 @@ function pair(seed = 1): readonly [NoiseSim, SimNode, SimNode] {
   return [sim, a, b];
 }
 
-/** A pair of nodes with a session that `a` began. */
+/** Creates two nodes with a session that the first node initiated. */
 function connected(): readonly [NoiseSim, SimNode, SimNode] {
   const [sim, a, b] = pair();
   sim.send(a, b);
@@ -35,7 +35,7 @@ const sentTo = (node: SimNode, type: number): Uint8Array[] =>
   );
 const kinds = (node: SimNode): string => node.log.map((effect) => effect.kind).join(' ');
 
-test('one round trip makes a session, which both ends use', (t) => {
+test('one round trip establishes a session that both peers use', (t) => {
   const [sim, a, b] = pair();
   t.notOk(sim.send(a, b), 'nothing is sent without a session');
   sim.deliver();
@@ -54,7 +54,7 @@ test('one round trip makes a session, which both ends use', (t) => {
   t.end();
 });
 
-test('a responder sends nothing until the initiator has shown that it has the keys', (t) => {
+test('a responder sends no data until the initiator has confirmed the session', (t) => {
   const [sim, a, b] = pair();
   sim.loses = (_, __, bytes) => bytes[0] === 4;
   sim.send(a, b);
@@ -67,7 +67,7 @@ test('a responder sends nothing until the initiator has shown that it has the ke
   t.end();
 });
 
-test('a lost message costs one retry after five seconds', (t) => {
+test('a lost handshake message causes one retry after five seconds', (t) => {
   for (const lost of [MESSAGE_INITIATION, MESSAGE_RESPONSE]) {
     const [sim, a, b] = pair();
     sim.loses = (_, __, bytes) => bytes[0] === lost;
@@ -83,7 +83,7 @@ test('a lost message costs one retry after five seconds', (t) => {
   t.end();
 });
 
-test('a handshake is given up after 90 s, and begun anew when data wants it', (t) => {
+test('a handshake times out after 90 s, and new data starts another handshake', (t) => {
   const [sim, a, b] = pair();
   sim.loses = () => true;
   sim.send(a, b);
@@ -94,7 +94,7 @@ test('a handshake is given up after 90 s, and begun anew when data wants it', (t
   sim.run(8);
   t.match(kinds(a), /giveUp$/);
   sim.run(60);
-  t.match(kinds(a), /giveUp$/, 'silence afterwards');
+  t.match(kinds(a), /giveUp$/, 'no retries follow');
   t.equal(a.channels.status()[0]?.state, 'idle');
   sim.loses = () => false;
   sim.send(a, b);
@@ -103,7 +103,7 @@ test('a handshake is given up after 90 s, and begun anew when data wants it', (t
   t.end();
 });
 
-test('no more than one initiation is sent in five seconds, however much data waits', (t) => {
+test('at most one initiation is sent in five seconds, however much data waits', (t) => {
   const [sim, a, b] = pair();
   sim.loses = () => true;
   for (let step = 0; step < 400; step += 1) {
@@ -114,7 +114,7 @@ test('no more than one initiation is sent in five seconds, however much data wai
   t.end();
 });
 
-test('two that begin at once end with one session and without delay', (t) => {
+test('simultaneous initiations produce one session without delay', (t) => {
   for (const seed of [1, 2, 3, 4]) {
     const [sim, a, b] = pair(seed);
     sim.send(a, b);
@@ -128,7 +128,7 @@ test('two that begin at once end with one session and without delay', (t) => {
   t.end();
 });
 
-test('a session is renewed after 120 s by its initiator, and no message is lost by that', (t) => {
+test('the initiator rekeys after 120 s without losing messages', (t) => {
   const [sim, a, b] = connected();
   const first = [...a.sessions.keys()];
   let lost = 0;
@@ -137,7 +137,7 @@ test('a session is renewed after 120 s by its initiator, and no message is lost 
   });
   t.equal(lost, 0);
   t.equal(sentTo(a, MESSAGE_INITIATION).length, 2);
-  t.equal(sentTo(b, MESSAGE_INITIATION).length, 0, 'the responder leaves it to the initiator');
+  t.equal(sentTo(b, MESSAGE_INITIATION).length, 0, 'the responder does not rekey');
   t.notSame([a.sending.get('n1')?.keypair.localIndex], first);
   sim.run(600, () => {
     if (!sim.send(a, b) || !sim.send(b, a)) lost += 1;
@@ -147,7 +147,7 @@ test('a session is renewed after 120 s by its initiator, and no message is lost 
   t.end();
 });
 
-test('where only the responder sends, the initiator renews on what it receives', (t) => {
+test('the initiator also rekeys when only the responder sends', (t) => {
   const [sim, a, b] = connected();
   let lost = 0;
   sim.run(400, () => {
@@ -158,7 +158,7 @@ test('where only the responder sends, the initiator renews on what it receives',
   t.end();
 });
 
-test('a session is renewed when it has carried 2^60 messages, whoever began it', (t) => {
+test('either peer rekeys after sending 2^60 messages', (t) => {
   const [sim, , b] = connected();
   sim.run(10);
   const session = b.sending.get('n0')!;
@@ -171,7 +171,7 @@ test('a session is renewed when it has carried 2^60 messages, whoever began it',
   t.end();
 });
 
-test('nothing is sent or received under a session of 180 s', (t) => {
+test('a session stops sending and receiving after 180 s', (t) => {
   const [sim, a, b] = connected();
   sim.loses = (_, __, bytes) => bytes[0] !== 4; // data passes, handshakes do not
   sim.run(178, () => sim.send(a, b));
@@ -183,9 +183,9 @@ test('nothing is sent or received under a session of 180 s', (t) => {
   t.end();
 });
 
-test('an idle session sends one keepalive for data that came, and nothing more', (t) => {
+test('an idle peer sends exactly one keepalive after receiving data', (t) => {
   const [sim, a, b] = connected();
-  sim.run(20); // what the handshake itself left to say is said
+  sim.run(20); // Let the timers from the handshake expire.
   const before = b.log.length;
   sim.send(a, b);
   sim.run(9);
@@ -193,22 +193,22 @@ test('an idle session sends one keepalive for data that came, and nothing more',
   sim.run(3);
   t.equal(kinds(b).split(' ').slice(before).join(' '), 'keepalive');
   sim.run(60);
-  t.equal(b.log.length, before + 1, 'a keepalive is not answered by one');
-  t.equal(sentTo(a, MESSAGE_INITIATION).length, 1, 'and keeps its receiver from a new handshake');
+  t.equal(b.log.length, before + 1, 'a keepalive triggers no further keepalive');
+  t.equal(sentTo(a, MESSAGE_INITIATION).length, 1, 'the keepalive prevents a new handshake');
   t.end();
 });
 
-test('a peer that has gone deaf is asked for a new session after 15 s', (t) => {
+test('a node starts a new handshake after 15 s of sending without a response', (t) => {
   const [sim, a, b] = connected();
   for (const localIndex of [...b.sessions.keys()]) b.sessions.delete(localIndex);
-  b.sending.clear(); // b has lost its memory
+  b.sending.clear(); // Node b has lost its sessions.
   sim.run(20, () => sim.send(a, b));
   t.equal(sentTo(a, MESSAGE_INITIATION).length, 2);
   t.ok(sim.send(a, b));
   t.end();
 });
 
-test('initiations that were seen before are refused, from wherever they come', (t) => {
+test('a replayed initiation is refused, even from another address', (t) => {
   const [sim, a, b] = connected();
   const [initiation] = sentTo(a, MESSAGE_INITIATION);
   const before = b.sessions.size;
@@ -220,7 +220,7 @@ test('initiations that were seen before are refused, from wherever they come', (
   t.end();
 });
 
-test('a clock that stands still or was set back makes no initiation look old', (t) => {
+test('initiations stay valid when the clock of the sender stops or is set back', (t) => {
   const sim = new NoiseSim(2);
   const [, b] = sim.nodes as [SimNode, SimNode];
   let nowMs = 0;
@@ -253,7 +253,7 @@ test('a clock that stands still or was set back makes no initiation look old', (
   t.end();
 });
 
-test('a peer that was removed is refused, and its sessions die at once', (t) => {
+test('a removed peer is refused and loses its sessions immediately', (t) => {
   const [sim, a, b] = connected();
   sim.introduce(b, []);
   t.same([b.sessions.size, b.sending.size], [0, 0]);
@@ -261,11 +261,11 @@ test('a peer that was removed is refused, and its sessions die at once', (t) => 
   sim.run(30, () => sim.send(a, b));
   t.ok(b.drops.length > 0);
   t.same([...new Set(b.drops)], ['unknown-peer']);
-  t.same(sentTo(b, MESSAGE_RESPONSE).length, 1, 'the one from before');
+  t.same(sentTo(b, MESSAGE_RESPONSE).length, 1, 'only the response from before the removal');
   t.end();
 });
 
-test('a peer whose key has changed must prove the new one', (t) => {
+test('a peer whose key has changed must authenticate with the new key', (t) => {
   const [sim, a, b] = connected();
   const publicKey = crypto.generateKeyPair().publicKey;
   sim.perform(b, b.channels.setPeers([{ ...a.spec, publicKey }]));
@@ -278,14 +278,14 @@ test('a peer whose key has changed must prove the new one', (t) => {
   t.end();
 });
 
-test('a peer that moves is followed by what it sends, and by nothing forged', (t) => {
+test('authenticated messages update the address of a roaming peer, and forged messages do not', (t) => {
   const [sim, a, b] = connected();
   a.endpoint = { address: 0x0a00_0063, port: 4789 };
   t.ok(sim.send(a, b), 'data from the new address');
   t.same(b.channels.status()[0]?.endpoint, a.endpoint);
   a.endpoint = { address: 0x0a00_0064, port: 5000 };
   sim.run(125, () => sim.send(a, b));
-  t.same(b.channels.status()[0]?.endpoint, a.endpoint, 'handshakes tell the port too');
+  t.same(b.channels.status()[0]?.endpoint, a.endpoint, 'a handshake also updates the port');
 
   const forged = encodeInitiation(1, new Uint8Array(randomBytes(108)));
   sim.perform(b, b.channels.receive({ address: 66, port: 6 }, forged));
@@ -293,7 +293,7 @@ test('a peer that moves is followed by what it sends, and by nothing forged', (t
   t.end();
 });
 
-test('an initiation moves its sender only when the session is confirmed', (t) => {
+test('an initiation updates the address of the peer only after the session is confirmed', (t) => {
   const [sim, a, b] = connected();
   sim.advance(6_000);
   const before = b.channels.status()[0]?.endpoint;
@@ -312,7 +312,7 @@ test('an initiation moves its sender only when the session is confirmed', (t) =>
   t.end();
 });
 
-test('a peer that the manager says to be elsewhere begins anew there', (t) => {
+test('a new peer address from the manager ends the session, and the next handshake uses that address', (t) => {
   const [sim, a, b] = connected();
   a.endpoint = { address: 0x0a00_0063, port: 4789 };
   const before = b.log.length;
@@ -335,7 +335,7 @@ test('a key of the wrong size is refused', (t) => {
   t.end();
 });
 
-/** Sends `b` so many well-formed initiations of nobody that it is under load. */
+/** Puts `b` under load with well-formed initiations from an unknown peer. */
 function overload(sim: NoiseSim, b: SimNode): void {
   const [, , stranger] = sim.nodes as [SimNode, SimNode, SimNode];
   sim.introduce(b, [sim.nodes[0]!]);
@@ -347,7 +347,7 @@ function overload(sim: NoiseSim, b: SimNode): void {
   sim.deliver();
 }
 
-test('under load a sender must prove its address by a cookie, and then gets its session', (t) => {
+test('under load, a sender gets a session only after proving its address with a cookie', (t) => {
   const sim = new NoiseSim(3);
   const [a, b, stranger] = sim.nodes as [SimNode, SimNode, SimNode];
   overload(sim, b);
@@ -360,20 +360,20 @@ test('under load a sender must prove its address by a cookie, and then gets its 
   sim.deliver();
   t.equal(b.drops.at(-1), 'cookie-sent');
   t.equal(a.sending.size, 0);
-  sim.advance(5_400); // a's retry carries the cookie; b is made busy again just before it
+  sim.advance(5_400); // Node a retries with the cookie.
   t.ok(sim.send(a, b));
 
   b.drops.length = 0;
   overload(sim, b);
   const [withCookie] = sentTo(a, MESSAGE_INITIATION).slice(-1);
   sim.perform(b, b.channels.receive(stranger.endpoint, withCookie!));
-  t.equal(b.drops.at(-1), 'cookie-sent', "another's cookie proves nothing");
+  t.equal(b.drops.at(-1), 'cookie-sent', 'the cookie is invalid from another address');
   sim.perform(b, b.channels.receive(a.endpoint, withCookie!));
-  t.equal(b.drops.at(-1), 'replayed', 'its own passes, to the next check');
+  t.equal(b.drops.at(-1), 'replayed', 'a valid cookie reaches the replay check');
   t.end();
 });
 
-test('under load one address gets its share and no more', (t) => {
+test('under load, handshakes are rate-limited per source address', (t) => {
   const sim = new NoiseSim(3);
   const [a, b] = sim.nodes as [SimNode, SimNode];
   overload(sim, b);
@@ -391,7 +391,7 @@ test('under load one address gets its share and no more', (t) => {
   t.end();
 });
 
-test('messages of somebody who does not know the key are dropped by their first MAC', (t) => {
+test('a message from a sender that does not know the public key fails the mac1 check', (t) => {
   const [sim, , b] = pair();
   sim.perform(b, b.channels.receive({ address: 1, port: 2 }, new Uint8Array(INITIATION_BYTES)));
   const zeros = encodeInitiation(1, new Uint8Array(108));
@@ -400,7 +400,7 @@ test('messages of somebody who does not know the key are dropped by their first 
   t.end();
 });
 
-test('a hundred thousand damaged messages neither throw nor change a session', (t) => {
+test('a hundred thousand corrupted messages neither throw nor change a session', (t) => {
   const [sim, a, b] = connected();
   sim.run(121, () => sim.send(a, b));
   const originals = [a, b].flatMap((node) =>
@@ -417,7 +417,7 @@ test('a hundred thousand damaged messages neither throw nor change a session', (
     const message = originals[run % originals.length]!.slice();
     const place = chance.readUInt16LE(run * 4) % message.length;
     message[place]! ^= chance[run * 4 + 2]! | 1;
-    // Some get past the first MAC, and some are cut.
+    // Some messages get a valid mac1, and some are truncated.
     if (run % 50 === 1) macs.addMacs(message);
     const length = run % 5 === 0 ? chance[run * 4 + 3]! : message.length;
     for (const effect of b.channels.receive(a.endpoint, message.subarray(0, length))) {
@@ -425,7 +425,7 @@ test('a hundred thousand damaged messages neither throw nor change a session', (
       if (effect.kind === 'drop') seen.add(effect.reason);
       else if (!isCookie) t.fail(`run ${run} had the effect ${effect.kind}`);
     }
-    if (run % 50 === 0) sim.advance(1_000); // or the node would stay under load and read nothing
+    if (run % 50 === 0) sim.advance(1_000); // Otherwise the node would stay under load.
     if (run % 5_000 === 0) sim.send(a, b);
   }
   t.ok(before.length > 0);
@@ -433,7 +433,7 @@ test('a hundred thousand damaged messages neither throw nor change a session', (
     'bad-mac1',
     'malformed',
     'not-authentic',
-    'replayed', // only the sender's index or the second MAC was changed
+    'replayed', // Only the sender index or mac2 was changed.
     'unknown-index',
   ]);
   t.end();
