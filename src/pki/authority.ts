@@ -1,49 +1,62 @@
 import type { NodeIdentity } from './node-identity.ts';
 
-/** A certificate that signs others, and its private key. PEM both; the key is secret. */
+/** Root CA certificate and its private key, both in PEM. The key is secret. */
 export interface RootAuthority {
   readonly certificate: string;
   readonly key: string;
 }
 
-/** A node's wish for a certificate, as its manager grants it. */
+/** Node's certificate signing request, with the identity and validity that the manager grants. */
 export interface CertificateOrder {
-  /** PKCS #10, PEM: its public key is used, its subject is not looked at. */
+  /** PKCS #10 request in PEM. Only its public key is used; its subject is ignored. */
   readonly request: string;
   readonly identity: NodeIdentity;
-  /** Milliseconds since the Unix epoch. */
+  /** Validity period, in milliseconds since the Unix epoch. */
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
 }
 
-/** What a certificate says, as far as the managers look at it. */
+/** Fields of a certificate that managers use. */
 export interface CertificateFacts {
-  /** Milliseconds since the Unix epoch. */
+  /** Validity period, in milliseconds since the Unix epoch. */
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
-  /** SHA-256 of its DER form: 32 bytes. */
+  /** SHA-256 of the certificate's DER encoding (32 bytes). */
   readonly digest: Uint8Array;
   /** DER of the subject's name, in base64 (Docker `TLSInfo.CertIssuerSubject`). */
   readonly subject: string;
-  /** DER of the public key (SubjectPublicKeyInfo), in base64 (Docker `TLSInfo.CertIssuerPublicKey`). */
+  /**
+   * DER of the public key (SubjectPublicKeyInfo), in base64 (Docker `TLSInfo.CertIssuerPublicKey`).
+   */
   readonly publicKey: string;
 }
 
-/** Makes and reads certificates. Managers decide who gets one; X.509 is not their business. */
+/** Creates and parses certificates, so that the managers' issuing policy needs no X.509 code. */
 export interface CertificateMaker {
-  /** A new root: ECDSA P-256, 20 years, CN `swarm-ca` (swarmkit `ca/certificates.go`). */
+  /** Creates a root CA: ECDSA P-256, 20 years, CN `swarm-ca` (swarmkit `ca/certificates.go`). */
   newRoot(nowMs: number): Promise<RootAuthority>;
   /**
    * Issues a certificate, signed by `issuer`.
    *
-   * @returns PEM
+   * @returns the certificate in PEM
    * @throws {Error} if the request is malformed, or not signed by its own key
    */
   issue(order: CertificateOrder, issuer: RootAuthority): Promise<string>;
-  /** `root`'s name and key under a certificate that `by` has signed: who trusts `by` trusts what `root` issues. */
+  /**
+   * Cross-signs the subject and key of `root` with the CA `by`. Nodes that trust `by` then accept
+   * certificates issued by `root`.
+   */
   crossSign(root: RootAuthority, by: RootAuthority): Promise<string>;
-  /** @throws {Error} if `certificate` is no PEM of a certificate */
+  /**
+   * Parses a certificate.
+   *
+   * @throws {Error} if `certificate` is not a PEM certificate
+   */
   read(certificate: string): CertificateFacts;
-  /** @throws {Error} if `root` is no authority that can sign, or its key is another certificate's */
+  /**
+   * Validates a root CA.
+   *
+   * @throws {Error} if `root` cannot sign certificates, or its key does not match its certificate
+   */
   check(root: RootAuthority): void;
 }

@@ -1,23 +1,26 @@
-/** Who a certificate says that its owner is (swarmkit `ca/certificates.go`). */
+/** Identity of a node, as stated in its certificate's subject (swarmkit `ca/certificates.go`). */
 export interface NodeIdentity {
-  /** Common name. */
+  /** Node ID, stored as the common name (CN). */
   readonly nodeId: string;
-  /** Organizational unit: `swarm-manager` or `swarm-worker`. */
+  /** Role, stored as the organizational unit (OU) `swarm-manager` or `swarm-worker`. */
   readonly role: 'manager' | 'worker';
-  /** Organization. */
+  /** Cluster ID, stored as the organization (O). */
   readonly clusterId: string;
 }
 
 /**
- * Organizational units of nodes. A certificate has its owner's as a DNS name too: who talks to a manager
- * expects that name, whatever the manager's address (swarmkit `ca/config.go`).
+ * Organizational unit of each role. A certificate also lists its unit as a DNS name. Clients verify
+ * that name instead of the manager's address (swarmkit `ca/config.go`).
  */
 export const ROLE_UNITS: Readonly<Record<NodeIdentity['role'], string>> = {
   manager: 'swarm-manager',
   worker: 'swarm-worker',
 };
 
-/** Common name of a root, and a DNS name of whoever issues certificates (swarmkit `ca/config.go`). */
+/**
+ * Common name of the root CA, and a DNS name in every manager's certificate (swarmkit
+ * `ca/config.go`).
+ */
 export const AUTHORITY_NAME = 'swarm-ca';
 
 /** The attributes of a certificate's subject; an attribute that occurs more than once is a list. */
@@ -27,13 +30,27 @@ export interface SubjectAttributes {
   readonly CN?: unknown;
 }
 
-/** The DNS names of a node's certificate. */
+/** Authenticated identity of the peer of a TLS connection. */
+export type Peer =
+  /** The peer presented no certificate. */
+  | { readonly kind: 'none' }
+  | { readonly kind: 'node'; readonly identity: NodeIdentity }
+  /**
+   * The peer presented an invalid certificate. `identity` is set if the cluster's CA signed that
+   * certificate.
+   */
+  | { readonly kind: 'refused'; readonly reason: string; readonly identity?: NodeIdentity };
+
+/** Returns the DNS names for a node's certificate. */
 export function dnsNamesOf({ nodeId, role }: NodeIdentity): readonly string[] {
   const names = [ROLE_UNITS[role], nodeId];
   return role === 'manager' ? [...names, AUTHORITY_NAME] : names;
 }
 
-/** Who a certificate's subject is; undefined if it is no node of a cluster. */
+/**
+ * Returns the node identity in a certificate's subject, or undefined if the subject is not a
+ * cluster node.
+ */
 export function identityOf({ O, OU, CN }: SubjectAttributes): NodeIdentity | undefined {
   const role = OU === ROLE_UNITS.manager ? 'manager' : OU === ROLE_UNITS.worker ? 'worker' : '';
   if (role === '' || !isName(O) || !isName(CN)) return undefined;
@@ -43,11 +60,3 @@ export function identityOf({ O, OU, CN }: SubjectAttributes): NodeIdentity | und
 function isName(value: unknown): value is string {
   return typeof value === 'string' && value !== '';
 }
-
-/** Who is at the other end of a connection, as far as it has proven that. */
-export type Peer =
-  /** It has shown no certificate. */
-  | { readonly kind: 'none' }
-  | { readonly kind: 'node'; readonly identity: NodeIdentity }
-  /** It has shown one that does not count: `identity` is whose it was, if our authority did sign it. */
-  | { readonly kind: 'refused'; readonly reason: string; readonly identity?: NodeIdentity };

@@ -12,13 +12,13 @@ const HOUR_MS = 60 * MINUTE_MS;
 const DAY_MS = 24 * HOUR_MS;
 const NOW_MS = Date.UTC(2026, 5, 1);
 
-/** A chance that is always the same. */
+/** Returns a random source that always yields `value`. */
 function always(value: number): Random {
   return { next: () => value, bytes: (length) => new Uint8Array(length) };
 }
 const [LEAST, MOST] = [always(0), always(1 - Number.EPSILON)];
 
-test('a life is 90 days, or what the cluster wishes from an hour on', (t) => {
+test('the certificate lifetime is 90 days unless the cluster configures one hour or more', (t) => {
   t.equal(certificateLifeMs(), 90 * DAY_MS);
   t.equal(certificateLifeMs(HOUR_MS), HOUR_MS);
   t.equal(certificateLifeMs(HOUR_MS - 1), 90 * DAY_MS);
@@ -27,7 +27,7 @@ test('a life is 90 days, or what the cluster wishes from an hour on', (t) => {
   t.end();
 });
 
-test('a certificate is dated back by a tenth of its life, from an hour to two days', (t) => {
+test('a certificate is backdated by a tenth of its lifetime, between one hour and two days', (t) => {
   for (const [lifeMs, backMs] of [
     [HOUR_MS, HOUR_MS],
     [10 * DAY_MS, DAY_MS],
@@ -49,27 +49,27 @@ test('a certificate is dated back by a tenth of its life, from an hour to two da
   t.end();
 });
 
-test('a certificate is renewed after 50 to 80 % of the time that it had when it was issued', (t) => {
+test('a certificate is renewed after 50 to 80 % of its lifetime, counted from issuance', (t) => {
   for (const lifeMs of [HOUR_MS, 2 * HOUR_MS, DAY_MS, 90 * DAY_MS]) {
     const validity = validityFrom(NOW_MS, lifeMs);
     t.equal(renewalAtMs(validity, LEAST), NOW_MS + lifeMs / 2);
     t.equal(Math.round(renewalAtMs(validity, MOST)), NOW_MS + lifeMs * 0.8);
-    t.equal(renewalAtMs(validity, LEAST, NOW_MS), NOW_MS + lifeMs / 2, 'just asked for');
+    t.equal(renewalAtMs(validity, LEAST, NOW_MS), NOW_MS + lifeMs / 2, 'just requested');
   }
   const foreign = { notBeforeMs: NOW_MS, notAfterMs: NOW_MS + 10 * MINUTE_MS };
-  t.equal(renewalAtMs(foreign, LEAST), NOW_MS + 5 * MINUTE_MS, 'not dated back');
+  t.equal(renewalAtMs(foreign, LEAST), NOW_MS + 5 * MINUTE_MS, 'not backdated');
   t.end();
 });
 
-test('a host whose clock is fast renews every 5 minutes, not without a pause', (t) => {
-  const askedAtMs = NOW_MS + 55 * MINUTE_MS; // on its clock; the manager's is right
+test('a host with a fast clock renews at most every 5 minutes', (t) => {
+  const requestedAtMs = NOW_MS + 55 * MINUTE_MS; // Only this host's clock is fast.
   const validity = validityFrom(NOW_MS, HOUR_MS);
-  t.ok(renewalAtMs(validity, MOST) < askedAtMs);
-  t.equal(renewalAtMs(validity, MOST, askedAtMs), askedAtMs + 5 * MINUTE_MS);
+  t.ok(renewalAtMs(validity, MOST) < requestedAtMs);
+  t.equal(renewalAtMs(validity, MOST, requestedAtMs), requestedAtMs + 5 * MINUTE_MS);
   t.end();
 });
 
-test('failures are retried later and later, and often enough before the end', (t) => {
+test('renewal retries back off exponentially, with a cap based on the lifetime', (t) => {
   const waits = (lifeMs: number, random: Random) =>
     [1, 2, 3, 4, 8, 12, 5_000].map(
       (failures) => renewalRetryMs(failures, validityFrom(NOW_MS, lifeMs), random) / 1_000,

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { dnsNamesOf, identityOf } from '../../src/pki/node-identity.ts';
 
-test('a subject names a node by all of its three attributes, and each of them once', (t) => {
+test('identityOf() requires exactly one valid O, OU and CN', (t) => {
   const sound = { O: 'cluster1', OU: 'swarm-worker', CN: 'node1' };
   const identity = { clusterId: 'cluster1', role: 'worker', nodeId: 'node1' };
   t.same(identityOf(sound), identity);
@@ -16,7 +16,7 @@ test('a subject names a node by all of its three attributes, and each of them on
   t.end();
 });
 
-test('managers have the name of those who issue certificates, too', (t) => {
+test('only manager certificates include the DNS name swarm-ca', (t) => {
   const node = { clusterId: 'cluster1', nodeId: 'node1' };
   t.same(dnsNamesOf({ ...node, role: 'worker' }), ['swarm-worker', 'node1']);
   t.same(dnsNamesOf({ ...node, role: 'manager' }), ['swarm-manager', 'node1', 'swarm-ca']);
