@@ -16,77 +16,85 @@ import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import { parseSubnet, type Refuse } from './subnet.ts';
 
-/** First VNI that is given, as in Swarm (moby `drivers/overlay/ovmanager`, `vxlanIDStart`). */
+/** Minimum VNI, as in Swarm (moby `drivers/overlay/ovmanager`, `vxlanIDStart`). */
 export const VNI_MIN = 4_096;
-/** Last VNI: the field has 24 bits (RFC 7348 section 5). */
+/** Maximum VNI. The field has 24 bits (RFC 7348 section 5). */
 export const VNI_MAX = 0xff_ff_ff;
 
-/** Smallest IPv4 subnets that a pool is cut into, as in Swarm (moby `validateDefaultAddrPool`). */
-export const POOL_SUBNET_PREFIX_MAX = 29;
-/** The subnets that IPv6 pools are cut into: interface identifiers have 64 bits (RFC 4291). */
+/**
+ * Maximum prefix length of the subnets of an IPv4 pool, as in Swarm (moby
+ * `validateDefaultAddrPool`).
+ */
+const POOL_SUBNET_PREFIX_MAX = 29;
+/** Prefix length of the subnets of an IPv6 pool. Interface identifiers have 64 bits (RFC 4291). */
 export const POOL_SUBNET_PREFIX_IPV6 = 64;
 
-/** A block from which networks without a subnet of their own get one (`--default-addr-pool`). */
+/**
+ * Address block that supplies subnets to networks created without a subnet (`--default-addr-pool`).
+ */
 export interface AddressPool {
-  /** `a.b.c.d/n`, or an IPv6 prefix. */
+  /** IPv4 or IPv6 block in CIDR notation. */
   readonly base: string;
-  /** Prefix length of the subnets that it is cut into (`--default-addr-pool-mask-length`). */
+  /** Prefix length of the pool's subnets (`--default-addr-pool-mask-length`). */
   readonly subnetPrefix: number;
 }
 
-/** What Docker Swarm uses when nothing is configured. */
+/** Default address pools of Docker Swarm. */
 export const DEFAULT_ADDRESS_POOLS: readonly AddressPool[] = [
   { base: '10.0.0.0/8', subnetPrefix: 24 },
 ];
 
 /**
- * An address block that a host reaches without weft: a network on it would hide it from the host.
- * Routes that weft made itself are not among them.
+ * Route of a host that weft did not create. An overlay network that overlaps the route would shadow
+ * it.
  */
 export interface HostRoute {
-  /** Of either family. A default route is no obstacle: everything is more specific. */
+  /**
+   * IPv4 or IPv6 destination in CIDR notation. Default routes never conflict, because every subnet
+   * is more specific.
+   */
   readonly destination: string;
-  /** Whose it is, for messages: `node alpha (eth0)`. */
+  /** Owner of the route for error messages, such as `node alpha (eth0)`. */
   readonly holder: string;
 }
 
 /**
- * Which network has which subnets and VNIs: one document for the cluster, replaced and never
- * changed. (A type and not an interface, so that it is assignable to `Json`.)
+ * Subnets and VNIs allocated to networks, stored as one immutable document per cluster. Declared as
+ * a type alias to be assignable to `Json`.
  */
 export type AddressSpaceState = {
   /**
-   * Sorted by address, IPv4 first; no two overlap. BOUNDED by twice the number of networks: a
-   * dual-stack one has a subnet of each family.
+   * Allocated subnets without overlaps, sorted by address with IPv4 first. BOUNDED by twice the
+   * number of networks, because a dual-stack network has two subnets.
    */
   readonly subnets: readonly (readonly [subnet: string, networkId: string])[];
-  /** Sorted, each VNI once. BOUNDED by the number of networks. */
+  /** Allocated VNIs, sorted and unique. BOUNDED by the number of networks. */
   readonly vnis: readonly (readonly [vni: number, networkId: string])[];
-  /** Where the next search begins: a VNI is not used again before all others were. */
+  /** Start of the next VNI search. A released VNI is reused only after the search wraps around. */
   readonly vniCursor: number;
-  /** Part of each address pool behind which the search for a subnet begins, from 0 to 1; 0 if absent. */
+  /** Start of the subnet search, as a fraction of each address pool from 0 to 1. Defaults to 0. */
   readonly subnetShare?: number;
 };
 
 /**
- * VPNs write the default route as two halves, 0.0.0.0/1 and 128.0.0.0/1: they win over the real
- * one. With IPv6 the halves are ::/1 and 8000::/1, or 2000::/3 is all that is routed.
+ * Maximum prefix length that counts as a default route, by address width. VPNs override the default
+ * route with 0.0.0.0/1 and 128.0.0.0/1. The IPv6 equivalents are ::/1 with 8000::/1, or 2000::/3.
  */
 const DEFAULT_ROUTE_PREFIX_MAX = { 32: 1, 128: 3 } as const;
 
-/** A cluster without networks. */
+/** Address space of a cluster without networks. */
 export const EMPTY_ADDRESS_SPACE: AddressSpaceState = {
   subnets: [],
   vnis: [],
   vniCursor: VNI_MIN,
 };
 
-/** Which subnet a network asks for. */
+/** Request to allocate a subnet to a network. */
 export interface SubnetRequest {
   readonly networkId: string;
-  /** A certain subnet; the first free one of `pools` by default. */
+  /** Specific subnet to allocate. Defaults to the first free subnet in `pools`. */
   readonly subnet?: string;
-  /** Tried in order. Their family is that of the subnet. */
+  /** Address pools, tried in order. The pools determine the subnet's address family. */
   readonly pools: readonly AddressPool[];
   readonly hostRoutes: readonly HostRoute[];
 }
@@ -97,17 +105,17 @@ interface Occupied {
 }
 
 /**
- * Checks what an operator gave as default address pools.
+ * Validates the default address pools that an operator has configured.
  *
- * @throws {IpamError} ADDRESS_POOL_INVALID naming the first pool that cannot be cut as it says
+ * @throws {IpamError} ADDRESS_POOL_INVALID for the first pool with an invalid base or subnet size
  */
 export function checkAddressPools(pools: readonly AddressPool[]): void {
   for (const pool of pools) parsePool(pool);
 }
 
 /**
- * Gives a network a subnet that overlaps no other network and no route of a host. A dual-stack
- * network calls twice.
+ * Allocates a subnet that overlaps no other network and no host route. Call once per address family
+ * for a dual-stack network.
  *
  * @returns the state to store, and the subnet
  * @throws {IpamError} SUBNET_INVALID, SUBNET_OVERLAP, ADDRESS_POOL_INVALID or
@@ -131,9 +139,9 @@ export function allocateSubnet(
 }
 
 /**
- * Moves the places where the next searches for a subnet and a VNI begin.
+ * Advances the starting points of the next subnet search and VNI search.
  *
- * @param share - Part of the pools and of the VNIs to skip, from 0 to 1.
+ * @param share - Fraction of the pools and of the VNI range to skip, from 0 to 1.
  */
 export function skipSpace(space: AddressSpaceState, share: number): AddressSpaceState {
   const size = VNI_MAX - VNI_MIN + 1;
@@ -145,16 +153,17 @@ export function skipSpace(space: AddressSpaceState, share: number): AddressSpace
   };
 }
 
-/** Takes the subnets of a network back; the same state if it has none. */
+/** Releases the subnets of a network. Returns the same state object if the network has none. */
 export function releaseSubnet(space: AddressSpaceState, networkId: string): AddressSpaceState {
   const subnets = space.subnets.filter(([, holder]) => holder !== networkId);
   return subnets.length === space.subnets.length ? space : { ...space, subnets };
 }
 
 /**
- * Gives a network a VXLAN network identifier.
+ * Allocates a VXLAN network identifier to a network.
  *
- * @param request - `vni` asks for a certain one, in [{@link VNI_MIN}, {@link VNI_MAX}].
+ * @param request - Network ID, and optionally a specific `vni` in [{@link VNI_MIN},
+ *   {@link VNI_MAX}].
  * @returns the state to store, and the VNI
  * @throws {IpamError} VNI_IN_USE or VNI_OUT_OF_RANGE
  */
@@ -177,13 +186,13 @@ export function allocateVni(
   return { space: { ...space, vnis, vniCursor }, vni };
 }
 
-/** Takes the VNIs of a network back; the same state if it has none. */
+/** Releases the VNIs of a network. Returns the same state object if the network has none. */
 export function releaseVni(space: AddressSpaceState, networkId: string): AddressSpaceState {
   const vnis = space.vnis.filter(([, holder]) => holder !== networkId);
   return vnis.length === space.vnis.length ? space : { ...space, vnis };
 }
 
-/** Everything that a new subnet must not overlap, sorted by address. */
+/** Returns the subnets and host routes that a new subnet must not overlap, sorted by address. */
 function occupiedBlocks(space: AddressSpaceState, hostRoutes: readonly HostRoute[]): Occupied[] {
   const networks = space.subnets.map(([subnet, networkId]) => ({
     cidr: parseIpCidr(subnet),
@@ -225,9 +234,10 @@ function findSubnet(
 }
 
 /**
- * One pass over `occupied`: each block that overlaps the candidate moves it behind its end.
+ * Finds the first free subnet of `base` in one pass over the sorted `occupied` blocks. Each
+ * overlapping block moves the candidate past that block's end.
  *
- * @param skipped - Number of subnets at the start of `base` that are left out.
+ * @param skipped - Number of subnets to skip at the start of `base`.
  */
 function firstFreeSubnet(
   base: IpCidr,
@@ -240,7 +250,7 @@ function firstFreeSubnet(
   let first = ipBits(base.address) + skipped * size;
   for (const { cidr } of occupied) {
     if (!isSameFamily(cidr.address, base.address)) continue;
-    // A candidate before this block stays free of the later ones too, all of which begin higher.
+    // The blocks are sorted, so a candidate that ends before this block overlaps no later block.
     if (first + size <= ipBits(cidr.address)) break;
     const last = lastBitsOf(cidr);
     if (last >= first) first = ((last >> hostBits) + 1n) << hostBits;

@@ -1,14 +1,16 @@
-/** Why an address, a subnet or a VNI was refused, with the values that a program needs. */
+/** Machine-readable reason why an address, a subnet or a VNI was refused. */
 export type IpamErrorDetail =
-  /** No address of the range is free. `capacity` is how many there are to give. */
+  /** The IP range has no free address. `capacity` is the number of allocatable addresses. */
   | { readonly code: 'POOL_EXHAUSTED'; readonly subnet: string; readonly capacity: number }
   | { readonly code: 'ADDRESS_IN_USE'; readonly address: string; readonly holder: string }
-  /** Not in the subnet, or its network or broadcast address. */
+  /** The address is outside the subnet, or is its network or broadcast address. */
   | { readonly code: 'ADDRESS_OUT_OF_RANGE'; readonly address: string; readonly subnet: string }
   | { readonly code: 'ADDRESS_NOT_ALLOCATED'; readonly address: string; readonly subnet: string }
   | { readonly code: 'ADDRESS_INVALID'; readonly address: string; readonly reason: string }
   | { readonly code: 'SUBNET_INVALID'; readonly subnet: string; readonly reason: string }
-  /** `holder` says whose `with` is: a network or a route of a host. */
+  /**
+   * The subnet overlaps the block `with`. `holder` names the network or host that owns the block.
+   */
   | {
       readonly code: 'SUBNET_OVERLAP';
       readonly subnet: string;
@@ -34,7 +36,10 @@ export type IpamErrorDetail =
       readonly max: number;
     };
 
-/** A refusal that the caller is expected to handle. Match on `detail.code`, never on `message`. */
+/**
+ * Error for a refused IPAM request, which callers should handle. Match on `detail.code`, never on
+ * `message`.
+ */
 export class IpamError extends Error {
   override readonly name = 'IpamError';
   readonly detail: IpamErrorDetail;

@@ -1,17 +1,20 @@
-/** Allocated numbers with what they are for, sorted by number, each number once. */
+/** Allocated numbers with their holders, sorted by number and without duplicates. */
 export type Allocations = readonly (readonly [number, ...(readonly string[])])[];
 
-/** Where to search: both bounds belong to the range. */
+/** Range of numbers to search. Both bounds are inclusive. */
 export interface SearchRange {
   readonly first: number;
   readonly last: number;
-  /** Where the search begins; a value outside the range means `first`. */
+  /** Start of the search. A value outside the range means `first`. */
   readonly from: number;
-  /** Free numbers that must not be found. */
+  /** Free numbers that the search must skip. */
   readonly except?: ReadonlySet<number>;
 }
 
-/** The index of the first allocation at or above `value`; `allocations.length` if there is none. */
+/**
+ * Returns the index of the first allocation at or above `value`, or `allocations.length` if there
+ * is none.
+ */
 export function lowerBound(allocations: Allocations, value: number): number {
   let low = 0;
   let high = allocations.length;
@@ -25,10 +28,10 @@ export function lowerBound(allocations: Allocations, value: number): number {
 }
 
 /**
- * The first free number at or after `range.from`, going on at the start of the range when its end
- * is reached (next-fit). A binary search and a walk over what is allocated in a row.
+ * Finds the first free number at or after `range.from`, wrapping at the end (next-fit). Costs a
+ * binary search plus a scan of consecutive allocations.
  *
- * @returns undefined if every number of the range is allocated or excepted
+ * @returns undefined if every number of the range is allocated or listed in `range.except`
  */
 export function nextFree(allocations: Allocations, range: SearchRange): number | undefined {
   const { first, last } = range;

@@ -19,35 +19,39 @@ import {
 } from './subnet.ts';
 
 /**
- * How the IPv6 addresses of a dual-stack network follow from its IPv4 ones: the n-th address of the
- * IPv4 subnet has the n-th one of `ipRange` beside it. So an endpoint has one host number, in both
- * of its addresses and in its MAC, and what keeps IPv4 addresses apart keeps IPv6 addresses apart:
- * there is no second book to keep. (A type and not an interface, so that it is assignable to `Json`.)
+ * Mapping from the IPv4 addresses of a dual-stack network to its IPv6 addresses. The n-th address
+ * of the IPv4 subnet is paired with the n-th address of `ipRange`. An endpoint therefore has the
+ * same host number in both addresses and in its MAC. IPv6 needs no allocator of its own, because
+ * unique IPv4 addresses imply unique IPv6 addresses. Declared as a type alias to be assignable to
+ * `Json`.
  */
 export type Ipv6Pairing = {
-  /** Such as `fd00:1::/64`. */
+  /** IPv6 subnet, such as `fd00:1::/64`. */
   readonly subnet: string;
   readonly gateway: string;
-  /** The subnet or a part of it, with at least as many addresses as the IPv4 subnet. */
+  /**
+   * Range of the paired addresses within `subnet`. Has at least as many addresses as the IPv4
+   * subnet.
+   */
   readonly ipRange: string;
 };
 
-/** The IPv6 configuration of a network; its fields are those of an IPv4 one. */
+/** IPv6 configuration of a network, with the same fields as the IPv4 configuration. */
 export interface Ipv6Config {
   readonly subnet: string;
-  /** The subnet's first address by default. */
+  /** Gateway address. Defaults to the subnet's first host address. */
   readonly gateway?: string;
-  /** The whole subnet by default. */
+  /** Range for endpoint addresses. Defaults to the whole subnet. */
   readonly ipRange?: string;
-  /** Addresses that something else on the network has, by name. */
+  /** Addresses reserved for other devices on the network, by name. */
   readonly auxAddresses?: Readonly<Record<string, string>>;
 }
 
 /**
- * Checks the IPv6 configuration of a network.
+ * Validates the IPv6 configuration of a network and creates its address pairing.
  *
  * @param subnet - The network's IPv4 subnet, whose addresses will be paired.
- * @returns the pairing, and the addresses that no endpoint may have: the gateway's and auxiliary ones
+ * @returns the pairing, and the reserved gateway and auxiliary addresses
  * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID
  */
 export function createPairing(
@@ -75,27 +79,31 @@ export function createPairing(
   };
 }
 
-/** The IPv6 address beside `address`, an address of `subnet`. */
+/** Returns the IPv6 address that is paired with `address`, an IPv4 address in `subnet`. */
 export function pairedAddress(pairing: Ipv6Pairing, subnet: Ipv4Cidr, address: Ipv4): Ipv6 {
   const { address: first } = parseIpv6Cidr(pairing.ipRange);
   return ipOfBits(ipBits(first) + BigInt(address - subnet.address), first);
 }
 
-/** The address of `subnet` that `address` is beside; undefined if it is beside none. */
+/**
+ * Returns the IPv4 address in `subnet` that is paired with `address`, or undefined if there is
+ * none.
+ */
 export function pairedIpv4(
   pairing: Ipv6Pairing,
   subnet: Ipv4Cidr,
   address: Ipv6,
 ): Ipv4 | undefined {
   const number = ipBits(address) - ipBits(parseIpv6Cidr(pairing.ipRange).address);
-  const isBeside = number >= 0n && number >> BigInt(hostBitsOf(subnet)) === 0n;
-  return isBeside ? subnet.address + Number(number) : undefined;
+  const isPaired = number >= 0n && number >> BigInt(hostBitsOf(subnet)) === 0n;
+  return isPaired ? subnet.address + Number(number) : undefined;
 }
 
 /**
- * The address of `subnet` beside `text`, an IPv6 address that is asked for.
+ * Parses a requested IPv6 address and returns its paired IPv4 host address in `subnet`.
  *
- * @throws {IpamError} ADDRESS_INVALID if the network has no IPv6, or no endpoint has such an address
+ * @throws {IpamError} ADDRESS_INVALID if the network has no IPv6, or no host address is paired with
+ *   `text`
  */
 export function pairedWith(pairing: Ipv6Pairing | undefined, subnet: Ipv4Cidr, text: string): Ipv4 {
   const refuse: Refuse = (reason, options) =>
@@ -105,7 +113,9 @@ export function pairedWith(pairing: Ipv6Pairing | undefined, subnet: Ipv4Cidr, t
   if (address !== undefined && isHostAddress(subnet, address)) return address;
   const first = pairedAddress(pairing, subnet, subnet.address + 1);
   const last = pairedAddress(pairing, subnet, lastAddress(subnet) - 1);
-  throw refuse(`expected an address beside one of ${formatCidr(subnet)}: ${first} to ${last}`);
+  throw refuse(
+    `expected an address paired with a host of ${formatCidr(subnet)}: ${first} to ${last}`,
+  );
 }
 
 function parseRange(text: string, subnet6: Ipv6Cidr, subnet: Ipv4Cidr): Ipv6Cidr {
@@ -136,7 +146,10 @@ function parseGateway(text: string | undefined, subnet: Ipv6Cidr): Ipv6 {
   );
 }
 
-/** A host may have any address of the subnet but the first: that one means its routers (RFC 4291). */
+/**
+ * Parses an IPv6 host address in `subnet`. Rejects the first address, which is the Subnet-Router
+ * anycast address (RFC 4291).
+ */
 function parseHost(text: string, subnet: Ipv6Cidr, refuse: Refuse): Ipv6 {
   const address = parseOrRefuse(parseIpv6, text, refuse);
   if (!ipCidrContains(subnet, address) || address === subnet.address) {

@@ -27,87 +27,99 @@ import {
 } from './subnet.ts';
 
 /**
- * How many released addresses stay unused while others are free. A peer that missed the release
- * would send to whoever has the address next; the larger the number, the longer that is put off.
+ * Maximum number of released addresses whose reuse is deferred while other addresses are free. A
+ * peer that missed a release would send traffic to the address's next holder.
  */
 export const RECENTLY_RELEASED_MAX = 128;
 
 /**
- * What can be given an address: a service's VIP, a task, a node's own end on the network, or a lease,
- * by which a node has one for what it runs itself.
+ * Kind of object that can hold an address: a service's VIP, a task, a node's own endpoint, or a
+ * lease. A node uses leases for workloads that it starts itself.
  */
 export type HolderKind = 'vip' | 'task' | 'node' | 'lease';
 
 /**
- * What an address is taken for; `gateway` and `aux` come with the subnet and are never released.
+ * Purpose of an allocated address. `gateway` and `aux` addresses are reserved with the subnet and
+ * never released.
  */
 export type AddressKind = HolderKind | 'gateway' | 'aux';
 
-/** `holder` is an object's id, or the name of an auxiliary address; empty for the gateway. */
+/**
+ * Allocated address. `holder` is an object ID, the name of an auxiliary address, or empty for the
+ * gateway.
+ */
 export type AddressAllocation = readonly [address: Ipv4, kind: AddressKind, holder: string];
 
 /**
- * The addresses of one network: a document for the store, replaced and never changed. (A type and
- * not an interface, so that it is assignable to `Json`.)
+ * Address allocations of one network, stored as an immutable document. Declared as a type alias to
+ * be assignable to `Json`.
  */
 export type PoolState = {
-  /** `a.b.c.d/n`. */
+  /** IPv4 subnet in CIDR notation. */
   readonly subnet: string;
   readonly gateway: string;
-  /** Where addresses that nobody asked for by value come from: the subnet or a part of it. */
+  /** Range for automatically allocated addresses: the whole subnet or a part of it. */
   readonly ipRange: string;
-  /** Where the next search begins. */
+  /** Start of the next search for a free address. */
   readonly cursor: Ipv4;
-  /** Free again, oldest release first. BOUNDED by {@link RECENTLY_RELEASED_MAX}. */
+  /** Recently released addresses, oldest first. BOUNDED by {@link RECENTLY_RELEASED_MAX}. */
   readonly recentlyReleased: readonly Ipv4[];
-  /** Sorted by address, each address once. BOUNDED by the size of the subnet. */
+  /** Allocated addresses, sorted and unique. BOUNDED by the size of the subnet. */
   readonly allocations: readonly AddressAllocation[];
-  /** The IPv6 addresses beside those; absent on a network without IPv6. */
+  /** Mapping to the paired IPv6 addresses. Absent on a network without IPv6. */
   readonly ipv6?: Ipv6Pairing;
 };
 
-/** One IPAM configuration of a network, as Docker's `--subnet`, `--gateway` and so on give it. */
+/**
+ * IPAM configuration of a network, as set by Docker's `--subnet`, `--gateway` and related flags.
+ */
 export interface PoolConfig {
   readonly subnet: string;
-  /** The first address of the IP range by default (libnetwork `ipam`). */
+  /** Gateway address. Defaults to the first host address of the IP range (libnetwork `ipam`). */
   readonly gateway?: string;
-  /** The whole subnet by default. */
+  /** Range for automatically allocated addresses. Defaults to the whole subnet. */
   readonly ipRange?: string;
-  /** Addresses that something else on the network has, by name. */
+  /** Addresses reserved for other devices on the network, by name. */
   readonly auxAddresses?: Readonly<Record<string, string>>;
-  /** Of a dual-stack network. */
+  /** IPv6 configuration of a dual-stack network. */
   readonly ipv6?: Ipv6Config;
 }
 
-/** Who asks for an address. */
+/** Request to allocate an address to a holder. */
 export interface AddressRequest {
   readonly holder: string;
   readonly kind: HolderKind;
-  /** A certain address, which need not be in the IP range; any one of the range by default. */
+  /**
+   * Specific IPv4 address, which may lie outside the IP range. Defaults to any free address in the
+   * range.
+   */
   readonly address?: string;
-  /** The same by the IPv6 address beside it. With both, they must be beside each other. */
+  /** Specific IPv6 address. If `address` is also set, the two addresses must be paired. */
   readonly address6?: string;
 }
 
-/** What an endpoint is given. */
+/** Addresses allocated to an endpoint. */
 export interface AddressPair {
-  /** A dotted quad. */
+  /** IPv4 address as a dotted quad. */
   readonly address: string;
-  /** On a dual-stack network, in the form of RFC 5952. */
+  /** IPv6 address in the form of RFC 5952. Set only on a dual-stack network. */
   readonly address6?: string;
 }
 
-/** How full a pool is. Addresses given by value outside of the IP range count in neither. */
+/**
+ * Utilization of a pool's IP range. Explicitly requested addresses outside the range are not
+ * counted.
+ */
 export interface PoolUsage {
-  /** How many addresses of the range can have a holder at once. */
+  /** Number of allocatable addresses in the range. */
   readonly capacity: number;
-  /** How many have one. */
+  /** Number of allocated addresses in the range. */
   readonly used: number;
 }
 
 /**
- * Makes the pool of a network, in which only the gateway and the auxiliary addresses are taken. An
- * IPv4 address beside a reserved IPv6 one is taken, too.
+ * Creates the pool of a network and reserves its gateway and auxiliary addresses. Also reserves
+ * each IPv4 address that is paired with a reserved IPv6 address.
  *
  * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID
  */
@@ -137,7 +149,10 @@ export function createPool(config: PoolConfig): PoolState {
   };
 }
 
-/** Pairs the addresses of `subnet`, and takes those beside which no endpoint may be. */
+/**
+ * Creates the IPv6 pairing for `subnet`. Adds the IPv4 counterparts of reserved IPv6 addresses to
+ * `taken`.
+ */
 function pairWith(
   config: Ipv6Config,
   subnet: Ipv4Cidr,
@@ -153,24 +168,23 @@ function pairWith(
 }
 
 /**
- * Gives an address to a holder. One that was released lately is given only when no other is free,
- * the one released first before the others; one that is asked for by value is given whenever it is
- * free.
+ * Allocates an address to a holder. Recently released addresses are reused only when no other
+ * address is free, oldest first. An explicitly requested address is allocated whenever it is free.
  *
- * @returns the pool to store, the address as a dotted quad, and the IPv6 address beside it
+ * @returns the pool to store, the IPv4 address, and the paired IPv6 address, if any
  * @throws {IpamError} POOL_EXHAUSTED, ADDRESS_IN_USE, ADDRESS_OUT_OF_RANGE or ADDRESS_INVALID
  */
 export function allocateAddress(
   pool: PoolState,
   request: AddressRequest,
 ): { readonly pool: PoolState } & AddressPair {
-  const wanted = request.address6 ?? request.address;
-  const address = wanted === undefined ? findAddress(pool) : checkWanted(pool, request);
+  const requested = request.address6 ?? request.address;
+  const address = requested === undefined ? findAddress(pool) : checkRequested(pool, request);
   const allocation: AddressAllocation = [address, request.kind, request.holder];
   const index = lowerBound(pool.allocations, address);
   const next: PoolState = {
     ...pool,
-    cursor: wanted === undefined ? address + 1 : pool.cursor,
+    cursor: requested === undefined ? address + 1 : pool.cursor,
     recentlyReleased: pool.recentlyReleased.filter((released) => released !== address),
     allocations: pool.allocations.toSpliced(index, 0, allocation),
   };
@@ -183,11 +197,11 @@ export function allocateAddress(
 }
 
 /**
- * Takes `address` back from its holder.
+ * Releases `address`.
  *
  * @param address - A dotted quad that {@link allocateAddress} returned.
- * @throws {IpamError} ADDRESS_NOT_ALLOCATED if it has no holder; the gateway and auxiliary
- *   addresses have none
+ * @throws {IpamError} ADDRESS_NOT_ALLOCATED if the address is free, the gateway or an auxiliary
+ *   address
  * @throws {RangeError} if `address` is not a dotted quad
  */
 export function releaseAddress(pool: PoolState, address: string): PoolState {
@@ -199,15 +213,15 @@ export function releaseAddress(pool: PoolState, address: string): PoolState {
   return release(pool, (candidate) => candidate === allocation);
 }
 
-/** Takes all addresses of `holder` back; the same pool if it has none. */
+/** Releases all addresses of `holder`. Returns the same pool object if the holder has none. */
 export function releaseHolder(pool: PoolState, holder: string): PoolState {
   return release(pool, (candidate) => isReleasable(candidate) && candidate[2] === holder);
 }
 
 /**
- * Moves the place where the next search begins.
+ * Advances the starting point of the next search for a free address.
  *
- * @param share - Part of the IP range to skip, from 0 to 1.
+ * @param share - Fraction of the IP range to skip, from 0 to 1.
  */
 export function skipAddresses(pool: PoolState, share: number): PoolState {
   const { first, last } = dynamicRange(pool);
@@ -216,7 +230,7 @@ export function skipAddresses(pool: PoolState, share: number): PoolState {
   return { ...pool, cursor: first + ((from - first + Math.floor(size * share)) % size) };
 }
 
-/** How full `pool` is. */
+/** Returns the capacity and utilization of the pool's IP range. */
 export function usage(pool: PoolState): PoolUsage {
   const { first, last } = dynamicRange(pool);
   let used = 0;
@@ -229,7 +243,7 @@ export function usage(pool: PoolState): PoolUsage {
   return { capacity: last - first + 1 - reserved, used };
 }
 
-/** The addresses that may be given unasked: host addresses of the IP range. */
+/** Returns the bounds for automatic allocation: the host addresses of the IP range. */
 function dynamicRange(pool: PoolState): { readonly first: Ipv4; readonly last: Ipv4 } {
   const subnet = parseCidr(pool.subnet);
   const ipRange = parseCidr(pool.ipRange);
@@ -250,26 +264,26 @@ function findAddress(pool: PoolState): Ipv4 {
   return address;
 }
 
-function checkWanted(pool: PoolState, { address, address6 }: AddressRequest): Ipv4 {
+function checkRequested(pool: PoolState, { address, address6 }: AddressRequest): Ipv4 {
   const subnet = parseCidr(pool.subnet);
-  const wanted = address === undefined ? undefined : parseWanted(address, subnet);
-  const beside = address6 === undefined ? undefined : pairedWith(pool.ipv6, subnet, address6);
-  const found = wanted ?? beside;
-  invariant(found !== undefined, 'An address is asked for by value');
-  const asked = address ?? address6 ?? '';
-  if (beside !== undefined && beside !== found) {
-    const reason = `${address6} is beside ${formatIpv4(beside)}, expected addresses that are beside each other`;
-    throw new IpamError({ code: 'ADDRESS_INVALID', address: asked, reason });
+  const requested = address === undefined ? undefined : parseRequested(address, subnet);
+  const paired = address6 === undefined ? undefined : pairedWith(pool.ipv6, subnet, address6);
+  const found = requested ?? paired;
+  invariant(found !== undefined, 'An address is requestedText for by value');
+  const requestedText = address ?? address6 ?? '';
+  if (paired !== undefined && paired !== found) {
+    const reason = `${address6} is paired with ${formatIpv4(paired)}, expected a matching IPv4 and IPv6 address`;
+    throw new IpamError({ code: 'ADDRESS_INVALID', address: requestedText, reason });
   }
   const allocation = pool.allocations[lowerBound(pool.allocations, found)];
   if (allocation?.[0] === found) {
     const holder = describeHolder(allocation);
-    throw new IpamError({ code: 'ADDRESS_IN_USE', address: asked, holder });
+    throw new IpamError({ code: 'ADDRESS_IN_USE', address: requestedText, holder });
   }
   return found;
 }
 
-function parseWanted(text: string, subnet: Ipv4Cidr): Ipv4 {
+function parseRequested(text: string, subnet: Ipv4Cidr): Ipv4 {
   const address = parseOrRefuse(
     parseIpv4,
     text,

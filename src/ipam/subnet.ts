@@ -10,12 +10,12 @@ import {
 } from '../core/cidr.ts';
 import { IpamError } from './ipam-error.ts';
 
-/** Fewest host bits of a subnet: a gateway and one more address. */
+/** Minimum number of host bits in a subnet, enough for a gateway and one host. */
 const HOST_BITS_MIN = 2;
 
 /**
- * Blocks that no host may have an address in: RFC 6890, RFC 1112 for multicast and class E, RFC 4291
- * section 2.4. Link-local addresses mean another host on each link.
+ * Blocks that cannot contain host addresses (RFC 6890, RFC 1112 for multicast and class E, RFC 4291
+ * section 2.4). Link-local addresses are excluded because they are unique only per link.
  */
 const UNUSABLE_BLOCKS: readonly (readonly [block: IpCidr, use: string])[] = [
   [parseCidr('0.0.0.0/8'), 'this network'],
@@ -28,18 +28,18 @@ const UNUSABLE_BLOCKS: readonly (readonly [block: IpCidr, use: string])[] = [
 ];
 
 /**
- * Reads a subnet of either family that a network can have.
+ * Parses and validates the IPv4 or IPv6 subnet of a network.
  *
- * @param text - `a.b.c.d/n` or `fd00:1::/64`, host bits zero.
- * @throws {IpamError} SUBNET_INVALID if it cannot be read, has fewer than two host bits, or is no
- *   unicast block
+ * @param text - CIDR notation with all host bits zero, such as `10.0.1.0/24` or `fd00:1::/64`.
+ * @throws {IpamError} SUBNET_INVALID if the subnet is malformed, has fewer than two host bits, or
+ *   is not unicast
  */
 export function parseSubnet(text: string): IpCidr {
   return parseUsable(parseIpCidr, text);
 }
 
 /**
- * Reads the IPv4 subnet of a network.
+ * Parses and validates the IPv4 subnet of a network.
  *
  * @throws {IpamError} SUBNET_INVALID, as {@link parseSubnet}
  */
@@ -48,7 +48,7 @@ export function parseIpv4Subnet(text: string): Ipv4Cidr {
 }
 
 /**
- * Reads the IPv6 subnet of a network.
+ * Parses and validates the IPv6 subnet of a network.
  *
  * @throws {IpamError} SUBNET_INVALID, as {@link parseSubnet}
  */
@@ -73,35 +73,32 @@ function parseUsable<Cidr extends IpCidr>(parse: (text: string) => Cidr, text: s
   return subnet;
 }
 
-/** The highest address of `cidr`; of a subnet, its broadcast address. */
+/** Returns the highest address of `cidr`, which for a subnet is the broadcast address. */
 export function lastAddress(cidr: Ipv4Cidr): Ipv4 {
   return cidr.address + 2 ** (32 - cidr.prefix) - 1;
 }
 
-/**
- * Whether a host can have `address`: in `subnet`, and neither its network nor its broadcast
- * address.
- */
+/** Checks whether `address` is in `subnet` and is neither its network nor its broadcast address. */
 export function isHostAddress(subnet: Ipv4Cidr, address: Ipv4): boolean {
   return (
     cidrContains(subnet, address) && address !== subnet.address && address !== lastAddress(subnet)
   );
 }
 
-/** Makes the error of a refused text from the reason that a parser gave. */
+/** Factory that turns the reason for rejecting an input into an error. */
 export type Refuse = (reason: string, options?: ErrorOptions) => IpamError;
 
 /**
- * Runs one of core's strict parsers on what a person typed.
+ * Parses user input with one of core's strict parsers.
  *
- * @throws {IpamError} what `refuse` makes of the parser's complaint
+ * @throws {IpamError} the error that `refuse` creates from the parser's reason
  */
 export function parseOrRefuse<T>(parse: (text: string) => T, text: string, refuse: Refuse): T {
   try {
     return parse(text);
   } catch (error) {
     if (!(error instanceof RangeError)) throw error;
-    // The parser's sentence names the text, and so does the refusal: keep what comes after.
+    // Both error messages quote the input, so keep only the reason from the parser's message.
     const reason = error.message.slice(error.message.lastIndexOf(': ') + 2);
     throw refuse(reason, { cause: error });
   }

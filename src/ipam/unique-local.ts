@@ -1,17 +1,17 @@
 import { formatIpCidr, type Ipv6Cidr, ipOfBits } from '../core/cidr.ts';
 import { type Ipv6, parseIpv6 } from '../core/ip.ts';
 
-/** Bytes of a Global ID (RFC 4193 section 3.1). */
+/** Size of a Global ID (RFC 4193 section 3.1). */
 export const GLOBAL_ID_BYTES = 5;
 /** fc00::/7 with the L bit set: assigned locally (RFC 4193 section 3.1). */
 const LOCAL_PREFIX = 0xfdn;
 const ANY: Ipv6 = parseIpv6('::');
 
 /**
- * A /48 of unique local addresses, from which a cluster's networks get their subnets: no two clusters
- * are likely to share one.
+ * Returns the /48 of unique local addresses from which a cluster allocates its IPv6 subnets. Two
+ * clusters are unlikely to share a prefix.
  *
- * @param globalId - {@link GLOBAL_ID_BYTES} bytes of chance.
+ * @param globalId - {@link GLOBAL_ID_BYTES} random bytes.
  */
 export function uniqueLocalPrefix(globalId: Uint8Array): string {
   let bits = LOCAL_PREFIX;

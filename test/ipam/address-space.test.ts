@@ -19,7 +19,7 @@ import {
 } from '../../src/ipam/address-space.ts';
 import { IpamError, type IpamErrorDetail } from '../../src/ipam/ipam-error.ts';
 
-/** The detail of the IpamError that `action` throws; fails on any other outcome. */
+/** Returns the detail of the IpamError that `action` throws. Fails on any other outcome. */
 function refusal(action: () => unknown): IpamErrorDetail {
   try {
     action();
@@ -35,7 +35,7 @@ interface Options {
   readonly hostRoutes?: readonly HostRoute[];
 }
 
-/** Gives each of `networks` (an id, or an id and the subnet it asks for) a subnet. */
+/** Allocates a subnet to each of `networks`, given as an ID or as an ID with a requested subnet. */
 function subnetsOf(
   networks: readonly (string | readonly [id: string, subnet: string])[],
   options: Options = {},
@@ -58,31 +58,31 @@ const route = (destination: string): HostRoute => ({ destination, holder: 'node 
 
 for (const [name, networks, options, expected] of [
   [
-    'cuts the default pool into /24, ingress first',
+    'splits the default pool into /24 subnets, ingress first',
     ['ingress', 'a', 'b'],
     {},
     ['10.0.0.0/24', '10.0.1.0/24', '10.0.2.0/24'],
   ],
   [
-    'goes around subnets that were asked for',
+    'skips explicitly requested subnets',
     [['big', '10.0.0.0/22'], ['small', '10.0.4.128/25'], 'a', 'b'],
     {},
     ['10.0.0.0/22', '10.0.4.128/25', '10.0.5.0/24', '10.0.6.0/24'],
   ],
   [
-    'goes around routes of hosts, smaller and larger than a subnet',
+    'skips host routes that are smaller or larger than a subnet',
     ['a', 'b'],
     { hostRoutes: [route('10.0.2.0/23'), route('10.0.0.7/32'), route('10.0.1.0/28')] },
     ['10.0.4.0/24', '10.0.5.0/24'],
   ],
   [
-    'takes a default route, whole or in halves, for no obstacle',
+    'ignores a default route, whole or split into halves',
     ['a'],
     { hostRoutes: [route('0.0.0.0/0'), route('0.0.0.0/1'), route('128.0.0.0/1')] },
     ['10.0.0.0/24'],
   ],
   [
-    'goes on in the next pool when one is full',
+    'uses the next pool when a pool is full',
     ['a', 'b', 'c', 'd'],
     {
       pools: [
@@ -102,7 +102,7 @@ for (const [name, networks, options, expected] of [
     ['192.168.0.0/20'],
   ],
   [
-    'cuts an IPv6 pool into /64, clear of networks and routes of either family',
+    'splits an IPv6 pool into /64 subnets that avoid networks and routes',
     [['v4', '10.0.0.0/24'], ['asked', 'fd12:0:0:1::/64'], 'a', 'b'],
     {
       pools: [{ base: 'fd12::/48', subnetPrefix: 64 }],
@@ -127,7 +127,7 @@ for (const [name, networks, options, expected] of [
   });
 }
 
-test('allocateSubnet() refuses what overlaps, and says whose it is', async (t) => {
+test('allocateSubnet() refuses an overlapping subnet and names the holder', async (t) => {
   const { space } = subnetsOf(['net1']);
   const hostRoutes = [route('192.168.0.0/16'), route('fd00:1::/56')];
   for (const [subnet, expected] of [
@@ -154,7 +154,7 @@ test('allocateSubnet() refuses what overlaps, and says whose it is', async (t) =
   t.throws(() => subnetsOf(['net2'], { hostRoutes: [route('eth0')] }), RangeError);
 });
 
-test('allocateSubnet() says so when the pools are used up', async (t) => {
+test('allocateSubnet() reports exhausted pools', async (t) => {
   const pools = [{ base: '10.9.0.0/28', subnetPrefix: 29 }];
   const { space } = subnetsOf(['a', 'b'], { pools });
   t.same(
@@ -169,7 +169,7 @@ test('allocateSubnet() says so when the pools are used up', async (t) => {
   t.equal(releaseSubnet(released, 'a'), released, 'nothing to release: the same state');
 });
 
-test('checkAddressPools() refuses pools that cannot be cut as they say', async (t) => {
+test('checkAddressPools() refuses an invalid base or subnet size', async (t) => {
   checkAddressPools(DEFAULT_ADDRESS_POOLS);
   checkAddressPools([{ base: '10.0.0.0/24', subnetPrefix: 24 }]);
   checkAddressPools([{ base: 'fd00:1::/64', subnetPrefix: 64 }]);
@@ -193,7 +193,7 @@ test('checkAddressPools() refuses pools that cannot be cut as they say', async (
   }
 });
 
-test('allocateVni() counts up from 4096 and does not reuse what was released', async (t) => {
+test('allocateVni() counts up from 4096 and reuses a released VNI only after wrapping', async (t) => {
   let space = EMPTY_ADDRESS_SPACE;
   const next = (networkId: string, vni?: number): number => {
     const given = allocateVni(space, vni === undefined ? { networkId } : { networkId, vni });
@@ -204,7 +204,7 @@ test('allocateVni() counts up from 4096 and does not reuse what was released', a
   space = releaseVni(space, 'b');
   t.equal(next('c'), 4099);
   t.equal(next('custom', 4101), 4101);
-  t.same([next('d'), next('e')], [4100, 4102], 'the one that was asked for is passed over');
+  t.same([next('d'), next('e')], [4100, 4102], 'the explicitly requested VNI is skipped');
   t.equal(next('last', VNI_MAX), VNI_MAX);
   for (const [vni, expected] of [
     [4101, { code: 'VNI_IN_USE', vni: 4101, networkId: 'custom' }],
@@ -220,7 +220,7 @@ test('allocateVni() counts up from 4096 and does not reuse what was released', a
     );
   }
   space = { ...space, vniCursor: VNI_MAX };
-  t.equal(next('wrapped'), 4098, 'past the end, the search begins anew');
+  t.equal(next('wrapped'), 4098, 'the search wraps at the end');
   t.equal(releaseVni(space, 'nobody'), space, 'nothing to release: the same state');
 });
 
@@ -238,13 +238,13 @@ const operations = fc.array(
   { maxLength: 60 },
 );
 
-test('any sequence keeps subnets and VNIs apart, and finds a subnet if there is one', async (t) => {
+test('any sequence of operations keeps subnets and VNIs unique, and finds a free subnet if one exists', async (t) => {
   const pools = [
     { base: '10.9.0.0/24', subnetPrefix: 27 },
     { base: '10.8.0.0/26', subnetPrefix: 28 },
   ];
   const hostRoutes = [route('10.9.0.70/32'), route('10.8.0.32/27')];
-  // Every block that the pools can be cut into, for a search the slow way.
+  // The brute-force search scans this list of every subnet in the pools.
   const blocks = [0, 32, 64, 96, 128, 160, 192, 224]
     .map((host) => `10.9.0.${host}/27`)
     .concat([0, 16, 32, 48].map((host) => `10.8.0.${host}/28`));
@@ -281,10 +281,10 @@ test('any sequence keeps subnets and VNIs apart, and finds a subnet if there is 
     }),
     { numRuns: 300 },
   );
-  t.pass('the space and the slow search agree');
+  t.pass('the allocator matches the brute-force search');
 });
 
-test('any sequence of IPv6 networks finds the first block that the slow search finds', async (t) => {
+test('any sequence of IPv6 allocations matches a brute-force search', async (t) => {
   const pools = [{ base: 'fd12::/61', subnetPrefix: 64 }];
   const hostRoutes = [route('fd12:0:0:2::5/128')];
   const blocks = [0, 1, 2, 3, 4, 5, 6, 7].map((index) =>
@@ -295,23 +295,23 @@ test('any sequence of IPv6 networks finds the first block that the slow search f
     part: 'fd12:0:0:3:8000::/65',
   };
   const steps = fc.array(
-    fc.record({ network: fc.nat(9), wish: fc.constantFrom('first', 'pair', 'part', 'release') }),
+    fc.record({ network: fc.nat(9), action: fc.constantFrom('first', 'pair', 'part', 'release') }),
     { maxLength: 40 },
   );
   fc.assert(
     fc.property(steps, (sequence) => {
       let space = EMPTY_ADDRESS_SPACE;
-      for (const { network, wish } of sequence) {
+      for (const { network, action } of sequence) {
         space = JSON.parse(JSON.stringify(space satisfies Json)) as AddressSpaceState;
         const networkId = `n${network}`;
-        if (wish === 'release') {
+        if (action === 'release') {
           space = releaseSubnet(space, networkId);
           continue;
         }
         const taken = [...space.subnets.map(([subnet]) => subnet), 'fd12:0:0:2::5/128'];
         const isFree = (block: string): boolean =>
           taken.every((other) => !ipCidrsOverlap(parseIpCidr(other), parseIpCidr(block)));
-        const subnet = asked[wish];
+        const subnet = asked[action];
         const expected = subnet ?? blocks.find(isFree);
         const request = { networkId, ...(subnet && { subnet }), pools, hostRoutes };
         if (expected === undefined || !isFree(expected)) {
@@ -325,5 +325,5 @@ test('any sequence of IPv6 networks finds the first block that the slow search f
     }),
     { numRuns: 300 },
   );
-  t.pass('the space and the slow search agree');
+  t.pass('the allocator matches the brute-force search');
 });

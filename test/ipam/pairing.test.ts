@@ -16,7 +16,7 @@ import {
 } from '../../src/ipam/pool.ts';
 import { uniqueLocalPrefix } from '../../src/ipam/unique-local.ts';
 
-/** The detail of the IpamError that `action` throws; fails on any other outcome. */
+/** Returns the detail of the IpamError that `action` throws. Fails on any other outcome. */
 function refusal(action: () => unknown): IpamErrorDetail {
   try {
     action();
@@ -27,7 +27,7 @@ function refusal(action: () => unknown): IpamErrorDetail {
   throw new Error('Nothing was refused');
 }
 
-/** What `count` holders are given, until nothing is left. */
+/** Allocates `count` addresses and returns the address pairs. */
 function pairsOf(pool: PoolState, count: number): { address: string; address6?: string }[] {
   const pairs: { address: string; address6?: string }[] = [];
   let state = pool;
@@ -46,14 +46,18 @@ test('an endpoint of a dual-stack network has one host number in both families',
     { address: '10.1.2.2', address6: 'fd00:1::2' },
     { address: '10.1.2.3', address6: 'fd00:1::3' },
   ]);
-  t.same(usage(pool), { capacity: 253, used: 0 }, 'the gateways are beside each other');
+  t.same(usage(pool), { capacity: 253, used: 0 }, 'the two gateways are paired');
   const last = { holder: 'x', kind: 'task', address: '10.1.2.254' } as const;
-  t.equal(allocateAddress(pool, last).address6, 'fd00:1::fe', 'by value, too');
+  t.equal(allocateAddress(pool, last).address6, 'fd00:1::fe', 'a requested address is also paired');
   const single = createPool({ subnet: '10.1.2.0/24' });
-  t.same(pairsOf(single, 1), [{ address: '10.1.2.2' }], 'without IPv6 there is none');
+  t.same(
+    pairsOf(single, 1),
+    [{ address: '10.1.2.2' }],
+    'an IPv4-only pool returns no IPv6 address',
+  );
 });
 
-test('what has an IPv6 address takes the IPv4 address beside it', async (t) => {
+test('a reserved IPv6 address also reserves its paired IPv4 address', async (t) => {
   const pool = createPool({
     subnet: '10.1.2.0/28',
     gateway: '10.1.2.14',
@@ -69,10 +73,10 @@ test('what has an IPv6 address takes the IPv4 address beside it', async (t) => {
     given.map(({ address }) => address),
     [1, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13].map((host) => `10.1.2.${host}`),
   );
-  t.equal(given[0]?.address6, 'fd00:1::1', 'the first address is free if it is no gateway');
+  t.equal(given[0]?.address6, 'fd00:1::1', 'the first address is free if it is not the gateway');
 });
 
-test('an IP range moves the addresses, not the gateway', async (t) => {
+test('an IPv6 range moves the endpoint addresses but not the gateway', async (t) => {
   const pool = createPool({
     subnet: '10.1.2.0/24',
     ipv6: { subnet: 'fd00:1::/64', ipRange: 'fd00:1::ab:0/112' },
@@ -121,7 +125,7 @@ for (const [name, config, expected] of [
 }
 
 const hosts = fc.integer({ min: 1, max: 14 });
-/** Dual-stack networks of 16 addresses, with gateways and reservations anywhere. */
+/** Dual-stack networks of 16 addresses, with random gateways and auxiliary addresses. */
 const configs: fc.Arbitrary<PoolConfig> = fc
   .record({
     gateway: fc.option(hosts),
@@ -145,7 +149,7 @@ const configs: fc.Arbitrary<PoolConfig> = fc
     };
   });
 
-test('whatever is taken and released, no IPv6 address is held twice or reserved', async (t) => {
+test('no sequence of operations allocates a duplicate or reserved IPv6 address', async (t) => {
   const steps = fc.array(fc.record({ release: fc.boolean(), holder: fc.nat(5) }), {
     maxLength: 60,
   });
@@ -159,7 +163,7 @@ test('whatever is taken and released, no IPv6 address is held twice or reserved'
       const reserved = new Set([ipv6.gateway, ...aux]);
       const held = new Map<string, string>();
       for (const { release, holder } of sequence) {
-        // As when an agent restarts: nothing may live outside of the document.
+        // The JSON round trip simulates a restart: the document must hold all state.
         pool = JSON.parse(JSON.stringify(pool satisfies Json)) as PoolState;
         if (release) {
           pool = releaseHolder(pool, `h${holder}`);
@@ -186,7 +190,7 @@ test('whatever is taken and released, no IPv6 address is held twice or reserved'
   t.pass('each address has one holder');
 });
 
-test('pairedIpv4() undoes the pairing, and knows what is beside nothing', async (t) => {
+test('pairedIpv4() reverses the pairing, and returns undefined for unpaired addresses', async (t) => {
   const subnet = parseCidr('10.1.0.0/16');
   const { pairing } = createPairing({ subnet: 'fd00:1::/64' }, subnet);
   fc.assert(
@@ -201,7 +205,7 @@ test('pairedIpv4() undoes the pairing, and knows what is beside nothing', async 
   }
 });
 
-test('uniqueLocalPrefix() puts 40 bits of chance behind fd00::/8', async (t) => {
+test('uniqueLocalPrefix() appends the 40-bit Global ID to fd00::/8', async (t) => {
   t.equal(uniqueLocalPrefix(Uint8Array.of(0x12, 0x34, 0x56, 0x78, 0x9a)), 'fd12:3456:789a::/48');
   t.equal(uniqueLocalPrefix(new Uint8Array(5)), 'fd00::/48');
   t.equal(uniqueLocalPrefix(new Uint8Array(5).fill(255)), 'fdff:ffff:ffff::/48');

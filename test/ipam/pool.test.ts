@@ -14,7 +14,7 @@ import {
   usage,
 } from '../../src/ipam/pool.ts';
 
-/** The detail of the IpamError that `action` throws; fails on any other outcome. */
+/** Returns the detail of the IpamError that `action` throws. Fails on any other outcome. */
 function refusal(action: () => unknown): IpamErrorDetail {
   try {
     action();
@@ -25,7 +25,7 @@ function refusal(action: () => unknown): IpamErrorDetail {
   throw new Error('Nothing was refused');
 }
 
-/** Takes `count` addresses, each for a holder of its own named after `prefix`. */
+/** Allocates `count` addresses to separate holders whose names start with `prefix`. */
 function take(
   pool: PoolState,
   count: number,
@@ -41,7 +41,7 @@ function take(
   return { pool: state, addresses };
 }
 
-test('createPool() takes the first address as gateway, the second is given first', async (t) => {
+test('createPool() reserves the first address as gateway, and allocation starts at the second', async (t) => {
   const pool = createPool({ subnet: '10.0.1.0/24' });
   t.equal(pool.gateway, '10.0.1.1');
   t.equal(pool.ipRange, '10.0.1.0/24');
@@ -51,10 +51,10 @@ test('createPool() takes the first address as gateway, the second is given first
   const task = allocateAddress(vip.pool, { holder: 'web.1', kind: 'task' });
   t.equal(task.address, '10.0.1.3', 'VIPs and tasks share the subnet, as in Swarm');
   t.same(usage(task.pool), { capacity: 253, used: 2 });
-  t.same(usage(pool), { capacity: 253, used: 0 }, 'the state that went in is unchanged');
+  t.same(usage(pool), { capacity: 253, used: 0 }, 'the input state is unchanged');
 });
 
-test('createPool() keeps gateway, IP range and auxiliary addresses apart', async (t) => {
+test('allocation stays in the IP range and skips the gateway and auxiliary addresses', async (t) => {
   const pool = createPool({
     subnet: '10.1.0.0/16',
     gateway: '10.1.5.1',
@@ -77,13 +77,13 @@ test('createPool() keeps gateway, IP range and auxiliary addresses apart', async
     },
   );
   const fixed = allocateAddress(full, { holder: 'db', kind: 'task', address: '10.1.200.7' });
-  t.equal(fixed.address, '10.1.200.7', 'by value, the whole subnet is open');
+  t.equal(fixed.address, '10.1.200.7', 'a requested address may lie outside the range');
   t.same(usage(fixed.pool), { capacity: 6, used: 6 });
   const back = releaseAddress(fixed.pool, '10.1.200.7');
   t.equal(
     refusal(() => take(back, 1, 'more')).code,
     'POOL_EXHAUSTED',
-    'an address outside of the range is not given unasked',
+    'an address outside the range is not allocated automatically',
   );
 });
 
@@ -121,7 +121,7 @@ for (const [name, config, expected] of [
   });
 }
 
-test('allocateAddress() by value refuses what is taken or no host address', async (t) => {
+test('allocateAddress() refuses a requested address that is in use or not a host address', async (t) => {
   const empty = createPool({ subnet: '10.0.1.0/24', auxAddresses: { nas: '10.0.1.7' } });
   const asked = { holder: 't1', kind: 'task', address: '10.0.1.50' } as const;
   const { pool } = allocateAddress(empty, asked);
@@ -141,10 +141,10 @@ test('allocateAddress() by value refuses what is taken or no host address', asyn
     );
   }
   const next = allocateAddress(pool, { holder: 't2', kind: 'task' });
-  t.equal(next.address, '10.0.1.2', 'an address by value does not move the search');
+  t.equal(next.address, '10.0.1.2', 'a requested address does not move the cursor');
 });
 
-test('releaseAddress() refuses what has no holder', async (t) => {
+test('releaseAddress() refuses a free or reserved address', async (t) => {
   const pool = createPool({ subnet: '10.0.1.0/24', auxAddresses: { nas: '10.0.1.7' } });
   for (const address of ['10.0.1.1', '10.0.1.7', '10.0.1.8', '10.9.9.9']) {
     t.same(
@@ -159,7 +159,7 @@ test('releaseAddress() refuses what has no holder', async (t) => {
   t.throws(() => releaseAddress(pool, 'web'), RangeError);
 });
 
-test('releaseHolder() releases all that a holder has, and nothing that is reserved', async (t) => {
+test('releaseHolder() releases all addresses of a holder, but no reserved address', async (t) => {
   let pool = createPool({ subnet: '10.0.1.0/24', auxAddresses: { web: '10.0.1.7' } });
   for (const holder of ['web', 'db', 'web']) {
     pool = allocateAddress(pool, { holder, kind: 'task' }).pool;
@@ -177,12 +177,12 @@ test('releaseHolder() releases all that a holder has, and nothing that is reserv
   t.equal(releaseHolder(released, ''), released, 'the gateway has no holder');
 });
 
-test('a released address is the last resort, oldest release first', async (t) => {
+test('released addresses are reused last, oldest release first', async (t) => {
   const { pool: full } = take(createPool({ subnet: '10.0.1.0/28' }), 13, 'old');
   const released = ['10.0.1.9', '10.0.1.3', '10.0.1.12'].reduce(releaseAddress, full);
   t.same(take(released, 3, 'new').addresses, ['10.0.1.9', '10.0.1.3', '10.0.1.12']);
 
-  // Next-fit alone would give an address at once that is released just where the search stands.
+  // Plain next-fit would immediately reuse an address that is released at the cursor.
   const held = allocateAddress(createPool({ subnet: '10.0.1.0/28' }), {
     holder: 'fixed',
     kind: 'task',
@@ -192,7 +192,7 @@ test('a released address is the last resort, oldest release first', async (t) =>
   t.equal(ahead.cursor, parseIpv4('10.0.1.5'));
   t.same(take(ahead, 2, 'new').addresses, ['10.0.1.6', '10.0.1.7']);
   const asked = allocateAddress(ahead, { holder: 'x', kind: 'task', address: '10.0.1.5' });
-  t.same(asked.pool.recentlyReleased, [], 'by value it is given at once');
+  t.same(asked.pool.recentlyReleased, [], 'a requested address is reused immediately');
 });
 
 test('a released address stays unused for RECENTLY_RELEASED_MAX releases', async (t) => {
@@ -246,7 +246,7 @@ const configs: fc.Arbitrary<PoolConfig> = fc.constantFrom<PoolConfig>(
   { subnet: '10.7.0.0/28', gateway: '10.7.0.14', auxAddresses: { a: '10.7.0.1' } },
 );
 
-/** The rules, kept the slow way: a set of what may be given, and a map of what is. */
+/** Reference model of a pool, with sets of allocatable addresses and a map of allocations. */
 class Oracle {
   readonly held = new Map<string, string>();
   readonly hosts = new Set<string>();
@@ -275,7 +275,7 @@ class Oracle {
   }
 }
 
-/** Applies one step to both, and throws where they differ. */
+/** Applies one step to the pool and to the oracle. Throws if they disagree. */
 function applyStep(pool: PoolState, oracle: Oracle, step: Step): PoolState {
   if (step.kind === 'releaseHolder') {
     for (const [address, holder] of oracle.held) {
@@ -318,7 +318,7 @@ function applyStep(pool: PoolState, oracle: Oracle, step: Step): PoolState {
   return given.pool;
 }
 
-test('any sequence gives each address once, none that is reserved, and all of them', async (t) => {
+test('any sequence of operations allocates every free address once, and no reserved address', async (t) => {
   fc.assert(
     fc.property(configs, steps, (config, sequence) => {
       let pool = createPool(config);
@@ -340,7 +340,7 @@ test('any sequence gives each address once, none that is reserved, and all of th
   t.pass('the pool and the oracle agree');
 });
 
-test('a pool read back from JSON behaves like the one that was written', async (t) => {
+test('a pool behaves the same after a JSON round trip', async (t) => {
   fc.assert(
     fc.property(configs, steps, steps, (config, before, after) => {
       const oracle = new Oracle(config, createPool(config).gateway);
@@ -358,7 +358,7 @@ test('a pool read back from JSON behaves like the one that was written', async (
   t.pass('no state lives outside of the document');
 });
 
-test('a /16 takes ten thousand holders, turnover and all', async (t) => {
+test('a /16 pool handles ten thousand holders with turnover', async (t) => {
   const { pool, addresses } = take(createPool({ subnet: '10.20.0.0/16' }), 10_000, 'task');
   t.equal(new Set(addresses).size, 10_000);
   t.equal(pool.allocations.length, 10_001);
@@ -379,7 +379,7 @@ test('a /16 takes ten thousand holders, turnover and all', async (t) => {
   );
 });
 
-test('an address is asked for by either of a pair, or by both', async (t) => {
+test('an address pair can be requested by its IPv4 address, its IPv6 address, or both', async (t) => {
   const pool = createPool({
     subnet: '10.7.0.0/24',
     ipv6: { subnet: 'fd00:7::/64', ipRange: 'fd00:7:0:0:1::/80' },
