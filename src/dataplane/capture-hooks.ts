@@ -2,65 +2,65 @@ import type { Clock } from '../core/capabilities.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
 import { CaptureRingWriter } from './capture-ring.ts';
 
-// Where a frame crosses the edge of the switch, and which way. The low two bits are pcapng's: 1 is
-// inbound, 2 outbound, as seen from the switch.
-/** A task or the host sent it. */
+// A crossing identifies where a frame enters or leaves the switch. The low two bits are pcapng's
+// direction, seen from the switch: 1 is inbound, 2 is outbound.
+/** Crossing of a frame that a task or the host sent to the switch. */
 export const CROSSING_PORT_IN = 1;
-/** A task or the host gets it. */
+/** Crossing of a frame that the switch delivers to a task or the host. */
 export const CROSSING_PORT_OUT = 2;
-/** Another node sent it. */
+/** Crossing of a frame received from a peer. */
 export const CROSSING_PEER_IN = 5;
-/** Another node gets it. */
+/** Crossing of a frame sent to a peer. */
 export const CROSSING_PEER_OUT = 6;
 const PEER_BIT = 4;
 const DIRECTION_BITS = 3;
 
-/** Whether `crossing` is that of a peer; else it is that of a port. */
+/** Checks whether a frame crossed to or from a peer, as opposed to a switch port. */
 export function isPeerCrossing(crossing: number): boolean {
   return (crossing & PEER_BIT) !== 0;
 }
 
-/** pcapng's direction of `crossing`: 1 inbound, 2 outbound. */
+/** Returns the pcapng direction of `crossing`: 1 for inbound, 2 for outbound. */
 export function directionOf(crossing: number): number {
   return crossing & DIRECTION_BITS;
 }
 
-/** Captures that may run at a time: each has a ring of some megabytes. */
+/** Maximum number of concurrent captures. Each capture needs megabytes of ring buffer. */
 export const CAPTURES_MAX = 4;
 
-/** Which frames a capture takes. */
+/** Filter that selects the frames of a capture. */
 export interface CaptureFilter {
-  /** VNIs; HOST_SCOPE for what crosses the host's own port. */
+  /** VNIs to capture. HOST_SCOPE selects the frames of the host interface. */
   readonly scopes: readonly number[];
-  /** Only what crosses the port with this id. */
+  /** ID of the only switch port to capture. */
   readonly port?: number;
-  /** Only what crosses to or from the peer with this slot. */
+  /** Counter slot of the only peer to capture. */
   readonly peer?: number;
-  /** Bytes to keep of each frame. */
+  /** Maximum number of bytes to keep of each frame. */
   readonly snaplen: number;
 }
 
 interface Tap {
   readonly id: number;
   readonly scopes: Int32Array;
-  /** {@link PEER_BIT}, 0, or ANY. */
+  /** Kind of crossing to match: {@link PEER_BIT} for peers, 0 for switch ports, or ANY. */
   readonly kind: number;
   readonly point: number;
   readonly snaplen: number;
   readonly ring: CaptureRingWriter;
-  /** What makes the monotonic clock the wall clock: read once, so that no step of time shows. */
+  /** Wall clock minus monotonic clock. It is read once, so clock steps do not affect timestamps. */
   readonly clockOffsetMs: number;
 }
 
 const ANY = -1;
 
 /**
- * The packet thread's end of all captures: copies frames that match into each capture's ring. While none runs,
- * {@link active} is all that a frame costs; while one does, a matching frame costs its copy and a
- * look at the clock. Nothing is waited for.
+ * Packet capture on a packet thread: copies matching frames into each capture's ring buffer.
+ * Without a capture, a frame costs only the check of {@link active}. With a capture, a matching
+ * frame costs one copy and one clock read. No method blocks.
  */
 export class CaptureHooks {
-  /** Whether any capture runs. The packet loop asks this before it calls anything else. */
+  /** True if any capture is running. The packet loop checks this flag before it calls a hook. */
   active = false;
   readonly #arena: Arena;
   readonly #clock: Clock;
@@ -73,15 +73,15 @@ export class CaptureHooks {
   }
 
   /**
-   * Starts a capture, in place of one with the same id.
+   * Starts a capture, replacing any capture with the same ID.
    *
-   * @param ring - From `makeCaptureRing`; nobody else writes to it.
-   * @throws {RangeError} if {@link CAPTURES_MAX} others run
+   * @param ring - Memory from `makeCaptureRing`. This thread must be its only writer.
+   * @throws {RangeError} if {@link CAPTURES_MAX} other captures are running
    */
   set(id: number, filter: CaptureFilter, ring: SharedArrayBuffer): void {
     const others = this.#taps.filter((tap) => tap.id !== id);
     if (others.length >= CAPTURES_MAX) {
-      throw new RangeError(`Cannot start capture ${id}: ${CAPTURES_MAX} run already`);
+      throw new RangeError(`Cannot start capture ${id}: ${CAPTURES_MAX} are already running`);
     }
     const { scopes, port, peer, snaplen } = filter;
     const kind = port !== undefined ? 0 : peer !== undefined ? PEER_BIT : ANY;
@@ -98,19 +98,19 @@ export class CaptureHooks {
     this.active = true;
   }
 
-  /** Ends a capture; one that does not run is none to end. */
+  /** Stops a capture. Does nothing if the capture is not running. */
   clear(id: number): void {
     this.#taps = this.#taps.filter((tap) => tap.id !== id);
     this.active = this.#taps.length > 0;
   }
 
   /**
-   * Offers a frame that lies in one piece.
+   * Copies a contiguous frame into every capture whose filter matches.
    *
    * @param crossing - One of the `CROSSING_` constants.
-   * @param scope - The VNI that it crosses under; for a port, the port's scope.
-   * @param point - The port's id or the peer's slot.
-   * @param start - Offset of its Ethernet header in the arena.
+   * @param scope - VNI of the frame. For a switch port, the port's scope.
+   * @param point - ID of the switch port, or counter slot of the peer.
+   * @param start - Arena offset of the Ethernet header.
    */
   frame(crossing: number, scope: number, point: number, start: number, bytes: number): void {
     const taps = this.#taps;
@@ -125,10 +125,10 @@ export class CaptureHooks {
   }
 
   /**
-   * Offers a frame that `count` iovecs describe. What they have more than `bytes` stands in front of the
-   * frame: the header of a TAP or a tunnel.
+   * Copies a frame described by `count` iovecs into every capture whose filter matches. The frame
+   * is the last `bytes` bytes. Any earlier bytes are a virtio-net or VXLAN header and are skipped.
    *
-   * @param iovecs - Offset in the arena of the first iovec; all point into the arena.
+   * @param iovecs - Arena offset of the first iovec. All iovecs point into the arena.
    */
   vectors(
     crossing: number,
@@ -161,7 +161,7 @@ export class CaptureHooks {
     captured: number,
   ): void {
     const { view } = this.#arena;
-    const base = this.#arena.base | 0; // the low word: the arena is smaller than 2^32
+    const base = this.#arena.base | 0; // 32 bits suffice: the arena is smaller than 4 GiB.
     let skip = -bytes;
     for (let index = 0; index < count; index++) {
       skip += view.getInt32(iovecs + index * IOVEC_BYTES + 8, true);

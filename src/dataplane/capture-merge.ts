@@ -2,16 +2,16 @@ import { invariant } from '../core/invariant.ts';
 import type { CaptureRecords, CaptureRingReader } from './capture-ring.ts';
 
 /**
- * The rings of several packet threads as one: of the records that are there, the oldest comes first. What a
- * thread writes later may be older than what came already, by as much as the reader was behind.
+ * Reader that merges the capture rings of several packet threads, oldest available record first.
+ * A record written later can be older than records already returned, by at most the reader's lag.
  */
 export class MergedCapture implements CaptureRecords {
   readonly #rings: readonly CaptureRingReader[];
-  /** Those that have moved to a record which was not given out yet. */
+  /** Rings whose current record has not been returned yet. */
   readonly #waiting = new Set<CaptureRingReader>();
   #current: CaptureRingReader;
 
-  /** @param rings - At least one; nobody else reads them. */
+  /** @param rings - At least one ring. This object must be their only reader. */
   constructor(rings: readonly CaptureRingReader[]) {
     const [first] = rings;
     invariant(first !== undefined, 'a capture has a ring per packet thread');

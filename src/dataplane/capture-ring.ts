@@ -1,22 +1,23 @@
 /**
- * A ring of captured frames in shared memory: one thread writes, another reads, and neither waits for the
- * other. A frame that finds no room is counted and left out.
+ * Lock-free ring buffer of captured frames in shared memory, with one writer thread and one reader
+ * thread. A frame that does not fit is dropped and counted.
  *
- * Positions count bytes modulo 2^32 as signed integers, so `write - read` is what lies in the ring. A record
- * is contiguous; one that does not fit before the end starts over at the front.
+ * Positions count bytes modulo 2^32 as signed integers, so `write - read` is the number of bytes in
+ * use. Records are contiguous. A record that does not fit before the end of the ring starts at
+ * offset 0.
  *
  *     | record bytes i32, or SKIP | point i32 | crossing i32 | captured i32 |
  *     | original i32 | lost i32   | time, microseconds f64                  |
  *     | captured bytes of the frame, padded to 8                            |
  */
 
-// The header, as indices of 32-bit integers. What each side writes has a cache line of its own.
+// Indexes of the ring header's 32-bit words. Writer and reader write to separate cache lines.
 const WRITE = 0;
 const LOST = 1;
 const READ = 16;
 const HEADER_BYTES = 128;
 
-// A record, as offsets.
+// Byte offsets of the fields of a record.
 const RECORD_BYTES = 0;
 const POINT = 4;
 const CROSSING = 8;
@@ -25,15 +26,15 @@ const ORIGINAL = 16;
 const LOST_BEFORE = 20;
 const TIME = 24;
 const RECORD_HEADER_BYTES = 32;
-/** In place of a record's length: the next record is at the front. */
+/** Marker in a record's length field: the next record starts at offset 0 of the ring. */
 const SKIP = -1;
 const ALIGNMENT = 8;
 
-/** Room of a ring for records: some 250 superframes, or 160,000 small frames. A power of two. */
+/** Default ring capacity: about 250 superframes or 160,000 small frames. Must be a power of two. */
 const CAPACITY_BYTES = 16 * 1024 * 1024;
 
 /**
- * Memory for a ring.
+ * Allocates the shared memory of a capture ring.
  *
  * @param capacityBytes - A power of two of at least 64.
  */
@@ -41,15 +42,18 @@ export function makeCaptureRing(capacityBytes: number = CAPACITY_BYTES): SharedA
   return new SharedArrayBuffer(HEADER_BYTES + capacityBytes);
 }
 
-/** The writing end: {@link begin}, {@link append} until the announced bytes are there, {@link commit}. */
+/**
+ * Writer of a capture ring. For each record, call {@link begin}, then {@link append} until all
+ * captured bytes are written, then {@link commit}.
+ */
 export class CaptureRingWriter {
   readonly #header: Int32Array;
   readonly #view: DataView;
   readonly #capacity: number;
   #write: number;
-  /** Where the next byte of the record under way goes. */
+  /** Offset of the next byte of the record being written. */
   #next = 0;
-  /** Records that found no room since the last one that did. */
+  /** Number of records dropped since the last record that fit. */
   #lost = 0;
 
   constructor(memory: SharedArrayBuffer) {
@@ -60,10 +64,10 @@ export class CaptureRingWriter {
   }
 
   /**
-   * Starts a record, if there is room for it; else counts it as lost.
+   * Starts a record. Returns false and counts the record as lost if the ring is full.
    *
-   * @param captured - Bytes that will be appended.
-   * @param original - Bytes of the whole frame.
+   * @param captured - Number of bytes that will be appended.
+   * @param original - Length of the whole frame, in bytes.
    * @param timeUs - Microseconds since the Unix epoch.
    */
   begin(
@@ -99,7 +103,10 @@ export class CaptureRingWriter {
     return true;
   }
 
-  /** Copies the next `bytes` of the record from `source`, by words: a `set()` would allocate a view. */
+  /**
+   * Appends `bytes` bytes from `source` to the record. Copies by words, because `set()` would
+   * allocate a view.
+   */
   append(source: DataView, start: number, bytes: number): void {
     const view = this.#view;
     const target = this.#next;
@@ -113,49 +120,48 @@ export class CaptureRingWriter {
     this.#next = target + bytes;
   }
 
-  /** Shows the record to the reader. */
+  /** Makes the record visible to the reader. */
   commit(): void {
     Atomics.store(this.#header, WRITE, this.#write);
   }
 }
 
-/** Captured frames, one after the other. */
+/** Cursor over captured frames. */
 export interface CaptureRecords {
-  /** Which port or peer, by the number that the writer gave. */
+  /** ID of the switch port, or counter slot of the peer, where the frame was captured. */
   readonly point: number;
   readonly crossing: number;
-  /** Bytes of the whole frame. */
+  /** Length of the frame before truncation, in bytes. */
   readonly originalBytes: number;
-  /** Frames lost between the record before and this one. */
+  /** Number of frames lost between the previous record and this record. */
   readonly lostBefore: number;
-  /** Microseconds since the Unix epoch. */
+  /** Capture time in microseconds since the Unix epoch. */
   readonly timeUs: number;
-  /** What was captured of the frame; it holds until {@link release}. */
+  /** Captured bytes of the frame. Valid until {@link release}. */
   readonly frame: Uint8Array;
-  /** All frames that found no room, modulo 2^32. */
+  /** Total number of frames dropped because a ring was full, modulo 2^32. */
   readonly lost: number;
-  /** Moves to the next record. @returns whether there is one */
+  /** Advances to the next record. Returns false if no record is available. */
   next(): boolean;
-  /** Gives the room of all records up to this one back to the writer. */
+  /** Frees the ring space of all records read so far, including the current record. */
   release(): void;
 }
 
-/** The reading end. {@link next} moves to a record, whose fields and bytes hold until {@link release}. */
+/**
+ * Reader of a capture ring. {@link next} advances to a record, which stays valid until
+ * {@link release}.
+ */
 export class CaptureRingReader implements CaptureRecords {
-  /** Which port or peer, by the number that the writer gave. */
   point = 0;
   crossing = 0;
-  /** Bytes of the whole frame. */
   originalBytes = 0;
-  /** Frames lost between the record before and this one. */
   lostBefore = 0;
-  /** Microseconds since the Unix epoch. */
   timeUs = 0;
   readonly #header: Int32Array;
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #capacity: number;
-  /** Where the next record is, and the present one. */
+  /** Ring positions of the next record and of the current record. */
   #read: number;
   #current: number;
   #data = 0;
@@ -170,17 +176,15 @@ export class CaptureRingReader implements CaptureRecords {
     this.#current = this.#read;
   }
 
-  /** All frames that found no room, modulo 2^32. */
   get lost(): number {
     return Atomics.load(this.#header, LOST) >>> 0;
   }
 
-  /** What was captured of the frame: a view of the ring. */
+  /** Captured bytes of the current frame, as a view into the ring. */
   get frame(): Uint8Array {
     return this.#bytes.subarray(this.#data, this.#data + this.#captured);
   }
 
-  /** Moves to the next record. @returns whether there is one */
   next(): boolean {
     if (Atomics.load(this.#header, WRITE) === this.#read) return false;
     let at = this.#read & (this.#capacity - 1);
@@ -201,12 +205,14 @@ export class CaptureRingReader implements CaptureRecords {
     return true;
   }
 
-  /** Gives the room of all records up to this one back to the writer. */
   release(): void {
     Atomics.store(this.#header, READ, this.#read);
   }
 
-  /** The same without the present record, which still holds. There must be one. */
+  /**
+   * Frees the ring space of all records before the current record, which must exist and stays
+   * valid.
+   */
   releasePast(): void {
     Atomics.store(this.#header, READ, this.#current);
   }

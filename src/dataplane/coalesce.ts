@@ -16,9 +16,9 @@ import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4 } from './offload.ts';
 import { TCP_CHECKSUM_OFFSET, UDP_CHECKSUM_OFFSET } from './partial-checksum.ts';
 
-/** Most bytes of a superframe's IP packet: its length field has 16 bits. */
+/** Maximum size of a superframe's IP packet, limited by the 16-bit length field. */
 const IP_BYTES_MAX = 65_535;
-/** Maximum number of datagrams that are joined: as many as one send has (`UDP_MAX_SEGMENTS` from Linux 6.9 on). */
+/** Maximum number of datagrams to coalesce. Equals `UDP_MAX_SEGMENTS` of Linux 6.9 and later. */
 const SEGMENTS_MAX = 128;
 const IPV6_HEADER_BYTES = 40;
 const VERSION_4_WITHOUT_OPTIONS = 0x45;
@@ -26,39 +26,41 @@ const DONT_FRAGMENT = 0x4000;
 const VALID_SUM = 0xffff;
 
 /**
- * Joins datagrams that hold consecutive TCP segments, or equal UDP datagrams, of one flow into a
- * superframe, by the rules of the kernel's own receive offload (net/ipv4/tcp_offload.c
- * `tcp_gro_receive`, net/ipv4/udp_offload.c `udp_gro_receive_segment`): same headers but for length,
- * identification, sequence, checksum and PSH; in order; of one size but the last. IPv4 without
- * options and IPv6 without extension headers.
+ * Software GRO: coalesces VXLAN datagrams of one TCP or UDP flow into a superframe.
  *
- * Checksums are verified before segments are joined, because the superframe gets new ones.
+ * The rules are the kernel's (net/ipv4/tcp_offload.c `tcp_gro_receive`, net/ipv4/udp_offload.c
+ * `udp_gro_receive_segment`):
+ * - Headers are equal except for length, identification, sequence number, checksum and PSH.
+ * - Segments are in order, and all but the last have the same size.
+ * - Packets have no IPv4 options and no IPv6 extension headers.
+ *
+ * Checksums are verified before coalescing, because the superframe gets new checksums.
  */
 export class Coalescer {
-  /** Of the last {@link Coalescer.join}: how many datagrams were joined, 1 if none could be. */
+  /** Number of datagrams that the last {@link Coalescer.join} coalesced; 1 if none matched. */
   segments = 1;
-  /** Headers of the joined frame, and its payload bytes. */
+  /** Header length and payload length of the coalesced frame. */
   headerBytes = 0;
   payloadBytes = 0;
-  /** Payload of every segment but the last. */
+  /** Payload length of every segment except the last. */
   gsoBytes = 0;
-  /** Distance between the payloads of two segments in memory. */
+  /** Distance in bytes between the payloads of consecutive segments in the arena. */
   stride = 0;
-  /** What kind of superframe it is, as a virtio-net header says it. */
+  /** GSO type of the superframe, as in the virtio-net header. */
   gsoType = 0;
-  /** Where its transport header starts in the frame, and the checksum field in that. */
+  /** Offset of the transport header in the frame, and offset of the checksum in that header. */
   checksumStart = 0;
   checksumOffset = 0;
   /**
-   * Iovecs of the payload behind the first segment's, `segments - 1` of them. The entry in front of
-   * them is the caller's, for the header and the first payload.
+   * Arena offset of `segments` iovecs. The coalescer fills one per payload, starting at index 1.
+   * The caller fills index 0 with the headers and the first payload.
    */
   readonly iovecs: number;
   readonly #arena: Arena;
   readonly #checksum: ChecksumKernel;
   #isIpv4 = false;
   #isTcp = false;
-  /** The pseudo-header's sum without the length, the same for all segments. */
+  /** Sum of the pseudo-header without its length field. All segments share this sum. */
   #pseudo = 0;
 
   constructor(arena: Arena, checksum: ChecksumKernel) {
@@ -68,23 +70,24 @@ export class Coalescer {
   }
 
   /**
-   * Joins what follows the datagram at `datagram` to it, as far as the rules allow. If anything was
-   * joined, the first frame's headers become the superframe's: total length, IP checksum, and the
-   * pseudo-header's sum in the transport checksum field.
+   * Coalesces a datagram with the following datagrams, as far as the GRO rules allow.
+   * On success, rewrites the first frame's headers for the superframe: total length, IP checksum
+   * and partial transport checksum.
    *
-   * @param datagram - Where the first VXLAN header starts.
+   * @param datagram - Arena offset of the first VXLAN header.
    * @param stride - Distance between datagrams.
    * @param end - End of the last datagram.
-   * @param size - Of each but the last: less than `stride` where something lies between them.
+   * @param size - Length of each datagram except the last. Less than `stride` if gaps separate
+   *   them.
    */
   join(datagram: number, stride: number, end: number, size: number = stride): void {
     this.segments = 1;
     this.stride = stride;
     const length = Math.min(size, end - datagram);
-    if (datagram + stride >= end || !this.#canLead(datagram, length)) return;
+    if (datagram + stride >= end || !this.#canStartSuperframe(datagram, length)) return;
     const { view } = this.#arena;
     const l4 = VXLAN_HEADER_BYTES + this.checksumStart;
-    // Signed: V8 keeps 32 bits without a heap object that way.
+    // The sequence number is signed, because V8 stores signed 32-bit values without allocating.
     let sequence = (view.getInt32(datagram + l4 + 4) + this.gsoBytes) | 0;
     let flags = this.#isTcp ? view.getUint8(datagram + l4 + 13) : 0;
     let next = datagram + stride;
@@ -104,8 +107,8 @@ export class Coalescer {
     if (this.segments > 1) this.#finish(datagram + VXLAN_HEADER_BYTES, flags);
   }
 
-  /** Whether the datagram's frame may be the first of a superframe. Notes its shape. */
-  #canLead(datagram: number, length: number): boolean {
+  /** Checks whether a datagram can start a superframe, and records its header layout. */
+  #canStartSuperframe(datagram: number, length: number): boolean {
     const { view } = this.#arena;
     const frame = datagram + VXLAN_HEADER_BYTES;
     const ip = frame + ETHERNET_HEADER_BYTES;
@@ -122,7 +125,7 @@ export class Coalescer {
     this.headerBytes = this.checksumStart + l4HeaderBytes;
     this.gsoBytes = length - VXLAN_HEADER_BYTES - this.headerBytes;
     this.payloadBytes = this.gsoBytes;
-    return this.gsoBytes > 0 && this.#isSound(ip, l4HeaderBytes + this.gsoBytes);
+    return this.gsoBytes > 0 && this.#isValid(ip, l4HeaderBytes + this.gsoBytes);
   }
 
   #leadsIpv4(ip: number): boolean {
@@ -132,7 +135,7 @@ export class Coalescer {
     this.#isIpv4 = true;
     this.#isTcp = protocol === PROTO_TCP;
     this.#pseudo = this.#checksum.sum16(ip + 12, 8) + swap16(protocol);
-    // Without DF the identifications of UDP datagrams mean something, and a superframe has but one.
+    // Without DF, each UDP datagram needs its own IP identification, but a superframe has only one.
     const isWhole = (fragment & ~DONT_FRAGMENT) === 0 && (this.#isTcp || fragment !== 0);
     return (
       view.getUint8(ip) === VERSION_4_WITHOUT_OPTIONS &&
@@ -152,7 +155,9 @@ export class Coalescer {
     return view.getUint8(ip) >>> 4 === 6 && (this.#isTcp || protocol === PROTO_UDP);
   }
 
-  /** Bytes of the transport header at `l4`, 0 if its segment cannot be joined to others. */
+  /**
+   * Returns the length of the transport header at `l4`, or 0 if the segment cannot be coalesced.
+   */
   #transportHeaderBytes(l4: number, end: number): number {
     const { view } = this.#arena;
     if (!this.#isTcp) {
@@ -165,11 +170,11 @@ export class Coalescer {
     if (l4 + TCP_HEADER_BYTES_MIN > end) return 0;
     const bytes = (view.getUint8(l4 + 12) >>> 4) * 4;
     if (bytes < TCP_HEADER_BYTES_MIN || l4 + bytes > end) return 0;
-    // Only ACK and PSH: a segment that opens, ends or urges stands alone.
+    // Segments with any flag besides ACK and PSH are never coalesced.
     return (view.getUint8(l4 + 13) & ~TCP_PSH) === TCP_ACK ? bytes : 0;
   }
 
-  /** Payload of the datagram at `next` if it continues the run that starts at `first`, else 0. */
+  /** Returns the payload length of datagram `next` if it continues the run from `first`, else 0. */
   #matches(first: number, next: number, length: number, sequence: number): number {
     const { view } = this.#arena;
     const payload = length - VXLAN_HEADER_BYTES - this.headerBytes;
@@ -196,13 +201,13 @@ export class Coalescer {
       if (view.getInt32(nextL4 + 4) !== sequence || !this.#sameTcp(l4, nextL4)) return 0;
     } else if (view.getUint16(nextL4 + UDP_CHECKSUM_OFFSET) === 0) return 0;
     const l4Bytes = this.headerBytes - this.checksumStart + payload;
-    return this.#isSound(nextIp, l4Bytes) ? payload : 0;
+    return this.#isValid(nextIp, l4Bytes) ? payload : 0;
   }
 
   #sameIpv4(ip: number, nextIp: number): boolean {
     const { view } = this.#arena;
     return (
-      view.getUint16(ip) === view.getUint16(nextIp) && // version, length, service
+      view.getUint16(ip) === view.getUint16(nextIp) && // version, IHL, TOS
       view.getInt32(ip + 6) === view.getInt32(nextIp + 6) && // fragment, TTL, protocol
       view.getInt32(ip + 12) === view.getInt32(nextIp + 12) &&
       view.getInt32(ip + 16) === view.getInt32(nextIp + 16)
@@ -222,7 +227,7 @@ export class Coalescer {
   #sameTcp(tcp: number, nextTcp: number): boolean {
     const { view } = this.#arena;
     const same =
-      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // acknowledgement
+      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // acknowledgment number
       view.getUint8(tcp + 12) === view.getUint8(nextTcp + 12) && // header length
       (view.getUint8(nextTcp + 13) & ~TCP_PSH) === TCP_ACK &&
       view.getUint16(tcp + 14) === view.getUint16(nextTcp + 14); // window
@@ -234,8 +239,8 @@ export class Coalescer {
     return true;
   }
 
-  /** Whether lengths and checksums of the segment are right. */
-  #isSound(ip: number, l4Bytes: number): boolean {
+  /** Checks the length fields and checksums of a segment. */
+  #isValid(ip: number, l4Bytes: number): boolean {
     const { view } = this.#arena;
     let l4 = ip + IPV6_HEADER_BYTES;
     if (this.#isIpv4) {
@@ -245,7 +250,8 @@ export class Coalescer {
     } else if (view.getUint16(ip + 4) !== l4Bytes) return false;
     if (!this.#isTcp && view.getUint16(l4 + 4) !== l4Bytes) return false;
     const pseudo = fold16(this.#pseudo + swap16(l4Bytes));
-    // Partial, as a kernel leaves it that sends to another one through memory, and as sealed segments have it.
+    // Accept a partial checksum. Kernels leave checksums partial on virtual links, and so does weft
+    // for encrypted segments.
     if (view.getUint16(l4 + this.checksumOffset, true) === pseudo) return true;
     return fold16(pseudo + this.#checksum.sum16(l4, l4Bytes)) === VALID_SUM;
   }

@@ -7,55 +7,58 @@ import type { MeshService } from '../routing-mesh/service-table.ts';
 import type { CaptureFilter } from './capture-hooks.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 
-/** What the control thread tells each packet thread. Plain values: they cross by structured clone. */
+/**
+ * Command from the control thread to every packet thread. Commands are plain values, because they
+ * are sent by structured clone.
+ */
 export type DataPlaneCommand =
-  /** Makes or changes a network. Its endpoints stay. */
+  /** Creates or updates a network, keeping its endpoints. */
   | {
       readonly kind: 'setNetwork';
       readonly vni: number;
       readonly subnet: { readonly address: Ipv4; readonly prefix: number };
       readonly gateway: Ipv4;
-      /** Set on a network with both families. */
+      /** IPv6 subnet. Set only on a dual-stack network. */
       readonly subnet6?: { readonly address: Ipv6; readonly prefix: number };
       readonly gateway6?: Ipv6;
-      /** Nothing of it leaves or enters this node unsealed. */
+      /** True if all underlay traffic of this network must be encrypted. */
       readonly encrypted?: boolean;
-      /** The hosts have addresses on it, which no node announces. */
+      /** True for the ingress network, on which hosts have addresses that no node announces. */
       readonly ingress?: boolean;
-      /** The host reaches what is on it by its addresses. */
+      /** True if the host can reach the network's endpoints and VIPs by address. */
       readonly hostReach?: boolean;
     }
-  /** Forgets a network and its endpoints. Its ports must have been removed. */
+  /** Removes a network and its endpoints. The network's switch ports must be removed first. */
   | { readonly kind: 'removeNetwork'; readonly vni: number }
-  /** Starts to serve a TAP as an endpoint of this node. */
+  /** Adds a TAP as the switch port of a local endpoint. */
   | {
       readonly kind: 'addPort';
       readonly id: number;
-      /** One per packet thread, or one for all of them. */
+      /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
       readonly fds: readonly number[];
-      /** Superframes that its TAP takes. All when absent. */
+      /** Superframe types that the TAP accepts. Default: all. */
       readonly offloads?: TapOffloads;
       readonly vni: number;
       readonly address: Ipv4;
       readonly address6?: Ipv6;
       readonly mac: Mac;
     }
-  /** Starts to serve the host's own TAP. */
+  /** Adds the TAP of the host interface as a switch port. */
   | {
       readonly kind: 'addHostPort';
       readonly id: number;
-      /** As for `addPort`. */
+      /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
       readonly fds: readonly number[];
       readonly offloads?: TapOffloads;
       readonly address: Ipv4;
       readonly address6?: Ipv6;
       readonly mac: Mac;
     }
-  /** Stops serving a port; when acknowledged, its descriptors may be closed. */
+  /** Removes a switch port. Its file descriptors may be closed once the command is acknowledged. */
   | { readonly kind: 'removePort'; readonly id: number }
   /**
-   * Says behind which VTEP an address is. Never replaces an endpoint of this node. Frames go there while
-   * the VTEP is set.
+   * Adds the FDB entry of a remote endpoint. Never replaces a local endpoint. Frames are forwarded
+   * to the endpoint only while `setVtep` has registered its VTEP.
    */
   | {
       readonly kind: 'setEndpoint';
@@ -65,36 +68,38 @@ export type DataPlaneCommand =
       readonly mac: Mac;
       readonly vtep: Ip;
     }
-  /** Forgets a remote endpoint, if it is still behind `vtep`. */
+  /** Removes a remote endpoint, if it is still behind `vtep`. */
   | {
       readonly kind: 'removeEndpoint';
       readonly vni: number;
       readonly address: Ipv4;
       readonly vtep: Ip;
     }
-  /** Takes datagrams from a VTEP, and sends to its endpoints. */
+  /** Registers a peer's VTEP, which allows sending datagrams to it and receiving from it. */
   | {
       readonly kind: 'setVtep';
       readonly address: Ip;
       readonly port: number;
-      /** Where it is counted in `PeerCounters`; with the others when absent. */
+      /**
+       * Slot of the peer in `PeerCounters`. Default: the slot shared by peers without their own.
+       */
       readonly slot?: number;
     }
   | { readonly kind: 'removeVtep'; readonly address: Ip }
-  /** Says how large an outer packet the path to a VTEP carries. Nothing if the VTEP is not known. */
+  /** Sets the PMTU to a VTEP, as an outer packet size. Ignored if the VTEP is unknown. */
   | { readonly kind: 'setPathMtu'; readonly address: Ip; readonly mtuBytes: number }
-  /** Sends a path probe to a VTEP, whole or not at all. Nothing if the VTEP is not known. */
+  /** Sends a PMTU probe to a VTEP, never fragmented. Ignored if the VTEP is unknown. */
   | {
       readonly kind: 'probe';
       readonly to: Ip;
       readonly sequence: number;
       readonly nonce: bigint;
-      /** UDP payload, in bytes. */
+      /** UDP payload length, in bytes. */
       readonly sizeBytes: number;
     }
   | { readonly kind: 'setService'; readonly service: MeshService }
   | { readonly kind: 'removeService'; readonly scope: number; readonly vip: Ip }
-  /** Starts to copy frames that match into rings of the control thread's, one per packet thread. */
+  /** Starts a capture. Each packet thread copies matching frames into its own ring. */
   | {
       readonly kind: 'setCapture';
       readonly id: number;
@@ -104,34 +109,40 @@ export type DataPlaneCommand =
   | { readonly kind: 'clearCapture'; readonly id: number }
   | SecureCommand;
 
-/** What the control thread says about encrypted channels: the effects of src/noise that are the data plane's. */
+/** Command that applies an effect of the handshake protocol (src/noise) to the data plane. */
 export type SecureCommand =
-  /** Accepts messages of a session; sends by it at once, or from the first authentic one on. */
+  /**
+   * Installs the keys of an encryption session. A confirmed session is used for sending at once. An
+   * unconfirmed session is used after its first authenticated message arrives.
+   */
   | {
       readonly kind: 'installSession';
       readonly vtep: Ip;
-      /** Where its messages go. */
+      /** Destination address for the session's messages. */
       readonly address: Ip;
       readonly port: number;
       readonly keypair: Keypair;
-      /** Of SESSION_LANES_MAX replay windows, all zeros; over shared memory. */
+      /** Zeroed shared memory for SESSION_LANES_MAX replay windows. */
       readonly replayWords: Int32Array;
       readonly isConfirmed: boolean;
     }
-  /** The peer has the session's keys, as another packet thread has seen: sends by it from now on. */
+  /**
+   * Starts sending with a session, after another packet thread authenticated a message of that
+   * session.
+   */
   | { readonly kind: 'confirmSession'; readonly localIndex: number }
-  /** Ends a session. */
+  /** Removes an encryption session. */
   | { readonly kind: 'removeSession'; readonly localIndex: number }
-  /** Sends an empty message by the session with a VTEP, if there is one. */
+  /** Sends an empty data message to a VTEP. Ignored if the VTEP has no session. */
   | { readonly kind: 'sendKeepalive'; readonly vtep: Ip }
-  /** Sends messages of a VTEP's sessions to another address. */
+  /** Changes the destination address of a VTEP's encrypted messages. */
   | {
       readonly kind: 'movePeer';
       readonly vtep: Ip;
       readonly address: Ip;
       readonly port: number;
     }
-  /** Sends a datagram from the VXLAN port. */
+  /** Sends a raw datagram from the VXLAN UDP port. */
   | {
       readonly kind: 'sendDatagram';
       readonly to: Ip;
@@ -139,7 +150,9 @@ export type SecureCommand =
       readonly bytes: Uint8Array;
     };
 
-/** One request to a packet thread. Commands of a batch are applied together, between packets. */
+/**
+ * Request to a packet thread. The commands of one request are applied together, between packets.
+ */
 export type DataPlaneRequest =
   | {
       readonly sequence: number;
@@ -147,11 +160,14 @@ export type DataPlaneRequest =
       readonly commands: readonly DataPlaneCommand[];
     }
   | { readonly sequence: number; readonly kind: 'status' }
-  /** Starts to read the underlay and the ports, if that was held back. */
+  /** Starts reading the underlay socket and the switch ports, if the thread started with `held`. */
   | { readonly sequence: number; readonly kind: 'serve' }
   | { readonly sequence: number; readonly kind: 'stop' };
 
-/** Commands that a packet thread applies together, without an answer. A refused command keeps no other one back. */
+/**
+ * Batch of commands that a packet thread applies without a response. A rejected command does not
+ * affect the other commands.
+ */
 export interface DataPlaneNotice {
   readonly kind: 'notice';
   readonly commands: readonly DataPlaneCommand[];
@@ -165,93 +181,95 @@ export interface DataPlaneStatus {
   readonly vteps: number;
   readonly services: number;
   readonly flows: { readonly tcp: number; readonly udp: number; readonly icmp: number };
-  /** What seals and opens data messages. */
+  /** Name of the AEAD implementation that encrypts and decrypts data messages. */
   readonly aead: string;
   readonly offloads: readonly OffloadReport[];
 }
 
-/** Gauges as one packet thread has them. */
+/** Gauges of one packet thread. */
 export interface ThreadStatus extends Omit<DataPlaneStatus, 'offloads'> {
   readonly offloads: OffloadFacts;
 }
 
-/** What a packet thread says. */
+/** Message from a packet thread to the control thread. */
 export type DataPlaneEvent =
   | { readonly kind: 'done'; readonly sequence: number; readonly status?: ThreadStatus }
   | { readonly kind: 'refused'; readonly sequence: number; readonly message: string }
-  /** A command of a {@link DataPlaneNotice} was refused. */
+  /** The packet thread rejected a command of a {@link DataPlaneNotice}. */
   | { readonly kind: 'noticeRefused'; readonly message: string }
-  /** The TAP behind a port is gone, for instance because its namespace was deleted. */
+  /** The TAP of a switch port is gone, for example because its network namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
   | PathEvent
   | SecureEvent;
 
-/** What the packet thread learns about a path. */
+/** Event from a packet thread for path MTU discovery. */
 export type PathEvent =
-  /** A VTEP has answered a path probe. */
+  /** A peer replied to a PMTU probe. */
   | {
       readonly kind: 'probeReply';
       readonly from: Ip;
       readonly nonce: bigint;
-      /** UDP payload that arrived there, in bytes. */
+      /** UDP payload length that the peer received, in bytes. */
       readonly sizeBytes: number;
-      /** Microseconds between the probe and its answer. */
+      /** Round-trip time of the probe, in microseconds. */
       readonly rttUs: number;
     }
   /** The kernel refused to send a packet to a VTEP as too large. */
   | {
       readonly kind: 'pathTooBig';
       readonly to: Ip;
-      /** The largest packet that the kernel would send there, if it says so. */
+      /** The kernel's PMTU for the VTEP in bytes, if the kernel reports one. */
       readonly limitBytes?: number;
     };
 
-/** What a packet thread says about encrypted channels. */
+/** Event from a packet thread about encryption sessions. */
 export type SecureEvent =
-  /** A handshake message came to the VXLAN port. */
+  /** A handshake message arrived at the VXLAN UDP port. */
   | {
       readonly kind: 'handshake';
       readonly address: Ip;
       readonly port: number;
       readonly bytes: Uint8Array;
     }
-  /** There is something for, or from, a VTEP that there is no session with. */
+  /** A frame for a VTEP, or a message from it, needs an encryption session that does not exist. */
   | { readonly kind: 'needSession'; readonly vtep: Ip }
-  /** The first authentic message came under a session that was not confirmed. */
+  /** An unconfirmed session received its first authenticated message. */
   | { readonly kind: 'sessionConfirmed'; readonly localIndex: number }
-  /** Authentic messages of a session come from this address. */
+  /** Authenticated messages of a session arrive from a new address. */
   | { readonly kind: 'peerMoved'; readonly localIndex: number; readonly address: Ip }
-  /** What sessions carried in the last second; those that were silent are left out. */
+  /** Message counts of the last second, per session. Idle sessions are omitted. */
   | { readonly kind: 'sessionActivity'; readonly sessions: readonly SessionActivity[] };
 
-/** One of several packet threads. */
+/** Index of a packet thread, and the total number of packet threads. */
 export interface ThreadPlace {
-  /** From 0. */
+  /** Zero-based index of the thread. */
   readonly index: number;
   readonly count: number;
 }
 
-/** What a packet thread is started with. */
+/** Startup parameters of a packet thread. */
 export interface DataPlaneWorkerData {
-  /** Which of the packet threads this one is. */
   readonly place: ThreadPlace;
   readonly vtepAddress: Ip;
-  /** Bound UDP socket on which this thread's share of VXLAN arrives. */
+  /** Bound UDP socket that receives this thread's share of the VXLAN traffic. */
   readonly socket: number;
-  /** Whether nothing is read before `serve`. */
+  /** True if the thread reads no packets before the `serve` request. */
   readonly held: boolean;
   /** MTU of the route to the other nodes, in bytes. */
   readonly linkMtuBytes: number;
-  /** False if UDP is never segmented or joined by the kernel. */
+  /** False to disable UDP segmentation offload (GSO). */
   readonly udpSegmentation: boolean;
   readonly wakeFd: number;
-  /** Counters of all threads. */
+  /** Shared memory for the counters of all packet threads. */
   readonly counters: SharedArrayBuffer;
   readonly peerCounters: SharedArrayBuffer;
   readonly hashKey: Uint8Array;
   readonly flowCapacity: number;
-  /** File that the flow table of all threads lives in, so that flows survive a restart of the agent. */
+  /**
+   * Path of the memory-mapped flow table that all threads share. The file lets flows survive an
+   * agent restart.
+   */
   readonly flowFile: string;
-  /** What all threads know of fragmented datagrams. */
+  /** Shared memory for the table that tracks fragmented datagrams. */
   readonly fragments: SharedArrayBuffer;
 }

@@ -1,6 +1,9 @@
-/** Why the data plane dropped a frame or datagram. One counter each; the order is the wire format. */
+/**
+ * Reasons for dropping a frame or datagram, with one counter each. The order defines the counters'
+ * layout in shared memory.
+ */
 export const DROP_REASONS = [
-  // frames from ports and VTEPs
+  // Frames from switch ports and VTEPs
   'runt',
   'bad-ipv4',
   'bad-ipv6',
@@ -17,21 +20,21 @@ export const DROP_REASONS = [
   'spoofed-vtep',
   'unknown-destination',
   'no-route',
-  // the mesh
+  // Routing mesh
   'no-backend',
   'backend-gone',
   'fragment-without-first',
   'unsupported-protocol',
   'no-flow',
   'no-port',
-  // the underlay
+  // Underlay
   'unknown-vtep',
   'not-vxlan',
   'unknown-vni',
   'not-local',
   'send-failed',
   'too-big',
-  // encrypted networks
+  // Encrypted networks
   'no-session',
   'queue-full',
   'not-encrypted',
@@ -39,13 +42,16 @@ export const DROP_REASONS = [
   'bad-auth',
   'replay',
   'handshake-flood',
-  // ports
+  // Writes to switch ports
   'port-down',
   'port-write-failed',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 
-/** What the data plane counts besides drops. "Frames" may be superframes; "datagrams" are on the wire. */
+/**
+ * Names of the data plane's traffic counters. A superframe counts as one frame. Datagrams are
+ * counted as they appear on the wire.
+ */
 export const TRAFFIC_COUNTERS = [
   'port-frames-in',
   'port-bytes-in',
@@ -69,74 +75,75 @@ export const TRAFFIC_COUNTERS = [
 export type TrafficCounter = (typeof TRAFFIC_COUNTERS)[number];
 
 const COUNTERS = TRAFFIC_COUNTERS.length + DROP_REASONS.length;
-/** Doubles of one thread: whole cache lines, so that no two threads write to the same one. */
+/** Number of doubles per thread, rounded up to whole cache lines to avoid false sharing. */
 const STRIDE = Math.ceil(COUNTERS / 8) * 8;
 
-/** Memory for the counters of `threads` packet threads. */
+/** Allocates shared memory for the counters of `threads` packet threads. */
 export function makeCounterMemory(threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(threads * STRIDE * 8);
 }
 
-/** Numeric index of a drop reason, so that the packet loop handles small integers only. */
+/** Returns the index of a drop reason, so that the packet loop handles only small integers. */
 export function dropIndex(reason: DropReason): number {
   return DROP_REASONS.indexOf(reason);
 }
 
-/** Numeric index of a traffic counter. */
+/** Returns the index of a traffic counter. */
 export function trafficIndex(counter: TrafficCounter): number {
   return TRAFFIC_COUNTERS.indexOf(counter);
 }
 
 /**
- * The data plane's counters in memory that packet threads write and the control thread reads. Doubles hold
- * integers exactly up to 2^53 and are written whole; each thread has its own, so there are no atomics.
+ * Data plane counters in shared memory, written by packet threads and read by the control thread.
+ * Doubles hold integers exactly up to 2^53 and are written without tearing. Each thread has its own
+ * counters, so no atomics are needed.
  */
 export class Counters {
-  /** This thread's. */
+  /** Counters of this thread. */
   readonly #own: Float64Array;
-  /** Those of all threads. */
+  /** Counters of all threads. */
   readonly #all: Float64Array;
 
   /**
-   * @param memory - From {@link makeCounterMemory}.
-   * @param thread - Which thread's counters this object changes.
+   * @param memory - Shared memory from {@link makeCounterMemory}.
+   * @param thread - Index of the thread whose counters this object updates.
    */
   constructor(memory: SharedArrayBuffer = makeCounterMemory(1), thread = 0) {
     this.#all = new Float64Array(memory);
     this.#own = this.#all.subarray(thread * STRIDE, (thread + 1) * STRIDE);
   }
 
-  /** Adds to the counter with {@link trafficIndex} `index`. */
+  /** Adds `amount` to a traffic counter. `index` comes from {@link trafficIndex}. */
   add(index: number, amount: number): void {
     this.#own[index] = (this.#own[index] ?? 0) + amount;
   }
 
-  /** Sets a counter that is counted elsewhere. */
+  /** Overwrites a traffic counter with a total that another component maintains. */
   set(index: number, value: number): void {
     this.#own[index] = value;
   }
 
-  /** Counts one drop with {@link dropIndex} `index`. */
+  /** Counts one drop. `index` comes from {@link dropIndex}. */
   drop(index: number): void {
     this.add(TRAFFIC_COUNTERS.length + index, 1);
   }
 
-  /** Counts drops of several datagrams at once. */
+  /** Counts several drops with the same reason. */
   dropMany(index: number, drops: number): void {
     this.add(TRAFFIC_COUNTERS.length + index, drops);
   }
 
-  /** All traffic counters by name, of all threads together. */
+  /** Returns all traffic counters by name, summed over all threads. */
   traffic(): Record<TrafficCounter, number> {
     return this.#sums(TRAFFIC_COUNTERS, 0);
   }
 
-  /** All drop counters by reason, of all threads together. */
+  /** Returns all drop counters by reason, summed over all threads. */
   drops(): Record<DropReason, number> {
     return this.#sums(DROP_REASONS, TRAFFIC_COUNTERS.length);
   }
 
-  /** One traffic counter, thread by thread. */
+  /** Returns each thread's value of one traffic counter. */
   byThread(counter: TrafficCounter): readonly number[] {
     const rows: number[] = [];
     for (let at = trafficIndex(counter); at < this.#all.length; at += STRIDE) {

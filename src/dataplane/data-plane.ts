@@ -19,63 +19,75 @@ import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 
-/** Flows that a node tracks at most; past it the quietest of a set goes. 128 bytes each. */
+/**
+ * Maximum number of flow table entries on a node, 128 bytes each. A full set of the table evicts
+ * the flow closest to expiry.
+ */
 export const FLOW_CAPACITY = 262_144;
 
-/** How a data plane is set up. */
 export interface DataPlaneOptions {
-  /** This node's VTEP address: source of all VXLAN, and what other nodes send to. */
+  /**
+   * VTEP address of this node: the source of outgoing VXLAN and the destination of incoming VXLAN.
+   */
   readonly vtepAddress: Ip;
   /**
-   * Sockets on which VXLAN arrives, as `openSharedPort` opens them, in the family of the VTEP address: one
-   * per packet thread. They are the data plane's from now on, which closes them.
+   * VXLAN receive sockets from `openSharedPort`, one per packet thread, in the VTEP's address
+   * family. The data plane takes ownership and closes them.
    */
   readonly sockets: readonly number[];
   /**
-   * Whether packets wait in the kernel until {@link DataPlane.serve}: what a restarted agent finds in
-   * its queues would be lost to tables that are not complete yet. Default false.
+   * True to leave packets queued in the kernel until {@link DataPlane.serve}. Otherwise a restarted
+   * agent would drop queued packets while its forwarding tables are incomplete. Default false.
    */
   readonly held?: boolean;
-  /** MTU of the route to the other nodes, in bytes: what a path carries until more is known. */
+  /** MTU of the route to the other nodes, in bytes. Serves as the initial PMTU of every peer. */
   readonly linkMtuBytes: number;
-  /** False if UDP is never segmented or joined by the kernel. Default true. */
+  /** False to disable UDP segmentation offload (GSO). Default true. */
   readonly udpSegmentation?: boolean;
-  /** Where the flow table lives: on a tmpfs, so that flows survive the process but not the machine. */
+  /**
+   * Path of the flow table file. Use a tmpfs, so that flows survive an agent restart but not a
+   * reboot.
+   */
   readonly flowFile: string;
-  /** Told when the TAP of a port has vanished. */
+  /** Called when the TAP of a switch port has disappeared. */
   readonly onPortGone: (portId: number) => void;
-  /** Told what a packet thread learns about paths to other nodes. */
+  /** Called with each event for path MTU discovery. */
   readonly onPath: (event: PathEvent) => void;
-  /** Told what a packet thread says about encrypted channels. */
+  /** Called with each event about encryption sessions. */
   readonly onSecureEvent: (event: SecureEvent) => void;
-  /** Handler of a command of {@link DataPlane.notify} that a packet thread has refused. */
+  /** Called when a packet thread rejects a command sent with {@link DataPlane.notify}. */
   readonly onNoticeRefused?: (message: string) => void;
-  /** Told when a packet thread has died: a bug, after which nothing works. */
+  /**
+   * Called when a packet thread has died. The cause is a bug, and the data plane is then unusable.
+   */
   readonly onFailure: (error: Error) => void;
 }
 
-/** What all packet threads are started with. */
+/** Startup parameters common to all packet threads. */
 type SharedData = Omit<DataPlaneWorkerData, 'place' | 'socket' | 'wakeFd'>;
 
-/** A capture that runs. */
+/** Handle of a running packet capture. */
 export interface RunningCapture {
-  /** Where its frames come. */
+  /** Reader of the captured frames. */
   readonly ring: CaptureRecords;
-  /** Ends it; what is in the ring can still be read. */
+  /** Stops the capture. Frames already in the ring remain readable. */
   readonly stop: () => Promise<void>;
 }
 
-/** The control thread's handle of the packet threads, all of which have the same tables. */
+/**
+ * The control thread's handle for the packet threads. All packet threads have identical forwarding
+ * tables.
+ */
 export class DataPlane {
-  /** Of all threads together. */
+  /** Counters summed over all packet threads. */
   readonly counters: Counters;
   readonly peerCounters: PeerCounters;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
-  /** Changes of tables are made one after the other, so that all threads see them in one order. */
+  /** Promise chain that serializes table updates, so all threads apply them in the same order. */
   #applied: Promise<void> = Promise.resolve();
-  /** True if commands have gone out without an answer since the last {@link apply}. */
+  /** True if {@link notify} has sent commands since the last {@link apply}. */
   #hasNotices = false;
   #started = false;
   #isServing: boolean;
@@ -96,10 +108,10 @@ export class DataPlane {
   }
 
   /**
-   * Starts the packet threads and waits until they serve their sockets.
+   * Starts the packet threads and waits until all are ready.
    *
-   * @param threads - As many as there are sockets, made before: they are this data plane's from now on.
-   * @throws {Error} if the kernel refuses what they need, saying what
+   * @param threads - Threads created in advance, one per socket. The data plane takes ownership.
+   * @throws {Error} naming the operation, if the kernel refuses one that a thread needs
    */
   static async start(
     random: Random,
@@ -130,17 +142,20 @@ export class DataPlane {
     }
   }
 
-  /** How many packet threads there are. */
+  /** Number of packet threads. */
   get threads(): number {
     return this.#threads.length;
   }
 
   /**
-   * Changes tables. On each thread all commands take effect together; when this returns, on all of them. The
-   * first thread comes last: it sends what one of them must send, and what other nodes answer to that may
-   * reach any thread.
+   * Updates the forwarding tables and resolves when all threads have applied the commands. Each
+   * thread applies the commands together.
    *
-   * @throws {Error} if a command names something that does not exist; those before it are in effect
+   * The first thread applies them last. That thread sends the probes and handshakes, and a peer's
+   * reply may reach any thread.
+   *
+   * @throws {Error} if a command refers to something that does not exist; earlier commands stay in
+   *   effect
    */
   apply(commands: readonly DataPlaneCommand[]): Promise<void> {
     if (commands.length === 0 && !this.#hasNotices) return this.#applied;
@@ -151,8 +166,9 @@ export class DataPlane {
   }
 
   /**
-   * Changes tables without an answer of the packet threads, which saves the control thread a wake-up. The commands
-   * are in effect when a later {@link apply} resolves. That call may have an empty list of commands.
+   * Updates the forwarding tables without waiting for responses, which saves the control thread a
+   * wake-up. The commands are in effect when a later {@link apply} resolves. That call may have an
+   * empty list of commands.
    */
   notify(commands: readonly DataPlaneCommand[]): void {
     this.#hasNotices = true;
@@ -161,47 +177,47 @@ export class DataPlane {
     });
   }
 
-  /** Whether packets are taken: until then it does not matter how long a change takes. */
+  /** True once the threads forward packets. Before then, slow table updates delay no traffic. */
   get isServing(): boolean {
     return this.#isServing;
   }
 
-  /** Starts to take packets, if that was held back. */
+  /** Starts forwarding packets, if the data plane was started with `held`. */
   async serve(): Promise<void> {
     this.#isServing = true;
     await Promise.all(this.#threads.map((thread) => thread.request({ kind: 'serve' })));
   }
 
-  /** Gauges, read on the packet threads. */
+  /** Reads the gauges from the packet threads. */
   async status(): Promise<DataPlaneStatus> {
     const answers = await Promise.all(
       this.#threads.map((thread) => thread.request({ kind: 'status' })),
     );
     const threads = answers.filter((status) => status !== undefined);
-    // All have the same tables, and share the flows.
+    // Any thread's gauges will do: all threads have identical tables and share the flow table.
     const [first] = threads;
-    if (first === undefined) throw new Error('The packet threads gave no status');
+    if (first === undefined) throw new Error('The packet threads returned no status');
     const facts = threads.map(({ offloads }) => offloads);
     return { ...first, offloads: reportOffloads(facts, release()) };
   }
 
   /**
-   * Starts to capture frames.
+   * Starts a packet capture.
    *
-   * @throws {Error} if `CAPTURES_MAX` others run
+   * @throws {Error} if `CAPTURES_MAX` other captures are running
    */
   async capture(filter: CaptureFilter): Promise<RunningCapture> {
     const id = this.#nextCapture++;
     const rings = this.#threads.map(() => makeCaptureRing());
     await this.apply([{ kind: 'setCapture', id, filter, rings }]);
     const stop = async (): Promise<void> => {
-      // With the packet threads their captures have ended, too.
+      // A capture needs no stopping once the packet threads have exited.
       if (!this.#hasFailed && !this.#closed) await this.apply([{ kind: 'clearCapture', id }]);
     };
     return { ring: new MergedCapture(rings.map((ring) => new CaptureRingReader(ring))), stop };
   }
 
-  /** Ends the packet threads. TAPs stay as they are. */
+  /** Stops the packet threads and closes their sockets. Leaves the TAPs open. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -210,7 +226,10 @@ export class DataPlane {
     this.#closeSockets();
   }
 
-  /** The first thread makes the tables that all share, so it goes ahead. */
+  /**
+   * Starts all packet threads. Waits for the first thread, which initializes the shared tables,
+   * before starting the rest.
+   */
   async #begin(shared: SharedData): Promise<void> {
     const {
       sockets,

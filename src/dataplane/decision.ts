@@ -2,31 +2,34 @@ import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 
 /**
- * Where a frame goes:
- * - `port`: to {@link Decision.port}
- * - `vtep`: to {@link Decision.peer}, under {@link Decision.vni}
- * - `back`: the frame has become the answer to its sender (see {@link Decision.answer})
- * - `drop`: nowhere, for {@link Decision.drop}
+ * Forwarding action for a frame:
+ * - `port`: write the frame to {@link Decision.port}
+ * - `vtep`: send the frame to {@link Decision.peer} with {@link Decision.vni}
+ * - `back`: send a reply to the frame's sender (see {@link Decision.answer})
+ * - `drop`: drop the frame for the reason {@link Decision.drop}
  */
 export type Action = 'port' | 'vtep' | 'back' | 'drop';
 
 /**
- * Kinds of frames that the agent answers itself: ARP, Neighbor Discovery, a ping, a refused TCP connection, a packet
- * too big, a SYN whose source port is taken.
+ * Kinds of replies that the data plane generates: ARP reply, Neighbor Advertisement, echo reply,
+ * TCP reset and ICMP "too big". `port-taken` is a SYN returned because its source port is in use.
  */
 export type Answer = 'arp' | 'nd' | 'echo' | 'reset' | 'too-big' | 'port-taken';
 
-/** What to do with a frame. Reused: each decision overwrites the last one. */
+/**
+ * Forwarding decision for one frame. The object is reused: each decision overwrites the previous
+ * one.
+ */
 export class Decision {
   action: Action = 'drop';
   port: Port | undefined = undefined;
   vni = 0;
   peer: Peer | undefined = undefined;
-  /** Index for {@link Counters.drop}. */
+  /** Drop reason, as an index for {@link Counters.drop}. */
   drop = 0;
-  /** What the answer is, when the action is `back`. */
+  /** Kind of reply. Valid only if the action is `back`. */
   answer: Answer = 'arp';
-  /** Start and length of the answer: it may lie elsewhere than the frame that it answers. */
+  /** Arena offset and length of the reply, which may be in a different buffer than the request. */
   answerStart = 0;
   answerBytes = 0;
 
@@ -51,7 +54,7 @@ export class Decision {
     return this;
   }
 
-  /** @param reason - Index for {@link Counters.drop}. */
+  /** Drops the frame. `reason` is an index for {@link Counters.drop}. */
   toNowhere(reason: number): this {
     this.action = 'drop';
     this.drop = reason;

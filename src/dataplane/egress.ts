@@ -29,7 +29,7 @@ import { type CaptureHooks, CROSSING_PEER_OUT } from './capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
-import type { Peer, PeerPlace, SendingSession } from './peers.ts';
+import type { Peer, PeerAddress, SendingSession } from './peers.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 import {
   copyWords,
@@ -39,20 +39,26 @@ import {
   SegmentHeaders,
 } from './segment-headers.ts';
 
-/** Segments whose headers wait at most. */
+/** Maximum number of segment headers queued between flushes. */
 const HEADER_SLOTS = 256;
-/** Sealed messages that wait at most: a superframe with all that its segments add, and some more. */
-const SEALED_BYTES = 128 * 1024;
-/** What fits a datagram sealed. */
+/**
+ * Maximum bytes of encrypted messages queued between flushes. Holds more than one segmented
+ * superframe.
+ */
+const ENCRYPTED_BYTES_MAX = 128 * 1024;
+/** Maximum plaintext that fits into one UDP datagram after encryption. */
 const PLAINTEXT_BYTES_MAX = UDP_PAYLOAD_BYTES_MAX - DATA_OVERHEAD_BYTES;
-/** The largest frame: 64 KiB of IP in Ethernet with a VLAN tag. */
+/** Maximum frame size: a 64 KiB IP packet plus an Ethernet header with a VLAN tag. */
 const FRAME_BYTES_MAX = 65_535 + 18;
-/** In front of frames: Ethernet is 2 off, so that IP is aligned. */
+/** Padding before a frame that aligns its IP header, like Linux's NET_IP_ALIGN. */
 const FRAME_OFFSET = 2;
-/** Source ports in use: entropy for the underlay's hashing, few enough for long GRO runs. */
+/**
+ * Number of UDP source ports: enough entropy for the underlay's flow hashing, yet few enough for
+ * long GRO batches.
+ */
 const SENDING_SOCKETS = 4;
 const TCP_URG = 0x20;
-/** TCP flags of segments that are never cut: they say something about one place in the stream. */
+/** TCP flags that prevent splitting a segment, because they refer to one position in the stream. */
 const WHOLE_SEGMENT_FLAGS = TCP_SYN | TCP_RST | TCP_URG;
 const DATAGRAMS_OUT = trafficIndex('underlay-datagrams-out');
 const BYTES_OUT = trafficIndex('underlay-bytes-out');
@@ -65,27 +71,29 @@ const BAD_OFFLOAD = dropIndex('bad-offload');
 const UNKNOWN_VTEP = dropIndex('unknown-vtep');
 const TOO_BIG = dropIndex('too-big');
 
-/** What {@link Egress} works with. */
 export interface EgressDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
   readonly taps: CaptureHooks;
-  /** Source of all that leaves; its family is the underlay's. */
+  /** Source address of all outgoing datagrams. Determines the underlay's address family. */
   readonly vtepAddress: Ip;
   readonly secure: SecureSessions;
-  /** Told when the kernel refuses a datagram as too large for its path. */
+  /** Called when the kernel refuses a datagram that exceeds the PMTU. */
   readonly onTooBig?: (destination: Destination) => void;
   readonly sending?: Pick<DatagramQueueOptions, 'segmentation' | 'calls'>;
 }
 
 /**
- * Sends frames to VTEPs. A superframe is cut by writing headers only: its payload leaves from where it
- * lies, by iovec. Frames and segments wait in queues until {@link Egress.flush}, so that those of one
- * size to one VTEP leave together.
+ * Send path of the underlay: encapsulates frames in VXLAN and sends them to peers.
  *
- * What is of an encrypted network is copied behind its headers and sealed there. This is the one way by
- * which frames leave, and without a session none of such a network does.
+ * Segmenting a superframe writes only new headers; iovecs refer to the payload in place. Datagrams
+ * stay queued until {@link Egress.flush}, so equal-sized datagrams to one peer share one UDP GSO
+ * send.
+ *
+ * Frames of an encrypted network are copied behind their headers and encrypted there. All frames
+ * leave the node through this class, and frames of an encrypted network never leave without a
+ * session.
  */
 export class Egress {
   readonly #arena: Arena;
@@ -96,17 +104,17 @@ export class Egress {
   readonly #secure: SecureSessions;
   readonly #slots: number;
   #usedSlots = 0;
-  /** Where sealed messages are, and how many bytes of it wait. */
-  readonly #sealed: number;
-  #sealedBytes = 0;
-  /** A frame that has waited for its session, and where it is put. */
+  /** Arena offset of the buffer for encrypted messages, and the number of bytes queued in it. */
+  readonly #encrypted: number;
+  #encryptedBytes = 0;
+  /** Parsed headers and arena buffer for resending a frame that waited for a session. */
   readonly #resumed = new Packet();
   readonly #resumedFrame: number;
-  // Of the frame being sent: fields, so that nothing is allocated or passed along per packet.
+  // Session and MTU for the frame being sent. Fields avoid per-packet allocations and arguments.
   #session: SendingSession | undefined;
   #mtuBytes = 0;
   readonly #headers: SegmentHeaders;
-  /** One datagram of a UDP superframe. */
+  /** Parsed headers of one datagram split from a UDP superframe. */
   readonly #datagram = new Packet();
 
   constructor(deps: EgressDeps) {
@@ -117,35 +125,36 @@ export class Egress {
     this.#counters = counters;
     this.#taps = taps;
     this.#secure = secure;
-    // All destinations are peers, or places where peers are: nothing else is queued here.
+    // The casts are safe: this class queues datagrams only for a Peer or a PeerAddress.
     this.#sender = new VxlanSender(arena, vtepAddress, SENDING_SOCKETS, {
       ...sending,
       onFailure: (destination, datagrams, error) => {
         counters.dropMany(SEND_FAILED, datagrams);
-        (destination as Peer | PeerPlace).count(PEER_DROPS_OUT, datagrams);
+        (destination as Peer | PeerAddress).count(PEER_DROPS_OUT, datagrams);
         if (error === EMSGSIZE) onTooBig?.(destination);
       },
       onSent: (destination, datagrams, bytes) => {
-        (destination as Peer | PeerPlace).count(PEER_DATAGRAMS_OUT, datagrams);
-        (destination as Peer | PeerPlace).count(PEER_BYTES_OUT, bytes);
+        (destination as Peer | PeerAddress).count(PEER_DATAGRAMS_OUT, datagrams);
+        (destination as Peer | PeerAddress).count(PEER_BYTES_OUT, bytes);
       },
     });
     this.#slots = arena.allocate(HEADER_SLOT_BYTES * HEADER_SLOTS);
-    this.#sealed = arena.allocate(FRAME_OFFSET + SEALED_BYTES) + FRAME_OFFSET;
+    this.#encrypted = arena.allocate(FRAME_OFFSET + ENCRYPTED_BYTES_MAX) + FRAME_OFFSET;
     const headroom = FRAME_OFFSET + VXLAN_HEADER_BYTES;
     this.#resumedFrame = arena.allocate(headroom + FRAME_BYTES_MAX) + headroom;
   }
 
   /**
-   * Queues the frame of `packet` for a VTEP. The 8 bytes in front of the frame are overwritten, and the frame
-   * must stay as it is until {@link Egress.flush}.
+   * Queues a frame for a peer. Overwrites the 8 bytes before the frame with the VXLAN header. The
+   * caller must not change the frame until {@link Egress.flush}.
    *
-   * What is larger than the path to the peer carries is made to fit where that is nobody's business: TCP
-   * is cut into more segments, IPv4 without DF into fragments.
+   * A packet above the PMTU is split where the protocol allows: TCP into smaller segments, IPv4
+   * without DF into fragments.
    *
-   * @param packet - Parsed from the arena; its frame may be a superframe as `offload` says.
-   * @param vni - Network identifier to send under.
-   * @returns 0; or else nothing was sent, and the sender must be told of this MTU
+   * @param packet - Headers parsed from the arena. `offload` indicates whether the frame is a
+   *   superframe.
+   * @param vni - VNI for the VXLAN header.
+   * @returns 0, or the MTU to report to the sender if the packet was too big to send
    */
   send(packet: Packet, offload: Offload, vni: number, peer: Peer): number {
     if (!peer.isKnown) {
@@ -185,7 +194,7 @@ export class Egress {
     return 0;
   }
 
-  /** Sends the frames that have waited for a session with `peer`, as far as they are not too old. */
+  /** Sends the frames that were queued while `peer` had no encryption session. */
   sendWaiting(peer: Peer): void {
     const { waiting } = peer;
     if (waiting === undefined || peer.session === undefined) return;
@@ -194,12 +203,13 @@ export class Egress {
       bytes.set(frame.bytes, this.#resumedFrame);
       parseFrame(view, this.#resumedFrame, frame.bytes.length, this.#resumed);
       const mtuBytes = this.send(this.#resumed, frame.offload, frame.vni, peer);
-      if (mtuBytes !== 0) this.#counters.drop(TOO_BIG); // its sender hears of it next time
+      // The sender's next packet gets the ICMP error.
+      if (mtuBytes !== 0) this.#counters.drop(TOO_BIG);
       this.flush();
     }
   }
 
-  /** Sends an empty message by the session with `peer`, if there is one. */
+  /** Sends an empty data message to `peer`. Does nothing if the peer has no session. */
   sendKeepalive(peer: Peer): void {
     this.#session = peer.session;
     if (this.#session === undefined) return;
@@ -207,11 +217,11 @@ export class Egress {
     this.flush();
   }
 
-  /** Hands all that waits to the kernel. Frames that were queued may then be overwritten. */
+  /** Sends all queued datagrams. The caller may then overwrite the queued frames. */
   flush(): void {
     this.#sender.flush();
     this.#usedSlots = 0;
-    this.#sealedBytes = 0;
+    this.#encryptedBytes = 0;
     const { queues } = this.#sender;
     for (let index = 0; index < queues.length; index += 1) {
       const queue = queues[index] as DatagramQueue;
@@ -234,7 +244,7 @@ export class Egress {
     this.#add(packet, peer, queue);
   }
 
-  /** Queues the frame with its VXLAN header, as it lies there or sealed. */
+  /** Queues a frame with its VXLAN header: in place, or as an encrypted copy. */
   #add(packet: Packet, peer: Peer, queue: DatagramQueue): void {
     const start = packet.start - VXLAN_HEADER_BYTES;
     const bytes = VXLAN_HEADER_BYTES + packet.length;
@@ -251,7 +261,10 @@ export class Egress {
     this.#seal(peer, queue, message, bytes);
   }
 
-  /** Queues a datagram whose headers are in a slot of {@link Egress.#takeSlot} and whose payload is not. */
+  /**
+   * Queues a datagram from two pieces: headers in a slot from {@link Egress.#takeSlot}, and a
+   * separate payload.
+   */
   #addPieces(
     peer: Peer,
     queue: DatagramQueue,
@@ -270,18 +283,21 @@ export class Egress {
 
   #seal(peer: Peer, queue: DatagramQueue, message: number, plaintextBytes: number): void {
     this.#session?.seal(message, plaintextBytes);
-    queue.add(peer.sealedTo ?? peer, message, plaintextBytes + DATA_OVERHEAD_BYTES);
+    queue.add(peer.encryptedDestination ?? peer, message, plaintextBytes + DATA_OVERHEAD_BYTES);
   }
 
-  /** Sends a packet that is larger than the path carries, if its sender lets us. */
+  /**
+   * Segments or fragments a packet that exceeds the PMTU. Returns the MTU to report if neither is
+   * allowed, else 0.
+   */
   #sendTooLong(packet: Packet, offload: Offload, peer: Peer, queue: DatagramQueue): number {
     const mtuBytes = this.#mtuBytes;
-    if (mayBeCut(packet)) {
+    if (maySegment(packet)) {
       const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.ipStart;
       this.#sendSegments(packet, mtuBytes - headerBytes, peer, queue);
       return 0;
     }
-    const answer = this.#refusal(packet, packet.length - ETHERNET_HEADER_BYTES, mtuBytes);
+    const answer = this.#mtuToReport(packet, packet.length - ETHERNET_HEADER_BYTES, mtuBytes);
     if (answer !== 0) return answer;
     if (offload.needsChecksum && !this.#completeChecksum(packet, offload)) return 0;
     this.#sendInParts(packet, peer, queue);
@@ -289,18 +305,19 @@ export class Egress {
   }
 
   /**
-   * The MTU to tell the sender of a packet of `ipBytes` that does not fit `mtuBytes`; 0 if it may travel in
-   * parts: IPv4 as its sender allows, IPv6 up to the size that every link must carry, if need be by
-   * fragments below it (RFC 8200 section 5).
+   * Returns the MTU to report to the sender of an oversized packet, or 0 if fragmentation is
+   * allowed.
+   * IPv4 may be fragmented unless DF is set. IPv6 packets up to the minimum link MTU must pass, so
+   * the outer packet is fragmented (RFC 8200 section 5).
    */
-  #refusal(packet: Packet, ipBytes: number, mtuBytes: number): number {
+  #mtuToReport(packet: Packet, ipBytes: number, mtuBytes: number): number {
     if (packet.etherType === ETHERTYPE_IPV4) {
       return mustNotFragment(this.#arena.view, packet) ? mtuBytes : 0;
     }
     return ipBytes <= IPV6_MTU_BYTES_MIN ? 0 : Math.max(mtuBytes, IPV6_MTU_BYTES_MIN);
   }
 
-  /** Sends the packet as IPv4 fragments, or inside of an outer packet that may be fragmented. */
+  /** Sends an IPv4 packet as fragments, or an IPv6 packet inside a fragmentable outer packet. */
   #sendInParts(packet: Packet, peer: Peer, queue: DatagramQueue): void {
     if (packet.etherType === ETHERTYPE_IPV4) {
       this.#sendFragments(packet, peer, queue);
@@ -328,15 +345,16 @@ export class Egress {
   }
 
   /**
-   * Sends the datagrams of a UDP superframe that are larger than the path carries. This is rare: whoever sends
-   * superframes knows his MTU. So the datagrams are made one by one, in place, and each leaves before
-   * the headers of the next one overwrite its end.
+   * Sends a UDP superframe whose individual datagrams exceed the PMTU.
+   * This case is rare, because applications that use UDP GSO know their MTU. Datagrams are
+   * therefore built one at a time, in place. Each datagram is sent before the next datagram's
+   * headers overwrite its tail.
    */
   #sendLongDatagrams(packet: Packet, gsoBytes: number, peer: Peer, queue: DatagramQueue): number {
     const { view, bytes } = this.#arena;
     const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
     const ipBytes = headerBytes - ETHERNET_HEADER_BYTES + gsoBytes;
-    const answer = this.#refusal(packet, ipBytes, this.#mtuBytes);
+    const answer = this.#mtuToReport(packet, ipBytes, this.#mtuBytes);
     if (answer !== 0) return answer;
     const payload = packet.start + headerBytes;
     const payloadBytes = ETHERNET_HEADER_BYTES + packet.ipTotalBytes - headerBytes;
@@ -365,17 +383,20 @@ export class Egress {
     }
     const start = packet.start + checksumStart;
     const sum = this.#checksum.sum16(start, packet.length - checksumStart);
-    // A computed zero goes out as 0xffff: in UDP zero means "no checksum" (RFC 768).
+    // A computed zero is sent as 0xffff, because zero means "no checksum" in UDP (RFC 768).
     this.#arena.view.setUint16(start + checksumOffset, ~sum & 0xffff || 0xffff, true);
     return true;
   }
 
-  /** Cuts a TCP or UDP superframe into datagrams of `gsoBytes` payload each. */
+  /**
+   * Segments a TCP or UDP superframe into datagrams with `gsoBytes` of payload each (software GSO).
+   */
   #sendSegments(packet: Packet, gsoBytes: number, peer: Peer, queue: DatagramQueue): void {
     const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
     const payload = packet.start + headerBytes;
     const payloadBytes = ETHERNET_HEADER_BYTES + packet.ipTotalBytes - headerBytes;
-    // Between seals nothing can be damaged: who opens them marks the frame, and no sum is needed.
+    // Encrypted segments keep partial checksums. The AEAD tag protects the payload, and the
+    // receiver sets NEEDS_CSUM.
     this.#headers.begin(packet, VXLAN_HEADER_BYTES, this.#session !== undefined);
     let done = 0;
     for (let index = 0; done < payloadBytes; index += 1) {
@@ -387,18 +408,24 @@ export class Egress {
     }
   }
 
-  /** Room for a datagram's headers: where it is sealed, in front of room for the rest of it. */
+  /**
+   * Reserves space for a datagram's headers. For an encrypted datagram, also reserves space for the
+   * payload.
+   */
   #takeSlot(datagramBytes: number): number {
     if (this.#session === undefined) return this.#takeHeaderSlot();
     return this.#takeMessage(datagramBytes) + DATA_HEADER_BYTES;
   }
 
-  /** Room for a sealed message, right behind the last one: a run of them is one piece of memory. */
+  /**
+   * Reserves space for an encrypted message directly after the previous one, so that a batch is
+   * contiguous.
+   */
   #takeMessage(plaintextBytes: number): number {
     const bytes = plaintextBytes + DATA_OVERHEAD_BYTES;
-    if (this.#sealedBytes + bytes > SEALED_BYTES) this.flush();
-    const message = this.#sealed + this.#sealedBytes;
-    this.#sealedBytes += bytes;
+    if (this.#encryptedBytes + bytes > ENCRYPTED_BYTES_MAX) this.flush();
+    const message = this.#encrypted + this.#encryptedBytes;
+    this.#encryptedBytes += bytes;
     return message;
   }
 
@@ -407,7 +434,10 @@ export class Egress {
     return this.#slots + this.#usedSlots++ * HEADER_SLOT_BYTES;
   }
 
-  /** A number that is equal for all packets of a flow, fragments included (so no ports of fragments). */
+  /**
+   * Returns a hash that is equal for all packets of a flow. Ignores the ports of fragments, so all
+   * fragments of a datagram hash alike.
+   */
   #flowEntropy(packet: Packet): number {
     const { view } = this.#arena;
     const { ipStart } = packet;
@@ -421,8 +451,8 @@ export class Egress {
   }
 }
 
-/** Whether TCP is none the wiser when the segment is cut into smaller ones. */
-function mayBeCut(packet: Packet): boolean {
+/** Checks whether a TCP segment can be split into smaller segments without changing its meaning. */
+function maySegment(packet: Packet): boolean {
   const { protocol, l4HeaderBytes, tcpFlags, isFragment } = packet;
   const isSegment = protocol === PROTO_TCP && l4HeaderBytes > 0 && !isFragment;
   return isSegment && (tcpFlags & WHOLE_SEGMENT_FLAGS) === 0 && fitsHeaderSlot(packet);

@@ -7,30 +7,32 @@ import type { Network } from '../vxlan/fdb.ts';
 import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 
-/** Where a network's names are asked for: the DNS port of its gateway's address (RFC 1035 section 4.2). */
+/** Port on which each network's gateway address serves DNS (RFC 1035 section 4.2). */
 const DNS_PORT = 53;
 
-/** A network of which the host has something. */
+/** Overlay network as seen from the host interface. */
 type HostNetwork = Network<Port, Peer>;
 
 /**
- * The networks as the host meets them: it answers for each gateway's address on the DNS port, and may reach what
- * is on those whose hosts do.
+ * Index of the overlay networks for traffic of the host interface. The host serves DNS on every
+ * gateway address, and can reach the subnets of networks with `hostReach`.
  *
- * BOUNDED by what the manager assigns.
+ * BOUNDED by the networks that the manager assigns.
  */
 export class HostNetworks {
   readonly #byGateway = new AddressMap<HostNetwork>();
   readonly #bySubnet = new SubnetMap<HostNetwork>();
 
-  /** Takes a network in. It must not be there: {@link HostNetworks.delete} what it replaces before. */
+  /**
+   * Adds a network. To replace a network, call {@link HostNetworks.delete} on the old one first.
+   */
   add(network: HostNetwork): void {
     for (const gateway of network.gateways) this.#byGateway.set(gateway.toIp(), network);
     if (!network.hostReach) return;
     for (const subnet of network.subnets) this.#bySubnet.set(subnet, network);
   }
 
-  /** Forgets a network, unless another one has its addresses by now. */
+  /** Removes a network. Keeps any gateway or subnet entry that another network has taken over. */
   delete(network: HostNetwork): void {
     for (const gateway of network.gateways) {
       if (this.#byGateway.find(gateway) === network) this.#byGateway.delete(gateway.toIp());
@@ -40,27 +42,32 @@ export class HostNetworks {
     }
   }
 
-  /** The network whose gateway's address this is. Allocates nothing. */
+  /** Returns the network whose gateway has `address`. Allocates nothing. */
   ofGateway(address: AddressWords): HostNetwork | undefined {
     return this.#byGateway.find(address);
   }
 
-  /** The network that hosts reach and that `address` is of. Allocates nothing. */
+  /** Returns the host-reachable network whose subnet contains `address`. Allocates nothing. */
   reached(address: AddressWords): HostNetwork | undefined {
     return this.#bySubnet.find(address);
   }
 }
 
-/** Whether a packet for a gateway's address asks for names. It is not expected in fragments. */
-export function isDnsQuestion({ protocol, destinationPort, isFragment }: Packet): boolean {
+/**
+ * Checks whether a packet to a gateway address is a DNS query. Fragmented queries are not
+ * supported.
+ */
+export function isDnsQuery({ protocol, destinationPort, isFragment }: Packet): boolean {
   return destinationPort === DNS_PORT && hasPorts(protocol) && !isFragment;
 }
 
 /**
- * Whether a packet that the host sends by a gateway's address may be an answer to one: DNS, or what the kernel
- * says where nothing listens. Later fragments have no port; without a first one they are nothing.
+ * Checks whether a packet that the host sends from a gateway address can be a response to a DNS
+ * query.
+ * ICMP errors qualify, because the kernel sends one if no server listens. Non-first fragments
+ * qualify too: they have no port, and are useless without the first fragment.
  */
-export function isDnsAnswer(packet: Packet): boolean {
+export function isDnsResponse(packet: Packet): boolean {
   const { protocol, sourcePort, isLaterFragment } = packet;
   if (isIcmpError(packet)) return true;
   return hasPorts(protocol) && (isLaterFragment || sourcePort === DNS_PORT);

@@ -45,11 +45,10 @@ const NOT_ENCRYPTED = dropIndex('not-encrypted');
 const UNKNOWN_SESSION = dropIndex('unknown-session');
 const BAD_AUTH = dropIndex('bad-auth');
 const REPLAY = dropIndex('replay');
-/** How every data message begins: its type and three zero bytes. */
+/** First 32 bits of every encrypted data message: the message type and three zero bytes. */
 const DATA_FIRST_WORD = MESSAGE_DATA << 24;
 const NOTHING_TO_OFFLOAD = new Offload();
 
-/** What {@link Ingress} works with. */
 export interface IngressDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
@@ -59,17 +58,20 @@ export interface IngressDeps {
   readonly ports: PortWriter;
   readonly egress: Egress;
   readonly taps: CaptureHooks;
-  /** Only members among them are listened to. */
+  /** Peer table. Unencrypted VXLAN is accepted only from peers that are cluster members. */
   readonly peers: Peers;
   readonly probes: PathProbes;
   readonly secure: SecureSessions;
 }
 
-/** Takes what the underlay brings, checks it, joins segments, and hands it to the ports. */
+/**
+ * Receive path of the underlay: validates and decrypts datagrams, coalesces segments, and writes
+ * frames to switch ports.
+ */
 export class Ingress {
   readonly #deps: IngressDeps;
   readonly #coalescer: Coalescer;
-  /** 1 if the last run of data messages ended with one that was dropped. */
+  /** Number of messages dropped at the end of the last decrypted batch: 0 or 1. */
   #refused = 0;
 
   constructor(deps: IngressDeps) {
@@ -78,10 +80,10 @@ export class Ingress {
   }
 
   /**
-   * Receives once and handles all that it brought.
+   * Receives one GRO batch from the underlay socket and processes all its datagrams.
    *
    * @param nowMs - Wall-clock milliseconds.
-   * @returns whether there was anything to receive
+   * @returns false if no datagram was waiting
    */
   receive(nowMs: number): boolean {
     const { receiver, counters } = this.#deps;
@@ -89,7 +91,8 @@ export class Ingress {
     if (received < 0) return false;
     const stride = Math.max(1, receiver.segmentBytes);
     counters.add(RECEIVES, 1);
-    counters.add(DATAGRAMS_IN, Math.max(1, Math.ceil(received / stride))); // one may be empty
+    // An empty datagram counts too.
+    counters.add(DATAGRAMS_IN, Math.max(1, Math.ceil(received / stride)));
     counters.add(BYTES_IN, received);
     const end = receiver.buffer + received;
     let at = receiver.buffer;
@@ -99,12 +102,12 @@ export class Ingress {
     return true;
   }
 
-  /** Handles the datagram at `at`, with what follows it and is of its kind; returns how many that were. */
+  /** Dispatches the datagram at `at` by message type. Returns the number of datagrams consumed. */
   #take(at: number, stride: number, end: number, nowMs: number): number {
     const { arena } = this.#deps;
     const length = Math.min(stride, end - at);
     const kind = length === 0 ? 0 : arena.view.getUint8(at);
-    if (kind === MESSAGE_DATA) return this.#takeSealed(at, stride, end, nowMs);
+    if (kind === MESSAGE_DATA) return this.#takeEncrypted(at, stride, end, nowMs);
     if (kind >= MESSAGE_INITIATION && kind <= MESSAGE_COOKIE_REPLY) {
       this.#deps.secure.handshake(at, length, this.#deps.receiver);
       return 1;
@@ -112,7 +115,10 @@ export class Ingress {
     return this.#takePlain(at, stride, end, nowMs);
   }
 
-  /** VXLAN as it is: only from members, and not for encrypted networks. */
+  /**
+   * Processes unencrypted VXLAN. Drops datagrams from non-members and datagrams for encrypted
+   * networks.
+   */
   #takePlain(at: number, stride: number, end: number, nowMs: number): number {
     const { arena, counters, secure } = this.#deps;
     const peer = this.#sender();
@@ -137,10 +143,10 @@ export class Ingress {
   }
 
   /**
-   * Data messages of one session, back to back: all are opened, then handled as VXLAN with gaps. The sender is
-   * whoever has the keys, wherever it sends from.
+   * Decrypts consecutive data messages of one session, then processes their plaintexts as VXLAN.
+   * The session keys identify the sender, regardless of the source address.
    */
-  #takeSealed(at: number, stride: number, end: number, nowMs: number): number {
+  #takeEncrypted(at: number, stride: number, end: number, nowMs: number): number {
     const { arena, counters, secure } = this.#deps;
     const length = Math.min(stride, end - at);
     if (length < DATA_OVERHEAD_BYTES || arena.view.getInt32(at) !== DATA_FIRST_WORD) {
@@ -151,7 +157,7 @@ export class Ingress {
     if (session === undefined) {
       counters.drop(UNKNOWN_SESSION);
       const peer = this.#sender();
-      if (peer?.isKnown === true) secure.want(peer);
+      if (peer?.isKnown === true) secure.requestSession(peer);
       return 1;
     }
     const opened = this.#openRun(session, at, stride, end);
@@ -165,10 +171,11 @@ export class Ingress {
   }
 
   /**
-   * Opens data messages of `session` as long as they are authentic and new. The one that is not is dropped
-   * and noted: it cannot be opened a second time.
+   * Decrypts consecutive data messages of `session` in place, stopping at the first forged or
+   * replayed message. That message is dropped and recorded in `#refused`, because decryption cannot
+   * be repeated.
    *
-   * @returns how many were opened
+   * @returns the number of decrypted messages
    */
   #openRun(session: SecureSession, start: number, stride: number, end: number): number {
     let opened = 0;
@@ -188,7 +195,7 @@ export class Ingress {
     return opened;
   }
 
-  /** Whether the datagram at `at` is one more data message of `session`, and not an empty one. */
+  /** Checks whether the datagram at `at` is a non-empty data message of `session`. */
   #continues(session: SecureSession, at: number, bytes: number): boolean {
     const { view } = this.#deps.arena;
     return (
@@ -198,17 +205,23 @@ export class Ingress {
     );
   }
 
-  /** The owner of `session` was heard, from where the last receive came from. */
+  /**
+   * Confirms `session` after an authenticated message, and reports a changed source address of the
+   * peer.
+   */
   #authenticated(session: SecureSession): void {
     const { egress, receiver, secure } = this.#deps;
     if (!session.isConfirmed) {
-      secure.proven(session);
+      secure.confirmAndReport(session);
       egress.sendWaiting(session.peer);
     }
-    secure.heardFrom(session, receiver);
+    secure.reportNewSource(session, receiver);
   }
 
-  /** Handles what data messages held: VXLAN packets with a tag and a header between them. */
+  /**
+   * Processes decrypted VXLAN packets. An AEAD tag and a message header separate consecutive
+   * packets.
+   */
   #handleOpened(peer: Peer, start: number, stride: number, runEnd: number, nowMs: number): void {
     const end = runEnd - (DATA_OVERHEAD_BYTES - DATA_HEADER_BYTES);
     const size = stride - DATA_OVERHEAD_BYTES;
@@ -216,17 +229,18 @@ export class Ingress {
     while (at < end) at += stride * this.#handle(peer, at, stride, end, size, nowMs);
   }
 
-  /** The VTEP that the last receive came from. */
+  /** Returns the peer that sent the last received batch. */
   #sender(): Peer | undefined {
     return this.#deps.peers.find(this.#deps.receiver.source);
   }
 
   /**
-   * Handles the VXLAN packet at `at` and those joined to it; returns how many that were.
+   * Forwards the VXLAN packet at `at`, coalesced with following packets where possible.
    *
    * @param stride - Distance between packets.
-   * @param end - End of the last one.
-   * @param size - Of each but the last.
+   * @param end - End of the last packet.
+   * @param size - Length of each packet except the last.
+   * @returns the number of packets consumed
    */
   #handle(
     peer: Peer,
@@ -265,7 +279,8 @@ export class Ingress {
       peer.count(PEER_DROPS_IN, joined.segments);
     } else if (decision.action === 'back') this.#answer(network.vni, peer);
     else if (decision.port !== undefined) {
-      // What a peer's end announces is the size of what this one will send there.
+      // Clamp the MSS of an incoming SYN, because it sets the size of segments sent back to the
+      // peer.
       const { packet } = decide;
       if ((packet.tcpFlags & TCP_SYN) !== 0) {
         const isEncrypted = secure.encryptedVnis.has(vni);
@@ -278,7 +293,7 @@ export class Ingress {
     return joined.segments;
   }
 
-  /** Shows what the peer sent, joined as it will go on, before any of it is rewritten. */
+  /** Captures a peer's frame after coalescing and before NAT. */
   #capture(peer: Peer, vni: number, frame: number, frameBytes: number): void {
     const { arena, taps } = this.#deps;
     const { iovecs, segments, headerBytes, gsoBytes } = this.#coalescer;
@@ -290,7 +305,7 @@ export class Ingress {
     taps.vectors(CROSSING_PEER_IN, vni, peer.slot, iovecs, segments, frameBytes);
   }
 
-  /** The VXLAN header in front of the frame makes room for the virtio-net header. */
+  /** Writes one frame to a switch port. The virtio-net header overwrites the VXLAN header. */
   #writeFrame(port: Port, frame: number, frameBytes: number, partialStart: number): void {
     const { view } = this.#deps.arena;
     const header = frame - VNET_HEADER_BYTES;
@@ -303,7 +318,10 @@ export class Ingress {
     this.#deps.ports.write(port, frame, frameBytes);
   }
 
-  /** Sends an answer (ARP, ND, echo) to the node that asked; at once, as the next one may be made in its place. */
+  /**
+   * Sends a generated reply (ARP, ND, echo) to the peer. Flushes at once, because the next reply
+   * may reuse the buffer.
+   */
   #answer(vni: number, peer: Peer): void {
     const { counters, decide, egress, ports } = this.#deps;
     const { decision, packet } = decide;
@@ -311,7 +329,7 @@ export class Ingress {
     packet.start = decision.answerStart;
     packet.length = decision.answerBytes;
     const mtuBytes = egress.send(packet, NOTHING_TO_OFFLOAD, vni, peer);
-    if (mtuBytes !== 0) counters.drop(TOO_BIG); // nobody is told that an answer is lost
+    if (mtuBytes !== 0) counters.drop(TOO_BIG); // A lost reply triggers no ICMP error.
     egress.flush();
   }
 }

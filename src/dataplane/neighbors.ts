@@ -30,18 +30,17 @@ const ND_UNKNOWN = dropIndex('nd-unknown');
 const SPOOFED = dropIndex('spoofed');
 const LIMITED = dropIndex('neighbor-limited');
 
-/** What {@link Neighbors} answers from. */
 export interface NeighborsDeps {
   readonly view: DataView;
   readonly mesh: Mesh;
   readonly networks: ReadonlyMap<number, Network<Port, Peer>>;
-  /** Room for a frame that is made here. */
+  /** Arena offset of the buffer for generated Neighbor Advertisements. */
   readonly scratch: number;
 }
 
 /**
- * Tells who has an address: answers ARP and Neighbor Discovery instead of their owners. Nothing of either is
- * passed on, so no task can speak for another one's address.
+ * Proxy for ARP and Neighbor Discovery that replies from the FDB. Neither protocol is ever
+ * forwarded, so a task cannot claim another task's address.
  */
 export class Neighbors {
   readonly #deps: NeighborsDeps;
@@ -52,7 +51,7 @@ export class Neighbors {
     this.#deps = deps;
   }
 
-  /** An ARP frame of a port's, whose source MAC is the port's. */
+  /** Handles an ARP frame from a switch port. The caller has verified the source MAC. */
   arpFromPort(port: Port, packet: Packet, nowMs: number, decision: Decision): Decision {
     const { view } = this.#deps;
     const { start, length } = packet;
@@ -64,7 +63,8 @@ export class Neighbors {
     if (!hasMacAt(view, arpSenderAt(start) - 6, port)) return decision.toNowhere(SPOOFED);
     const mayBe = port.scope === HOST_SCOPE || sender.w3 === 0 || port.has(sender);
     if (!mayBe) return decision.toNowhere(SPOOFED);
-    // An address that its owner asks for is a probe for duplicates (RFC 5227): silence says "free".
+    // A request for the sender's own address is a duplicate address probe (RFC 5227). No reply
+    // means that the address is free.
     if (target.equals(sender) || port.has(target)) return decision.toNowhere(ARP_UNKNOWN);
     const owner = this.#ownerFor(port.scope, sender.w3 === 0);
     if (owner === undefined) return decision.toNowhere(ARP_UNKNOWN);
@@ -72,7 +72,10 @@ export class Neighbors {
     return this.#answerArp(packet, owner, decision);
   }
 
-  /** A kernel VTEP asks by unicast or by its default destination: answered for our own endpoints. */
+  /**
+   * Handles an ARP request from a kernel VTEP, sent by unicast or to its default destination.
+   * Replies only for local endpoints.
+   */
   arpFromVtep(network: Network<Port, Peer>, packet: Packet, decision: Decision): Decision {
     const { view } = this.#deps;
     const { start, length } = packet;
@@ -83,7 +86,10 @@ export class Neighbors {
     return this.#answerArp(packet, endpoint, decision);
   }
 
-  /** A message of Neighbor Discovery of a port's, whose source MAC is the port's. */
+  /**
+   * Handles a Neighbor Discovery message from a switch port. The caller has verified the source
+   * MAC.
+   */
   ndFromPort(port: Port, packet: Packet, nowMs: number, decision: Decision): Decision {
     const { view } = this.#deps;
     if (!isNeighborSolicitation(view, packet)) return decision.toNowhere(ND_MALFORMED);
@@ -92,7 +98,8 @@ export class Neighbors {
     this.#sender.read(view, packet.sourceStart, 6);
     if (!isHost && !isProbe && !port.has(this.#sender)) return decision.toNowhere(SPOOFED);
     readSolicitedTarget(view, packet, this.#target);
-    // Silence tells a probe that the address is free (RFC 4862 section 5.4), and the host's always are.
+    // Duplicate address detection succeeds if no reply arrives (RFC 4862 section 5.4). The host's
+    // addresses always count as free.
     if (port.has(this.#target) || (isHost && isProbe)) return decision.toNowhere(ND_UNKNOWN);
     const owner = this.#ownerFor(port.scope, isProbe);
     if (owner === undefined) return decision.toNowhere(ND_UNKNOWN);
@@ -100,7 +107,7 @@ export class Neighbors {
     return this.#advertise(packet, owner, decision);
   }
 
-  /** The same from a kernel VTEP, for our own endpoints. */
+  /** Handles a Neighbor Solicitation from a kernel VTEP. Replies only for local endpoints. */
   ndFromVtep(network: Network<Port, Peer>, packet: Packet, decision: Decision): Decision {
     const { view } = this.#deps;
     if (!isNeighborSolicitation(view, packet)) return decision.toNowhere(ND_MALFORMED);
@@ -111,8 +118,10 @@ export class Neighbors {
   }
 
   /**
-   * Who has the target, for one who asks in `scope`. On the ingress network what no task has may be a host's
-   * that is a client of a published port: the flow knows the way to it. To a probe it is free.
+   * Returns the MAC that owns the target address in `scope`.
+   * On the ingress network, an unknown address may belong to a host that connects to a published
+   * port. Such addresses resolve to the gateway, and the flow table routes the packets. Duplicate
+   * address probes for them get no reply.
    */
   #ownerFor(scope: number, isProbe: boolean): MacWords | undefined {
     const target = this.#target;

@@ -1,17 +1,20 @@
 import { EIO, errorName } from '../io/linux/ffi.ts';
 import { isOlder, parseVersion } from '../io/linux/versions.ts';
 
-/** Facts about the offloads of one packet thread. */
+/** Offload state observed by one packet thread. */
 export interface OffloadFacts {
-  /** False with `--udp-segmentation off`. */
+  /** False if the agent runs with `--udp-segmentation off`. */
   readonly segmentation: boolean;
   /** False if the kernel has no `UDP_GRO`. */
   readonly gro: boolean;
-  /** Other nodes, and those to which the kernel refuses `UDP_SEGMENT`, with its last error. */
+  /**
+   * Number of peers, number of peers for which the kernel refuses `UDP_SEGMENT`, and one refusal's
+   * errno.
+   */
   readonly peers: number;
   readonly refusedPeers: number;
   readonly segmentError: number;
-  /** Interfaces of tasks and of the host, and those that take no superframes of TCP or UDP. */
+  /** Number of switch ports, and numbers of ports that refuse TCP or UDP superframes. */
   readonly ports: number;
   readonly portsWithoutTcp: number;
   readonly portsWithoutUdp: number;
@@ -21,23 +24,23 @@ export interface OffloadFacts {
 export interface OffloadReport {
   readonly offload: 'udp-segment' | 'udp-gro' | 'tcp-superframes' | 'udp-superframes';
   readonly device: 'underlay' | 'interfaces';
-  /** True if it is in use wherever it could be. */
+  /** True if the offload is in use on every applicable peer or interface. */
   readonly enabled: boolean;
-  /** Set if it is not. */
+  /** Reason that the offload is not enabled. Absent if it is enabled. */
   readonly reason?: string;
 }
 
-/** The oldest kernels with an offload. */
+/** Minimum kernel version for each offload. */
 const UDP_GRO_KERNEL = '5.0';
 const UDP_SUPERFRAMES_KERNEL = '6.2';
 const CHECKSUM_KERNEL = '6.11';
 const SWITCHED_OFF = 'switched off by --udp-segmentation';
 
 /**
- * Reports which offloads are in use, and why others are not.
+ * Reports which offloads are in use, and why the remaining offloads are not.
  *
- * @param threads - Facts of each packet thread: each notices refusals by itself.
- * @param kernel - Release of the kernel, such as `6.1.0-38-amd64`.
+ * @param threads - Offload state of each packet thread. Each thread detects refusals independently.
+ * @param kernel - Kernel release, such as `6.1.0-38-amd64`.
  */
 export function reportOffloads(
   threads: readonly OffloadFacts[],
@@ -93,7 +96,7 @@ function segmentReason(threads: readonly OffloadFacts[], kernel: string): string
   const [worst] = [...threads].sort((one, other) => other.refusedPeers - one.refusedPeers);
   if (worst === undefined || worst.refusedPeers === 0) return undefined;
   const { peers, refusedPeers, segmentError } = worst;
-  // From Linux 6.11 on a device without TX checksum offload is no reason.
+  // Since Linux 6.11, UDP GSO also works on devices without TX checksum offload.
   const device = isBefore(kernel, CHECKSUM_KERNEL)
     ? `, or the device has no TX checksum offload (needs ${CHECKSUM_KERNEL} then)`
     : '';

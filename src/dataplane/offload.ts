@@ -9,19 +9,22 @@ export const GSO_TCPV4 = 1;
 export const GSO_TCPV6 = 4;
 export const GSO_UDP_L4 = 5;
 
-/** What a TAP says about the frame behind its header. Reused: {@link readOffload} overwrites it. */
+/**
+ * Parsed virtio-net header of a frame from a TAP. The object is reused: {@link readOffload}
+ * overwrites it.
+ */
 export class Offload {
-  /** The transport checksum field holds only the pseudo-header's sum; the rest must be added. */
+  /** True if the transport checksum is partial: its field holds only the pseudo-header sum. */
   needsChecksum = false;
   gsoType: number = GSO_NONE;
   /** Payload bytes of each segment. */
   gsoBytes = 0;
-  /** Where the checksummed part starts, from the start of the frame. */
+  /** Offset in the frame at which checksumming starts. */
   checksumStart = 0;
-  /** Where the checksum field is, from `checksumStart`. */
+  /** Offset of the checksum field from `checksumStart`. */
   checksumOffset = 0;
 
-  /** Says that the frame is complete as it is. */
+  /** Marks the frame as needing neither checksum completion nor segmentation. */
   clear(): void {
     this.needsChecksum = false;
     this.gsoType = GSO_NONE;
@@ -38,14 +41,16 @@ export function readOffload(view: DataView, offset: number, offload: Offload): v
   offload.checksumOffset = view.getUint16(offset + 8, true);
 }
 
-/** Writes a header that says: one complete frame, check it yourself. */
+/**
+ * Writes a virtio-net header without offloads. The receiving kernel verifies the frame's checksums.
+ */
 export function writePlain(view: DataView, offset: number): void {
   view.setUint32(offset, 0);
   view.setUint32(offset + 4, 0);
   view.setUint16(offset + 8, 0);
 }
 
-/** Writes a header that says: one frame, finish the checksum whose part starts at `checksumStart`. */
+/** Writes a virtio-net header for a single frame with a partial checksum (NEEDS_CSUM). */
 export function writeNeedsChecksum(
   view: DataView,
   offset: number,
@@ -58,20 +63,25 @@ export function writeNeedsChecksum(
   view.setUint16(offset + 8, checksumOffset, true);
 }
 
-/** What the header of a superframe says: see {@link writeSuperframe}. */
+/**
+ * Fields of a superframe's virtio-net header. A superframe is a GSO packet that holds several
+ * segments.
+ */
 export interface Superframe {
-  /** {@link GSO_TCPV4}, {@link GSO_TCPV6} or {@link GSO_UDP_L4}. */
+  /** GSO type: {@link GSO_TCPV4}, {@link GSO_TCPV6} or {@link GSO_UDP_L4}. */
   readonly gsoType: number;
-  /** Ethernet, IP and transport headers together. */
+  /** Total length of the Ethernet, IP and transport headers. */
   readonly headerBytes: number;
-  /** Payload of each segment but the last. */
+  /** Payload length of each segment except the last. */
   readonly gsoBytes: number;
-  /** Where the transport header starts in the frame, and the checksum field in that. */
+  /** Offset of the transport header in the frame, and offset of the checksum in that header. */
   readonly checksumStart: number;
   readonly checksumOffset: number;
 }
 
-/** Writes a header for a superframe whose checksum field holds the pseudo-header's sum. */
+/**
+ * Writes the virtio-net header of a superframe whose checksum field holds the pseudo-header sum.
+ */
 export function writeSuperframe(view: DataView, offset: number, superframe: Superframe): void {
   view.setUint8(offset, NEEDS_CSUM);
   view.setUint8(offset + 1, superframe.gsoType);

@@ -37,35 +37,46 @@ import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { type PortListener, Tables } from './tables.ts';
 
-/** Everything in the arena, with room to spare. */
+/** Size of a packet thread's arena. Holds all buffers with room to spare. */
 const ARENA_BYTES = 1792 * 1024;
-/** The largest frame of a TAP: virtio-net header, Ethernet with a VLAN tag, 64 KiB of IP. */
+/**
+ * Maximum size of a TAP read: virtio-net header, Ethernet header with a VLAN tag, and 64 KiB of IP.
+ */
 const READ_BYTES = VNET_HEADER_BYTES + 18 + 65_535;
-/** Bytes of frames that wait in the queues of {@link Egress}: one superframe, or many small frames. */
+/**
+ * Maximum bytes of frames queued in {@link Egress} before a flush. One superframe or many small
+ * frames reach it.
+ */
 const WAITING_BYTES = 32 * 1024;
-/** In front of a frame: room for the headers of the tunnel, so that Ethernet is 2 off and IP aligned. */
+/**
+ * Headroom before each frame for encapsulation headers. Includes 2 bytes that align the IP header.
+ */
 const HEADROOM_BYTES = 34;
-/** Distance between frames that are read. */
+/** Alignment of consecutive frames in the read buffer, in bytes. */
 const FRAME_ALIGNMENT = 64;
-/** How long the loop sleeps at most: flows expire at this pace. */
+/** Timeout of `epoll_wait`, and interval between sweeps for expired flows. */
 const IDLE_MS = 1_000;
-/** Events of a second in which the loop is at rest: probes of paths, and commands. */
-const REST_EVENTS_MAX = 20;
-/** Interval after which `UDP_SEGMENT` is tried again where the kernel refused it: routes and devices change. */
+/**
+ * Maximum events per second at which the loop counts as idle. Allows for PMTU probes and commands.
+ */
+const IDLE_EVENTS_MAX = 20;
+/** Interval between retries of a refused `UDP_SEGMENT`. Routes and devices can change. */
 const SEGMENT_RETRY_MS = 600_000;
-/** Flow table entries that one pass of expiry looks at. */
+/** Number of flow table slots that one sweep checks for expiry. */
 const SWEEP_ENTRIES = 32_768;
-/** Reads of one descriptor before the others have their turn. */
+/** Maximum consecutive reads from one file descriptor before the loop serves the others. */
 const BURST_MAX = 64;
-/** The same in bytes: a turn of superframes must not starve the rest. */
+/**
+ * Maximum bytes read from one TAP per turn, so that superframes cannot starve other descriptors.
+ */
 const BURST_BYTES_MAX = 256 * 1024;
 
-/** The clocks of a packet thread. */
+/** Monotonic clock and wall clock of a packet thread. */
 const CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
 
 const TOKEN_WAKE_UP = 0;
 const TOKEN_UNDERLAY = 1;
-/** Tokens of ports are their ids plus this. */
+/** Base of the epoll tokens of switch ports. A port's token is this value plus its ID. */
 const TOKEN_PORTS = 2;
 
 const FRAMES_IN = trafficIndex('port-frames-in');
@@ -76,9 +87,10 @@ const RUNT = dropIndex('runt');
 const SEND_FAILED = dropIndex('send-failed');
 
 /**
- * A packet thread: blocks in `epoll_wait`, reads its queues of the TAPs and its underlay socket, decides,
- * writes. It never returns to Node's event loop; messages are fetched when the control thread wakes it.
- * Of all that it knows, only the flows are shared with other packet threads.
+ * Main loop of a packet thread. Blocks in `epoll_wait`, reads its TAP queues and underlay socket,
+ * and forwards the frames.
+ * The loop never returns to Node's event loop. It fetches messages when the control thread wakes
+ * it. Each thread has its own forwarding tables, but all threads share the flow table.
  */
 export class PacketLoop {
   readonly #place: ThreadPlace;
@@ -100,7 +112,10 @@ export class PacketLoop {
   readonly #secure: SecureSessions;
   readonly #secureControl: SecureControl;
   readonly #offload = new Offload();
-  /** Where frames of TAPs are read to, and where the next one is: those before it wait to be sent. */
+  /**
+   * Arena offsets of the TAP read buffer and of the next read. Earlier frames in the buffer await a
+   * flush.
+   */
   readonly #frames: number;
   #frame: number;
   readonly #scratch: number;
@@ -108,7 +123,7 @@ export class PacketLoop {
   #nextSweepMs = 0;
   #nextSegmentRetryMs = 0;
   readonly #heap = new IdleGc(true);
-  /** Since the last sweep. */
+  /** Number of epoll events since the last sweep. */
   #events = 0;
   #running = true;
   #isServing = false;
@@ -214,7 +229,7 @@ export class PacketLoop {
     });
   }
 
-  /** Serves until told to stop. */
+  /** Forwards packets until a `stop` request arrives. */
   run(): void {
     while (this.#running) {
       const ready = this.#epoll.wait(IDLE_MS);
@@ -250,7 +265,8 @@ export class PacketLoop {
   }
 
   #serveUnderlay(nowMs: number): void {
-    // What a call has brought is in the arena: epoll would not tell of it again.
+    // Always finish the datagrams already received into the arena, because epoll will not report
+    // them again.
     for (let turn = 0; turn < this.#underlayBurst || this.#receiver.hasMore; turn += 1) {
       if (this.#ingress.receive(nowMs)) continue;
       this.#underlayBurst = Math.max(1, this.#underlayBurst >> 1);
@@ -277,13 +293,13 @@ export class PacketLoop {
     else port.burst = Math.min(BURST_MAX, port.burst * 2);
   }
 
-  /** Sends what waits; then frames may be read over it. */
+  /** Sends all queued frames and frees the TAP read buffer for reuse. */
   #flush(): void {
     this.#egress.flush();
     this.#frame = this.#frames;
   }
 
-  /** Keeps the frame that was read until the next flush. */
+  /** Reserves the buffer space of the frame just read until the next flush. */
   #keepFrame(length: number): void {
     const used = HEADROOM_BYTES + length + FRAME_ALIGNMENT - 1;
     this.#frame += used - (used % FRAME_ALIGNMENT);
@@ -328,7 +344,9 @@ export class PacketLoop {
     }
   }
 
-  /** Gives the sender of a frame the answer that was made of it, if there is one. */
+  /**
+   * Writes the generated reply to the sender's switch port, or counts a drop if there is no reply.
+   */
   #answer(port: Port, decision: Decision): void {
     if (decision.action !== 'back') {
       this.#counters.drop(decision.drop);
@@ -339,12 +357,14 @@ export class PacketLoop {
     this.#ports.write(port, decision.answerStart, decision.answerBytes);
   }
 
-  /** The device has vanished under its descriptor: reading it again would spin. */
+  /**
+   * Stops polling a switch port whose TAP has disappeared. Further reads would fail in a busy loop.
+   */
   #portGone(port: Port): void {
     this.#epoll.remove(port.fd);
-    // All that read it see it at once: one of them says so.
-    const isSpokesman = port.id % this.#place.count === this.#place.index;
-    if (isSpokesman) this.#post({ kind: 'portGone', id: port.id });
+    // Every thread that reads the TAP sees the error, but only one thread reports it.
+    const isReporter = port.id % this.#place.count === this.#place.index;
+    if (isReporter) this.#post({ kind: 'portGone', id: port.id });
   }
 
   #serveControl(): void {
@@ -410,8 +430,8 @@ export class PacketLoop {
       this.#nextSegmentRetryMs = nowMs + SEGMENT_RETRY_MS;
       this.#peers.retrySegmentation();
     }
-    // Packets make no garbage, but commands do.
-    if (this.#events <= REST_EVENTS_MAX) collectIfDue(this.#heap, 0);
+    // Collect garbage while idle. Forwarding allocates nothing, but commands do.
+    if (this.#events <= IDLE_EVENTS_MAX) collectIfDue(this.#heap, 0);
     this.#events = 0;
   }
 
@@ -438,7 +458,7 @@ function makeMesh({
   });
 }
 
-/** The first thread makes the tables that the others find. */
+/** Returns a thread's role in sharing the flow table. The first thread initializes the table. */
 function sharingOf({ index, count }: ThreadPlace): FlowSharing {
   if (count === 1) return 'alone';
   return index === 0 ? 'first' : 'further';

@@ -1,9 +1,11 @@
 /**
- * How many packet threads a machine gets unless told otherwise: at most half of its cores, since tasks and the
- * kernel's own network code need the others, and no more than the source ports that a sender spreads its flows
- * over. A power of two, so that those spread evenly.
+ * Returns the default number of packet threads for a host.
  *
- * @param cores - That this process may use.
+ * The threads use at most half of the cores, because tasks and the kernel's network stack need the
+ * rest. The count never exceeds the number of UDP source ports that a sender uses. The count is a
+ * power of two, so those ports spread evenly over the threads.
+ *
+ * @param cores - Number of cores that this process may use.
  */
 export function packetThreadsFor(cores: number): number {
   if (cores < 4) return 1;

@@ -16,57 +16,60 @@ interface Waiting {
   readonly reject: (error: Error) => void;
 }
 
-/** A request without its number. */
+/** Request to a packet thread, without its sequence number. */
 export type DataPlaneRequestBody = DataPlaneRequest extends infer Each
   ? Each extends DataPlaneRequest
     ? Omit<Each, 'sequence'>
     : never
   : never;
 
-/** What a {@link PacketThread} tells. */
+/** Callbacks for the events of a {@link PacketThread}. */
 export interface PacketThreadEvents {
   readonly onPortGone: (portId: number) => void;
   readonly onPath: (event: PathEvent) => void;
   readonly onSecureEvent: (event: SecureEvent) => void;
   readonly onNoticeRefused: (message: string) => void;
-  /** The thread has died: a bug, after which it does nothing. */
+  /** Called when the thread has died because of a bug. The thread forwards nothing afterward. */
   readonly onFailure: (error: Error) => void;
 }
 
 /**
- * The control thread's end of a packet thread, which loads its code and then waits to be told what to serve.
- * Made early, it is ready when the rest of the agent is.
+ * The control thread's handle for one packet thread. The worker loads its code and then waits for
+ * {@link PacketThread.start}. Create it early, so that loading overlaps with the agent's startup.
  */
 export class PacketThread {
   readonly #worker = new Worker(workerUrl(import.meta.url, './worker'));
   readonly #channel = new MessageChannel();
   readonly #wakeUp = new WakeUp();
-  /** BOUNDED by the callers, who wait for each answer. */
+  /** Pending requests by sequence number. BOUNDED by the callers, which await each response. */
   readonly #waiting = new Map<number, Waiting>();
   #events: PacketThreadEvents | undefined;
   #nextSequence = 1;
   #hasEnded = false;
-  /** Why the thread is gone; nothing is asked of it any more. */
+  /** Error that killed the thread. Once set, all requests are rejected. */
   #failure: Error | undefined;
 
-  /** Tells the thread what to serve; it has taken that when it answers its first request. Call it once. */
+  /**
+   * Sends the thread its startup parameters. The thread is ready when it responds to its first
+   * request. Call only once.
+   */
   start(events: PacketThreadEvents, data: Omit<DataPlaneWorkerData, 'wakeFd'>): void {
     this.#events = events;
     const { port1, port2 } = this.#channel;
     port1.on('message', (event: DataPlaneEvent) => this.#receive(event, events));
     this.#worker.on('error', (error: Error) => this.#fail(error));
     this.#worker.on('exit', () => {
-      this.#fail(new Error('The packet thread ended by itself'));
+      this.#fail(new Error('The packet thread exited unexpectedly'));
     });
     const start = { ...data, wakeFd: this.#wakeUp.fd, channel: port2 };
     this.#worker.postMessage(start, [port2]);
   }
 
   /**
-   * Asks the thread for something, once it was started.
+   * Sends a request to the started thread and waits for the response.
    *
-   * @returns its status, if that was asked for
-   * @throws {Error} if it refuses or has died
+   * @returns the thread's status for a `status` request, else undefined
+   * @throws {Error} if the thread rejects the request or has died
    */
   request(body: DataPlaneRequestBody): Promise<ThreadStatus | undefined> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -78,25 +81,26 @@ export class PacketThread {
     });
   }
 
-  /** Sends commands without a request for an answer, once the thread was started. */
+  /** Sends commands to the started thread without waiting for a response. */
   notify(notice: DataPlaneNotice): void {
     if (this.#hasEnded || this.#failure !== undefined) return;
     this.#channel.port1.postMessage(notice);
     this.#wakeUp.signal();
   }
 
-  /** Ends a thread that was not started; does nothing to one that was. */
+  /** Stops the thread if it was never started. Does nothing to a started thread. */
   async close(): Promise<void> {
     if (this.#events === undefined) await this.stop();
   }
 
-  /** Ends the thread, once it has done what was asked of it before. Does nothing the second time. */
+  /** Stops the thread after it has processed all earlier requests. Idempotent. */
   async stop(): Promise<void> {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
     if (this.#failure === undefined) {
       const ended = new Promise((resolve) => this.#worker.once('exit', resolve));
-      // It is let go as soon as it is loaded: to terminate a thread that loads native code is fatal.
+      // Ask the worker to exit after loading. Terminating a worker that is loading native code
+      // crashes the process.
       if (this.#events === undefined) this.#worker.postMessage(null);
       else void this.request({ kind: 'stop' });
       await ended;

@@ -16,18 +16,21 @@ import {
   UDP_HEADER_BYTES,
 } from '../core/packet.ts';
 
-/** What a sum over a segment with a right checksum gives. */
+/** One's complement sum of a segment whose checksum is correct. */
 const VALID_SUM = 0xffff;
-/** Where the checksum field is in a TCP and in a UDP header. */
+/** Offsets of the checksum field in the TCP and UDP headers. */
 export const TCP_CHECKSUM_OFFSET = 16;
 export const UDP_CHECKSUM_OFFSET = 6;
 
-/** The transport segment of a frame, as far as checksums need it. Reused: one frame at a time is looked at. */
+/**
+ * Transport segment of the current frame, with the fields that checksums need. Reused for every
+ * frame.
+ */
 const segment = {
   protocol: 0,
   l4Start: 0,
   l4Bytes: 0,
-  /** Where the addresses lie, and their length in bytes. */
+  /** Offset and total length of the source and destination IP addresses. */
   addresses: 0,
   addressBytes: 0,
   identification: 0,
@@ -36,11 +39,11 @@ const segment = {
 };
 
 /**
- * Where the transport header of the frame starts if its checksum was left partial, else 0. The Linux
- * VXLAN device does so when its underlay is a veth or a virtio interface: the receiver must finish
- * the checksum, or its own kernel drops the segment.
+ * Returns the offset of the transport header if the frame's checksum is partial, else 0.
+ * A Linux VXLAN device leaves checksums partial if its underlay is a veth or virtio interface. The
+ * receiver must complete such a checksum, or its kernel drops the segment.
  *
- * @param frame - Where the Ethernet frame starts; nothing of it has been checked yet.
+ * @param frame - Arena offset of the Ethernet frame, which has not been validated yet.
  * @returns offset from `frame`, in bytes
  */
 export function partialChecksumStart(
@@ -58,12 +61,15 @@ export function partialChecksumStart(
   const addressSum = checksum.sum16(addresses, addressBytes);
   const pseudo = fold16(addressSum + swap16(protocol) + swap16(l4Bytes));
   if (view.getUint16(l4Start + offset, true) !== pseudo) return 0;
-  // A complete checksum may happen to have the same value.
+  // A complete checksum can equal the pseudo-header sum by chance.
   const isComplete = fold16(pseudo + checksum.sum16(l4Start, l4Bytes)) === VALID_SUM;
   return isComplete ? 0 : l4Start - frame;
 }
 
-/** Finds what is behind the IP headers, into {@link segment}; false if the frame is no whole datagram. */
+/**
+ * Locates the transport segment and stores it in {@link segment}. Returns false unless the frame is
+ * an unfragmented IP packet.
+ */
 function findSegment(view: DataView, frame: number, length: number): boolean {
   const ip = frame + ETHERNET_HEADER_BYTES;
   if (length < ETHERNET_HEADER_BYTES + IPV4_HEADER_BYTES_MIN + UDP_HEADER_BYTES) return false;

@@ -17,29 +17,31 @@ import {
 import type { DataPlaneCommand, PathEvent } from './commands.ts';
 import type { Peer, Peers } from './peers.ts';
 
-/** Probes that are answered: those of a thousand peers that all search at once, and some. */
+/**
+ * Rate limit for probe replies. Allows for more than a thousand peers that search their PMTU at
+ * once.
+ */
 const ANSWERS_PER_SECOND = 4_000;
 const ANSWERS_BURST = 400;
-/** How often the control thread is told that packets to one peer are too large. */
+/** Minimum interval between "packet too big" reports to the control thread, per peer. */
 const REFUSAL_INTERVAL_MS = 100;
-/** An answer that took longer is no measurement. */
+/** Maximum plausible round-trip time. Slower replies are ignored. */
 const RTT_US_MAX = 60_000_000;
 
 type ProbeCommand = Extract<DataPlaneCommand, { readonly kind: 'probe' }>;
 
-/** What {@link PathProbes} works with. */
 export interface PathProbesDeps {
   readonly arena: Arena;
   readonly peers: Peers;
-  /** This node's VTEP address: other nodes answer no one else. */
+  /** VTEP address of this node. Peers reply only to probes from this address. */
   readonly address: Ip;
-  /** Tells the control thread. */
+  /** Sends an event to the control thread. */
   readonly post: (event: PathEvent) => void;
 }
 
 /**
- * The packet thread's part in path MTU discovery: it sends the probes that the control thread orders, times
- * their answers, and answers those of other nodes.
+ * The packet thread's part of path MTU discovery. Sends probes for the control thread, measures
+ * their round-trip time, and replies to the probes of peers.
  */
 export class PathProbes {
   readonly #deps: PathProbesDeps;
@@ -50,13 +52,14 @@ export class PathProbes {
   constructor(deps: PathProbesDeps) {
     this.#deps = deps;
     const { arena, address } = deps;
-    // A probe that the interface does not take is lost: that, too, is an answer.
+    // Send failures are ignored. A probe that the interface refuses counts as lost, which is a
+    // valid result.
     const fd = openUdp(address, 0, { oversize: 'tried' });
     this.#queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });
     this.#buffer = arena.allocate(PROBE_BYTES_MAX);
   }
 
-  /** Sends a probe now. */
+  /** Sends a PMTU probe immediately. Does nothing if the peer is not a cluster member. */
   send({ to, sequence, nonce, sizeBytes }: ProbeCommand): void {
     const { arena, peers } = this.#deps;
     const peer = peers.find(AddressWords.of(to));
@@ -67,9 +70,9 @@ export class PathProbes {
   }
 
   /**
-   * Takes a datagram that is no VXLAN.
+   * Processes a non-VXLAN datagram from a peer.
    *
-   * @returns whether it is a probe or an answer to one
+   * @returns true if the datagram is a probe or a probe reply
    */
   receive(peer: Peer, offset: number, length: number, nowMs: number): boolean {
     if (length < PROBE_HEADER_BYTES) return false;
@@ -83,7 +86,10 @@ export class PathProbes {
     }
   }
 
-  /** The kernel refused to send to `destination`: what it sends there at most is told. */
+  /**
+   * Reports the kernel's PMTU for `destination` to the control thread, after a send failed with
+   * EMSGSIZE.
+   */
   refused(destination: Destination, nowMs: number): void {
     const peer = this.#deps.peers.find(destination.words);
     if (peer === undefined || nowMs - peer.refusedMs < REFUSAL_INTERVAL_MS) return;
@@ -119,7 +125,7 @@ export class PathProbes {
   }
 }
 
-/** The machine's monotonic clock, the same on all threads. */
+/** Returns the host's monotonic time in microseconds. All threads share this clock. */
 function nowUs(): bigint {
   return process.hrtime.bigint() / 1000n;
 }

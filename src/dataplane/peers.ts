@@ -6,9 +6,9 @@ import { innerMtuBytes } from '../vxlan/overhead.ts';
 import { PeerCounters, SLOT_OF_OTHERS } from './peer-counters.ts';
 import type { WaitingFrames } from './waiting-frames.ts';
 
-/** The largest IP packet: what a path carries of which nothing is known. */
+/** Maximum IP packet size. Serves as the PMTU when no link MTU is given. */
 const IP_PACKET_BYTES_MAX = 65_535;
-/** No path is taken for less: every IPv4 host takes as much (RFC 1122 section 3.3.2). */
+/** Minimum PMTU. Every IPv4 host must accept packets of this size (RFC 1122 section 3.3.2). */
 const PATH_MTU_BYTES_MIN = 576;
 
 /** Sending half of a `SecureSession`: encrypts the data messages for one peer. */
@@ -18,39 +18,47 @@ export interface SendingSession {
   seal(message: number, length: number): void;
 }
 
-/** Another node's VTEP. One object per address, for as long as anything refers to it. */
+/**
+ * VTEP of another node. Each address has one object, which exists as long as anything refers to it.
+ */
 export class Peer implements Destination {
   readonly address: Ip;
   readonly words: AddressWords;
-  /** UDP port of its VXLAN. */
+  /** UDP port on which the peer receives VXLAN. */
   port = 0;
   /** See {@link Destination.segmentError}. */
   segmentError = 0;
-  /** Whether it is a member: only then datagrams are taken from it and sent to it. */
+  /** True if the peer is a cluster member. VXLAN is sent to and accepted from members only. */
   isKnown = false;
-  /** The largest inner IP packet that one datagram to it carries, unencrypted. */
+  /** Maximum size of an inner IP packet in one unencrypted datagram to the peer. */
   innerMtuBytes = 0;
-  /** When the control thread was told last that a packet was too large, in milliseconds. */
+  /** Time of the last "packet too big" report to the control thread, in milliseconds. */
   refusedMs = 0;
-  /** Where it is counted. */
+  /** Slot of the peer in {@link PeerCounters}. */
   slot: number = SLOT_OF_OTHERS;
-  /** How many endpoints are behind it. */
+  /** Number of endpoints behind this VTEP. */
   endpoints = 0;
-  /** How many sessions there are with it, and the one that data is sent by. */
+  /** Number of encryption sessions with the peer, and the session used for sending. */
   sessions = 0;
   session: SendingSession | undefined = undefined;
-  /** Where sealed data goes: not to its address, if it was heard from elsewhere. */
-  sealedTo: PeerPlace | undefined = undefined;
-  /** Frames that wait for a session. */
+  /**
+   * Destination of encrypted messages. Differs from the VTEP address if the peer sends from another
+   * address.
+   */
+  encryptedDestination: PeerAddress | undefined = undefined;
+  /** Frames queued until the peer has an encryption session. */
   waiting: WaitingFrames | undefined = undefined;
-  /** When the control thread may be asked for a session, or told of a new address, again. */
-  nextWantMs = 0;
-  nextMoveMs = 0;
+  /**
+   * Earliest times for the next session request and the next address change report to the control
+   * thread.
+   */
+  nextSessionRequestMs = 0;
+  nextMoveReportMs = 0;
   readonly #counters: PeerCounters;
 
   /**
-   * @param address - In the family of the underlay.
-   * @param pathMtuBytes - As for {@link Peer.setPathMtu}.
+   * @param address - VTEP address, in the underlay's address family.
+   * @param pathMtuBytes - Initial PMTU; see {@link Peer.setPathMtu}.
    */
   constructor(address: Ip, pathMtuBytes: number, counters: PeerCounters) {
     this.address = address;
@@ -59,20 +67,23 @@ export class Peer implements Destination {
     this.setPathMtu(pathMtuBytes);
   }
 
-  /** @param bytes - The largest outer IP packet that gets through to it. */
+  /** Sets the PMTU: the size of the largest outer IP packet that reaches the peer. */
   setPathMtu(bytes: number): void {
     const mtuBytes = Math.max(bytes, PATH_MTU_BYTES_MIN);
     this.innerMtuBytes = innerMtuBytes(mtuBytes, { ipv6: isIpv6(this.address), encrypted: false });
   }
 
-  /** Adds to the peer's counter with `peerCounterIndex` `index`. */
+  /** Adds `amount` to one of the peer's counters. `index` comes from `peerCounterIndex`. */
   count(index: number, amount: number): void {
     this.#counters.add(this.slot, index, amount);
   }
 }
 
-/** An address that a peer is at, which need not be its VTEP's. A new object for every move. */
-export class PeerPlace implements Destination {
+/**
+ * Current underlay address of a peer, which may differ from its VTEP address. Each address change
+ * creates a new object.
+ */
+export class PeerAddress implements Destination {
   readonly peer: Peer;
   readonly words: AddressWords;
   readonly port: number;
@@ -84,14 +95,15 @@ export class PeerPlace implements Destination {
     this.port = port;
   }
 
-  /** Counts for the peer, as {@link Peer.count} does. */
+  /** Adds `amount` to one of the peer's counters; see {@link Peer.count}. */
   count(counter: number, amount: number): void {
     this.peer.count(counter, amount);
   }
 }
 
 /**
- * The VTEPs that this node knows or that an endpoint names, by address.
+ * Table of peers by VTEP address. Holds cluster members, and VTEPs that an endpoint or session
+ * refers to.
  *
  * BOUNDED by the members that gossip reports and by the endpoints of the FDB.
  */
@@ -102,8 +114,8 @@ export class Peers {
   #known = 0;
 
   /**
-   * @param linkMtuBytes - What a path carries until more is known of it.
-   * @param counters - Where peers are counted.
+   * @param linkMtuBytes - Initial PMTU of every peer.
+   * @param counters - Storage for the per-peer counters.
    */
   constructor(
     linkMtuBytes: number = IP_PACKET_BYTES_MAX,
@@ -113,22 +125,24 @@ export class Peers {
     this.#counters = counters;
   }
 
-  /** How many are members. */
+  /** Number of peers that are cluster members. */
   get size(): number {
     return this.#known;
   }
 
-  /** The peer at `words`. Allocates nothing. */
+  /** Returns the peer with the VTEP address `words`. Allocates nothing. */
   find(words: AddressWords): Peer | undefined {
     return this.#byAddress.find(words);
   }
 
-  /** All that have an object. */
+  /** Iterates over all peers, including non-members. */
   [Symbol.iterator](): Generator<Peer> {
     return this.#byAddress.values();
   }
 
-  /** The peer at `address`, made if there is none. It is no member by that. */
+  /**
+   * Returns the peer at `address`, creating it if necessary. A new peer is not a cluster member.
+   */
   at(address: Ip): Peer {
     const found = this.#byAddress.get(address);
     if (found !== undefined) return found;
@@ -138,9 +152,9 @@ export class Peers {
   }
 
   /**
-   * Makes the peer at `address` a member, served at `port`.
+   * Marks the peer at `address` as a cluster member that receives VXLAN on `port`.
    *
-   * @param slot - Where it is counted.
+   * @param slot - Slot of the peer in {@link PeerCounters}.
    */
   add(address: Ip, port: number, slot: number = SLOT_OF_OTHERS): Peer {
     const peer = this.at(address);
@@ -151,15 +165,18 @@ export class Peers {
     return peer;
   }
 
-  /** Lets `UDP_SEGMENT` be tried again to all peers. */
+  /** Clears every peer's `UDP_SEGMENT` error, so that the next send tries UDP GSO again. */
   retrySegmentation(): void {
     for (const peer of this) {
       peer.segmentError = 0;
-      if (peer.sealedTo !== undefined) peer.sealedTo.segmentError = 0;
+      if (peer.encryptedDestination !== undefined) peer.encryptedDestination.segmentError = 0;
     }
   }
 
-  /** Ends the membership of the peer at `address`. Endpoints and sessions that name it keep it. */
+  /**
+   * Marks the peer at `address` as a non-member. The object remains while endpoints or sessions
+   * refer to it.
+   */
   remove(address: Ip): void {
     const peer = this.#byAddress.get(address);
     if (peer?.isKnown !== true) return;
@@ -168,7 +185,7 @@ export class Peers {
     this.forgetUnused(peer);
   }
 
-  /** Forgets `peer` unless it is a member, has endpoints or a session. */
+  /** Deletes `peer` unless it is a cluster member, has endpoints or has a session. */
   forgetUnused(peer: Peer): void {
     if (peer.isKnown || peer.endpoints > 0 || peer.sessions > 0) return;
     if (this.#byAddress.get(peer.address) === peer) this.#byAddress.delete(peer.address);

@@ -25,17 +25,18 @@ const ANSWERS: Readonly<Record<Answer, number>> = {
   'port-taken': trafficIndex('taken-ports'),
 };
 
-/** System calls that write to a TAP. An argument, so that tests can refuse what some kernels refuse. */
+/**
+ * System calls that write to a TAP. Tests replace them to simulate kernels that refuse superframes.
+ */
 export interface TapCalls {
   readonly write: (fd: number, address: number, length: number) => number;
   readonly writev: (fd: number, vectors: number, count: number) => number;
-  /** The error of the last call that returned a negative number. */
+  /** Returns the errno of the last failed call. */
   readonly errno: () => number;
 }
 
 const LINUX_CALLS: TapCalls = { write: writeAt, writev, errno };
 
-/** Parts that {@link PortWriter} works with. */
 export interface PortWriterDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
@@ -45,8 +46,9 @@ export interface PortWriterDeps {
 }
 
 /**
- * Writes frames to TAPs and counts the results. Some kernels refuse superframes of UDP or TCP: then the segments
- * are written one by one, and the port gets no more superframes of that protocol.
+ * Writer of frames to TAPs, which also counts the results. If the kernel refuses a TCP or UDP
+ * superframe, the writer segments it in software. That switch port then gets no more superframes of
+ * that protocol.
  */
 export class PortWriter {
   readonly #arena: Arena;
@@ -54,7 +56,7 @@ export class PortWriter {
   readonly #taps: CaptureHooks;
   readonly #calls: TapCalls;
   readonly #headers: SegmentHeaders;
-  /** Start of the frame whose headers {@link SegmentHeaders} writes. The virtio-net header is in front of it. */
+  /** Arena offset of the buffer for one segment's headers. The virtio-net header precedes it. */
   readonly #slot: number;
   /** Iovecs of one segment: its headers and its payload. */
   readonly #iovecs: number;
@@ -69,13 +71,19 @@ export class PortWriter {
     this.#iovecs = arena.allocate(2 * IOVEC_BYTES);
   }
 
-  /** Writes the frame at `frame`, whose virtio-net header stands in front of it. */
+  /**
+   * Writes the frame at offset `frame` to a switch port. The virtio-net header must precede the
+   * frame.
+   */
   write(port: Port, frame: number, frameBytes: number): void {
     this.#capture(port, frame, frameBytes);
     this.#count(this.#writeWhole(port, frame, frameBytes), frameBytes);
   }
 
-  /** Writes the frame of `packet` as another TAP gave it: its virtio-net header says what `offload` says. */
+  /**
+   * Forwards a frame from another TAP with its original virtio-net header, which `offload`
+   * describes.
+   */
   forward(port: Port, packet: Packet, offload: Offload): void {
     const { start, length } = packet;
     if (offload.gsoType === GSO_NONE || !isSuperframe(packet, offload)) {
@@ -97,9 +105,9 @@ export class PortWriter {
   }
 
   /**
-   * Writes the superframe that `joined` has made.
+   * Writes the superframe that the coalescer `joined` has built.
    *
-   * @param packet - Parsed from the headers of the superframe.
+   * @param packet - Parsed headers of the superframe.
    */
   writeJoined(port: Port, packet: Packet, joined: Coalescer): void {
     const { iovecs, segments, headerBytes, payloadBytes, gsoBytes } = joined;
@@ -121,7 +129,7 @@ export class PortWriter {
     this.#writeSegments(port, packet, gsoBytes, payloadBytes, joined.stride);
   }
 
-  /** Counts an answer that the agent gave itself. */
+  /** Counts a reply that the data plane generated. */
   countAnswer(answer: Answer): void {
     this.#counters.add(ANSWERS[answer], 1);
   }
@@ -141,8 +149,8 @@ export class PortWriter {
   }
 
   /**
-   * Writes a superframe segment by segment, and stops superframes of its protocol to the port if the segments
-   * are accepted.
+   * Writes a superframe segment by segment. If the kernel accepts a segment, disables superframes
+   * of this protocol on the port.
    *
    * @param stride - Distance between the payloads of two segments.
    */
@@ -179,7 +187,7 @@ export class PortWriter {
 
   #count(written: number, frameBytes: number): void {
     if (written < 0) {
-      // EIO: the interface is down, as while its task starts or ends.
+      // EIO means that the interface is down, for example while its task starts or stops.
       this.#counters.drop(this.#calls.errno() === EIO ? PORT_DOWN : PORT_WRITE_FAILED);
       return;
     }

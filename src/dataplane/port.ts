@@ -7,33 +7,35 @@ import { TokenBucket } from '../core/token-bucket.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
 import type { ThreadPlace } from './commands.ts';
 
-/** ICMP errors to one port: so many a second, and so many at once (RFC 4443 section 2.4 (f)). */
+/** Rate limit and burst size for ICMP errors to one switch port (RFC 4443 section 2.4 (f)). */
 const ERRORS_PER_SECOND = 100;
 const ERRORS_BURST = 50;
 
-/** Answers to ARP and ND: a host asks again after a second, and once in half a minute for each neighbour. */
+/**
+ * Rate limit for ARP and ND replies to one switch port. Senders retry after a second, and refresh
+ * each neighbor every 30 seconds.
+ */
 const NEIGHBOR_ANSWERS_PER_SECOND = 100;
 const NEIGHBOR_ANSWERS_BURST = 200;
 
-/** What a {@link Port} is made of. */
 export interface PortFields {
-  /** Given by the control thread; never reused in the life of a data plane. */
+  /** Port ID, assigned by the control thread. IDs are never reused while the data plane runs. */
   readonly id: number;
-  /** Where this thread writes its frames. */
+  /** File descriptor of the TAP queue that this thread writes to. */
   readonly fd: number;
-  /** Whether this thread reads `fd`; if not, another one does. True when absent. */
+  /** True if this thread reads `fd`, false if another thread does. Default true. */
   readonly isRead?: boolean;
-  /** The VNI of its network, or HOST_SCOPE. */
+  /** VNI of the port's network, or HOST_SCOPE for the host interface. */
   readonly scope: number;
   readonly address: Ipv4;
-  /** Set on a network with both families. */
+  /** IPv6 address. Set only on a dual-stack network. */
   readonly address6?: Ipv6;
   readonly mac: Mac;
-  /** Superframes that its TAP takes. All when absent. */
+  /** Superframe types that the TAP accepts. Default: all. */
   readonly offloads?: TapOffloads;
 }
 
-/** An attachment to the switch: one TAP, whose other end is a task's interface or the host's. */
+/** Switch port: one TAP, which is either a task's interface or the host interface. */
 export class Port implements PortFields, MacWords {
   readonly id: number;
   readonly fd: number;
@@ -41,15 +43,15 @@ export class Port implements PortFields, MacWords {
   readonly scope: number;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
-  /** For control code. */
+  /** MAC as one number, for control code. The packet path uses `macHigh` and `macLow`. */
   readonly mac: Mac;
   readonly macHigh: number;
   readonly macLow: number;
-  /** How many frames to read before the others have their turn; adapts to the load. */
+  /** Maximum number of frames to read from this port per turn. Adapts to the load. */
   burst = 1;
-  /** Holds back errors about what comes from here. */
+  /** Rate limiter for ICMP errors sent to this port. */
   readonly errors: TokenBucket = new TokenBucket(ERRORS_PER_SECOND, ERRORS_BURST);
-  /** Holds back answers about neighbours. */
+  /** Rate limiter for ARP and ND replies sent to this port. */
   readonly neighborAnswers: TokenBucket = new TokenBucket(
     NEIGHBOR_ANSWERS_PER_SECOND,
     NEIGHBOR_ANSWERS_BURST,
@@ -78,18 +80,21 @@ export class Port implements PortFields, MacWords {
     this.#linkLocal = linkLocalOf(fields.mac);
   }
 
-  /** Tells if the port may be given superframes of a protocol, TCP or UDP. */
+  /** Checks whether the TAP accepts superframes of `protocol`, which is TCP or UDP. */
   takesSuperframes(protocol: number): boolean {
     return protocol === PROTO_TCP ? this.#takesTcp : this.#takesUdp;
   }
 
-  /** Remembers that the kernel refuses superframes of a protocol on this port's TAP. */
+  /** Disables superframes of `protocol` on this port's TAP. */
   refuseSuperframes(protocol: number): void {
     if (protocol === PROTO_TCP) this.#takesTcp = false;
     else this.#takesUdp = false;
   }
 
-  /** Whether `address` is one of its own, the link-local one that its MAC makes included. */
+  /**
+   * Checks whether `address` belongs to this port, including the link-local address derived from
+   * its MAC.
+   */
   has(address: AddressWords): boolean {
     if (address.isIpv4) return this.#address.equals(address);
     return this.#address6?.equals(address) === true || this.#linkLocal.equals(address);
@@ -97,10 +102,10 @@ export class Port implements PortFields, MacWords {
 }
 
 /**
- * What the thread at `place` has of a port: its own queue of the TAP; or the only queue, which one of the
- * threads reads and all write.
+ * Returns the TAP queue that a packet thread uses for a switch port. With a multiqueue TAP, each
+ * thread has its own queue. With a single queue, all threads write and one thread reads.
  *
- * @param fds - One descriptor per thread, or one for all.
+ * @param fds - One file descriptor per thread, or one shared by all threads.
  */
 export function shareOfPort(
   id: number,

@@ -6,22 +6,26 @@ import type { Egress } from './egress.ts';
 import type { Peers } from './peers.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 
-/** Longest datagram that the control thread sends through the packet thread: an initiation and more. */
+/**
+ * Maximum size of a datagram that the control thread sends through a packet thread. Exceeds a
+ * handshake initiation.
+ */
 const DATAGRAM_BYTES_MAX = 1_500;
 
-/** What {@link SecureControl} works with. */
 export interface SecureControlDeps {
   readonly arena: Arena;
   readonly peers: Peers;
   readonly sessions: SecureSessions;
   readonly egress: Egress;
-  /** Sends from the port that the other nodes know: handshakes come back to where they came from. */
+  /**
+   * Send queue on the VXLAN UDP port, because peers send handshake responses to the source port.
+   */
   readonly queue: DatagramQueue;
-  /** The first of the packet threads sends what one of them must send. */
+  /** Index of this packet thread. Only the first thread sends keepalives and handshake messages. */
   readonly place: ThreadPlace;
 }
 
-/** Carries out what the control thread says about encrypted channels. */
+/** Executor of the control thread's commands about encryption sessions. */
 export class SecureControl {
   readonly #deps: SecureControlDeps;
   readonly #datagram: number;
@@ -31,7 +35,11 @@ export class SecureControl {
     this.#datagram = deps.arena.allocate(DATAGRAM_BYTES_MAX);
   }
 
-  /** @throws {RangeError} if a datagram is too long */
+  /**
+   * Applies one command.
+   *
+   * @throws {RangeError} if the datagram of a `sendDatagram` command is too long
+   */
   apply(command: SecureCommand): void {
     const { egress, peers, place, sessions } = this.#deps;
     switch (command.kind) {
@@ -77,7 +85,7 @@ export class SecureControl {
   }
 }
 
-/** Whether `command` is one for {@link SecureControl}. */
+/** Checks whether {@link SecureControl} handles `command`. */
 export function isSecureCommand(command: { readonly kind: string }): command is SecureCommand {
   return SECURE_KINDS.has(command.kind);
 }

@@ -11,28 +11,37 @@ import { type Keypair, SESSION_LANES_MAX } from '../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../noise/replay-window.ts';
 import type { Peer, SendingSession } from './peers.ts';
 
-/** What {@link SecureSession.open} returns for a message that is forged or damaged. */
+/** Result of {@link SecureSession.open} for a forged or corrupted message. */
 export const OPEN_FORGED = -1;
-/** What {@link SecureSession.open} returns for a message that was seen before, or is too old to tell. */
+/**
+ * Result of {@link SecureSession.open} for a message that is a replay or older than the replay
+ * window.
+ */
 export const OPEN_REPLAYED = -2;
 
-/** Where a session's keys are used. */
+/** Per-thread resources that a session needs for encryption. */
 export interface SecureSessionDeps {
   readonly arena: Arena;
   readonly aead: AeadProvider;
-  /** The packet thread's number: threads that send by one session count in lanes of their own. */
+  /**
+   * Index of the packet thread. Threads that share a session use separate nonce counter ranges,
+   * called lanes.
+   */
   readonly lane: number;
 }
 
-/** One session with a peer, on one packet thread: seals and opens data messages in the arena. */
+/**
+ * Encryption session with a peer on one packet thread. Encrypts and decrypts data messages in the
+ * arena.
+ */
 export class SecureSession implements SendingSession {
   readonly peer: Peer;
   readonly localIndex: number;
-  /** Whether the peer is known to have the keys: data is sent only then. */
+  /** True if the peer is known to have the keys. Only a confirmed session is used for sending. */
   isConfirmed: boolean;
-  /** When it was installed here, on the monotonic clock. */
+  /** Time at which this thread installed the session, on the monotonic clock. */
   readonly installedAtMs: number;
-  // Messages since the last report, with content and without.
+  // Numbers of data messages and keepalives since the last activity report.
   sent = 0;
   received = 0;
   keepalivesSent = 0;
@@ -45,8 +54,9 @@ export class SecureSession implements SendingSession {
   readonly #header4: number;
 
   /**
-   * @param replayWords - Of {@link SESSION_LANES_MAX} windows, which all packet threads share.
-   * @param installedAtMs - On the monotonic clock.
+   * @param replayWords - Memory for {@link SESSION_LANES_MAX} replay windows, shared by all packet
+   *   threads.
+   * @param installedAtMs - Current time on the monotonic clock.
    */
   constructor(
     deps: SecureSessionDeps,
@@ -75,16 +85,17 @@ export class SecureSession implements SendingSession {
     );
   }
 
-  /** Where data goes. */
+  /** Destination of the session's outgoing messages. */
   get destination(): Destination {
-    return this.peer.sealedTo ?? this.peer;
+    return this.peer.encryptedDestination ?? this.peer;
   }
 
   /**
-   * Makes a data message of what lies {@link DATA_HEADER_BYTES} behind its start; the tag follows it.
+   * Builds a data message in place: writes the header, encrypts the plaintext and appends the tag.
    *
-   * @param message - Offset in the arena.
-   * @param length - Of the plaintext in bytes; 0 is a keepalive.
+   * @param message - Arena offset of the message. The plaintext starts {@link DATA_HEADER_BYTES}
+   *   later.
+   * @param length - Plaintext length in bytes; 0 for a keepalive.
    */
   seal(message: number, length: number): void {
     const { view } = this.#arena;
@@ -98,9 +109,9 @@ export class SecureSession implements SendingSession {
   /**
    * Decrypts a data message of this session in place.
    *
-   * @param message - Offset in the arena.
-   * @param bytes - Of the whole message, at least {@link DATA_OVERHEAD_BYTES}.
-   * @returns the plaintext's length; or {@link OPEN_FORGED} or {@link OPEN_REPLAYED}
+   * @param message - Arena offset of the message.
+   * @param bytes - Length of the whole message, at least {@link DATA_OVERHEAD_BYTES}.
+   * @returns the plaintext length, {@link OPEN_FORGED} or {@link OPEN_REPLAYED}
    */
   open(message: number, bytes: number): number {
     const { view } = this.#arena;
@@ -116,7 +127,7 @@ export class SecureSession implements SendingSession {
     return length;
   }
 
-  /** Lets go of the keys. */
+  /** Releases the session keys. */
   close(): void {
     this.#sealer.close();
     this.#opener.close();

@@ -5,30 +5,35 @@ import type { SessionActivity } from '../noise/secure-peer.ts';
 import type { SecureCommand, SecureEvent } from './commands.ts';
 import { type Counters, dropIndex } from './counters.ts';
 import type { Offload } from './offload.ts';
-import { type Peer, PeerPlace, type Peers } from './peers.ts';
+import { type Peer, PeerAddress, type Peers } from './peers.ts';
 import { SecureSession, type SecureSessionDeps } from './secure-session.ts';
 import { WaitingFrames } from './waiting-frames.ts';
 
-/** At most one request for a session per peer in this time: the control thread paces the handshakes. */
-const WANT_INTERVAL_MS = 500;
-/** Handshake messages that the control thread is told of per second: each costs it up to a millisecond. */
+/**
+ * Minimum interval between session requests, and between address change reports, per peer. The
+ * control thread paces the handshakes.
+ */
+const EVENT_INTERVAL_MS = 500;
+/**
+ * Maximum handshake messages per second passed to the control thread. Each costs that thread up to
+ * a millisecond.
+ */
 const HANDSHAKES_PER_SECOND_MAX = 500;
 
 const NO_SESSION = dropIndex('no-session');
 const QUEUE_FULL = dropIndex('queue-full');
 const HANDSHAKE_FLOOD = dropIndex('handshake-flood');
 
-/** What {@link SecureSessions} works with. */
 export interface SecureSessionsDeps extends SecureSessionDeps {
   readonly counters: Counters;
   readonly peers: Peers;
-  /** Tells the control thread. */
+  /** Sends an event to the control thread. */
   readonly post: (event: SecureEvent) => void;
   /** A monotonic clock, in milliseconds. */
   readonly nowMs: () => number;
 }
 
-/** Where a datagram came from, as a receiver says it. */
+/** Source address and port of a received datagram. */
 export interface DatagramSource {
   readonly source: AddressWords;
   readonly sourcePort: number;
@@ -37,16 +42,16 @@ export interface DatagramSource {
 type Installation = Extract<SecureCommand, { readonly kind: 'installSession' }>;
 
 /**
- * The sessions of a packet thread: which networks need them, which frames wait for them, and what the
- * control thread must hear of them. It makes no handshakes.
+ * Encryption sessions of one packet thread. Tracks the encrypted VNIs, queues frames that await a
+ * session, and reports events. The control thread performs the handshakes.
  */
 export class SecureSessions {
-  /** VNIs that nothing leaves or enters unsealed. BOUNDED by the networks. */
+  /** VNIs whose underlay traffic must be encrypted. BOUNDED by the number of networks. */
   readonly encryptedVnis: Set<number> = new Set();
   readonly #deps: SecureSessionsDeps;
-  /** By local index. BOUNDED by the control thread: three per peer. */
+  /** Sessions by local index. BOUNDED by the control thread to three per peer. */
   readonly #sessions = new Map<number, SecureSession>();
-  /** Peers that frames wait for. */
+  /** Peers with frames queued for a session. */
   readonly #waitedFor = new Set<Peer>();
   #handshakesLeft = HANDSHAKES_PER_SECOND_MAX;
 
@@ -54,22 +59,25 @@ export class SecureSessions {
     this.#deps = deps;
   }
 
-  /** Of the AEAD provider, for people. */
+  /** Name of the AEAD provider, for status output. */
   get aeadName(): string {
     return this.#deps.aead.name;
   }
 
-  /** The session that the peer names `localIndex` in its messages. */
+  /** Returns the session for the receiver index in a peer's message. */
   find(localIndex: number): SecureSession | undefined {
     return this.#sessions.get(localIndex);
   }
 
-  /** Starts to accept messages of a session; where it is confirmed, also to send by it. @returns its peer */
+  /**
+   * Installs a session for receiving and, if it is confirmed, for sending. Returns the session's
+   * peer.
+   */
   install({ vtep, address, port, keypair, replayWords, isConfirmed }: Installation): Peer {
     const { peers, nowMs } = this.#deps;
     this.remove(keypair.localIndex);
     const peer = peers.at(vtep);
-    peer.sealedTo = new PeerPlace(peer, address, port);
+    peer.encryptedDestination = new PeerAddress(peer, address, port);
     const session = new SecureSession(this.#deps, peer, keypair, replayWords, isConfirmed, nowMs());
     this.#sessions.set(keypair.localIndex, session);
     peer.sessions += 1;
@@ -77,7 +85,7 @@ export class SecureSessions {
     return peer;
   }
 
-  /** Ends a session at once. */
+  /** Removes a session and releases its keys. */
   remove(localIndex: number): void {
     const session = this.#sessions.get(localIndex);
     if (session === undefined) return;
@@ -88,14 +96,21 @@ export class SecureSessions {
     this.#deps.peers.forgetUnused(session.peer);
   }
 
-  /** The peer has proven to this thread that it has the session's keys: data goes by it from now on. */
-  proven(session: SecureSession): void {
+  /**
+   * Confirms a session after this thread authenticated a message, and notifies the control thread.
+   * The session is then used for sending.
+   */
+  confirmAndReport(session: SecureSession): void {
     session.isConfirmed = true;
     session.peer.session = session;
     this.#deps.post({ kind: 'sessionConfirmed', localIndex: session.localIndex });
   }
 
-  /** The same, proven to another thread. @returns the peer, if data goes by the session only now */
+  /**
+   * Confirms a session after another thread authenticated a message.
+   *
+   * @returns the session's peer, or undefined if the session is unknown or already confirmed
+   */
   confirm(localIndex: number): Peer | undefined {
     const session = this.#sessions.get(localIndex);
     if (session === undefined || session.isConfirmed) return undefined;
@@ -104,41 +119,46 @@ export class SecureSessions {
     return session.peer;
   }
 
-  /** Sends the messages of a VTEP's sessions to another address. */
+  /** Changes the destination address of a VTEP's encrypted messages. */
   move(vtep: Ip, address: Ip, port: number): void {
     const peer = this.#deps.peers.find(AddressWords.of(vtep));
-    if (peer !== undefined) peer.sealedTo = new PeerPlace(peer, address, port);
+    if (peer !== undefined) peer.encryptedDestination = new PeerAddress(peer, address, port);
   }
 
-  /** An authentic message of `session` came from `source`: says so if that is another address. */
-  heardFrom(session: SecureSession, source: DatagramSource): void {
+  /**
+   * Notifies the control thread if an authenticated message came from a new address of the peer.
+   */
+  reportNewSource(session: SecureSession, source: DatagramSource): void {
     const { peer, destination, localIndex } = session;
     if (destination.words.equals(source.source)) return;
     const nowMs = this.#deps.nowMs();
-    if (nowMs < peer.nextMoveMs) return;
-    peer.nextMoveMs = nowMs + WANT_INTERVAL_MS;
+    if (nowMs < peer.nextMoveReportMs) return;
+    peer.nextMoveReportMs = nowMs + EVENT_INTERVAL_MS;
     this.#deps.post({ kind: 'peerMoved', localIndex, address: source.source.toIp() });
   }
 
-  /** Keeps a frame until its peer has a session, if there is room, and asks for one. */
+  /**
+   * Queues a frame until the peer has a session, and requests a session. Drops the frame if the
+   * queue is full.
+   */
   hold(peer: Peer, start: number, length: number, offload: Offload, vni: number): void {
     const { arena, counters, nowMs } = this.#deps;
     peer.waiting ??= new WaitingFrames();
     const isHeld = peer.waiting.add(arena, start, length, offload, vni, nowMs());
     if (isHeld) this.#waitedFor.add(peer);
     else counters.drop(QUEUE_FULL);
-    this.want(peer);
+    this.requestSession(peer);
   }
 
-  /** Asks the control thread for a session with `peer`, unless it was asked just now. */
-  want(peer: Peer): void {
+  /** Requests a session with `peer` from the control thread. Requests are rate-limited per peer. */
+  requestSession(peer: Peer): void {
     const nowMs = this.#deps.nowMs();
-    if (peer.session !== undefined || nowMs < peer.nextWantMs) return;
-    peer.nextWantMs = nowMs + WANT_INTERVAL_MS;
+    if (peer.session !== undefined || nowMs < peer.nextSessionRequestMs) return;
+    peer.nextSessionRequestMs = nowMs + EVENT_INTERVAL_MS;
     this.#deps.post({ kind: 'needSession', vtep: peer.address });
   }
 
-  /** Hands a handshake message to the control thread, unless there are too many of them. */
+  /** Passes a handshake message to the control thread. Drops messages above the rate limit. */
   handshake(message: number, length: number, source: DatagramSource): void {
     const { arena, counters, post } = this.#deps;
     if (this.#handshakesLeft === 0) {
@@ -151,7 +171,7 @@ export class SecureSessions {
     post({ kind: 'handshake', address: source.source.toIp(), port, bytes });
   }
 
-  /** Once a second: drops what has waited too long or is too old, and reports what sessions carried. */
+  /** Expires queued frames and old sessions, and reports session activity. Call once per second. */
   sweep(): void {
     const { counters, nowMs, post } = this.#deps;
     const now = nowMs();
@@ -169,7 +189,7 @@ export class SecureSessions {
     if (sessions.length > 0) post({ kind: 'sessionActivity', sessions });
   }
 
-  /** Lets go of all keys. */
+  /** Removes all sessions and releases their keys. */
   close(): void {
     for (const localIndex of [...this.#sessions.keys()]) this.remove(localIndex);
   }

@@ -13,11 +13,14 @@ import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, type Offload } from './offload.ts';
 import { TCP_CHECKSUM_OFFSET, UDP_CHECKSUM_OFFSET } from './partial-checksum.ts';
 
-/** Room for one segment's headers: VXLAN 8, Ethernet 14, IP with options or extensions, TCP 60. */
+/**
+ * Maximum size of one segment's headers: VXLAN (8), Ethernet (14), IP with options or extension
+ * headers, and TCP (60).
+ */
 export const HEADER_SLOT_BYTES = 256;
-/** TCP flags that belong to the last segment of a superframe only. */
+/** TCP flags that only the last segment of a superframe carries. */
 const LAST_SEGMENT_FLAGS = TCP_FIN | TCP_PSH;
-/** Offsets of the addresses in IPv4 and IPv6 headers, and the size of both. */
+/** Offset and total size of the source and destination addresses in IPv4 and IPv6 headers. */
 const IPV4_ADDRESSES_AT = 12;
 const IPV4_ADDRESSES_BYTES = 8;
 const IPV6_ADDRESSES_AT = 8;
@@ -25,18 +28,18 @@ const IPV6_ADDRESSES_BYTES = 32;
 const IPV6_HEADER_BYTES = 40;
 
 /**
- * Writes the headers of the segments that a TCP or UDP superframe stands for. The parts that all segments share
- * are summed once, by {@link SegmentHeaders.begin}.
+ * Header writer for software GSO of a TCP or UDP superframe. {@link SegmentHeaders.begin} checksums
+ * the fields common to all segments only once.
  */
 export class SegmentHeaders {
-  /** Header bytes of each segment, `leadBytes` included. */
+  /** Header length of each segment, including `leadBytes`. */
   bytes = 0;
   readonly #view: DataView;
   readonly #checksum: ChecksumKernel;
   #leadBytes = 0;
   #ipBase = 0;
   #l4Base = 0;
-  /** Set if checksum fields hold the sum of the pseudo-header, whose base is then `#l4Base`. */
+  /** True if segments get partial checksums. `#l4Base` then covers only the pseudo-header. */
   #isPartial = false;
 
   constructor(view: DataView, checksum: ChecksumKernel) {
@@ -45,10 +48,11 @@ export class SegmentHeaders {
   }
 
   /**
-   * Prepares the superframe of `packet`, and overwrites some of its header fields.
+   * Prepares to segment a superframe. Overwrites some of the superframe's header fields.
    *
-   * @param leadBytes - Bytes in front of the frame that each segment gets a copy of.
-   * @param isPartial - Set if the receiver completes checksums. The payload is not read then.
+   * @param leadBytes - Number of bytes before the frame to copy into each segment.
+   * @param isPartial - True if the receiver completes the checksums. The payload is then never
+   *   read.
    */
   begin(packet: Packet, leadBytes: number, isPartial: boolean): void {
     const view = this.#view;
@@ -81,10 +85,10 @@ export class SegmentHeaders {
   }
 
   /**
-   * Writes the headers of segment `index` to `slot`, which has room for {@link HEADER_SLOT_BYTES}.
+   * Writes the headers of segment `index` to `slot`, a buffer of {@link HEADER_SLOT_BYTES}.
    *
-   * @param done - Payload bytes of the superframe in front of this segment.
-   * @param bytes - Payload bytes of this segment.
+   * @param done - Offset of this segment's payload within the superframe's payload.
+   * @param bytes - Payload length of this segment.
    */
   write(
     packet: Packet,
@@ -118,12 +122,16 @@ export class SegmentHeaders {
     sum += swap16(sequence >>> 16) + swap16(sequence & 0xffff);
     if (last) {
       view.setUint8(l4 + 13, packet.tcpFlags);
-      sum += (packet.tcpFlags & LAST_SEGMENT_FLAGS) << 8; // the flags are a word's second byte
+      // The flags are the second byte of a 16-bit word.
+      sum += (packet.tcpFlags & LAST_SEGMENT_FLAGS) << 8;
     }
     view.setUint16(l4 + 16, ~fold16(sum) & 0xffff, true);
   }
 
-  /** Writes the fields that differ in a transport header whose checksum holds the pseudo-header's `sum`. */
+  /**
+   * Writes the per-segment transport header fields, with the pseudo-header `sum` as partial
+   * checksum.
+   */
   #writePartial(
     packet: Packet,
     l4: number,
@@ -143,7 +151,9 @@ export class SegmentHeaders {
     view.setUint16(l4 + TCP_CHECKSUM_OFFSET, sum, true);
   }
 
-  /** Writes the fields that differ in the IP header of segment `index`, which has `ipBytes` in all. */
+  /**
+   * Writes the per-segment IP header fields: the length and, for IPv4, identification and checksum.
+   */
   #writeIpLength(packet: Packet, ip: number, index: number, ipBytes: number): void {
     const view = this.#view;
     if (packet.etherType !== ETHERTYPE_IPV4) {
@@ -158,7 +168,7 @@ export class SegmentHeaders {
   }
 }
 
-/** Checks that the frame is a superframe of the kind that its TAP announced. */
+/** Checks whether a frame is a valid superframe of the GSO type in its virtio-net header. */
 export function isSuperframe(packet: Packet, offload: Offload): boolean {
   if (offload.gsoBytes === 0 || packet.isFragment || packet.l4HeaderBytes === 0) return false;
   if (!fitsHeaderSlot(packet)) return false;
@@ -175,13 +185,15 @@ export function isSuperframe(packet: Packet, offload: Offload): boolean {
   }
 }
 
-/** Checks that a header slot has room for all headers of the packet. */
+/** Checks whether all headers of the packet fit into {@link HEADER_SLOT_BYTES}. */
 export function fitsHeaderSlot(packet: Packet): boolean {
   const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
   return VXLAN_HEADER_BYTES + headerBytes <= HEADER_SLOT_BYTES;
 }
 
-/** Copies `length` bytes, rounded up to whole words: header slots have room for that. */
+/**
+ * Copies `length` bytes, rounded up to whole 32-bit words. Header slots have room for the excess.
+ */
 export function copyWords(view: DataView, from: number, to: number, length: number): void {
   for (let at = 0; at < length; at += 4) view.setInt32(to + at, view.getInt32(from + at));
 }

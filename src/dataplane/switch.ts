@@ -23,12 +23,15 @@ import type { Endpoint, Network } from '../vxlan/fdb.ts';
 import { isNeighborDiscovery } from '../vxlan/nd.ts';
 import { dropIndex } from './counters.ts';
 import { Decision } from './decision.ts';
-import { HostNetworks, isDnsAnswer, isDnsQuestion } from './host-networks.ts';
+import { HostNetworks, isDnsQuery, isDnsResponse } from './host-networks.ts';
 import { Neighbors } from './neighbors.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Port } from './port.ts';
 
-/** In the first octet of a MAC: broadcast and multicast have it (IEEE 802-2014 section 8.2.2). */
+/**
+ * Bit in a MAC's first octet that marks broadcast and multicast addresses (IEEE 802-2014 section
+ * 8.2.2).
+ */
 const GROUP_BIT = 1;
 
 const FAULT_DROPS: Readonly<Record<Exclude<ParseFault, 'none'>, number>> = {
@@ -58,39 +61,43 @@ const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
   'no-port': dropIndex('no-port'),
 };
 
-/** The largest frame that {@link Switch} makes of its own. */
+/** Maximum size of a reply frame that {@link Switch} generates. */
 export const ANSWER_BYTES_MAX: number = TOO_BIG_FRAME_BYTES_MAX;
 
-/** Capabilities and tables that the switch decides by. */
 export interface SwitchDeps {
   readonly view: DataView;
   readonly mesh: Mesh;
   readonly peers: Peers;
-  /** Room for a frame that is made here, ANSWER_BYTES_MAX long. 16 bytes in front of it must be free. */
+  /**
+   * Arena offset of an ANSWER_BYTES_MAX buffer for generated replies. Needs 16 bytes of headroom.
+   */
   readonly scratch: number;
 }
 
 /**
- * The one place that decides where a frame goes: switch, router and load balancer. It rewrites headers
- * in the arena and sends nothing.
+ * Forwarding logic for all frames: switching, routing and load balancing. The switch rewrites
+ * headers in the arena and returns a decision, but performs no I/O.
  */
 export class Switch {
-  /** By VNI. BOUNDED by what the manager assigns. */
+  /** Networks by VNI. BOUNDED by the networks that the manager assigns. */
   readonly #networks = new Map<number, Network<Port, Peer>>();
   readonly #hostNetworks = new HostNetworks();
-  /** The host's own port, `weft0`. */
+  /** Switch port of the host interface, `weft0`. */
   hostPort: Port | undefined = undefined;
-  /** The frame under decision, as parsed; rewritten by NAT. */
+  /** Parsed headers of the current frame. NAT updates them. */
   readonly packet: Packet = new Packet();
   readonly decision: Decision = new Decision();
-  /** The sender of what {@link Switch.fromVtep} decides about. */
+  /** VTEP that sent the current frame. The caller sets it before {@link Switch.fromVtep}. */
   readonly origin: VtepOrigin = new VtepOrigin();
   readonly #deps: SwitchDeps;
   readonly #verdict = new Verdict();
   readonly #neighbors: Neighbors;
   readonly #address = new AddressWords();
   readonly #hostTarget = new HostTarget();
-  /** An answer that the mesh is asked about, and where it seems to come from. */
+  /**
+   * Parsed ICMP error that the switch generated, and a synthetic origin for passing it through the
+   * mesh's NAT.
+   */
   readonly #answer = new Packet();
   readonly #answerOrigin = new VtepOrigin();
 
@@ -104,14 +111,14 @@ export class Switch {
     return this.#networks;
   }
 
-  /** Adds a network, in place of the one with its VNI. */
+  /** Adds a network, replacing any network with the same VNI. */
   setNetwork(network: Network<Port, Peer>): void {
     this.removeNetwork(network.vni);
     this.#networks.set(network.vni, network);
     this.#hostNetworks.add(network);
   }
 
-  /** Forgets a network. Does nothing if there is none. */
+  /** Removes a network. Does nothing if the VNI is unknown. */
   removeNetwork(vni: number): void {
     const network = this.#networks.get(vni);
     if (network === undefined) return;
@@ -120,10 +127,10 @@ export class Switch {
   }
 
   /**
-   * Decides about a frame that a task or the host sent through `port`.
+   * Decides how to forward a frame that a task or the host sent through `port`.
    *
-   * @param needsChecksum - Its transport checksum is partial (a TAP left it to us).
-   * @param nowMs - Wall-clock milliseconds: flows outlive a restart.
+   * @param needsChecksum - True if the frame's transport checksum is partial (NEEDS_CSUM).
+   * @param nowMs - Wall-clock milliseconds. Flow timestamps must stay valid across a restart.
    */
   fromPort(
     port: Port,
@@ -154,7 +161,7 @@ export class Switch {
     return this.#balanced(port.scope);
   }
 
-  /** Decides about a frame that came from the VTEP of {@link Switch.origin} under `network`'s VNI. */
+  /** Decides how to forward a frame that the VTEP {@link Switch.origin} sent on `network`. */
   fromVtep(
     network: Network<Port, Peer>,
     start: number,
@@ -187,7 +194,7 @@ export class Switch {
     return decision.toPort(endpoint.port);
   }
 
-  /** Whether a task sends by its own address, and not by another one's. */
+  /** Checks whether the packet's source address belongs to the sending switch port. */
   #isOwnSource(port: Port): boolean {
     const { sourceStart, family } = this.packet;
     this.#address.read(this.#deps.view, sourceStart, family);
@@ -195,8 +202,8 @@ export class Switch {
   }
 
   /**
-   * Whether the frame's sender may be behind the VTEP that it came from. A MAC that no node has announced may
-   * be anywhere: a kernel VTEP's own ones are.
+   * Checks the frame's source MAC against the VTEP that sent the frame. A MAC without an FDB entry
+   * is accepted from any VTEP, because kernel VTEPs do not announce their MACs.
    */
   #isBehindOrigin(network: Network<Port, Peer>): boolean {
     const sender = network.byMacAt(this.#deps.view, this.packet.start + 6);
@@ -205,11 +212,11 @@ export class Switch {
   }
 
   /**
-   * Tells the sender of {@link Switch.packet}, for which the last decision was `vtep`, that it is too big
-   * for the way. Where the mesh has rewritten the packet, it translates the answer back.
+   * Generates an ICMP "too big" error for {@link Switch.packet}, whose last decision was `vtep`. If
+   * the mesh applied NAT to the packet, the error is translated back.
    *
-   * @param port - Where the packet came from.
-   * @param mtuBytes - The largest IP packet that passes.
+   * @param port - Switch port that sent the packet.
+   * @param mtuBytes - MTU to report.
    */
   tooBig(port: Port, mtuBytes: number, nowMs: number): Decision {
     const { view, mesh, scratch } = this.#deps;
@@ -228,8 +235,8 @@ export class Switch {
   }
 
   /**
-   * A packet of the host's: an answer for a task that has asked its gateway for names; something for a network
-   * that hosts reach; or for a published port.
+   * Decides how to forward a packet from the host interface. The packet can be a DNS response to a
+   * task, or target a host-reachable network or a published port.
    */
   #fromHost(needsChecksum: boolean, nowMs: number): Decision {
     const { packet } = this;
@@ -238,9 +245,9 @@ export class Switch {
     const target = this.#hostTarget;
     const address = this.#address;
     address.read(view, packet.sourceStart, packet.family);
-    const asked = this.#hostNetworks.ofGateway(address);
+    const gatewayNetwork = this.#hostNetworks.ofGateway(address);
     address.read(view, packet.destinationStart, packet.family);
-    if (asked !== undefined) return this.#answerFromHost(asked);
+    if (gatewayNetwork !== undefined) return this.#dnsResponseFromHost(gatewayNetwork);
     const reached = this.#hostNetworks.reached(address);
     if (reached === undefined) {
       mesh.fromLocal(packet, view, HOST_SCOPE, needsChecksum, nowMs, verdict);
@@ -252,25 +259,31 @@ export class Switch {
     return verdict.kind === 'pass' ? this.decision.toNowhere(NO_ROUTE) : this.#balanced(HOST_SCOPE);
   }
 
-  /** What the host sends by the address of `network`'s gateway, to the address just read. */
-  #answerFromHost(network: Network<Port, Peer>): Decision {
+  /**
+   * Forwards a DNS response that the host sent from the gateway address of `network`. `#address`
+   * must hold the destination.
+   */
+  #dnsResponseFromHost(network: Network<Port, Peer>): Decision {
     const endpoint = network.find(this.#address);
-    // Each node answers its own tasks.
-    if (endpoint?.port === undefined || !isDnsAnswer(this.packet)) {
+    // Each node serves DNS only to its own tasks.
+    if (endpoint?.port === undefined || !isDnsResponse(this.packet)) {
       return this.decision.toNowhere(NO_ROUTE);
     }
     return this.#toEndpoint(network.vni, endpoint, true);
   }
 
-  /** A packet that is for no VIP and belongs to no flow: switching by MAC, or by address where nobody has the MAC. */
+  /**
+   * Forwards a packet that matches no VIP and no flow. Looks up the destination MAC, and falls back
+   * to the destination IP.
+   */
   #switchFromPort(port: Port): Decision {
     const { packet } = this;
     const network = this.networks.get(port.scope);
     if (network === undefined) return this.decision.toNowhere(NO_ROUTE);
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
     if (!hasMacAt(this.#deps.view, packet.start, GATEWAY_MAC_WORDS)) {
-      // A container that was made anew may have its address with another MAC: its neighbours still have the
-      // old one for as long as they think it reachable, and nobody's gratuitous ARP tells them.
+      // A recreated container can have the same address with a new MAC. Its neighbors keep the
+      // stale MAC while they consider it reachable, because gratuitous ARP is never forwarded.
       const endpoint =
         network.byMacAt(this.#deps.view, packet.start) ?? network.find(this.#address);
       return endpoint === undefined
@@ -278,7 +291,7 @@ export class Switch {
         : this.#toEndpoint(network.vni, endpoint, false);
     }
     if (network.isGateway(this.#address)) {
-      if (isDnsQuestion(packet)) return this.#toHost();
+      if (isDnsQuery(packet)) return this.#toHost();
       const isPing = isEchoRequest(packet) && !packet.isFragment;
       return isPing ? this.#echo() : this.decision.toNowhere(NO_ROUTE);
     }
@@ -287,7 +300,10 @@ export class Switch {
     return this.#toEndpoint(network.vni, endpoint, true);
   }
 
-  /** Carries out a verdict other than `pass` and `viaVtep`. `scope` is where the packet came from. */
+  /**
+   * Turns a mesh verdict other than `pass` and `viaVtep` into a decision. `scope` is the packet's
+   * source scope.
+   */
   #balanced(scope: number): Decision {
     const { packet } = this;
     const verdict = this.#verdict;
@@ -306,11 +322,12 @@ export class Switch {
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
     const endpoint = network?.find(this.#address);
     if (endpoint === undefined) return this.decision.toNowhere(NO_BACKEND);
-    // Between scopes the packet is routed: the receiver learns from the MAC that its client is outside.
+    // A packet that changes scope is routed. The gateway's source MAC shows the receiving node that
+    // the client is external.
     return this.#toEndpoint(verdict.outScope, endpoint, scope !== verdict.outScope);
   }
 
-  /** Hands the packet to the host, as its gateway. */
+  /** Delivers the packet to the host interface, with the gateway's MAC as source. */
   #toHost(): Decision {
     if (this.hostPort === undefined) return this.decision.toNowhere(NO_ROUTE);
     writeMacWords(this.#deps.view, this.packet.start, this.hostPort);
@@ -319,8 +336,9 @@ export class Switch {
   }
 
   /**
-   * Sends a SYN whose addresses and ports are taken back to the node that it came from. The task's node does so
-   * first. The node that the client talks to gives the SYN another source port, and sends it back in turn.
+   * Returns a SYN with a conflicting 4-tuple to the node that sent it. The task's node detects the
+   * conflict and returns the SYN first. The client's node then assigns another source port and
+   * returns the SYN again.
    */
   #sendBack(network: Network<Port, Peer>): Decision {
     const { packet, decision } = this;
@@ -331,7 +349,10 @@ export class Switch {
     return decision.toSender('port-taken', packet.start, packet.length);
   }
 
-  /** Drops a frame that came from another node and would go to one: only answers do. */
+  /**
+   * Drops a frame that would be forwarded from one peer to another. Only generated replies return
+   * to the underlay.
+   */
   #localOnly(decision: Decision): Decision {
     return decision.action === 'vtep' ? decision.toNowhere(NOT_LOCAL) : decision;
   }
@@ -349,9 +370,9 @@ export class Switch {
   }
 
   /**
-   * Hands the packet to `endpoint`.
+   * Addresses the frame to a local or remote endpoint.
    *
-   * @param routed - Whether the gateway becomes the sender; otherwise who sent it stays so.
+   * @param routed - True to replace the source MAC with the gateway's MAC.
    */
   #toEndpoint(vni: number, endpoint: Endpoint<Port, Peer>, routed: boolean): Decision {
     const { packet, decision } = this;
@@ -361,7 +382,10 @@ export class Switch {
     return decision.toPeer(vni, endpoint.peer);
   }
 
-  /** Sends a reply back to the node that its client talks to, as a packet from gateway to gateway. */
+  /**
+   * Sends a reply to the node through which its client connected. Both MACs become the gateway's
+   * MAC.
+   */
   #viaVtep(vni: number): Decision {
     const { packet, decision } = this;
     const peer = this.#deps.peers.find(this.#verdict.vtep);
@@ -376,7 +400,7 @@ export class Switch {
   }
 }
 
-/** Tells if the frame is a broadcast or multicast, by the first octet of its destination. */
+/** Checks whether the frame's destination MAC is a broadcast or multicast address. */
 function isToGroup(view: DataView, { start }: Packet): boolean {
   return (view.getUint8(start) & GROUP_BIT) !== 0;
 }

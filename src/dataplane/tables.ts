@@ -13,18 +13,18 @@ import { Port, shareOfPort } from './port.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 import type { Switch } from './switch.ts';
 
-/** Told when a port starts or stops being served. */
+/** Callbacks for added and removed switch ports. */
 export interface PortListener {
   readonly added: (port: Port) => void;
   readonly removed: (port: Port) => void;
 }
 
-/** Sends path probes. */
+/** Sender of PMTU probes. */
 export interface ProbeSender {
   readonly send: (command: Command<'probe'>) => void;
 }
 
-/** What {@link Tables} is in charge of. */
+/** Commands that {@link Tables} handles: all except those about encryption sessions. */
 export type TableCommand = Exclude<DataPlaneCommand, SecureCommand>;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<
@@ -32,7 +32,6 @@ type Command<Kind extends DataPlaneCommand['kind']> = Extract<
   { readonly kind: Kind }
 >;
 
-/** What {@link Tables} changes and tells. */
 export interface TablesDeps {
   readonly decide: Switch;
   readonly mesh: Mesh;
@@ -41,13 +40,13 @@ export interface TablesDeps {
   readonly listener: PortListener;
   readonly probes: ProbeSender;
   readonly taps: CaptureHooks;
-  /** Which packet thread this is. */
+  /** Index of this packet thread. */
   readonly place: ThreadPlace;
-  /** Offloads of the underlay's sockets. */
+  /** Offloads available on the underlay sockets. */
   readonly underlay: Pick<OffloadFacts, 'segmentation' | 'gro'>;
 }
 
-/** Applies the control thread's commands to the tables that one packet loop reads. */
+/** Updater of one packet thread's forwarding tables, driven by the control thread's commands. */
 export class Tables {
   readonly #switch: Switch;
   readonly #mesh: Mesh;
@@ -58,7 +57,7 @@ export class Tables {
   readonly #listener: PortListener;
   readonly #place: ThreadPlace;
   readonly #underlay: TablesDeps['underlay'];
-  /** By id. BOUNDED by the attachments of this node's tasks. */
+  /** Switch ports by ID. BOUNDED by the network attachments of this node's tasks. */
   readonly #ports = new Map<number, Port>();
 
   constructor(deps: TablesDeps) {
@@ -73,17 +72,22 @@ export class Tables {
     this.#underlay = deps.underlay;
   }
 
-  /** The port with `id`, if it is served. */
+  /** Returns the switch port with `id`, if it exists. */
   port(id: number): Port | undefined {
     return this.#ports.get(id);
   }
 
-  /** All ports that are served. */
+  /** Returns all switch ports. */
   ports(): Iterable<Port> {
     return this.#ports.values();
   }
 
-  /** @throws {Error} if the command names a network or port that does not exist, or a MAC that no port may have */
+  /**
+   * Applies one command.
+   *
+   * @throws {Error} if the command refers to an unknown network, reuses a port ID or has an invalid
+   *   port MAC
+   */
   apply(command: TableCommand): void {
     switch (command.kind) {
       case 'setNetwork':
@@ -134,7 +138,7 @@ export class Tables {
     }
   }
 
-  /** Gauges of the tables. */
+  /** Returns the gauges of this thread's tables. */
   status(): ThreadStatus {
     const networks = [...this.#switch.networks.values()];
     return {
@@ -156,7 +160,7 @@ export class Tables {
   #offloads(): OffloadFacts {
     const ports = [...this.#ports.values()];
     const errors = [...this.#peers]
-      .map((peer) => peer.segmentError || (peer.sealedTo?.segmentError ?? 0))
+      .map((peer) => peer.segmentError || (peer.encryptedDestination?.segmentError ?? 0))
       .filter((error) => error !== 0);
     return {
       ...this.#underlay,
@@ -195,14 +199,14 @@ export class Tables {
     const { id, fds, vni, mac } = command;
     if (!isInterfaceMac(mac)) {
       throw new RangeError(
-        `Cannot serve a port with the MAC ${formatMac(mac)}: expected one that is no group's and not the gateway's`,
+        `Cannot serve a port with the MAC ${formatMac(mac)}: expected a unicast MAC other than the gateway's`,
       );
     }
     const port = new Port({ ...command, ...shareOfPort(id, fds, this.#place), scope: vni });
     const network = this.#network(vni);
-    const rivals = network.rivals(command);
+    const conflicts = network.conflicts(command);
     network.set(new Endpoint<Port, Peer>(command, { port }));
-    for (const rival of rivals) this.#released(rival);
+    for (const conflict of conflicts) this.#released(conflict);
     this.#serve(port);
   }
 
@@ -233,12 +237,12 @@ export class Tables {
 
   #setEndpoint(command: Command<'setEndpoint'>): void {
     const network = this.#network(command.vni);
-    const rivals = network.rivals(command);
-    for (const { port } of rivals) if (port !== undefined) return;
+    const conflicts = network.conflicts(command);
+    for (const { port } of conflicts) if (port !== undefined) return;
     const peer = this.#peers.at(command.vtep);
     peer.endpoints += 1;
     network.set(new Endpoint<Port, Peer>(command, { peer }));
-    for (const rival of rivals) this.#released(rival);
+    for (const conflict of conflicts) this.#released(conflict);
   }
 
   #removeEndpoint({ vni, address, vtep }: Command<'removeEndpoint'>): void {
@@ -261,7 +265,7 @@ export class Tables {
     this.#taps.set(id, filter, ring);
   }
 
-  /** An endpoint is out of its network. */
+  /** Releases a removed endpoint's reference to its peer. */
   #released({ peer }: Endpoint<Port, Peer>): void {
     if (peer === undefined) return;
     peer.endpoints -= 1;

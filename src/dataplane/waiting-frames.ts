@@ -1,10 +1,10 @@
 import type { Arena } from '../io/linux/arena.ts';
 import { Offload } from './offload.ts';
 
-/** Frames that wait for one peer's session at most, and their bytes. */
+/** Maximum number and total size of the frames queued for one peer's session. */
 export const WAITING_FRAMES_MAX = 64;
 export const WAITING_BYTES_MAX: number = 256 * 1024;
-/** How long a frame waits: a client's first repetition of a SYN comes after that. */
+/** Maximum time that a frame stays queued. A TCP client retransmits its SYN after this time. */
 export const WAITING_MS_MAX = 1_000;
 
 interface WaitingFrame {
@@ -15,8 +15,8 @@ interface WaitingFrame {
 }
 
 /**
- * Frames for a peer that there is no session with yet, oldest first. BOUNDED by
- * {@link WAITING_FRAMES_MAX} and {@link WAITING_BYTES_MAX}: what comes then is refused.
+ * FIFO queue of frames for a peer that has no encryption session yet.
+ * BOUNDED by {@link WAITING_FRAMES_MAX} and {@link WAITING_BYTES_MAX}: further frames are rejected.
  */
 export class WaitingFrames {
   readonly #frames: WaitingFrame[] = [];
@@ -26,7 +26,7 @@ export class WaitingFrames {
     return this.#frames.length;
   }
 
-  /** Copies a frame in. @returns false if there is no room for it */
+  /** Appends a copy of a frame. Returns false if the queue is full. */
   add(
     arena: Arena,
     start: number,
@@ -44,14 +44,14 @@ export class WaitingFrames {
     return true;
   }
 
-  /** Takes the oldest frame out. */
+  /** Removes and returns the oldest frame. */
   take(): WaitingFrame | undefined {
     const frame = this.#frames.shift();
     if (frame !== undefined) this.#bytes -= frame.bytes.length;
     return frame;
   }
 
-  /** Drops the frames that have waited too long. @returns how many */
+  /** Drops the frames queued for {@link WAITING_MS_MAX} or longer, and returns their number. */
   dropOld(nowMs: number): number {
     let dropped = 0;
     while (this.#frames[0] !== undefined && nowMs - this.#frames[0].sinceMs >= WAITING_MS_MAX) {

@@ -6,12 +6,13 @@ import { PacketLoop } from './packet-loop.ts';
 
 type Start = DataPlaneWorkerData & { readonly channel: MessagePort };
 
-// What to serve, or null to end without having served.
+// The first message holds the startup parameters, or null to exit without starting.
 parentPort?.once('message', (start: Start | null) => {
-  parentPort?.close(); // the loop has its own channel, and never returns here before it ends
+  parentPort?.close(); // The loop has its own channel and never yields to the event loop.
   if (start !== null) new PacketLoop(start, start.channel).run();
 });
 
-// The loop never ends and makes no garbage: what remains of loading it would stay for good.
+// Collect the garbage from module loading now. The packet loop allocates nothing, so it would never
+// trigger a collection.
 flushCompileCache();
 collectGarbage();

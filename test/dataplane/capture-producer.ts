@@ -1,4 +1,4 @@
-// A thread that writes numbered frames into a capture's ring as fast as it can.
+// Worker thread that writes numbered frames into a capture ring as fast as possible.
 import { workerData } from 'node:worker_threads';
 import { CaptureRingWriter } from '../../src/dataplane/capture-ring.ts';
 

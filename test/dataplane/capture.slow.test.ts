@@ -25,7 +25,7 @@ import { Arena, IOVEC_BYTES } from '../../src/io/linux/arena.ts';
 import { makeRandom, randomBytes } from './frames.ts';
 
 const CAPACITY = 4096;
-/** Header of a record, which its room includes. */
+/** Size of a record's header, which also takes ring space. */
 const RECORD_HEADER_BYTES = 32;
 
 interface Written {
@@ -53,7 +53,7 @@ function read(reader: CaptureRingReader): Written & { readonly lost: number } {
   return { point, crossing, original, timeUs, lost, bytes: Uint8Array.from(reader.frame) };
 }
 
-/** A ring whose positions start at `position`, as after so many bytes. */
+/** Creates a ring whose read and write positions start at `position`. */
 function ringAt(position: number): SharedArrayBuffer {
   const memory = makeCaptureRing(CAPACITY);
   const header = new Int32Array(memory);
@@ -62,7 +62,7 @@ function ringAt(position: number): SharedArrayBuffer {
   return memory;
 }
 
-test('what is written to a ring is read from it in order, and what finds no room is counted', (t) => {
+test('a capture ring returns records in order and counts those that do not fit', (t) => {
   const record = fc.record({
     point: fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 }),
     crossing: fc.constantFrom(1, 2, 5, 6),
@@ -71,7 +71,8 @@ test('what is written to a ring is read from it in order, and what finds no room
     bytes: fc.uint8Array({ maxLength: 1500, size: 'max' }),
     pieces: fc.integer({ min: 1, max: 9 }),
   });
-  const step = fc.oneof({ arbitrary: record, weight: 3 }, fc.nat(5)); // a record, or how many to read
+  // Write a record, or read this many records.
+  const step = fc.oneof({ arbitrary: record, weight: 3 }, fc.nat(5));
   const start = fc.constantFrom(0, 2 ** 31 - CAPACITY, -CAPACITY, 2 ** 31 - 8).map((at) => at | 0);
   let refused = 0;
   fc.assert(
@@ -120,7 +121,7 @@ test('what is written to a ring is read from it in order, and what finds no room
   t.end();
 });
 
-test('a record larger than the ring is lost, and the next one says so', (t) => {
+test('a record larger than the ring is lost, and the next record reports the loss', (t) => {
   const memory = makeCaptureRing(64);
   const writer = new CaptureRingWriter(memory);
   const reader = new CaptureRingReader(memory);
@@ -133,7 +134,7 @@ test('a record larger than the ring is lost, and the next one says so', (t) => {
   t.end();
 });
 
-test('the rings of several threads are read as one, the oldest frame first', (t) => {
+test('merges the capture rings of several threads, oldest frame first', (t) => {
   const rings = [0, 1, 2].map(() => makeCaptureRing(1024));
   const writers = rings.map((ring) => new CaptureRingWriter(ring));
   const merged = new MergedCapture(rings.map((ring) => new CaptureRingReader(ring)));
@@ -150,7 +151,10 @@ test('the rings of several threads are read as one, the oldest frame first', (t)
       t.ok(merged.next());
       const { frame, point, timeUs: at, originalBytes, lostBefore } = merged;
       t.match({ at, originalBytes, lostBefore }, { at: point, originalBytes: 40, lostBefore: 0 });
-      t.ok(frame.length === 40 && frame.every((byte) => byte === (point & 255)), 'it is whole');
+      t.ok(
+        frame.length === 40 && frame.every((byte) => byte === (point & 255)),
+        'the frame is intact',
+      );
       seen.push(point);
     }
     merged.release();
@@ -158,7 +162,7 @@ test('the rings of several threads are read as one, the oldest frame first', (t)
   t.notOk(merged.next());
   for (let round = 0; round < 100; round += 1) {
     for (const thread of [0, 0, 2, 1, 2, 1]) add(thread);
-    take(6 - (round % 2)); // every other time one is left, whose bytes must stay
+    take(6 - (round % 2)); // Odd rounds leave one record, which must survive the release.
     if (round % 2 === 1) take(1);
   }
   t.notOk(merged.next());
@@ -167,7 +171,7 @@ test('the rings of several threads are read as one, the oldest frame first', (t)
     [...seen].sort((a, b) => a - b),
   );
   t.equal(seen.length, 600);
-  t.equal(merged.lost, 0, 'all room was given back');
+  t.equal(merged.lost, 0, 'all ring space was released');
   while (
     write(writers[1]!, { point: 0, crossing: 1, original: 0, timeUs, bytes: new Uint8Array(9) })
   );
@@ -175,7 +179,7 @@ test('the rings of several threads are read as one, the oldest frame first', (t)
   t.end();
 });
 
-test('two threads share a ring', async (t) => {
+test('a reader sees or counts every frame that another thread writes to a capture ring', async (t) => {
   const ring = makeCaptureRing(64 * 1024);
   const frames = 100_000;
   const bytesMax = 300;
@@ -190,7 +194,7 @@ test('two threads share a ring', async (t) => {
   let seen = 0;
   let accounted = 0;
   for (;;) {
-    const wasDone = isDone; // before the last look: what was written before the end is there
+    const wasDone = isDone; // Read before draining, so no final frame is missed.
     while (reader.next()) {
       const { frame, point, lostBefore } = reader;
       accounted += lostBefore;
@@ -210,12 +214,12 @@ test('two threads share a ring', async (t) => {
   t.ok(seen > 100, `${seen} of ${frames} frames were seen`);
 });
 
-/** What the wall clock shows when the other one shows zero. */
+/** Wall-clock time at which the monotonic clock reads zero. */
 const EPOCH_MS = 1_790_000_000_000;
 const BLUE = 4096;
 const RED = 4097;
 
-/** Taps over an arena in which one frame lies at {@link FakeThread.start}. */
+/** Fake packet thread: capture hooks over an arena with one frame at {@link FakeThread.start}. */
 class FakeThread {
   readonly arena = new Arena(256 * 1024);
   readonly start: number = this.arena.allocate(70_000) + 2;
@@ -229,14 +233,14 @@ class FakeThread {
     });
   }
 
-  /** Starts a capture and gives what reads it. */
+  /** Starts a capture and returns its reader. */
   capture(id: number, filter: Partial<CaptureFilter>): CaptureRingReader {
     const ring = makeCaptureRing();
     this.taps.set(id, { scopes: [BLUE], snaplen: 262_144, ...filter }, ring);
     return new CaptureRingReader(ring);
   }
 
-  /** Offers a frame at each crossing of two networks, two ports and two peers. */
+  /** Passes a frame to the hooks for every crossing of two networks, two ports and two peers. */
   offerEverywhere(): void {
     for (const scope of [BLUE, RED]) {
       for (const crossing of CROSSINGS) {
@@ -248,7 +252,7 @@ class FakeThread {
 
 const CROSSINGS = [CROSSING_PORT_IN, CROSSING_PORT_OUT, CROSSING_PEER_IN, CROSSING_PEER_OUT];
 
-/** All that a reader has, as `port 1 in`. */
+/** Drains a reader and formats each record's crossing, such as `port 1 in`. */
 function crossings(reader: CaptureRingReader): string[] {
   const seen: string[] = [];
   while (reader.next()) {
@@ -278,7 +282,7 @@ for (const [name, filter, expected] of [
     ['port 1 in', 'port 1 out', 'port 1 in', 'port 1 out'],
   ],
 ] as const) {
-  test(`a capture of ${name} takes what crosses there and nothing else`, (t) => {
+  test(`a capture of ${name} records only matching frames`, (t) => {
     const thread = new FakeThread();
     const reader = thread.capture(1, filter);
     thread.offerEverywhere();
@@ -287,7 +291,7 @@ for (const [name, filter, expected] of [
   });
 }
 
-test('a frame is kept up to the snaplen, wherever it starts, with its length and time', (t) => {
+test('captures a frame at any alignment up to the snaplen, with its length and time', (t) => {
   const thread = new FakeThread();
   const whole = randomBytes(60_000, 7);
   for (const offset of [0, 1, 2, 3]) {
@@ -310,7 +314,7 @@ test('a frame is kept up to the snaplen, wherever it starts, with its length and
   t.end();
 });
 
-test('a frame in pieces is kept without what stands in front of it', (t) => {
+test('captures a frame from iovecs without the header that precedes it', (t) => {
   const thread = new FakeThread();
   const { arena } = thread;
   const random = makeRandom(3);
@@ -323,7 +327,7 @@ test('a frame in pieces is kept without what stands in front of it', (t) => {
     let at = thread.start;
     let done = 0;
     for (const [index, length] of pieces.entries()) {
-      at += random(9); // between them lies what is not the frame's
+      at += random(9); // Leave a gap between the pieces.
       const header = index === 0 ? front : 0;
       arena.setIovec(iovecs + index * IOVEC_BYTES, at, header + length);
       arena.bytes.set(whole.subarray(done, done + length), at + header);
@@ -340,14 +344,14 @@ test('a frame in pieces is kept without what stands in front of it', (t) => {
   t.end();
 });
 
-test('captures run side by side, up to a bound, and end one by one', (t) => {
+test('captures run concurrently up to a limit and stop independently', (t) => {
   const thread = new FakeThread();
   const { taps } = thread;
   t.equal(taps.active, false);
   const readers = Array.from({ length: CAPTURES_MAX }, (_, id) => thread.capture(id, { port: 1 }));
   t.throws(() => thread.capture(CAPTURES_MAX, {}), {
     name: 'RangeError',
-    message: `Cannot start capture ${CAPTURES_MAX}: ${CAPTURES_MAX} run already`,
+    message: `Cannot start capture ${CAPTURES_MAX}: ${CAPTURES_MAX} are already running`,
   });
   thread.offerEverywhere();
   for (const reader of readers) t.same(crossings(reader), ['port 1 in', 'port 1 out']);

@@ -25,7 +25,7 @@ const ETHERNET_BYTES = 14;
 const TCP_FIN_AND_PSH = 0x09;
 const DESTINATION_OPTIONS = 60;
 
-/** xorshift32: small, and a seed replays a run. */
+/** Returns a seeded xorshift32 generator, so that runs are reproducible. */
 export function makeRandom(seed: number): (below: number) => number {
   let state = seed;
   return (below) => {
@@ -36,28 +36,28 @@ export function makeRandom(seed: number): (below: number) => number {
   };
 }
 
-/** `length` bytes that no mistake makes by chance. */
+/** Returns `length` pseudorandom bytes, which a bug is unlikely to reproduce by chance. */
 export function randomBytes(length: number, seed: number): Uint8Array {
   const random = makeRandom(seed | 1);
   return Uint8Array.from({ length }, () => random(256));
 }
 
-/** A packet with its Ethernet addresses; those of tasks follow from their IPv4 addresses. */
+/** Description of a test packet with its MACs. By default, MACs derive from the IP addresses. */
 export interface FrameSpec extends PacketSpec {
   readonly fromMac?: number;
   readonly toMac?: number;
   /** TCP options, a multiple of 4 bytes. */
   readonly tcpOptions?: Uint8Array;
-  /** Sets DF. */
+  /** True to set the DF flag. */
   readonly dontFragment?: boolean;
 }
 
-/** A task's MAC follows from the last four bytes of its address, in either family. */
+/** Returns a task's MAC, derived from the last four bytes of its IPv4 or IPv6 address. */
 export function macOf(text: string): number {
   return macOfIpv4(ipWords(endpoint(text).address)[3] >>> 0);
 }
 
-/** A frame with right checksums. */
+/** Builds an Ethernet frame with correct checksums. */
 export function ethernetFrame(spec: FrameSpec): Uint8Array<ArrayBuffer> {
   const plain = new Uint8Array(frame(spec).buffer as ArrayBuffer);
   const bytes = spec.tcpOptions === undefined ? plain : withTcpOptions(plain, spec.tcpOptions);
@@ -69,7 +69,7 @@ export function ethernetFrame(spec: FrameSpec): Uint8Array<ArrayBuffer> {
   return bytes;
 }
 
-/** Where the parts of a frame are, found without the code under test. */
+/** Locates the transport header of a frame, without using the code under test. */
 function layoutOf(bytes: Uint8Array): { isV6: boolean; l4: number; protocol: number } {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const ip = ETHERNET_BYTES;
@@ -99,7 +99,7 @@ function withTcpOptions(plain: Uint8Array, options: Uint8Array): Uint8Array<Arra
   return bytes;
 }
 
-/** Makes the checksums of a whole frame right, all computed from scratch. */
+/** Recomputes all checksums of an unfragmented frame from scratch. */
 export function seal(bytes: Uint8Array, partial = false): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const ip = ETHERNET_BYTES;
@@ -120,8 +120,8 @@ export function seal(bytes: Uint8Array, partial = false): void {
 }
 
 /**
- * The frames that a TCP or UDP superframe stands for, made one by one: the oracle of everything that
- * segments or coalesces.
+ * Segments a TCP or UDP superframe naively. Serves as the oracle for segmentation and coalescing
+ * tests.
  */
 export function slowSegments(superframe: Uint8Array, gsoBytes: number): Uint8Array[] {
   const view = new DataView(superframe.buffer, superframe.byteOffset, superframe.length);
@@ -153,7 +153,7 @@ export function slowSegments(superframe: Uint8Array, gsoBytes: number): Uint8Arr
   return segments;
 }
 
-/** `frame` under a VXLAN header. */
+/** Prepends a VXLAN header to a frame. */
 export function vxlanDatagram(vni: number, inner: Uint8Array): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(8 + inner.length);
   writeVxlanHeader(new DataView(bytes.buffer), 0, vni);
@@ -161,12 +161,12 @@ export function vxlanDatagram(vni: number, inner: Uint8Array): Uint8Array<ArrayB
   return bytes;
 }
 
-/** A member at the loopback whose VXLAN is served at `port`. */
+/** Creates a cluster member on the loopback address that receives VXLAN on `port`. */
 export function loopbackPeer(port: number): Peer {
   return new Peers().add(LOOPBACK, port);
 }
 
-/** The memory that the parts of a data plane share. */
+/** Arena and other state that the components of a data plane share. */
 export interface PacketMemory {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
@@ -188,7 +188,7 @@ export function parsedAt(view: DataView, start: number, length: number): Packet 
   return packet;
 }
 
-/** A VXLAN socket on the loopback, at a port that the kernel picked. Needs no privileges. */
+/** VXLAN socket on the loopback address with an ephemeral port. Needs no privileges. */
 export class LoopbackUnderlay {
   readonly receiver: VxlanReceiver;
   readonly port: number;
@@ -201,15 +201,16 @@ export class LoopbackUnderlay {
     this.#epoll.add(this.receiver.fd, 1);
   }
 
-  /** Waits until something can be received. */
+  /** Waits until a datagram is available. */
   wait(): void {
     if (this.#epoll.wait(5_000) === 0) throw new Error('Nothing has arrived for 5 seconds');
   }
 
   /**
-   * Receives `datagrams` datagrams and shows each batch, where it lies in the arena.
+   * Receives `datagrams` datagrams and calls `onBatch` for each GRO batch.
    *
-   * @param onBatch - Gets the start, the distance between datagrams and the end.
+   * @param onBatch - Callback with the batch's arena offset, the distance between datagrams, and
+   *   the end offset.
    */
   drain(datagrams: number, onBatch: (at: number, stride: number, end: number) => void): void {
     let missing = datagrams;

@@ -1,4 +1,5 @@
-// What passes between the host's own port and networks: questions for names, and what hosts reach.
+// Tests of traffic between the host interface and overlay networks: DNS and host-reachable
+// networks.
 import { type Test, test } from 'tap';
 import { GATEWAY_MAC } from '../../src/core/address.ts';
 import { parseIp } from '../../src/core/ip.ts';
@@ -18,7 +19,7 @@ const toGateway = { toMac: GATEWAY_MAC } as const;
 const udp = { protocol: PROTO_UDP } as const;
 const ping = { protocol: PROTO_ICMP, icmpType: 8 } as const;
 const pong = { protocol: PROTO_ICMP, icmpType: 0 } as const;
-/** From another node, by its gateway. */
+/** MACs of a frame that a peer routed: gateway to gateway. */
 const routed = { fromMac: GATEWAY_MAC, toMac: GATEWAY_MAC } as const;
 
 type From = keyof World['ports'] | number;
@@ -42,73 +43,73 @@ function decides(name: string, rows: readonly Row[], makeWorld: () => World): vo
   });
 }
 
-/** A world whose host reaches what is on the blue network, but not the red one. */
+/** Creates a world whose host can reach the blue network but not the red network. */
 function reachingWorld(): World {
   const world = new World();
   world.makeBlue({ hostReach: true });
   return world;
 }
 
-const question = { from: ALICE, to: DNS, ...toGateway, ...udp } as const;
+const query = { from: ALICE, to: DNS, ...toGateway, ...udp } as const;
 const NAMES: readonly Row[] = [
-  ['a question', 'alice', question, 'port host: gateway>host 240.0.1.11:5000>240.0.1.1:53'],
+  ['a DNS query', 'alice', query, 'port host: gateway>host 240.0.1.11:5000>240.0.1.1:53'],
   [
-    'a question by TCP',
+    'a DNS query over TCP',
     'alice',
-    { ...question, protocol: 6, tcpFlags: TCP_SYN },
+    { ...query, protocol: 6, tcpFlags: TCP_SYN },
     'port host: gateway>host 240.0.1.11:5000>240.0.1.1:53',
   ],
-  ['to another port', 'alice', { ...question, to: `${GATEWAY}:54` }, 'drop no-route'],
-  ['by another protocol', 'alice', { ...question, protocol: 132 }, 'drop no-route'],
-  ['in fragments', 'alice', { ...question, moreFragments: true }, 'drop no-route'],
-  ['a later fragment', 'alice', { ...question, fragmentOffset: 64 }, 'drop no-route'],
-  ["to another network's gateway", 'alice', { ...question, to: RED_DNS }, 'drop no-route'],
-  ["to the host's address", 'alice', { ...question, to: '240.255.0.2:53' }, 'drop no-route'],
+  ['to another port', 'alice', { ...query, to: `${GATEWAY}:54` }, 'drop no-route'],
+  ['by another protocol', 'alice', { ...query, protocol: 132 }, 'drop no-route'],
+  ['in fragments', 'alice', { ...query, moreFragments: true }, 'drop no-route'],
+  ['a later fragment', 'alice', { ...query, fragmentOffset: 64 }, 'drop no-route'],
+  ["to another network's gateway", 'alice', { ...query, to: RED_DNS }, 'drop no-route'],
+  ["to the host's address", 'alice', { ...query, to: '240.255.0.2:53' }, 'drop no-route'],
   [
-    "by another one's address",
+    "from another task's address",
     'alice',
-    { ...question, from: BOB, fromMac: macOf(ALICE) },
+    { ...query, from: BOB, fromMac: macOf(ALICE) },
     'drop spoofed',
   ],
-  ['from another node', BLUE, { ...question, from: REMOTE }, 'drop no-flow'],
-  ['from another node, routed', BLUE, { ...question, from: HOST, ...routed }, 'drop no-flow'],
+  ['from another node', BLUE, { ...query, from: REMOTE }, 'drop no-flow'],
+  ['from another node, routed', BLUE, { ...query, from: HOST, ...routed }, 'drop no-flow'],
 ];
 
 const answer = { from: DNS, to: ALICE, ...toGateway, ...udp } as const;
 const ANSWERS: readonly Row[] = [
-  ['an answer', 'host', answer, 'port alice: gateway>alice 240.0.1.1:53>240.0.1.11:5000'],
+  ['a DNS response', 'host', answer, 'port alice: gateway>alice 240.0.1.1:53>240.0.1.11:5000'],
   [
-    'an answer by TCP',
+    'a DNS response over TCP',
     'host',
     { ...answer, protocol: 6, tcpFlags: TCP_SYN | TCP_ACK },
     'port alice: gateway>alice 240.0.1.1:53>240.0.1.11:5000',
   ],
   [
-    'the last part of an answer',
+    'the last fragment of a DNS response',
     'host',
     { ...answer, fragmentOffset: 64 },
     'port alice: gateway>alice 240.0.1.1>240.0.1.11',
   ],
   ['from another port', 'host', { ...answer, from: `${GATEWAY}:54` }, 'drop no-route'],
   ['a ping', 'host', { ...answer, from: GATEWAY, ...ping }, 'drop no-route'],
-  ['to a task elsewhere', 'host', { ...answer, to: REMOTE }, 'drop no-route'],
-  ['to nobody', 'host', { ...answer, to: '240.0.1.99:5000' }, 'drop no-route'],
+  ['to a remote task', 'host', { ...answer, to: REMOTE }, 'drop no-route'],
+  ['to an unknown address', 'host', { ...answer, to: '240.0.1.99:5000' }, 'drop no-route'],
   ['to a task of another network', 'host', { ...answer, to: CAROL }, 'drop no-route'],
   ['to a VIP', 'host', { ...answer, to: `${VIPS.bob}:80` }, 'drop no-route'],
 ];
 
 const NAME_ROWS = [...NAMES, ...ANSWERS];
-decides('names are asked for at the gateway', NAME_ROWS, () => new World());
-decides('names are asked for at the gateway, which hosts reach', NAME_ROWS, reachingWorld);
+decides('the host serves DNS on the gateway address', NAME_ROWS, () => new World());
+decides('the host serves DNS on the gateway of a host-reachable network', NAME_ROWS, reachingWorld);
 
-test('a question finds no host where there is none', (t) => {
+test('drops a DNS query if there is no host interface', (t) => {
   const world = new World();
   world.decide.hostPort = undefined;
-  t.equal(world.send('alice', question), 'drop no-route');
+  t.equal(world.send('alice', query), 'drop no-route');
   t.end();
 });
 
-test('a gateway that a network no longer has is nobody’s', (t) => {
+test('drops DNS responses from the gateway of a removed network', (t) => {
   const world = new World();
   world.decide.removeNetwork(BLUE);
   t.equal(world.send('host', answer), 'drop no-route');
@@ -122,13 +123,13 @@ test('a gateway that a network no longer has is nobody’s', (t) => {
 const fromHost = { from: HOST, ...toGateway } as const;
 const REACH: readonly Row[] = [
   [
-    'a task here',
+    'a local task',
     'host',
     { ...fromHost, to: BOB },
     'port bob: gateway>bob 240.255.0.2:6000>240.0.1.12:80',
   ],
   [
-    'a task elsewhere',
+    'a remote task',
     'host',
     { ...fromHost, to: REMOTE },
     'vtep 198.51.100.2:4789/4096: gateway>remote 240.255.0.2:6000>240.0.1.13:80',
@@ -169,7 +170,7 @@ const REACH: readonly Row[] = [
     { ...fromHost, to: `${VIPS.publishedBob}:80` },
     'port bob: gateway>bob 240.255.0.2:6000>240.0.1.12:80',
   ],
-  ['an address that nobody has', 'host', { ...fromHost, to: '240.0.1.99:80' }, 'drop no-route'],
+  ['an unknown address', 'host', { ...fromHost, to: '240.0.1.99:80' }, 'drop no-route'],
   ['a task that hosts do not reach', 'host', { ...fromHost, to: CAROL }, 'drop no-route'],
   [
     'another protocol',
@@ -177,28 +178,33 @@ const REACH: readonly Row[] = [
     { ...fromHost, to: BOB, protocol: 132 },
     'drop unsupported-protocol',
   ],
-  ['a reply to no ping', 'host', { ...fromHost, to: BOB, ...pong }, 'drop unsupported-protocol'],
+  [
+    'an unsolicited echo reply',
+    'host',
+    { ...fromHost, to: BOB, ...pong },
+    'drop unsupported-protocol',
+  ],
   [
     'a fragment without the first',
     'host',
     { ...fromHost, to: BOB, ...udp, fragmentOffset: 64 },
     'drop fragment-without-first',
   ],
-  // What the host has not asked for does not get there.
+  // Unsolicited packets never reach the host.
   ['to the host', 'bob', { from: BOB, to: HOST, ...toGateway }, 'drop no-route'],
   ['to the host, a ping', 'bob', { from: BOB, to: HOST, ...toGateway, ...ping }, 'drop no-route'],
   ['to the host, from elsewhere', BLUE, { from: REMOTE, to: HOST, ...routed }, 'drop no-flow'],
 ];
-decides('the host reaches what is on a network', REACH, reachingWorld);
+decides('the host reaches tasks and VIPs of a host-reachable network', REACH, reachingWorld);
 decides(
-  'the host does not reach what is on another one',
+  'the host cannot reach tasks or VIPs of other networks',
   REACH.filter(([what]) => !what.includes('published') && !what.startsWith('to the host')).map(
     ([what, from, spec]): Row => [what, from, spec, 'drop no-route'],
   ),
   () => new World(),
 );
 
-eachFamily('replies find their way to the host, and nothing else does', (t, family) => {
+eachFamily('only replies to its own flows reach the host', (t, family) => {
   const world = reachingWorld();
   const send = (from: From, spec: FrameSpec): string => world.send(from, spec, family);
   send('host', { ...fromHost, to: BOB, tcpFlags: TCP_SYN });
@@ -214,15 +220,19 @@ eachFamily('replies find their way to the host, and nothing else does', (t, fami
   send('host', { ...fromHost, to: REMOTE, ...ping });
   const echoed = { from: '240.0.1.13:6000', to: HOST, ...routed, ...pong } as const;
   t.equal(send(BLUE, echoed), 'port host: gateway>host 240.0.1.13>240.255.0.2', 'from elsewhere');
-  t.equal(send(RED, echoed), 'drop no-flow', 'but on its own network');
+  t.equal(send(RED, echoed), 'drop no-flow', 'a reply on another network is dropped');
 
   send('host', { ...fromHost, to: `${VIPS.bob}:80`, tcpFlags: TCP_SYN });
   const fromVip = send('bob', { ...reply, tcpFlags: TCP_ACK });
-  t.equal(fromVip, 'port host: gateway>host 240.0.1.12:80>240.255.0.2:6000', 'not of the VIP');
+  t.equal(
+    fromVip,
+    'port host: gateway>host 240.0.1.12:80>240.255.0.2:6000',
+    'the reply still matches the direct flow',
+  );
   t.end();
 });
 
-eachFamily('a port that a flow by a VIP has is replaced, and both go on', (t, family) => {
+eachFamily('a direct flow gets another source port if a VIP flow uses its port', (t, family) => {
   const world = reachingWorld();
   const send = (from: From, spec: FrameSpec): string => world.send(from, spec, family);
   send('host', { ...fromHost, to: `${VIPS.bob}:80`, tcpFlags: TCP_SYN });
@@ -235,7 +245,7 @@ eachFamily('a port that a flow by a VIP has is replaced, and both go on', (t, fa
   t.end();
 });
 
-eachFamily('a connection that is over gives its ports to the next one', (t, family) => {
+eachFamily('a new connection reuses the ports of a closed connection', (t, family) => {
   const world = reachingWorld();
   const send = (flags: number): string =>
     world.send('host', { ...fromHost, to: BOB, tcpFlags: flags }, family);
@@ -247,7 +257,7 @@ eachFamily('a connection that is over gives its ports to the next one', (t, fami
   t.end();
 });
 
-eachFamily('flows of the host to a VIP end with their backends', (t, family) => {
+eachFamily('resets a flow from the host after its service is removed', (t, family) => {
   const world = reachingWorld();
   const there = { ...fromHost, to: `${VIPS.bob}:80` } as const;
   world.send('host', { ...there, tcpFlags: TCP_SYN }, family);
@@ -256,15 +266,18 @@ eachFamily('flows of the host to a VIP end with their backends', (t, family) => 
   t.end();
 });
 
-eachFamily('a host reaches tasks of the ingress network, and its VIPs as before', (t, family) => {
-  const world = new World();
-  world.makeBlue({ hostReach: true, ingress: true });
-  t.match(world.send('host', { ...fromHost, to: BOB }, family), 'port bob');
-  t.match(world.send('host', { ...fromHost, to: `${VIPS.publishedBob}:80` }, family), 'port bob');
-  t.end();
-});
+eachFamily(
+  'the host reaches both tasks and published ports of the ingress network',
+  (t, family) => {
+    const world = new World();
+    world.makeBlue({ hostReach: true, ingress: true });
+    t.match(world.send('host', { ...fromHost, to: BOB }, family), 'port bob');
+    t.match(world.send('host', { ...fromHost, to: `${VIPS.publishedBob}:80` }, family), 'port bob');
+    t.end();
+  },
+);
 
-eachFamily('fragments of the host’s follow the first one, and those of the reply', (t, family) => {
+eachFamily('fragments to and from the host follow their first fragment', (t, family) => {
   const world = reachingWorld();
   const part = { payload: new Uint8Array(16), identification: 7, noChecksum: true } as const;
   const there = { ...fromHost, to: BOB, ...udp, ...part } as const;
@@ -276,12 +289,12 @@ eachFamily('fragments of the host’s follow the first one, and those of the rep
   t.end();
 });
 
-eachFamily('the other node sends the reply back to the host that asked', (t, family) => {
+eachFamily('a node sends replies back to the remote host that sent the request', (t, family) => {
   const world = new World();
   const request = { from: HOST, to: BOB, fromMac: GATEWAY_MAC } as const;
   for (const kind of [{ tcpFlags: TCP_SYN }, udp, ping]) {
     t.match(world.send(BLUE, { ...request, ...kind }, family), 'port bob');
-    // The answer to a ping has its identifier, which stands for the port.
+    // An echo reply carries the request's identifier, which serves as the port.
     const reply = kind === ping ? { ...pong, from: '240.0.1.12:6000' } : { ...kind, from: BOB };
     t.match(
       world.send('bob', { to: HOST, ...toGateway, tcpFlags: TCP_ACK, ...reply }, family),

@@ -65,16 +65,16 @@ const GATEWAY_DNS = `${GATEWAY}:53`;
 const toGateway = { toMac: GATEWAY_MAC } as const;
 const ping = { protocol: PROTO_ICMP, icmpType: 8 } as const;
 
-/** A frame, where it comes in, and what becomes of it. */
+/** Test case: a frame, its entry point and the expected action. */
 interface Case {
   readonly from: 'alice' | 'bob' | 'host' | 'underlay';
   readonly bytes: Uint8Array;
   readonly outcome: string;
-  /** Sent once before, so that there is a flow. */
+  /** Frame to send first, so that a flow exists. */
   readonly before?: Case;
 }
 
-/** Frames of every kind, in a family. */
+/** Returns a test case for every kind of frame in one address family. */
 function casesOf(family: Family): Record<string, Case> {
   const frameCase = (from: Case['from'], spec: FrameSpec, outcome: string, before?: Case): Case => {
     const host = from === 'host' ? { fromMac: namesOf('host').mac } : {};
@@ -90,14 +90,14 @@ function casesOf(family: Family): Record<string, Case> {
   const pingGateway = { from: ALICE, to: GATEWAY, ...toGateway, ...ping };
   const syn = { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: TCP_SYN };
   const spoofed = { from: BOB, to: REMOTE, fromMac: macOf(ALICE) };
-  const question = { from: ALICE, to: GATEWAY_DNS, ...toGateway, protocol: PROTO_UDP };
-  const answer = { ...question, from: GATEWAY_DNS, to: ALICE };
+  const query = { from: ALICE, to: GATEWAY_DNS, ...toGateway, protocol: PROTO_UDP };
+  const answer = { ...query, from: GATEWAY_DNS, to: ALICE };
   const fromHost = frameCase('host', { from: HOST, to: REMOTE, ...toGateway }, 'vtep');
   const toHost = { from: REMOTE, to: HOST, ...toGateway, fromMac: GATEWAY_MAC };
   const toAll = { from: ALICE, to: BOB, toMac: 0xffff_ffff_ffff };
   const cases: Record<string, Case> = {
-    'to a task here': frameCase('alice', { from: ALICE, to: BOB }, 'port'),
-    'to a task elsewhere': frameCase('alice', { from: ALICE, to: REMOTE }, 'vtep'),
+    'to a local task': frameCase('alice', { from: ALICE, to: BOB }, 'port'),
+    'to a remote task': frameCase('alice', { from: ALICE, to: REMOTE }, 'vtep'),
     'by the gateway': frameCase('alice', { from: ALICE, to: REMOTE, ...toGateway }, 'vtep'),
     'to a VIP': request,
     'from a VIP': frameCase('bob', { from: BOB, to: ALICE }, 'port', request),
@@ -108,20 +108,20 @@ function casesOf(family: Family): Record<string, Case> {
     'from the underlay': frameCase('underlay', { from: REMOTE, to: BOB }, 'port'),
     'a ping of the gateway': frameCase('alice', pingGateway, 'back'),
     'a refused connection': frameCase('alice', syn, 'back'),
-    'to nobody': frameCase('alice', { from: ALICE, to: '240.0.1.99:80' }, 'drop'),
-    "another one's address": frameCase('alice', spoofed, 'drop'),
-    "another one's VTEP": frameCase('underlay', { from: ALICE, to: BOB }, 'drop'),
-    'to all': frameCase('alice', toAll, 'drop'),
-    'a question for names': frameCase('alice', question, 'port'),
-    'its answer': frameCase('host', answer, 'port'),
-    'the host to a task elsewhere': fromHost,
+    'to an unknown address': frameCase('alice', { from: ALICE, to: '240.0.1.99:80' }, 'drop'),
+    'a spoofed address': frameCase('alice', spoofed, 'drop'),
+    'a spoofed VTEP': frameCase('underlay', { from: ALICE, to: BOB }, 'drop'),
+    'a broadcast': frameCase('alice', toAll, 'drop'),
+    'a DNS query': frameCase('alice', query, 'port'),
+    'a DNS response': frameCase('host', answer, 'port'),
+    'the host to a remote task': fromHost,
     'its reply': frameCase('underlay', toHost, 'port', fromHost),
     'the host to a VIP': frameCase(
       'host',
       { from: HOST, to: `${VIPS.remote}:80`, ...toGateway },
       'vtep',
     ),
-    'the host to nobody': frameCase(
+    'the host to an unknown address': frameCase(
       'host',
       { from: HOST, to: '240.0.1.99:80', ...toGateway },
       'drop',
@@ -132,7 +132,7 @@ function casesOf(family: Family): Record<string, Case> {
   );
 }
 
-/** The IPv6 address of the same name, without a port. */
+/** Returns the IPv6 counterpart of an IPv4 test address, without the port. */
 function v6(text: string): string {
   return toIpv6(endpoint(text).address);
 }
@@ -172,14 +172,14 @@ function decideOnce(world: World, from: Case['from'], length: number, nowMs: num
   return decide.fromVtep(network, start, length, false, nowMs);
 }
 
-test('deciding where a frame goes allocates nothing', (t) => {
-  // One world for all: its call sites have seen every kind of frame, as those of a real one have.
+test('forwarding decisions allocate nothing', (t) => {
+  // All cases share one world, so V8's call sites see every kind of frame, as in production.
   const world = new World();
   world.makeBlue({ hostReach: true });
   const run = ({ from, bytes }: Case, calls: number): void => {
     for (let call = 0; call < calls; call++) {
       world.bytes.set(bytes, world.start);
-      // To and fro, so that the port may ask for neighbours again.
+      // Alternating timestamps refill the port's rate limiter for ARP and ND replies.
       decideOnce(world, from, bytes.length, call % 2 === 0 ? NOW_MS : LATER_MS);
     }
   };
@@ -193,7 +193,7 @@ test('deciding where a frame goes allocates nothing', (t) => {
   t.end();
 });
 
-test('joining segments allocates nothing', (t) => {
+test('coalescing segments allocates nothing', (t) => {
   const { arena, checksum } = makePacketMemory();
   const coalescer = new Coalescer(arena, checksum);
   const superframe = ethernetFrame({
@@ -218,7 +218,7 @@ test('joining segments allocates nothing', (t) => {
   t.end();
 });
 
-/** A sender, and a receiver whose ports lead nowhere. */
+/** Creates a sender and a receiver whose switch port writes to /dev/null. */
 function makeHost(t: Test) {
   const { arena, checksum, counters, taps } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
@@ -287,7 +287,8 @@ test('sending and receiving allocate nothing', (t) => {
     ['a superframe', large, superframe, peer],
     ['a datagram in fragments', long, whole, narrow],
     ['a superframe for a narrow path', large, superframe, narrow],
-    // Not to be reached from the loopback: the kernel refuses it, and nothing leaves the host.
+    // This peer is unreachable from the loopback address: the kernel refuses the send, so nothing
+    // leaves the host.
     ['a frame to a high address', small, whole, farPeer],
     ['a superframe to a high address', large, superframe, farPeer],
     ['a superframe to a TAP that takes none', large, superframe, peer],
@@ -308,7 +309,7 @@ test('sending and receiving allocate nothing', (t) => {
   t.end();
 });
 
-test('sealing and opening allocate nothing', (t) => {
+test('encrypting and decrypting allocate nothing', (t) => {
   const { arena, counters } = makePacketMemory();
   const peers = new Peers();
   const sessions = secureSessions(arena, counters, peers);
@@ -343,7 +344,7 @@ test('sealing and opening allocate nothing', (t) => {
   t.end();
 });
 
-test('looking at a frame’s offload and checksum, and counting, allocates nothing', (t) => {
+test('reading offloads, detecting partial checksums and counting allocate nothing', (t) => {
   const { arena, checksum, counters } = makePacketMemory();
   const bytes = ethernetFrame({
     from: CLIENT,
@@ -370,10 +371,10 @@ test('looking at a frame’s offload and checksum, and counting, allocates nothi
   t.end();
 });
 
-/** The largest frame that is made there. */
+/** Size of the largest frame that these cases generate in the scratch buffer. */
 const SCRATCH_BYTES = NEIGHBOR_ADVERTISEMENT_FRAME_BYTES;
 
-test('100,000 mutated frames do no harm to the switch', (t) => {
+test('the switch stays within its buffers for 100,000 mutated frames', (t) => {
   const random = makeRandom(0x5eed);
   const world = new World();
   const { decide, bytes, start, scratch } = world;
@@ -407,11 +408,15 @@ test('100,000 mutated frames do no harm to the switch', (t) => {
     if (answer === 'nd') return answerStart === scratch && answerBytes === SCRATCH_BYTES;
     return answerStart === start && answerBytes <= decide.packet.length;
   }
-  t.same([...seen].sort(), ['arp', 'drop', 'echo', 'nd', 'port', 'reset', 'vtep'], 'every way out');
+  t.same(
+    [...seen].sort(),
+    ['arp', 'drop', 'echo', 'nd', 'port', 'reset', 'vtep'],
+    'every outcome occurred',
+  );
   t.end();
 });
 
-test('100,000 mutated runs do no harm to the coalescer', (t) => {
+test('the coalescer stays within its buffers for 100,000 mutated batches', (t) => {
   const random = makeRandom(0xc0a1);
   const { arena, checksum } = makePacketMemory();
   const coalescer = new Coalescer(arena, checksum);
@@ -438,7 +443,7 @@ test('100,000 mutated runs do no harm to the coalescer', (t) => {
     coalescer.join(at, step, end);
     const { segments, headerBytes, gsoBytes, payloadBytes, iovecs } = coalescer;
     seen.set(segments, (seen.get(segments) ?? 0) + 1);
-    // Only a superframe's headers may have changed, and only those of a datagram that was there.
+    // Only the headers of the first datagram may change, and only if segments were coalesced.
     const after = arena.bytes.subarray(at - guard, at + run.length + guard);
     const changed = before.findIndex((byte, place) => byte !== after[place]);
     const last = before.findLastIndex((byte, place) => byte !== after[place]);
@@ -458,7 +463,7 @@ test('100,000 mutated runs do no harm to the coalescer', (t) => {
   t.end();
 });
 
-test('20,000 mutated superframes do no harm to the sender', (t) => {
+test('the sender stays within its buffers for 20,000 mutated superframes', (t) => {
   const random = makeRandom(0xe6e5);
   const { arena, counters, underlay, egress, peer } = makeHost(t);
   const inputs = [
@@ -477,7 +482,7 @@ test('20,000 mutated superframes do no harm to the sender', (t) => {
   const at = arena.allocate(2048) + 2 * guard;
   const packet = new Packet();
   const offload = new Offload();
-  let told = 0;
+  let mtuReports = 0;
   for (let number = 0; number < 20_000; number++) {
     const input = inputs[random(inputs.length)]!;
     arena.bytes.fill(0xee, at - guard, at + input.length + guard);
@@ -490,7 +495,7 @@ test('20,000 mutated superframes do no harm to the sender', (t) => {
     offload.checksumStart = random(20) === 0 ? random(0x1_0000) : 34;
     offload.checksumOffset = random(20) === 0 ? random(0x1_0000) : 16;
     peer.setPathMtu(random(2) === 0 ? 700 : 65_535);
-    told += egress.send(packet, offload, BLUE, peer) === 0 ? 0 : 1;
+    mtuReports += egress.send(packet, offload, BLUE, peer) === 0 ? 0 : 1;
     egress.flush();
     while (underlay.receiver.receive() >= 0);
     const front = arena.bytes.subarray(at - guard, at - 8);
@@ -503,6 +508,6 @@ test('20,000 mutated superframes do no harm to the sender', (t) => {
   t.ok(refused > 1_000, `${refused} offloads refused`);
   t.ok(counters.traffic()['underlay-datagrams-out'] > 10_000);
   t.ok(failed < 1_000, `${failed} sends failed`);
-  t.ok(told > 10, `${told} senders are to be told of the path's MTU`);
+  t.ok(mtuReports > 10, `${mtuReports} sends returned an MTU to report`);
   t.end();
 });

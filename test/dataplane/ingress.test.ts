@@ -40,12 +40,12 @@ import { arpRequest, BLUE, NOW_MS, namesOf, toIpv6, World } from './world.ts';
 const BOB = '240.0.1.12:80';
 const REMOTE = '240.0.1.13:7000';
 
-/** Where the peer is counted. */
+/** Counter slot of the peer. */
 const SLOT = 5;
 
 /**
- * The receiving half of a host whose underlay is the loopback and whose TAP of bob is a file, and
- * senders to it: a peer's egress, and a bare socket. It is its own VTEP.
+ * Creates the receive path of a host that is its own peer on the loopback address. A file stands in
+ * for bob's TAP. An {@link Egress} and a raw socket send to the host.
  */
 function makeHost(t: Test) {
   const { arena, checksum, counters, taps } = makePacketMemory();
@@ -83,7 +83,7 @@ function makeHost(t: Test) {
   });
   const at = arena.allocate(70_000) + 34;
 
-  /** Lets bob's frames go to `descriptor`. */
+  /** Redirects bob's switch port to `descriptor`. */
   function serveBob(descriptor: number): void {
     const port = new Port({ id: 9, fd: descriptor, scope: BLUE, ...namesOf('bob') });
     world.decide.networks.get(BLUE)?.set(new Endpoint(port, { port }));
@@ -99,7 +99,7 @@ function makeHost(t: Test) {
     egress.flush();
   }
 
-  /** Sends any bytes; with `segmentBytes`, as several datagrams. */
+  /** Sends raw bytes, split into datagrams of `segmentBytes` if given. */
   function sendBytes(bytes: Uint8Array, segmentBytes = 0): void {
     arena.bytes.set(bytes, at);
     const queue = sender.queue(0);
@@ -112,7 +112,7 @@ function makeHost(t: Test) {
     queue.flush();
   }
 
-  /** Handles what has been sent, and gives what bob's TAP got for it. */
+  /** Processes the pending datagrams and returns the bytes written to bob's TAP, in hex. */
   function receive(): string {
     if (!ingress.receive(NOW_MS)) {
       underlay.wait();
@@ -141,7 +141,7 @@ function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex');
 }
 
-/** Counters that are not zero. */
+/** Returns the nonzero drop counters. */
 function counted(host: ReturnType<typeof makeHost>): Partial<Record<DropReason, number>> {
   const drops = Object.entries(host.counters.drops());
   return Object.fromEntries(drops.filter(([, count]) => count > 0));
@@ -158,18 +158,18 @@ const CASES: readonly (readonly [string, FrameSpec, string])[] = [
   ['a ping', { from: '240.0.1.13', to: '240.0.1.12', protocol: PROTO_ICMP }, PLAIN_HEADER],
   ['a fragment', { from: REMOTE, to: BOB, protocol: PROTO_UDP, fragmentOffset: 8 }, PLAIN_HEADER],
   [
-    'a TCP segment that its sender’s device was to finish',
+    'a TCP segment with a partial checksum',
     { from: REMOTE, to: BOB, payload: randomBytes(900, 1), partial: true },
     '0100 0000 0000 2200 1000',
   ],
   [
-    'such a UDP datagram',
+    'a UDP datagram with a partial checksum',
     { from: REMOTE, to: BOB, protocol: PROTO_UDP, payload: randomBytes(9, 2), partial: true },
     '0100 0000 0000 2200 0600',
   ],
 ];
 
-test('a frame reaches its port as it was sent', (t) => {
+test('a frame from the underlay reaches its switch port unchanged', (t) => {
   const host = makeHost(t);
   for (const [name, spec, header] of CASES) {
     const bytes = ethernetFrame(spec);
@@ -213,12 +213,12 @@ test('a superframe crosses the underlay in segments and reaches its port whole',
   t.equal(host.receive(), datagrams.join(''), 'UDP without DF keeps its identifications');
   const udp = ethernetFrame({ ...udpSpec, dontFragment: true });
   host.sendFrame(udp, offloadOf(GSO_UDP_L4, 1400));
-  t.equal(host.receive(), `01052a00780522000600${hex(udp)}`, 'UDP too');
+  t.equal(host.receive(), `01052a00780522000600${hex(udp)}`, 'UDP with DF is coalesced');
   t.same(counted(host), {});
   t.end();
 });
 
-test('every datagram of a batch is handled for itself', (t) => {
+test('each datagram of a GRO batch is validated separately', (t) => {
   const host = makeHost(t);
   const frames = [1, 2, 3, 4].map((seed) =>
     ethernetFrame({ from: REMOTE, to: BOB, protocol: PROTO_UDP, payload: randomBytes(50, seed) }),
@@ -247,18 +247,14 @@ for (const [name, bytes, reason] of [
   ['a header without frame', vxlanDatagram(BLUE, new Uint8Array(0)), 'runt'],
   ['another protocol', new Uint8Array(100), 'not-vxlan'],
   ['VNI 0', vxlanDatagram(0, ethernetFrame({ from: REMOTE, to: BOB })), 'unknown-vni'],
-  [
-    'a VNI that nobody set',
-    vxlanDatagram(99, ethernetFrame({ from: REMOTE, to: BOB })),
-    'unknown-vni',
-  ],
+  ['an unknown VNI', vxlanDatagram(99, ethernetFrame({ from: REMOTE, to: BOB })), 'unknown-vni'],
   [
     'a frame to another node',
     vxlanDatagram(BLUE, ethernetFrame({ from: '240.0.1.77:9', to: REMOTE })),
     'not-local',
   ],
   [
-    "a frame by the MAC of this node's task",
+    "a frame with a local task's source MAC",
     vxlanDatagram(BLUE, ethernetFrame({ from: '240.0.1.11:9', to: BOB })),
     'spoofed-vtep',
   ],
@@ -278,7 +274,7 @@ for (const [name, bytes, reason] of [
   });
 }
 
-test('strangers are not listened to', (t) => {
+test('drops VXLAN from a VTEP that is not a cluster member', (t) => {
   const host = makeHost(t);
   host.world.peers.remove(LOOPBACK);
   host.sendBytes(vxlanDatagram(BLUE, ethernetFrame({ from: REMOTE, to: BOB })));
@@ -288,7 +284,7 @@ test('strangers are not listened to', (t) => {
   t.end();
 });
 
-test('an ARP request of another node is answered to it', (t) => {
+test('replies to an ARP request from a peer', (t) => {
   const host = makeHost(t);
   host.sendBytes(vxlanDatagram(BLUE, arpRequest('240.0.1.13', '240.0.1.12')));
   t.equal(host.receive(), '', 'bob does not see it');
@@ -302,12 +298,12 @@ test('an ARP request of another node is answered to it', (t) => {
   t.end();
 });
 
-test('two solicitations that come together get an answer each', (t) => {
+test('replies to both Neighbor Solicitations of one GRO batch', (t) => {
   const host = makeHost(t);
   const from = toIpv6(parseIpv4('240.0.1.13'));
   const targets = ['240.0.1.12', '240.0.1.11'].map((text) => toIpv6(parseIpv4(text)));
-  const asked = targets.map((target) => vxlanDatagram(BLUE, solicitation({ from, target })));
-  host.sendBytes(Uint8Array.from(Buffer.concat(asked)), asked[0]?.length);
+  const requests = targets.map((target) => vxlanDatagram(BLUE, solicitation({ from, target })));
+  host.sendBytes(Uint8Array.from(Buffer.concat(requests)), requests[0]?.length);
   t.equal(host.receive(), '', 'bob does not see them');
   t.equal(host.counters.traffic()['nd-replies'], 2);
   const answered: string[] = [];
@@ -322,14 +318,15 @@ test('two solicitations that come together get an answer each', (t) => {
   t.end();
 });
 
-test('a frame that its port does not take is a drop', (t) => {
+test('counts a failed TAP write as a drop', (t) => {
   const host = makeHost(t);
   const datagram = vxlanDatagram(BLUE, ethernetFrame({ from: REMOTE, to: BOB }));
   host.serveBob(-1);
   host.sendBytes(datagram);
   host.receive();
   t.same(counted(host), { 'port-write-failed': 1 });
-  // The first page of a process is never mapped: a write there fails with EIO, as on a TAP that is down.
+  // A process's first page is never mapped, so writing there fails with EIO, like a TAP that is
+  // down.
   const down = openSync('/proc/self/mem', 'r+');
   t.teardown(() => closeSync(down));
   host.serveBob(down);
@@ -340,7 +337,7 @@ test('a frame that its port does not take is a drop', (t) => {
   t.end();
 });
 
-test('20,000 mutated datagrams do no harm', (t) => {
+test('the receive path survives 20,000 mutated datagrams', (t) => {
   const host = makeHost(t);
   const nowhere = openSync('/dev/null', 'w');
   t.teardown(() => closeSync(nowhere));
@@ -372,14 +369,18 @@ test('20,000 mutated datagrams do no harm', (t) => {
     host.ingress.receive(NOW_MS);
   }
   const { 'arp-replies': answers, ...traffic } = host.counters.traffic();
-  t.equal(traffic['underlay-datagrams-in'], sent + answers, 'all came, and the answers to some');
+  t.equal(
+    traffic['underlay-datagrams-in'],
+    sent + answers,
+    'all datagrams and ARP replies arrived',
+  );
   t.ok(traffic['port-frames-out'] > 5_000, `${traffic['port-frames-out']} frames taken`);
   const reasons = ['bad-ipv4', 'bad-l4', 'not-local', 'not-vxlan', 'runt', 'unknown-vni'] as const;
   for (const reason of reasons) t.ok(counted(host)[reason], reason);
   t.end();
 });
 
-test('what a peer sends is counted by peer', (t) => {
+test('counts datagrams, bytes and drops per peer', (t) => {
   const host = makeHost(t);
   const good = vxlanDatagram(
     BLUE,
@@ -419,7 +420,7 @@ test('what a peer sends is counted by peer', (t) => {
   t.end();
 });
 
-test('a capture shows a superframe whole at each crossing, and nothing of it is changed', (t) => {
+test('a capture records a whole superframe at each crossing without changing it', (t) => {
   const host = makeHost(t);
   const ring = makeCaptureRing();
   const reader = new CaptureRingReader(ring);

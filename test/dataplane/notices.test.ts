@@ -1,4 +1,4 @@
-// Commands without an answer, on real packet threads.
+// Tests of notices (commands without a response) on real packet threads.
 import { join } from 'node:path';
 import { test } from 'tap';
 import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/address.ts';
@@ -41,7 +41,7 @@ for (const threads of [1, 2]) {
       await dataPlane.apply([]);
       t.match(refusals, Array(threads).fill(/VNI 4097 has a network/));
       t.equal(refusals.length, threads);
-      t.equal((await dataPlane.status()).endpoints, 1, 'the refusal keeps no command back');
+      t.equal((await dataPlane.status()).endpoints, 1, 'the next command is still applied');
     } finally {
       await dataPlane.close();
     }

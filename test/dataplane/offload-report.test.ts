@@ -13,7 +13,7 @@ const ALL: OffloadFacts = {
   portsWithoutUdp: 0,
 };
 
-/** Offloads that are not in use, and the reasons. */
+/** Returns the disabled offloads with their reasons. */
 function missing(threads: readonly Partial<OffloadFacts>[], kernel: string): readonly string[] {
   return reportOffloads(
     threads.map((facts) => ({ ...ALL, ...facts })),
@@ -22,7 +22,7 @@ function missing(threads: readonly Partial<OffloadFacts>[], kernel: string): rea
 }
 
 for (const [name, threads, kernel, expected] of [
-  ['a kernel that has all', [{}, {}], '6.18.0-rc3+', []],
+  ['a kernel that supports all offloads', [{}, {}], '6.18.0-rc3+', []],
   [
     'Debian 12',
     [{ portsWithoutUdp: 3 }],
@@ -30,7 +30,7 @@ for (const [name, threads, kernel, expected] of [
     ['udp-superframes: kernel 6.1.0-38-amd64 refuses UDP superframes on TAPs (needs 6.2)'],
   ],
   [
-    'a release that refuses what it should take, on the interfaces that had traffic',
+    'a recent kernel that refuses superframes on some TAPs',
     [{ portsWithoutTcp: 1 }, { portsWithoutTcp: 2, portsWithoutUdp: 1 }],
     '6.6.47',
     [
@@ -39,7 +39,7 @@ for (const [name, threads, kernel, expected] of [
     ],
   ],
   [
-    'a route with IPsec, as one of two threads has seen',
+    'an IPsec route that only one of two threads has used',
     [{}, { refusedPeers: 1, segmentError: EIO }],
     '6.12.1',
     [
@@ -76,7 +76,7 @@ for (const [name, threads, kernel, expected] of [
     ],
   ],
 ] as const) {
-  test(`offloads: ${name}`, (t) => {
+  test(`reports the disabled offloads for ${name}`, (t) => {
     t.same(missing(threads, kernel), expected);
     t.end();
   });

@@ -10,7 +10,7 @@ for (const [cores, threads] of [
   [8, 4],
   [64, 4],
 ] as const) {
-  test(`a machine of ${cores} cores gets ${threads} packet threads`, (t) => {
+  test(`a host with ${cores} cores gets ${threads} packet threads`, (t) => {
     t.equal(packetThreadsFor(cores), threads);
     t.end();
   });

@@ -1,4 +1,4 @@
-// What leaves for a peer whose path carries less than the frames of tasks.
+// Tests of sending to a peer whose PMTU is smaller than the tasks' frames.
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
@@ -33,14 +33,14 @@ import { BLUE, inFamily, NOW_MS, VIPS, World } from './world.ts';
 
 const VNI = 0x12_3456;
 const ETHERNET = 14;
-/** A path of 1280 bytes leaves 1230 to the inner packet. */
+/** PMTU of the underlay, and the resulting MTU for inner packets. */
 const PATH_MTU = 1280;
 const INNER_MTU = 1230;
 const CLIENT = '240.0.0.11:5000';
 const SERVER = '240.0.0.12:80';
 const FLOW = { from: CLIENT, to: SERVER };
 
-/** A sender whose only peer, on the loopback, has a narrow path. */
+/** Creates a sender whose only peer is on the loopback address and has a small PMTU. */
 function makeWire(t: Test) {
   const { arena, checksum, counters, taps } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
@@ -62,12 +62,12 @@ function makeWire(t: Test) {
     egress.close();
     underlay.close();
   });
-  /** Sends a frame; gives the frames that arrive, and the MTU that the sender is to be told. */
+  /** Sends a frame. Returns the received frames and the MTU to report to the sender. */
   function carry(bytes: Uint8Array, offload: Partial<Offload> = {}) {
     arena.bytes.set(bytes, at);
     const before = counters.traffic()['underlay-datagrams-out'];
     const packet = parsedAt(arena.view, at, bytes.length);
-    const told = egress.send(packet, Object.assign(new Offload(), offload), VNI, peer);
+    const reportedMtu = egress.send(packet, Object.assign(new Offload(), offload), VNI, peer);
     egress.flush();
     const sent = counters.traffic()['underlay-datagrams-out'] - before;
     const frames: Uint8Array[] = [];
@@ -76,7 +76,7 @@ function makeWire(t: Test) {
         frames.push(arena.bytes.slice(next + 8, Math.min(next + stride, end)));
       }
     });
-    return { told, frames };
+    return { reportedMtu, frames };
   }
   return { carry, counters, peer, egress, arena, at, refused };
 }
@@ -95,7 +95,7 @@ function view(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
-/** The payload of a datagram from its fragments, by their offsets. */
+/** Reassembles a datagram's IP payload from its fragments. */
 function reassembled(fragments: readonly Uint8Array[]): Uint8Array {
   const sorted = fragments.toSorted((a, b) => offsetOf(a) - offsetOf(b));
   requireContiguous(sorted);
@@ -124,7 +124,7 @@ function withDf(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
   return bytes;
 }
 
-test('a TCP superframe is cut to what the path carries, whatever size it asks for', (t) => {
+test('segments a TCP superframe to fit the PMTU, regardless of its GSO size', (t) => {
   const { carry } = makeWire(t);
   fc.assert(
     fc.property(
@@ -137,8 +137,8 @@ test('a TCP superframe is cut to what the path carries, whatever size it asks fo
           payload: randomBytes(length, length),
           partial: true,
         });
-        const { told, frames } = carry(superframe, partial(GSO_TCPV4, gsoBytes));
-        t.equal(told, 0);
+        const { reportedMtu, frames } = carry(superframe, partial(GSO_TCPV4, gsoBytes));
+        t.equal(reportedMtu, 0);
         const fitting = Math.min(gsoBytes, INNER_MTU - 40);
         t.same(frames, slowSegments(superframe, fitting));
         t.ok(frames.every((bytes) => bytes.length - ETHERNET <= INNER_MTU));
@@ -149,14 +149,14 @@ test('a TCP superframe is cut to what the path carries, whatever size it asks fo
   t.end();
 });
 
-test('a TCP segment that is too large becomes several, DF or not', (t) => {
+test('splits an oversized TCP segment even if DF is set', (t) => {
   const { carry } = makeWire(t);
   for (const length of [1190, 1191, 1400]) {
     const bytes = withDf(
       ethernetFrame({ ...FLOW, tcpFlags: 0x19, payload: randomBytes(length, 5), partial: true }),
     );
-    const { told, frames } = carry(bytes, partial(GSO_NONE, 0));
-    t.equal(told, 0);
+    const { reportedMtu, frames } = carry(bytes, partial(GSO_NONE, 0));
+    t.equal(reportedMtu, 0);
     t.equal(frames.length, length > 1190 ? 2 : 1);
     for (const frame of frames) t.same(wrongChecksums(view(frame.slice())), []);
     t.same(
@@ -174,11 +174,11 @@ for (const [name, tcpFlags] of [
   ['RST', 0x14],
   ['URG', 0x30],
 ] as const) {
-  test(`a TCP segment with ${name} is never cut`, (t) => {
+  test(`never splits a TCP segment with ${name}`, (t) => {
     const { carry } = makeWire(t);
     const bytes = withDf(ethernetFrame({ ...FLOW, tcpFlags, payload: new Uint8Array(1300) }));
-    const { told, frames } = carry(bytes);
-    t.equal(told, INNER_MTU);
+    const { reportedMtu, frames } = carry(bytes);
+    t.equal(reportedMtu, INNER_MTU);
     t.same(frames, []);
     t.end();
   });
@@ -189,7 +189,7 @@ for (const [name, spec] of [
   ['a ping', { protocol: PROTO_ICMP, icmpType: 8 }],
   ['another protocol', { protocol: 132 }],
 ] as const) {
-  test(`${name} without DF leaves in fragments, with DF its sender is told`, (t) => {
+  test(`fragments ${name} without DF, and reports the MTU if DF is set`, (t) => {
     const { carry } = makeWire(t);
     for (const [ipBytes, count] of [
       [INNER_MTU - 1, 1],
@@ -200,19 +200,22 @@ for (const [name, spec] of [
     ] as const) {
       const headers = 28;
       const bytes = ethernetFrame({ ...FLOW, ...spec, payload: randomBytes(ipBytes - headers, 3) });
-      const { told, frames } = carry(bytes.slice());
-      t.equal(told, 0);
+      const { reportedMtu, frames } = carry(bytes.slice());
+      t.equal(reportedMtu, 0);
       t.equal(frames.length, count, `${ipBytes} bytes`);
       t.ok(frames.every((frame) => frame.length - ETHERNET <= INNER_MTU));
       for (const frame of frames) t.same(wrongChecksums(view(frame.slice())), []);
       t.same(reassembled(frames), bytes.slice(34));
-      t.match(carry(withDf(bytes)), count === 1 ? { told: 0 } : { told: INNER_MTU, frames: [] });
+      t.match(
+        carry(withDf(bytes)),
+        count === 1 ? { reportedMtu: 0 } : { reportedMtu: INNER_MTU, frames: [] },
+      );
     }
     t.end();
   });
 }
 
-test('a fragment that is too large is cut again', (t) => {
+test('fragments an oversized fragment again', (t) => {
   const { carry } = makeWire(t);
   const bytes = ethernetFrame({
     ...FLOW,
@@ -221,8 +224,8 @@ test('a fragment that is too large is cut again', (t) => {
     moreFragments: true,
     fragmentOffset: 1480,
   });
-  const { told, frames } = carry(bytes);
-  t.equal(told, 0);
+  const { reportedMtu, frames } = carry(bytes);
+  t.equal(reportedMtu, 0);
   t.same(
     frames.map((frame) => view(frame).getUint16(20)),
     [0x2000 | (1480 / 8), 0x2000 | ((1480 + 1208) / 8)],
@@ -230,7 +233,7 @@ test('a fragment that is too large is cut again', (t) => {
   t.end();
 });
 
-test('the checksum of a datagram is completed before it is cut', (t) => {
+test('completes a partial checksum before fragmenting a datagram', (t) => {
   const { carry } = makeWire(t);
   const spec: FrameSpec = { ...FLOW, protocol: PROTO_UDP, payload: randomBytes(2000, 1) };
   const { frames } = carry(ethernetFrame({ ...spec, partial: true }), {
@@ -241,7 +244,7 @@ test('the checksum of a datagram is completed before it is cut', (t) => {
   t.end();
 });
 
-test('datagrams of a UDP superframe that fit leave whole', (t) => {
+test('does not fragment the datagrams of a UDP superframe that fit the PMTU', (t) => {
   const { carry } = makeWire(t);
   const superframe = ethernetFrame({
     ...FLOW,
@@ -249,13 +252,13 @@ test('datagrams of a UDP superframe that fit leave whole', (t) => {
     payload: randomBytes(5000, 2),
     partial: true,
   });
-  const { told, frames } = carry(superframe, partial(GSO_UDP_L4, INNER_MTU - 28));
-  t.equal(told, 0);
+  const { reportedMtu, frames } = carry(superframe, partial(GSO_UDP_L4, INNER_MTU - 28));
+  t.equal(reportedMtu, 0);
   t.same(frames, slowSegments(superframe, INNER_MTU - 28));
   t.end();
 });
 
-test('datagrams of a UDP superframe that do not fit leave in fragments, or their sender is told', (t) => {
+test('fragments oversized datagrams of a UDP superframe, or reports the MTU if DF is set', (t) => {
   const { carry } = makeWire(t);
   const superframe = ethernetFrame({
     ...FLOW,
@@ -263,27 +266,30 @@ test('datagrams of a UDP superframe that do not fit leave in fragments, or their
     payload: randomBytes(5000, 2),
     partial: true,
   });
-  const { told, frames } = carry(superframe.slice(), partial(GSO_UDP_L4, 1400));
-  t.equal(told, 0);
+  const { reportedMtu, frames } = carry(superframe.slice(), partial(GSO_UDP_L4, 1400));
+  t.equal(reportedMtu, 0);
   t.ok(frames.every((frame) => frame.length - ETHERNET <= INNER_MTU));
   const groups = Map.groupBy(frames, (frame) => view(frame).getUint16(18));
   t.same(
     [...groups.values()].map((fragments) => reassembled(fragments)),
     slowSegments(superframe, 1400).map((datagram) => datagram.slice(34)),
   );
-  t.match(carry(withDf(superframe), partial(GSO_UDP_L4, 1400)), { told: INNER_MTU, frames: [] });
+  t.match(carry(withDf(superframe), partial(GSO_UDP_L4, 1400)), {
+    reportedMtu: INNER_MTU,
+    frames: [],
+  });
   t.end();
 });
 
 const FLOW6 = { from: '[fd00::11]:5000', to: '[fd00::12]:80' };
 
-test('a TCP superframe over IPv6 is cut to what the path carries', (t) => {
+test('segments an IPv6 TCP superframe to fit the PMTU', (t) => {
   const { carry } = makeWire(t);
   const payload = randomBytes(9000, 4);
   const superframe = ethernetFrame({ ...FLOW6, tcpFlags: 0x18, payload, partial: true });
   const offload = { ...partial(GSO_TCPV6, 1400), checksumStart: 54 };
-  const { told, frames } = carry(superframe, offload);
-  t.equal(told, 0);
+  const { reportedMtu, frames } = carry(superframe, offload);
+  t.equal(reportedMtu, 0);
   t.equal(frames.length, Math.ceil(9000 / (INNER_MTU - 60)));
   for (const frame of frames) {
     t.ok(frame.length - ETHERNET <= INNER_MTU);
@@ -296,9 +302,9 @@ test('a TCP superframe over IPv6 is cut to what the path carries', (t) => {
   t.end();
 });
 
-test('IPv6 up to 1280 bytes leaves whole, of more the sender is told', (t) => {
+test('sends IPv6 packets up to 1280 bytes intact, and reports the MTU for larger ones', (t) => {
   const { carry } = makeWire(t);
-  for (const [ipBytes, told] of [
+  for (const [ipBytes, reportedMtu] of [
     [INNER_MTU, 0],
     [INNER_MTU + 1, 0],
     [1280, 0],
@@ -308,19 +314,19 @@ test('IPv6 up to 1280 bytes leaves whole, of more the sender is told', (t) => {
     const payload = randomBytes(ipBytes - 48, 6);
     const bytes = ethernetFrame({ ...FLOW6, protocol: PROTO_UDP, payload });
     const carried = carry(bytes.slice());
-    t.equal(carried.told, told, `${ipBytes} bytes`);
-    t.same(carried.frames, told === 0 ? [bytes] : []);
+    t.equal(carried.reportedMtu, reportedMtu, `${ipBytes} bytes`);
+    t.same(carried.frames, reportedMtu === 0 ? [bytes] : []);
   }
   t.end();
 });
 
-test('datagrams of a UDP superframe over IPv6 leave whole up to 1280 bytes', (t) => {
+test('sends datagrams of an IPv6 UDP superframe intact up to 1280 bytes', (t) => {
   const { carry } = makeWire(t);
   const payload = randomBytes(5000, 8);
   const superframe = ethernetFrame({ ...FLOW6, protocol: PROTO_UDP, payload, partial: true });
   const offload = { ...partial(GSO_UDP_L4, 1232), checksumStart: 54 };
-  const { told, frames } = carry(superframe.slice(), offload);
-  t.equal(told, 0);
+  const { reportedMtu, frames } = carry(superframe.slice(), offload);
+  t.equal(reportedMtu, 0);
   t.same(
     frames.map((frame) => frame.length - ETHERNET - 48),
     [1232, 1232, 1232, 1232, 72],
@@ -330,11 +336,11 @@ test('datagrams of a UDP superframe over IPv6 leave whole up to 1280 bytes', (t)
     frames.flatMap((frame) => [...frame.subarray(62)]),
     [...payload],
   );
-  t.match(carry(superframe, { ...offload, gsoBytes: 1233 }), { told: 1280, frames: [] });
+  t.match(carry(superframe, { ...offload, gsoBytes: 1233 }), { reportedMtu: 1280, frames: [] });
   t.end();
 });
 
-test('a SYN to the peer announces what the path carries', (t) => {
+test('clamps the MSS of an outgoing SYN to the PMTU', (t) => {
   const { carry } = makeWire(t);
   const options = Uint8Array.of(2, 4, 0x05, 0xb4);
   const syn = ethernetFrame({ ...FLOW, tcpFlags: TCP_SYN, tcpOptions: options });
@@ -345,9 +351,9 @@ test('a SYN to the peer announces what the path carries', (t) => {
   t.end();
 });
 
-test('the kernel’s refusal of a size is told', (t) => {
+test('reports a datagram that the kernel refuses as too large', (t) => {
   const { egress, arena, at, peer, counters, refused } = makeWire(t);
-  peer.setPathMtu(70_000); // more than any path carries
+  peer.setPathMtu(70_000); // Exceeds every real PMTU.
   const bytes = ethernetFrame({ ...FLOW, protocol: PROTO_UDP, payload: new Uint8Array(65_470) });
   arena.bytes.set(bytes, at);
   egress.send(parsedAt(arena.view, at, bytes.length), new Offload(), VNI, peer);
@@ -357,9 +363,9 @@ test('the kernel’s refusal of a size is told', (t) => {
   t.end();
 });
 
-// ---- what the sender is told ----
+// ---- ICMP errors to the sender ----
 
-/** Decides about a packet that is too big for its way, and answers it. */
+/** Passes an oversized packet through the switch and returns the generated ICMP error. */
 function tooBig(world: World, from: 'alice' | 'host', spec: FrameSpec) {
   const port = world.ports[from];
   world.bytes.fill(0xee);
@@ -378,7 +384,7 @@ function bigWorld(): World {
   return new World(memory, 0, 2048);
 }
 
-test('a sender is told by the gateway how much passes', (t) => {
+test('the gateway sends "fragmentation needed" to the sender of an oversized packet', (t) => {
   const world = bigWorld();
   const spec = { from: '240.0.1.11:4000', to: '240.0.1.13:7000' };
   const { decision, answer } = tooBig(world, 'alice', spec);
@@ -400,7 +406,7 @@ test('a sender is told by the gateway how much passes', (t) => {
   t.end();
 });
 
-test('a client of a VIP is told about the packet that it sent, not about what the mesh made of it', (t) => {
+test('an ICMP error to the client of a VIP quotes the packet as it was before NAT', (t) => {
   const world = bigWorld();
   for (const [from, spec] of [
     ['alice', { from: '240.0.1.11:4000', to: `${VIPS.remote}:80`, toMac: GATEWAY_MAC }],
@@ -425,9 +431,9 @@ test('a client of a VIP is told about the packet that it sent, not about what th
   t.end();
 });
 
-test('so it is by IPv6', (t) => {
+test('sends "packet too big" over IPv6, with NAT undone for clients of a VIP', (t) => {
   const world = bigWorld();
-  for (const [from, spec, speaker] of [
+  for (const [from, spec, errorSource] of [
     ['alice', { from: '240.0.1.11:4000', to: '240.0.1.13:7000' }, '240.0.1.1'],
     [
       'alice',
@@ -447,9 +453,9 @@ test('so it is by IPv6', (t) => {
     const packet = parsedAt(view(answer), 0, answer.length);
     t.equal(macsIn(view(answer)).destinationMac, world.ports[from].mac);
     t.match(packet, { family: 6, icmpType: 2 });
-    t.equal(addressAt(answer, packet.sourceStart), inFamily(6, speaker), 'who speaks');
+    t.equal(addressAt(answer, packet.sourceStart), inFamily(6, errorSource), 'source of the error');
     t.equal(addressAt(answer, packet.destinationStart), inFamily(6, client.split(':')[0] ?? ''));
-    t.equal(view(answer).getUint32(packet.l4Start + 4), 1280, 'IPv6 has no smaller link');
+    t.equal(view(answer).getUint32(packet.l4Start + 4), 1280, 'the minimum IPv6 MTU');
     const quoted = new QuotedPacket();
     t.ok(readQuotedPacket(view(answer), packet, quoted));
     t.match(quoted, { sourcePort: 4000, destinationPort: Number(to.split(':')[1]) });
@@ -464,7 +470,7 @@ function addressAt(bytes: Uint8Array, offset: number): string {
   return formatIp(words.toIp());
 }
 
-test('a task is told about its reply to a client outside', (t) => {
+test('a task gets an ICMP error for an oversized reply to an external client', (t) => {
   const world = bigWorld();
   const request = { from: '192.0.2.7:4000', to: '240.0.1.11:80', fromMac: GATEWAY_MAC };
   world.send(BLUE, { ...request, protocol: PROTO_UDP });
@@ -479,17 +485,17 @@ test('a task is told about its reply to a client outside', (t) => {
   t.end();
 });
 
-test('answers are held back: so many to one port', (t) => {
+test('rate-limits ICMP errors per switch port', (t) => {
   const world = bigWorld();
   const spec = { from: '240.0.1.11:4000', to: '240.0.1.13:7000' };
   const actions = Array.from({ length: 60 }, () => tooBig(world, 'alice', spec).decision.action);
   t.equal(actions.filter((action) => action === 'back').length, 50);
   const host = { from: '192.0.2.7:4000', to: `${VIPS.publishedRemote}:80`, toMac: GATEWAY_MAC };
-  t.equal(tooBig(world, 'host', host).decision.action, 'back', 'another port has its own');
+  t.equal(tooBig(world, 'host', host).decision.action, 'back', 'another port has its own limit');
   t.end();
 });
 
-test('what must not be answered is dropped', (t) => {
+test('drops an oversized ICMP error without a reply', (t) => {
   const world = bigWorld();
   const spec = { from: '240.0.1.11', to: '240.0.1.13', protocol: PROTO_ICMP, icmpType: 3 };
   t.equal(tooBig(world, 'alice', spec).decision.action, 'drop');

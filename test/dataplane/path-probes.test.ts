@@ -11,7 +11,7 @@ import { LOOPBACK, LoopbackUnderlay, makePacketMemory } from './frames.ts';
 const NOW_MS = 1_790_000_000_000;
 const NONCE = 0xfedc_ba98_7654_3210n;
 
-/** A node that is its own peer, on the loopback. */
+/** Creates a node that is its own peer on the loopback address. */
 function makeNode(t: Test) {
   const { arena } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
@@ -28,7 +28,7 @@ function makeNode(t: Test) {
     probes.close();
     underlay.close();
   });
-  /** Receives one datagram and hands it over; gives its size. */
+  /** Receives one datagram, passes it to the prober and returns its size. */
   function receive(nowMs = NOW_MS): number {
     let bytes = 0;
     underlay.drain(1, (at, _stride, end) => {
@@ -42,12 +42,12 @@ function makeNode(t: Test) {
   return { arena, underlay, peers, peer, probes, probe, receive, events };
 }
 
-test('a probe is answered by its head, and the answer is timed', (t) => {
+test('replies to a probe with its header and measures the round-trip time', (t) => {
   const { probe, receive, events } = makeNode(t);
   for (const sizeBytes of [PROBE_HEADER_BYTES, 1472, 60_000]) {
     probe(sizeBytes);
     t.equal(receive(), sizeBytes, 'the probe');
-    t.equal(receive(), PROBE_HEADER_BYTES, 'its answer');
+    t.equal(receive(), PROBE_HEADER_BYTES, 'the reply');
     const event = events.pop();
     t.match(event, { kind: 'probeReply', from: LOOPBACK, nonce: NONCE, sizeBytes });
     const rttUs = event?.kind === 'probeReply' ? event.rttUs : -1;
@@ -56,7 +56,7 @@ test('a probe is answered by its head, and the answer is timed', (t) => {
   t.end();
 });
 
-test('strangers are not probed', (t) => {
+test('does not probe VTEPs that are not cluster members', (t) => {
   const { probes, peers, receive, probe } = makeNode(t);
   const stranger = parseIpv4('127.0.0.2');
   peers.at(stranger);
@@ -64,11 +64,11 @@ test('strangers are not probed', (t) => {
     probes.send({ kind: 'probe', to, sequence: 1, nonce: NONCE, sizeBytes: 100 });
   }
   probe(24);
-  t.equal(receive(), 24, 'the one to the peer is the first to arrive');
+  t.equal(receive(), 24, 'only the probe to the member arrives');
   t.end();
 });
 
-test('what is no probe is left to others', (t) => {
+test('ignores datagrams that are not valid probes or replies', (t) => {
   const { arena, probes, peer, events } = makeNode(t);
   const at = arena.allocate(64);
   for (const [first, length] of [
@@ -86,7 +86,7 @@ test('what is no probe is left to others', (t) => {
   t.end();
 });
 
-test('an answer from the future, or from long ago, is no measurement', (t) => {
+test('ignores a probe reply with a future or very old timestamp', (t) => {
   const { arena, probes, peer, events } = makeNode(t);
   const at = arena.allocate(64);
   const nowUs = process.hrtime.bigint() / 1000n;
@@ -106,7 +106,7 @@ test('an answer from the future, or from long ago, is no measurement', (t) => {
   t.end();
 });
 
-test('probes are answered at a bounded rate', (t) => {
+test('rate-limits probe replies', (t) => {
   const { arena, probes, peer, underlay } = makeNode(t);
   const at = arena.allocate(64);
   for (let count = 0; count < 1_000; count += 1) {
@@ -122,7 +122,7 @@ test('probes are answered at a bounded rate', (t) => {
   t.end();
 });
 
-test('a refusal of the kernel is told with what it takes, ten times a second', (t) => {
+test('reports the kernel’s PMTU after a refused send, at most ten times a second', (t) => {
   const { probes, peer, events } = makeNode(t);
   for (const nowMs of [0, 50, 99, 100, 150, 200]) probes.refused(peer, NOW_MS + nowMs);
   const event = { kind: 'pathTooBig', to: LOOPBACK, limitBytes: kernelPathMtu(LOOPBACK) };
@@ -133,8 +133,8 @@ test('a refusal of the kernel is told with what it takes, ten times a second', (
   t.end();
 });
 
-test('kernelPathMtu() is that of the route', (t) => {
+test('kernelPathMtu() returns the MTU of the route', (t) => {
   t.equal(kernelPathMtu(LOOPBACK), 65_535);
-  t.equal(kernelPathMtu(parseIpv4('255.255.255.255')), undefined, 'there is no way');
+  t.equal(kernelPathMtu(parseIpv4('255.255.255.255')), undefined, 'no usable route');
   t.end();
 });

@@ -26,11 +26,11 @@ test('each peer has its own counters, which another thread reads', (t) => {
   t.same(read.read(last - 1), none);
   read.clear(last);
   t.same(written.read(last), none);
-  t.equal(written.read(SLOT_OF_OTHERS)['bytes-in'], 7, 'the others keep theirs');
+  t.equal(written.read(SLOT_OF_OTHERS)['bytes-in'], 7, 'other slots are not cleared');
   t.end();
 });
 
-test('counters of a peer are those of all threads together', (t) => {
+test('sums the counters of a peer over all threads', (t) => {
   const memory = makePeerCounterMemory(3);
   const bytesIn = peerCounterIndex('bytes-in');
   const threads = [0, 1, 2].map((thread) => new PeerCounters(memory, thread));

@@ -28,9 +28,12 @@ const ENDS = {
   6: { from: '[fdff::f000:10d]:7000', to: '[fdff::f000:10c]:80' },
 } as const;
 
-/** A TAP that refuses what `refusal` says, and keeps the frames that it accepts, with complete checksums. */
+/**
+ * Fake TAP that fails writes according to `refusal` and records accepted frames with completed
+ * checksums.
+ */
 class RecordingTap implements TapCalls {
-  /** Gives the error for a write of `gsoType`; 0 accepts it. */
+  /** Returns the errno for a write of `gsoType`, or 0 to accept the write. */
   refusal: (gsoType: number) => number = () => 0;
   readonly frames: Uint8Array[] = [];
   /** The `gso_type` of each write, refused ones included. */
@@ -76,7 +79,7 @@ class RecordingTap implements TapCalls {
   }
 }
 
-/** A port whose TAP is a {@link RecordingTap}, and superframes that reach it from both sides. */
+/** Creates a switch port on a {@link RecordingTap}, with functions that write superframes to it. */
 function makeHost(offloads: TapOffloads = { tcp: true, udp: true }) {
   const memory = makePacketMemory();
   const { arena, checksum, counters } = memory;
@@ -87,7 +90,10 @@ function makeHost(offloads: TapOffloads = { tcp: true, udp: true }) {
   const coalescer = new Coalescer(arena, checksum);
   const at = arena.allocate(140_000) + 34;
 
-  /** Writes a superframe that arrived in datagrams, `gap` bytes apart, as sealed ones are. */
+  /**
+   * Coalesces segments and writes the superframe. `gap` separates the datagrams, as after
+   * decryption.
+   */
   function join(segments: readonly Uint8Array[], gap = 0, to = port): void {
     const size = 8 + (segments[0]?.length ?? 0);
     const stride = size + gap;
@@ -104,7 +110,7 @@ function makeHost(offloads: TapOffloads = { tcp: true, udp: true }) {
     writer.writeJoined(to, packet, coalescer);
   }
 
-  /** Writes a superframe that another TAP gave. */
+  /** Writes a superframe as if it came from another TAP. */
   function forward(superframe: Uint8Array, gsoType: number, gsoBytes: number, to = port): void {
     const header = new DataView(arena.bytes.buffer, at - VNET_BYTES, VNET_BYTES);
     const checksumOffset = gsoType === GSO_UDP_L4 ? 6 : 16;
@@ -157,7 +163,7 @@ for (const kind of SUPERFRAMES) {
     t.equal(port.takesSuperframes(kind.protocol), false);
     t.equal(port.takesSuperframes(kind.protocol === PROTO_TCP ? PROTO_UDP : PROTO_TCP), true);
     join(segments, 24);
-    t.same(hexOf(tap.frames.splice(0)), hexOf(segments), 'from sealed datagrams');
+    t.same(hexOf(tap.frames.splice(0)), hexOf(segments), 'from decrypted datagrams');
     forward(superframe, kind.gsoType, 1_000);
     t.same(hexOf(tap.frames.splice(0)), hexOf(segments), 'from a task on this node');
     t.same(tap.writes, [0, 0, 0, 0, 0, 0], 'no further superframe was tried');
@@ -168,7 +174,7 @@ for (const kind of SUPERFRAMES) {
   });
 }
 
-test('a TAP without UDP superframes is never given one, and gets those of TCP', (t) => {
+test('a TAP without UDP GSO gets only TCP superframes', (t) => {
   const { tap, join } = makeHost({ tcp: true, udp: false });
   const [udp, , tcp] = SUPERFRAMES;
   const datagrams = slowSegments(superframeOf(udp, 300), 100);
@@ -180,7 +186,7 @@ test('a TAP without UDP superframes is never given one, and gets those of TCP', 
   t.end();
 });
 
-test('a capture shows a superframe once and whole, however it is written', (t) => {
+test('a capture records a superframe once and whole, even if it is written in segments', (t) => {
   const { tap, join, forward, taps } = makeHost();
   const [kind] = SUPERFRAMES;
   const superframe = superframeOf(kind, 2_500);
@@ -188,8 +194,8 @@ test('a capture shows a superframe once and whole, however it is written', (t) =
   const reader = new CaptureRingReader(ring);
   taps.set(1, { scopes: [BLUE], snaplen: 262_144 }, ring);
   tap.refusal = (gsoType) => (gsoType === 0 ? 0 : EINVAL);
-  join(slowSegments(superframe, 1_000)); // refused
-  join(slowSegments(superframe, 1_000)); // not tried
+  join(slowSegments(superframe, 1_000)); // The TAP refuses the superframe.
+  join(slowSegments(superframe, 1_000)); // The writer segments without trying.
   forward(superframe, kind.gsoType, 1_000);
   const seen: string[] = [];
   while (reader.next()) seen.push(...hexOf([reader.frame]));
@@ -197,7 +203,7 @@ test('a capture shows a superframe once and whole, however it is written', (t) =
   t.end();
 });
 
-test('a port that is down, or refuses everything, keeps its superframes', (t) => {
+test('superframes stay enabled on a port that is down or refuses every write', (t) => {
   const { tap, port, join, counters } = makeHost();
   const segments = slowSegments(superframeOf(SUPERFRAMES[0], 300), 100);
   tap.refusal = () => EIO;
@@ -222,7 +228,7 @@ test('every datagram arrives once and in order, whichever superframes are refuse
     isForwarded: fc.boolean(),
     gap: fc.constantFrom(0, 24),
   });
-  // The kernel may change its mind at any write: a new driver, or a new version after a migration.
+  // The kernel may start refusing at any write, for example after a driver change or migration.
   const refusals = fc.array(fc.boolean(), { minLength: 1, maxLength: 10 });
   const { tap, makePort, join, forward, counters } = makeHost();
   const property = fc.property(fc.array(run, { maxLength: 8 }), refusals, (runs, refused) => {

@@ -5,7 +5,7 @@ import { SecureSessions } from '../../src/dataplane/secure-sessions.ts';
 import { aeadProviders, chooseAead } from '../../src/io/aead/choose.ts';
 import type { Arena } from '../../src/io/linux/arena.ts';
 
-/** Sessions of a packet thread under test, on a clock that stands still unless it is given. */
+/** Creates the encryption sessions of a packet thread under test. The default clock stays at 0. */
 export function secureSessions(
   arena: Arena,
   counters: Counters,

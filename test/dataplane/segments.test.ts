@@ -50,7 +50,7 @@ function hex(bytes: Uint8Array): string {
 
 // ---- virtio-net headers ----
 
-test('virtio-net headers are those of virtio 1.2 section 5.1.6', (t) => {
+test('writes virtio-net headers as in virtio 1.2 section 5.1.6', (t) => {
   const bytes = new Uint8Array(14);
   const view = new DataView(bytes.buffer);
   for (const [name, write, expected] of [
@@ -77,18 +77,18 @@ test('virtio-net headers are those of virtio 1.2 section 5.1.6', (t) => {
 });
 
 for (const [name, header, expected] of [
-  ['nothing', '0000 0000 0000 0000 0000', { needsChecksum: false, gsoType: GSO_NONE }],
+  ['no offloads', '0000 0000 0000 0000 0000', { needsChecksum: false, gsoType: GSO_NONE }],
   [
     'a partial checksum',
     '0100 0000 0000 2200 1000',
     { needsChecksum: true, checksumStart: 34, checksumOffset: 16 },
   ],
   ['a TCP superframe', '0101 4200 a805 2200 1000', { gsoType: GSO_TCPV4, gsoBytes: 1448 }],
-  ['one with ECN', '0181 4200 a805 2200 1000', { gsoType: GSO_TCPV4, gsoBytes: 1448 }],
+  ['a TCP superframe and ECN', '0181 4200 a805 2200 1000', { gsoType: GSO_TCPV4, gsoBytes: 1448 }],
   ['a UDP superframe', '0105 2a00 7805 2200 0600', { gsoType: GSO_UDP_L4, gsoBytes: 1400 }],
   ['other flags', '0600 0000 0000 0000 0000', { needsChecksum: false }],
 ] as const) {
-  test(`readOffload() of ${name}`, (t) => {
+  test(`readOffload() parses a header with ${name}`, (t) => {
     const bytes = Uint8Array.from(Buffer.from(`ee${header.replaceAll(' ', '')}`, 'hex'));
     const offload = new Offload();
     readOffload(new DataView(bytes.buffer), 1, offload);
@@ -103,7 +103,7 @@ for (const [name, header, expected] of [
 
 const PLAIN: FrameSpec = { from: CLIENT, to: SERVER, payload: randomBytes(101, 7) };
 
-/** A frame whose complete checksum happens to be what a partial one would hold. */
+/** Builds a frame whose complete checksum equals its pseudo-header sum. */
 function deceptive(protocol: number): Uint8Array {
   const base: FrameSpec = { ...PLAIN, protocol, payload: new Uint8Array(2) };
   const partial = ethernetFrame({ ...base, partial: true });
@@ -116,7 +116,7 @@ function deceptive(protocol: number): Uint8Array {
   throw new Error('No payload gives that checksum');
 }
 
-/** The folded sum that a partial checksum of `l4Bytes` holds. */
+/** Returns the partial checksum (folded pseudo-header sum) for a segment of `l4Bytes`. */
 function pseudoHeaderSum(bytes: Uint8Array, l4Bytes: number): number {
   const view = new DataView(bytes.buffer);
   return fold16(sum16BigEndian(view, 26, 8) + view.getUint8(23) + l4Bytes);
@@ -147,7 +147,7 @@ const PARTIAL_CASES: readonly [string, Uint8Array, number][] = [
   ['complete UDP that looks partial', deceptive(PROTO_UDP), 0],
 ];
 
-test('partialChecksumStart() tells frames whose checksum the sender left to the device', (t) => {
+test('partialChecksumStart() detects frames with a partial checksum', (t) => {
   const { arena, checksum } = makePacketMemory();
   const at = arena.allocate(512) + 7;
   for (const [name, bytes, start] of PARTIAL_CASES) {
@@ -181,7 +181,9 @@ test('partialChecksumStart() tells frames whose checksum the sender left to the 
 
 // ---- coalescing ----
 
-/** Puts datagrams one behind the other, as UDP_GRO delivers them, and joins what the first one leads. */
+/**
+ * Places datagrams back to back, as UDP_GRO delivers them, and coalesces from the first datagram.
+ */
 function joinAll(frames: readonly Uint8Array[], vnis: readonly number[] = []) {
   const { arena, checksum } = makePacketMemory();
   const coalescer = new Coalescer(arena, checksum);
@@ -195,7 +197,7 @@ function joinAll(frames: readonly Uint8Array[], vnis: readonly number[] = []) {
   return { arena, coalescer, at, stride, end };
 }
 
-/** What the last `join()` of the datagram at `at` made: headers, and the payload that iovecs describe. */
+/** Assembles the superframe of the last `join()` from its headers and iovecs. */
 function joinedFrame(arena: Arena, coalescer: Coalescer, at: number): Uint8Array {
   const { headerBytes, payloadBytes, gsoBytes, segments, iovecs } = coalescer;
   const bytes = new Uint8Array(headerBytes + payloadBytes);
@@ -214,7 +216,7 @@ function joinedFrame(arena: Arena, coalescer: Coalescer, at: number): Uint8Array
   return bytes;
 }
 
-/** Three segments of 100, 100 and 60 bytes, of one superframe. */
+/** Returns the three segments of one superframe, with payloads of 100, 100 and 60 bytes. */
 function threeSegments(spec: Partial<FrameSpec> = {}): Uint8Array[] {
   return slowSegments(
     ethernetFrame({
@@ -228,7 +230,7 @@ function threeSegments(spec: Partial<FrameSpec> = {}): Uint8Array[] {
   );
 }
 
-/** Changes one byte of one frame; its checksums are right again unless the change is to them. */
+/** XORs one byte of a frame with `value`. Recomputes the checksums unless `reseal` is false. */
 function edit(frames: Uint8Array[], index: number, at: number, value: number, reseal = true): void {
   const bytes = frames[index];
   if (bytes === undefined) throw new Error(`There is no segment ${index}`);
@@ -236,14 +238,15 @@ function edit(frames: Uint8Array[], index: number, at: number, value: number, re
   if (reseal) seal(bytes);
 }
 
-// [what differs, in which segment, at which byte of the frame, by which bits, segments joined]
+// Coalescing rules. Columns: changed field, segment index, byte offset, XOR mask, expected segments
+// coalesced.
 const RULES: readonly (readonly [string, number, number, number, number])[] = [
   ['nothing', 1, 0, 0, 3],
   ['the destination MAC', 1, 5, 1, 1],
   ['the source MAC', 1, 6, 2, 1],
   ['the type of service', 1, 15, 4, 1],
   ['congestion experienced (ECN)', 1, 15, 3, 1],
-  ['the identification, which says nothing', 1, 18, 0x55, 3],
+  ['the identification, which is ignored', 1, 18, 0x55, 3],
   ['don’t fragment', 1, 20, 0x40, 1],
   ['more fragments', 1, 20, 0x20, 1],
   ['time to live', 1, 22, 1, 1],
@@ -265,20 +268,21 @@ const RULES: readonly (readonly [string, number, number, number, number])[] = [
   ['CWR', 1, 47, 0x80, 1],
   ['no ACK', 1, 47, ACK, 1],
   ['PSH, which ends a run', 1, 47, PSH, 2],
-  ['PSH on the last one', 2, 47, PSH, 3],
-  ['FIN on the last one', 2, 47, FIN, 2],
-  ['PSH on the first one', 0, 47, PSH, 1],
-  ['SYN on the first one', 0, 47, 0x02, 1],
-  ['the first one is a fragment', 0, 20, 0x20, 1],
-  ['the first one has IP options', 0, 14, 0x03, 1],
-  ['the first one is no TCP', 0, 23, 23, 1],
-  ['the first one is no IPv4', 0, 12, 0x80, 1],
+  ['PSH on the last segment', 2, 47, PSH, 3],
+  ['FIN on the last segment', 2, 47, FIN, 2],
+  ['PSH on the first segment', 0, 47, PSH, 1],
+  ['SYN on the first segment', 0, 47, 0x02, 1],
+  ['the first segment is a fragment', 0, 20, 0x20, 1],
+  ['the first segment has IP options', 0, 14, 0x03, 1],
+  ['the first segment is not TCP', 0, 23, 23, 1],
+  ['the first segment is not IPv4', 0, 12, 0x80, 1],
 ];
 
 for (const [name, index, at, bits, segments] of RULES) {
-  test(`join() of three segments where one differs: ${name}`, (t) => {
+  test(`join() coalesces ${segments} of 3 TCP segments after changing: ${name}`, (t) => {
     const frames = threeSegments();
-    // A changed header length moves the transport header: then nothing is left to seal.
+    // Changing the EtherType or IP header length hides the transport header, so skip recomputing
+    // checksums.
     edit(frames, index, at, bits, at !== 14 && at !== 12);
     t.equal(joinAll(frames).coalescer.segments, segments);
     t.end();
@@ -287,16 +291,16 @@ for (const [name, index, at, bits, segments] of RULES) {
 
 const UDP_RULES: typeof RULES = [
   ['nothing', 1, 0, 0, 3],
-  ['the identification, which says nothing', 1, 18, 0x55, 3],
+  ['the identification, which is ignored', 1, 18, 0x55, 3],
   ['may be fragmented', 1, 20, 0x40, 1],
-  ['the first one may be fragmented', 0, 20, 0x40, 1],
-  ['the last one may be fragmented', 2, 20, 0x40, 2],
+  ['the first segment may be fragmented', 0, 20, 0x40, 1],
+  ['the last segment may be fragmented', 2, 20, 0x40, 2],
   ['time to live', 1, 22, 1, 1],
   ['the source address', 1, 29, 1, 1],
   ['the source port', 1, 35, 1, 1],
   ['the destination port', 2, 36, 1, 2],
   ['the length', 1, 39, 1, 1],
-  ['the length of the first one', 0, 39, 1, 1],
+  ['the length of the first segment', 0, 39, 1, 1],
 ];
 const IPV6_RULES: typeof RULES = [
   ['nothing', 1, 0, 0, 3],
@@ -310,7 +314,7 @@ const IPV6_RULES: typeof RULES = [
   ['the last word of the destination', 1, 53, 1, 1],
   ['the source port', 1, 55, 1, 1],
   ['the sequence number', 1, 61, 1, 1],
-  ['the first one is no IPv6', 0, 14, 0x10, 1],
+  ['the first segment is not IPv6', 0, 14, 0x10, 1],
 ];
 
 for (const [family, rules, spec] of [
@@ -318,7 +322,7 @@ for (const [family, rules, spec] of [
   ['IPv6', IPV6_RULES, { from: CLIENT6, to: SERVER6 }],
 ] as const) {
   for (const [name, index, at, bits, segments] of rules) {
-    test(`join() of three segments of ${family} where one differs: ${name}`, (t) => {
+    test(`join() coalesces ${segments} of 3 ${family} segments after changing: ${name}`, (t) => {
       const frames = threeSegments(spec as Partial<FrameSpec>);
       edit(frames, index, at, bits);
       t.equal(joinAll(frames).coalescer.segments, segments);
@@ -327,7 +331,7 @@ for (const [family, rules, spec] of [
   }
 }
 
-test('join() keeps UDP without checksum as it is', (t) => {
+test('join() does not coalesce UDP datagrams without a checksum', (t) => {
   const spec = { from: CLIENT, to: SERVER, protocol: PROTO_UDP, dontFragment: true } as const;
   const bare = ethernetFrame({ ...spec, noChecksum: true, payload: randomBytes(50, 2) });
   new DataView(bare.buffer).setUint16(40, 0);
@@ -349,19 +353,19 @@ test('join() verifies checksums and lengths of every segment', (t) => {
   }
   for (const index of [0, 1]) {
     const frames = threeSegments();
-    edit(frames, index, 17, 0x08); // total length: the packet ends 8 bytes before its frame
+    edit(frames, index, 17, 0x08); // The total length now ends 8 bytes before the frame.
     t.equal(joinAll(frames).coalescer.segments, 1, `padding in segment ${index}`);
   }
   t.end();
 });
 
-test('join() keeps networks apart', (t) => {
+test('join() does not coalesce across VNIs', (t) => {
   t.equal(joinAll(threeSegments(), [VNI, VNI + 1, VNI]).coalescer.segments, 1);
   t.equal(joinAll(threeSegments(), [VNI, VNI, VNI + 1]).coalescer.segments, 2);
   t.end();
 });
 
-test('join() accepts partial checksums, each segment for itself', (t) => {
+test('join() accepts a mix of partial and complete checksums', (t) => {
   const frames = threeSegments();
   seal(frames[1] ?? new Uint8Array(), true);
   const { arena, coalescer, at } = joinAll(frames);
@@ -377,7 +381,7 @@ test('join() accepts partial checksums, each segment for itself', (t) => {
   t.end();
 });
 
-test('join() leaves a single datagram, a pure ACK and a short end alone', (t) => {
+test('join() does not coalesce a single datagram, pure ACKs or a truncated segment', (t) => {
   t.equal(joinAll(threeSegments().slice(0, 1)).coalescer.segments, 1);
   const [first, second] = threeSegments();
   const ack = ethernetFrame({
@@ -393,9 +397,9 @@ test('join() leaves a single datagram, a pure ACK and a short end alone', (t) =>
   t.end();
 });
 
-test('join() cuts at a full IP packet and at 128 segments', (t) => {
+test('join() stops at the maximum IP packet size and at 128 segments', (t) => {
   const many = (gsoBytes: number, count: number): Uint8Array[] => {
-    let sequence = 0xffff_ff00; // wraps on the way
+    let sequence = 0xffff_ff00; // The sequence number wraps within the batch.
     return Array.from({ length: count }, (_, index) => {
       const bytes = ethernetFrame({
         ...PLAIN,
@@ -416,9 +420,9 @@ test('join() cuts at a full IP packet and at 128 segments', (t) => {
   t.end();
 });
 
-// ---- segmenting, and back ----
+// ---- segmenting and coalescing round trips ----
 
-/** A sender, the wire and a receiver in one arena. */
+/** Creates a sender and a receiver that share one arena and communicate over loopback. */
 function makeWire(t: Test) {
   const memory = makePacketMemory();
   const { arena, checksum, counters, taps } = memory;
@@ -432,7 +436,9 @@ function makeWire(t: Test) {
     egress.close();
     underlay.close();
   });
-  /** Sends `bytes` and gives what arrives: the datagrams, and the frames that they were joined to. */
+  /**
+   * Sends a frame. Returns the received datagrams and the frames that result from coalescing them.
+   */
   function carry(bytes: Uint8Array, offload: Offload) {
     arena.bytes.set(bytes, at);
     const before = counters.traffic()['underlay-datagrams-out'];
@@ -469,7 +475,10 @@ function offloadOf(gsoType: number, gsoBytes: number, needsChecksum = true): Off
   });
 }
 
-/** For properties: frames are too long to show whole. */
+/**
+ * Throws a short message if two frame lists differ. Whole frames are too long to print in property
+ * tests.
+ */
 function mustEqual(found: readonly Uint8Array[], expected: readonly Uint8Array[], what: string) {
   if (found.length !== expected.length) {
     throw new Error(`${what}: ${found.length} instead of ${expected.length}`);
@@ -542,13 +551,13 @@ test('segmenting a superframe and coalescing it back gives the same bytes', (t) 
     }),
     { numRuns: 300 },
   );
-  // About one in eight is a plain run of TCP segments that fits one send.
+  // About one superframe in eight can be coalesced and fits one send.
   t.ok(whole > 0, `${whole} superframes came back whole`);
   t.same(Object.values(counters.drops()).filter(Boolean), [], 'nothing was dropped');
   t.end();
 });
 
-test('a superframe of more segments than one send takes leaves in several', (t) => {
+test('a superframe that exceeds one UDP GSO batch is sent in several batches', (t) => {
   const { carry, counters } = makeWire(t);
   const bytes = ethernetFrame({ ...PLAIN, payload: randomBytes(13_000, 5), partial: true });
   const { datagrams, joined } = carry(bytes, offloadOf(GSO_TCPV4, 100));
@@ -572,7 +581,7 @@ test('a superframe of more segments than one send takes leaves in several', (t) 
   t.end();
 });
 
-test('a whole frame leaves as it is, or with its checksum completed', (t) => {
+test('sends a single frame unchanged, except for completing a partial checksum', (t) => {
   const { carry } = makeWire(t);
   const whole = new Offload();
   const tcp = offloadOf(GSO_NONE, 0);
@@ -595,7 +604,7 @@ test('a whole frame leaves as it is, or with its checksum completed', (t) => {
   t.end();
 });
 
-test('an offload that fits no frame is a drop', (t) => {
+test('drops a frame whose virtio-net header does not match its contents', (t) => {
   const { egress, counters, peer, arena, at } = makeWire(t);
   const checksumAt = (checksumStart: number): Offload =>
     Object.assign(offloadOf(GSO_NONE, 0), { checksumStart });
@@ -630,7 +639,7 @@ test('an offload that fits no frame is a drop', (t) => {
   t.end();
 });
 
-test('a send that the kernel refuses is a drop', (t) => {
+test('counts a send that the kernel refuses as a drop', (t) => {
   const { egress, counters, arena, at } = makeWire(t);
   const bytes = ethernetFrame(PLAIN);
   arena.bytes.set(bytes, at);

@@ -33,7 +33,7 @@ const routed = { fromMac: GATEWAY_MAC } as const;
 const ping = { protocol: PROTO_ICMP, icmpType: 8 } as const;
 
 const ALICE_MAC = macOf(ALICE);
-/** Asked by alice's frame, to be answered to bob. */
+/** Builds an ARP request from alice whose sender hardware address is bob's MAC. */
 function forAnotherMac(): Uint8Array {
   const request = arpRequest('240.0.1.11', GATEWAY);
   writeMac(new DataView(request.buffer), 22, macOf(BOB));
@@ -42,77 +42,82 @@ function forAnotherMac(): Uint8Array {
 
 type From = keyof World['ports'] | number;
 const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
-  // Switching: by MAC, on one network.
+  // Switching by MAC within one network.
   [
-    'to a task here',
+    'a frame to a local task',
     'alice',
     { from: ALICE, to: BOB },
     'port bob: alice>bob 240.0.1.11:5000>240.0.1.12:80',
   ],
   [
-    'to itself',
+    'a frame to the sender itself',
     'alice',
     { from: ALICE, to: ALICE },
     'port alice: alice>alice 240.0.1.11:5000>240.0.1.11:5000',
   ],
   [
-    'to a task elsewhere',
+    'a frame to a remote task',
     'alice',
     { from: ALICE, to: REMOTE },
     'vtep 198.51.100.2:4789/4096: alice>remote 240.0.1.11:5000>240.0.1.13:80',
   ],
   [
-    'to a MAC that nobody has',
+    'a frame to an unknown MAC',
     'alice',
     { from: ALICE, to: '240.0.1.99:80' },
     'drop unknown-destination',
   ],
   [
-    'to the MAC that a task here had before',
+    'a frame to a stale MAC of a local task',
     'alice',
     { from: ALICE, to: BOB, toMac: 0x0242_0102_0304 },
     'port bob: alice>bob 240.0.1.11:5000>240.0.1.12:80',
   ],
   [
-    'to the MAC that a task elsewhere had before',
+    'a frame to a stale MAC of a remote task',
     'alice',
     { from: ALICE, to: REMOTE, toMac: 0x0242_0102_0304 },
     'vtep 198.51.100.2:4789/4096: alice>remote 240.0.1.11:5000>240.0.1.13:80',
   ],
-  ['to a MAC of another network', 'alice', { from: ALICE, to: CAROL }, 'drop unknown-destination'],
   [
-    'to all',
+    'a frame to a MAC of another network',
+    'alice',
+    { from: ALICE, to: CAROL },
+    'drop unknown-destination',
+  ],
+  [
+    'a broadcast',
     'alice',
     { from: ALICE, to: '255.255.255.255:67', toMac: 0xffff_ffff_ffff, protocol: PROTO_UDP },
     'drop multicast',
   ],
   [
-    'to a group',
+    'a multicast',
     'alice',
     { from: ALICE, to: '224.0.0.251:53', toMac: 0x0100_5e00_00fb, protocol: PROTO_UDP },
     'drop multicast',
   ],
-  // Routing: to the gateway's MAC.
+  // Routing of frames addressed to the gateway's MAC.
   [
-    'by the gateway to a task here',
+    'a routed packet to a local task',
     'alice',
     { from: ALICE, to: BOB, ...toGateway },
     'port bob: gateway>bob 240.0.1.11:5000>240.0.1.12:80',
   ],
   [
-    'by the gateway to a task elsewhere',
+    'a routed packet to a remote task',
     'alice',
     { from: ALICE, to: REMOTE, ...toGateway },
     'vtep 198.51.100.2:4789/4096: gateway>remote 240.0.1.11:5000>240.0.1.13:80',
   ],
   [
-    'by the gateway to another network',
+    'a routed packet to another network',
     'alice',
     { from: ALICE, to: CAROL, ...toGateway },
     'drop no-route',
   ],
   [
-    'by the gateway to the world',
+    'a routed packet to an external address',
     'alice',
     { from: ALICE, to: '192.0.2.1:53', ...toGateway },
     'drop no-route',
@@ -124,7 +129,7 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
     'echo: gateway>alice 240.0.1.1>240.0.1.11',
   ],
   [
-    'a fragment of such a ping',
+    'a fragmented ping of the gateway',
     'alice',
     { from: ALICE, to: GATEWAY, ...toGateway, ...ping, moreFragments: true },
     'drop no-route',
@@ -141,15 +146,15 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
     { from: ALICE, to: `${GATEWAY}:80`, ...toGateway },
     'drop no-route',
   ],
-  // Balancing.
+  // Load balancing.
   [
-    'to a VIP with a task here',
+    'a packet to a VIP with a local task',
     'alice',
     { from: ALICE, to: `${VIPS.bob}:80`, ...toGateway },
     'port bob: alice>bob 240.0.1.11:5000>240.0.1.12:80',
   ],
   [
-    'to a VIP with a task elsewhere',
+    'a packet to a VIP with a remote task',
     'alice',
     { from: ALICE, to: `${VIPS.remote}:80`, ...toGateway },
     'vtep 198.51.100.2:4789/4096: alice>remote 240.0.1.11:5000>240.0.1.13:80',
@@ -161,31 +166,31 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
     'echo: gateway>alice 240.0.1.101>240.0.1.11',
   ],
   [
-    'to a VIP without backends',
+    'a packet to a VIP without backends',
     'alice',
     { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: TCP_SYN },
     'reset: gateway>alice 240.0.1.102:80>240.0.1.11:5000',
   ],
   [
-    'a reset to such a VIP',
+    'a reset to a VIP without backends',
     'alice',
     { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: 0x04 },
     'drop no-backend',
   ],
   [
-    'UDP to such a VIP',
+    'UDP to a VIP without backends',
     'alice',
     { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, protocol: PROTO_UDP },
     'drop no-backend',
   ],
   [
-    'to a VIP whose backend no node has announced',
+    'a packet to a VIP whose backend no node has announced',
     'alice',
     { from: ALICE, to: `${VIPS.stranger}:80`, ...toGateway },
     'drop no-backend',
   ],
   [
-    'to a VIP by a protocol without ports',
+    'a packet to a VIP by a protocol without ports',
     'alice',
     { from: ALICE, to: VIPS.bob, ...toGateway, protocol: 132 },
     'drop unsupported-protocol',
@@ -204,58 +209,68 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
   ],
   // Published ports.
   [
-    'the host to a task here',
+    'a packet from the host to a local task',
     'host',
     { from: CLIENT, to: `${VIPS.publishedBob}:80`, ...toGateway },
     'port bob: gateway>bob 192.0.2.7:7000>240.0.1.12:80',
   ],
   [
-    'the host to a task elsewhere',
+    'a packet from the host to a remote task',
     'host',
     { from: CLIENT, to: `${VIPS.publishedRemote}:80`, ...toGateway },
     'vtep 198.51.100.2:4789/4096: gateway>remote 192.0.2.7:7000>240.0.1.13:80',
   ],
   [
-    'the host to an address that is no VIP',
+    'a packet from the host to an address that is not a VIP',
     'host',
     { from: HOST, to: BOB, ...toGateway },
     'drop no-route',
   ],
-  // From the underlay: only to tasks here, never back.
+  // Frames from the underlay go only to local tasks, never back to the underlay.
   [
-    'from the underlay to a task here',
+    'a frame from the underlay to a local task',
     BLUE,
     { from: REMOTE, to: BOB },
     'port bob: remote>bob 240.0.1.13:80>240.0.1.12:80',
   ],
   [
-    'from the underlay, routed',
+    'a frame from the underlay, routed',
     BLUE,
     { from: CLIENT, to: BOB, ...routed },
     'port bob: gateway>bob 192.0.2.7:7000>240.0.1.12:80',
   ],
-  ['from the underlay to a task elsewhere', BLUE, { from: REMOTE, to: REMOTE }, 'drop not-local'],
-  ['from the underlay to nobody', BLUE, { from: REMOTE, to: '240.0.1.99:80' }, 'drop not-local'],
   [
-    'from the underlay to a task of another network',
+    'a frame from the underlay to a remote task',
+    BLUE,
+    { from: REMOTE, to: REMOTE },
+    'drop not-local',
+  ],
+  [
+    'a frame from the underlay to an unknown MAC',
+    BLUE,
+    { from: REMOTE, to: '240.0.1.99:80' },
+    'drop not-local',
+  ],
+  [
+    'a frame from the underlay to a task of another network',
     RED,
     { from: REMOTE, to: BOB },
     'drop not-local',
   ],
   [
-    'from the underlay to the gateway',
+    'a frame from the underlay to the gateway',
     BLUE,
     { from: REMOTE, to: CLIENT, ...toGateway },
     'drop no-flow',
   ],
   [
-    'from the underlay to a VIP',
+    'a frame from the underlay to a VIP',
     BLUE,
     { from: REMOTE, to: `${VIPS.bob}:80`, ...toGateway },
     'drop no-flow',
   ],
   [
-    'from the underlay to all',
+    'a broadcast from the underlay',
     BLUE,
     { from: REMOTE, to: BOB, toMac: 0xffff_ffff_ffff },
     'drop multicast',
@@ -263,7 +278,7 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
 ];
 
 for (const [name, from, spec, expected] of DECISIONS) {
-  test(`switch: ${name}`, (t) => {
+  test(`switch: decides correctly for ${name}`, (t) => {
     for (const family of FAMILIES) {
       const foreign = new World(undefined, undefined, undefined, FOREIGN_MACS);
       t.equal(foreign.send(from, spec, family), expected, `IPv${family}, MACs of an engine`);
@@ -288,12 +303,7 @@ for (const [name, from, spec, expected] of [
     { from: BOB, to: REMOTE, fromMac: ALICE_MAC },
     'drop spoofed',
   ],
-  [
-    'an address of the world',
-    'alice',
-    { from: CLIENT, to: BOB, fromMac: ALICE_MAC },
-    'drop spoofed',
-  ],
+  ['an external address', 'alice', { from: CLIENT, to: BOB, fromMac: ALICE_MAC }, 'drop spoofed'],
   ["the gateway's MAC", 'alice', { from: ALICE, to: BOB, ...routed }, 'drop spoofed'],
   [
     "the gateway's address",
@@ -302,9 +312,14 @@ for (const [name, from, spec, expected] of [
     'drop spoofed',
   ],
   ['a VIP', 'alice', { from: `${VIPS.bob}:80`, to: BOB, fromMac: ALICE_MAC }, 'drop spoofed'],
-  ['no address', 'alice', { from: '0.0.0.0:68', to: BOB, fromMac: ALICE_MAC }, 'drop spoofed'],
   [
-    "the gateway's MAC, to all",
+    'the unspecified address',
+    'alice',
+    { from: '0.0.0.0:68', to: BOB, fromMac: ALICE_MAC },
+    'drop spoofed',
+  ],
+  [
+    "the gateway's MAC, in a broadcast",
     'alice',
     { from: ALICE, to: BOB, toMac: 0xffff_ffff_ffff, ...routed },
     'drop spoofed',
@@ -322,13 +337,13 @@ for (const [name, from, spec, expected] of [
     'drop spoofed',
   ],
   [
-    'the MAC of a task here, from the underlay',
+    'the MAC of a local task, from the underlay',
     BLUE,
     { from: ALICE, to: BOB },
     'drop spoofed-vtep',
   ],
   [
-    'a MAC that nobody has announced, from the underlay',
+    'an unannounced MAC, from the underlay',
     BLUE,
     { from: '240.0.1.77:9', to: BOB },
     'port bob: 0242f000014d>bob 240.0.1.77:9>240.0.1.12:80',
@@ -340,7 +355,7 @@ for (const [name, from, spec, expected] of [
     'port bob: carol>bob 240.0.2.11:80>240.0.1.12:80',
   ],
 ] as const satisfies readonly (readonly [string, From, FrameSpec, string])[]) {
-  test(`switch: a frame that comes by ${name}`, (t) => {
+  test(`switch: checks a frame whose source is ${name}`, (t) => {
     for (const family of FAMILIES) {
       t.equal(new World().send(from, spec, family), expected, `IPv${family}`);
     }
@@ -348,7 +363,7 @@ for (const [name, from, spec, expected] of [
   });
 }
 
-test("switch: a task's frames come from its own node's VTEP only", (t) => {
+test("switch: accepts a remote task's frames only from its node's VTEP", (t) => {
   for (const vtep of [parseIp('198.51.100.3'), parseIp('2001:db8::3')]) {
     const world = new World();
     t.match(world.send(BLUE, { from: REMOTE, to: BOB }), /^port bob/);
@@ -360,7 +375,7 @@ test("switch: a task's frames come from its own node's VTEP only", (t) => {
   t.end();
 });
 
-test('switch: tasks speak by their link-local addresses as well', (t) => {
+test('switch: a task may send from its own link-local address only', (t) => {
   const world = new World();
   const [alice, bob] = ['fe80::42:f0ff:fe00:10b', 'fe80::42:f0ff:fe00:10c'];
   const macs = { fromMac: ALICE_MAC, toMac: bobMac };
@@ -372,13 +387,13 @@ test('switch: tasks speak by their link-local addresses as well', (t) => {
 
 for (const [name, from, request, expected] of [
   [
-    'a task here',
+    'a local task',
     'alice',
     arpRequest('240.0.1.11', '240.0.1.12'),
     'arp: bob>alice 240.0.1.12 is bob',
   ],
   [
-    'a task elsewhere',
+    'a remote task',
     'alice',
     arpRequest('240.0.1.11', '240.0.1.13'),
     'arp: remote>alice 240.0.1.13 is remote',
@@ -395,7 +410,7 @@ for (const [name, from, request, expected] of [
     arpRequest('240.0.1.11', VIPS.nobody),
     'arp: gateway>alice 240.0.1.102 is gateway',
   ],
-  ['nobody', 'alice', arpRequest('240.0.1.11', '240.0.1.99'), 'drop arp-unknown'],
+  ['an unknown address', 'alice', arpRequest('240.0.1.11', '240.0.1.99'), 'drop arp-unknown'],
   [
     'a task of another network',
     'alice',
@@ -409,7 +424,7 @@ for (const [name, from, request, expected] of [
     'drop arp-unknown',
   ],
   [
-    "another one's address, a probe",
+    "another task's address, a probe",
     'alice',
     arpRequest('0.0.0.0', '240.0.1.12', ALICE_MAC),
     'arp: bob>alice 240.0.1.12 is bob',
@@ -427,12 +442,17 @@ for (const [name, from, request, expected] of [
     'drop spoofed',
   ],
   [
-    "the gateway, by another one's address",
+    "the gateway, from another task's address",
     'alice',
     arpRequest('240.0.1.12', GATEWAY, ALICE_MAC),
     'drop spoofed',
   ],
-  ["the gateway, by another one's MAC", 'alice', arpRequest('240.0.1.12', GATEWAY), 'drop spoofed'],
+  [
+    "the gateway, from another task's MAC",
+    'alice',
+    arpRequest('240.0.1.12', GATEWAY),
+    'drop spoofed',
+  ],
   ['the gateway, for another MAC', 'alice', forAnotherMac(), 'drop spoofed'],
   [
     'anything, from the host',
@@ -441,27 +461,27 @@ for (const [name, from, request, expected] of [
     'arp: gateway>host 240.255.0.77 is gateway',
   ],
   [
-    'a task here, from the underlay',
+    'a local task, from the underlay',
     BLUE,
     arpRequest('240.0.1.13', '240.0.1.12'),
     'arp: bob>remote 240.0.1.12 is bob',
   ],
   [
-    'a task elsewhere, from the underlay',
+    'a remote task, from the underlay',
     BLUE,
     arpRequest('240.0.1.77', '240.0.1.13'),
     'drop arp-unknown',
   ],
   ['the gateway, from the underlay', BLUE, arpRequest('240.0.1.13', GATEWAY), 'drop arp-unknown'],
 ] as const) {
-  test(`switch: an ARP request for ${name}`, (t) => {
+  test(`switch: handles an ARP request for ${name}`, (t) => {
     t.equal(new World().sendBytes(from, request), expected);
     t.end();
   });
 }
 
 const probe = { from: '::', fromMac: ALICE_MAC };
-test('switch: on the ingress network, a host is behind the gateway', (t) => {
+test('switch: unknown addresses on the ingress network resolve to the gateway', (t) => {
   const world = new World();
   world.makeBlue({ ingress: true });
   const host = '240.0.1.99';
@@ -472,12 +492,12 @@ test('switch: on the ingress network, a host is behind the gateway', (t) => {
   t.equal(
     world.sendBytes('alice', arpRequest('240.0.1.11', '240.0.1.13')),
     'arp: remote>alice 240.0.1.13 is remote',
-    'a task is where it is',
+    'a task resolves to its own MAC',
   );
   t.equal(
     world.sendBytes('alice', arpRequest('0.0.0.0', host, ALICE_MAC)),
     'drop arp-unknown',
-    'to a probe it is free',
+    'a duplicate address probe gets no reply',
   );
   t.equal(world.sendBytes(BLUE, arpRequest('240.0.1.13', host)), 'drop arp-unknown');
 
@@ -491,13 +511,13 @@ test('switch: on the ingress network, a host is behind the gateway', (t) => {
 const link = 'fe80::42:f0ff:fe00:10';
 for (const [name, from, spec, expected] of [
   [
-    'a task here',
+    'a local task',
     'alice',
     { from: v6(ALICE), target: v6(BOB) },
     'nd: bob>alice 240.0.1.12>240.0.1.11',
   ],
   [
-    'a task elsewhere',
+    'a remote task',
     'alice',
     { from: v6(ALICE), target: v6(REMOTE) },
     'nd: remote>alice 240.0.1.13>240.0.1.11',
@@ -527,12 +547,12 @@ for (const [name, from, spec, expected] of [
     `nd: bob>alice ${link}c>${link}b`,
   ],
   [
-    'a task here, by unicast',
+    'a local task, by unicast',
     'alice',
     { from: v6(ALICE), target: v6(BOB), to: v6(BOB) },
     'nd: bob>alice 240.0.1.12>240.0.1.11',
   ],
-  ['nobody', 'alice', { from: v6(ALICE), target: v6('240.0.1.99') }, 'drop nd-unknown'],
+  ['an unknown address', 'alice', { from: v6(ALICE), target: v6('240.0.1.99') }, 'drop nd-unknown'],
   ['a task of another network', 'alice', { from: v6(ALICE), target: v6(CAROL) }, 'drop nd-unknown'],
   ['its own address, a probe', 'alice', { ...probe, target: v6(ALICE) }, 'drop nd-unknown'],
   [
@@ -542,7 +562,7 @@ for (const [name, from, spec, expected] of [
     'drop nd-unknown',
   ],
   [
-    "another one's address, a probe",
+    "another task's address, a probe",
     'alice',
     { ...probe, target: v6(BOB) },
     'nd: bob>333300000001 240.0.1.12>ff02::1',
@@ -554,13 +574,13 @@ for (const [name, from, spec, expected] of [
     'nd: gateway>333300000001 240.0.1.1>ff02::1',
   ],
   [
-    "the gateway, by another one's address",
+    "the gateway, from another task's address",
     'alice',
     { from: v6(BOB), fromMac: ALICE_MAC, target: v6(GATEWAY) },
     'drop spoofed',
   ],
   [
-    "the gateway, by another one's MAC",
+    "the gateway, from another task's MAC",
     'alice',
     { from: v6(ALICE), fromMac: macOf(BOB), target: v6(GATEWAY) },
     'drop spoofed',
@@ -578,13 +598,13 @@ for (const [name, from, spec, expected] of [
     'drop nd-unknown',
   ],
   [
-    'a task here, from the underlay',
+    'a local task, from the underlay',
     BLUE,
     { from: v6(REMOTE), target: v6(BOB) },
     'nd: bob>remote 240.0.1.12>240.0.1.13',
   ],
   [
-    'a task elsewhere, from the underlay',
+    'a remote task, from the underlay',
     BLUE,
     { from: v6('240.0.1.77'), target: v6(REMOTE) },
     'drop nd-unknown',
@@ -596,25 +616,25 @@ for (const [name, from, spec, expected] of [
     'drop nd-unknown',
   ],
   [
-    'a task here, by the MAC of another one',
+    'a local task, from a spoofed MAC',
     BLUE,
     { from: v6(REMOTE), fromMac: ALICE_MAC, target: v6(BOB) },
     'drop spoofed-vtep',
   ],
   [
-    'something by half',
+    'a target, with a wrong hop limit',
     'alice',
     { from: v6(ALICE), target: v6(BOB), hopLimit: 64 },
     'drop nd-malformed',
   ],
   [
-    'something by half, from the underlay',
+    'a target, with a wrong hop limit, from the underlay',
     BLUE,
     { from: v6(REMOTE), target: v6(BOB), hopLimit: 64 },
     'drop nd-malformed',
   ],
 ] as const satisfies readonly (readonly [string, From, SolicitationSpec, string])[]) {
-  test(`switch: a Neighbor Solicitation for ${name}`, (t) => {
+  test(`switch: handles a Neighbor Solicitation for ${name}`, (t) => {
     const world = new World();
     t.equal(world.sendBytes(from, solicitation(spec)), expected);
     if (!expected.startsWith('drop')) t.same(wrongChecksums(world.view, world.scratch), []);
@@ -622,12 +642,12 @@ for (const [name, from, spec, expected] of [
   });
 }
 
-/** The IPv6 address of the same name, without a port. */
+/** Returns the IPv6 counterpart of an IPv4 test address, without the port. */
 function v6(text: string): string {
   return toIpv6(endpoint(text).address);
 }
 
-test('switch: a task cannot speak for a router or for another one', (t) => {
+test('switch: drops advertisements, redirects and multicast control messages from a task', (t) => {
   const ends = { from: v6(ALICE), target: v6(BOB) };
   for (const type of [134, 136, 137]) {
     for (const to of [v6(BOB), 'ff02::1']) {
@@ -642,7 +662,7 @@ test('switch: a task cannot speak for a router or for another one', (t) => {
   t.end();
 });
 
-test('switch: a port is told of neighbours a hundred times a second, and two hundred at once', (t) => {
+test('switch: limits ARP and ND replies to 100 per second per port, with a burst of 200', (t) => {
   const world = new World();
   const requests = [
     arpRequest('240.0.1.11', GATEWAY),
@@ -659,16 +679,16 @@ test('switch: a port is told of neighbours a hundred times a second, and two hun
     return answered;
   };
   t.equal(answers('alice', 500, NOW_MS), 200);
-  t.equal(answers('bob', 10, NOW_MS), 10, 'others have their own share');
+  t.equal(answers('bob', 10, NOW_MS), 10, 'another port has its own limit');
   t.equal(answers('alice', 500, NOW_MS + 1_000), 100);
-  t.equal(answers('alice', 5, NOW_MS - 60_000), 0, 'a clock that was set back brings nothing');
+  t.equal(answers('alice', 5, NOW_MS - 60_000), 0, 'setting the clock back adds no tokens');
   t.equal(answers('alice', 500, NOW_MS + 3_600_000), 200);
   const unknown = world.sendBytes('alice', arpRequest('240.0.1.11', '240.0.1.99'), NOW_MS);
-  t.equal(unknown, 'drop arp-unknown', 'what would not be answered anyway');
+  t.equal(unknown, 'drop arp-unknown', 'an unknown target keeps its own drop reason');
   t.end();
 });
 
-test('switch: frames that are no request are dropped for what they are', (t) => {
+test('switch: drops malformed and unsupported frames with the matching reason', (t) => {
   const arpReply = arpRequest('240.0.1.11', '240.0.1.12');
   arpReply[21] = 2;
   const good = ethernetFrame({ from: ALICE, to: BOB });
@@ -686,7 +706,7 @@ test('switch: frames that are no request are dropped for what they are', (t) => 
     ['half an Ethernet header', good.subarray(0, 13), 'runt'],
     ['nothing', good.subarray(0, 0), 'runt'],
     ['an IP header cut short', good.subarray(0, 30), 'bad-ipv4'],
-    ['a version that the type denies', version6, 'bad-ipv4'],
+    ['an IP version that contradicts the EtherType', version6, 'bad-ipv4'],
     ['a packet longer than its frame', good.subarray(0, good.length - 1), 'bad-ipv4'],
     ['a TCP header cut short', shortTcp(), 'bad-l4'],
   ] as const) {
@@ -709,7 +729,7 @@ function eachFamily(name: string, body: (t: Test, family: Family) => void): void
   for (const family of FAMILIES) test(`${name}, IPv${family}`, (t) => body(t, family));
 }
 
-eachFamily('switch: a connection to a VIP and its replies', (t, family) => {
+eachFamily('switch: translates a connection to a VIP in both directions', (t, family) => {
   const world = new World();
   const there = { from: ALICE, to: `${VIPS.bob}:80`, ...toGateway };
   const back = { from: BOB, to: ALICE };
@@ -732,37 +752,34 @@ eachFamily('switch: a connection to a VIP and its replies', (t, family) => {
   t.end();
 });
 
-eachFamily(
-  'switch: a published connection to a task elsewhere, seen from both ends',
-  (t, family) => {
-    const ingress = new World();
-    const there = { from: CLIENT, to: `${VIPS.publishedRemote}:80`, ...toGateway };
-    ingress.send('host', { ...there, tcpFlags: TCP_SYN }, family);
-    t.equal(
-      ingress.send(BLUE, { from: REMOTE, to: CLIENT, ...toGateway, fromMac: GATEWAY_MAC }, family),
-      'port host: gateway>host 240.255.0.101:80>192.0.2.7:7000',
-      'the reply leaves by the host’s port',
-    );
-    ingress.decide.hostPort = undefined;
-    t.equal(
-      ingress.send(BLUE, { from: REMOTE, to: CLIENT, ...toGateway, fromMac: GATEWAY_MAC }, family),
-      'drop no-route',
-      'unless there is none',
-    );
-    // The other node: bob is the backend there, and the client talks to the node behind the VTEP.
-    const backend = new World();
-    backend.send(BLUE, { from: CLIENT, to: BOB, ...routed, tcpFlags: TCP_SYN }, family);
-    t.equal(
-      backend.send('bob', { from: BOB, to: CLIENT, ...toGateway }, family),
-      'vtep 198.51.100.2:4789/4096: gateway>gateway 240.0.1.12:80>192.0.2.7:7000',
-      'the reply goes to the node that routed the request',
-    );
-    t.end();
-  },
-);
+eachFamily('switch: replies on a published port return through the client’s node', (t, family) => {
+  const ingress = new World();
+  const there = { from: CLIENT, to: `${VIPS.publishedRemote}:80`, ...toGateway };
+  ingress.send('host', { ...there, tcpFlags: TCP_SYN }, family);
+  t.equal(
+    ingress.send(BLUE, { from: REMOTE, to: CLIENT, ...toGateway, fromMac: GATEWAY_MAC }, family),
+    'port host: gateway>host 240.255.0.101:80>192.0.2.7:7000',
+    'the reply goes to the host interface',
+  );
+  ingress.decide.hostPort = undefined;
+  t.equal(
+    ingress.send(BLUE, { from: REMOTE, to: CLIENT, ...toGateway, fromMac: GATEWAY_MAC }, family),
+    'drop no-route',
+    'the reply is dropped without a host interface',
+  );
+  // On the backend's node, bob is the backend and the client entered through the peer.
+  const backend = new World();
+  backend.send(BLUE, { from: CLIENT, to: BOB, ...routed, tcpFlags: TCP_SYN }, family);
+  t.equal(
+    backend.send('bob', { from: BOB, to: CLIENT, ...toGateway }, family),
+    'vtep 198.51.100.2:4789/4096: gateway>gateway 240.0.1.12:80>192.0.2.7:7000',
+    'the reply goes to the node that routed the request',
+  );
+  t.end();
+});
 
 eachFamily(
-  'switch: a client may use one port for connections to one task by two nodes',
+  'switch: a client may use one port for connections to one task through two nodes',
   (t, family) => {
     const syn = { tcpFlags: TCP_SYN };
     const backend = new World();
@@ -775,11 +792,15 @@ eachFamily(
       'the node of the task sends the second SYN back as it is',
     );
 
-    // The node that the client talks to has sent the same to a task there.
+    // On the client's node, the same SYN was sent to a remote task and now comes back.
     const ingress = new World();
     const there = { from: CLIENT, to: `${VIPS.publishedRemote}:80`, ...toGateway, ...syn };
     const returned = { from: CLIENT, to: REMOTE, ...routed, ...syn };
-    t.equal(ingress.send(BLUE, returned, family), 'drop not-local', 'a SYN of nobody');
+    t.equal(
+      ingress.send(BLUE, returned, family),
+      'drop not-local',
+      'a SYN that this node never sent',
+    );
     ingress.mesh.sweep(4096, NOW_MS + 3_600_000);
     ingress.send('host', there, family);
     const answer = ingress.send(BLUE, returned, family);
@@ -804,7 +825,7 @@ eachFamily(
 );
 
 eachFamily(
-  'switch: a flow that leads to another node is not for packets from there',
+  'switch: drops a packet from a peer whose flow leads back to the underlay',
   (t, family) => {
     const world = new World();
     const packet = { from: ALICE, to: `${VIPS.remote}:80`, ...toGateway };
@@ -830,7 +851,7 @@ eachFamily('switch: fragments follow the first one to a backend', (t, family) =>
   t.end();
 });
 
-test('switch: the answer lies where the decision says', (t) => {
+test('switch: the decision holds the offset and length of the generated reply', (t) => {
   const world = new World();
   world.send('alice', { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: TCP_SYN });
   t.match(world.decide.decision, { action: 'back', answerStart: world.scratch, answerBytes: 54 });
@@ -846,7 +867,11 @@ test('switch: the answer lies where the decision says', (t) => {
     'alice',
     Uint8Array.of(...arpRequest('240.0.1.11', GATEWAY), ...new Uint8Array(18)),
   );
-  t.match(world.decide.decision, { answerStart: world.start, answerBytes: 42 }, 'less the padding');
+  t.match(
+    world.decide.decision,
+    { answerStart: world.start, answerBytes: 42 },
+    'the reply has no padding',
+  );
   const frame = new DataView(world.bytes.slice(world.start, world.start + 54).buffer);
   t.equal(parsed(frame).etherType, 0x0806);
   t.end();

@@ -57,7 +57,7 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
   const apply = (...commands: TableCommand[]): void => {
     for (const command of commands) tables.apply(command);
   };
-  /** Where the address of the blue network is: a port's id, or a VTEP's last octet. */
+  /** Returns the location of an address on the blue network: a port ID or a VTEP's last octet. */
   const where = (address: string): string => {
     return place(parseIpv4(address));
   };
@@ -99,21 +99,21 @@ function removeEndpoint(text: string, vtep: number): TableCommand {
 
 const SIX = parseIpv6('fd00::5');
 
-/** The same command about an endpoint that has `address6` as well. */
+/** Returns a copy of an endpoint command with an IPv6 address added. */
 function withIpv6<Command extends TableCommand>(command: Command, address6 = SIX): Command {
   return { ...command, address6 };
 }
 
 for (const [name, commands, expected] of [
-  ['a port', [withIpv6(addPort(1, '10.0.1.5'))], 'port 1'],
-  ['an endpoint of another node', [withIpv6(setEndpoint('10.0.1.5', VTEP_B))], 'vtep 2'],
+  ['a local endpoint', [withIpv6(addPort(1, '10.0.1.5'))], 'port 1'],
+  ['a remote endpoint', [withIpv6(setEndpoint('10.0.1.5', VTEP_B))], 'vtep 2'],
   [
-    'one that is gone',
+    'a removed endpoint',
     [withIpv6(setEndpoint('10.0.1.5', VTEP_B)), removeEndpoint('10.0.1.5', VTEP_B)],
     'nowhere',
   ],
   [
-    'one that has another address now',
+    'an endpoint that changed its address',
     [
       withIpv6(setEndpoint('10.0.1.5', VTEP_B)),
       withIpv6(setEndpoint('10.0.1.5', VTEP_B), parseIpv6('fd00::6')),
@@ -121,23 +121,27 @@ for (const [name, commands, expected] of [
     'nowhere',
   ],
   [
-    'one that another endpoint has taken over',
+    'an endpoint that took the address over',
     [withIpv6(setEndpoint('10.0.1.5', VTEP_B)), withIpv6(setEndpoint('10.0.1.6', VTEP_C))],
     'vtep 3',
   ],
   [
-    'our own, claimed by another node',
+    'a local endpoint, claimed by another node',
     [withIpv6(addPort(1, '10.0.1.5')), withIpv6(setEndpoint('10.0.1.6', VTEP_B))],
     'port 1',
   ],
-  ['our own, gone', [withIpv6(addPort(1, '10.0.1.5')), { kind: 'removePort', id: 1 }], 'nowhere'],
   [
-    'one of a network that changed',
+    'a removed local endpoint',
+    [withIpv6(addPort(1, '10.0.1.5')), { kind: 'removePort', id: 1 }],
+    'nowhere',
+  ],
+  [
+    'an endpoint of an updated network',
     [withIpv6(setEndpoint('10.0.1.5', VTEP_B)), { ...NETWORK, gateway6: parseIpv6('fd00::1') }],
     'vtep 2',
   ],
 ] as const satisfies readonly (readonly [string, readonly TableCommand[], string])[]) {
-  test(`tables: where an IPv6 address is: ${name}`, (t) => {
+  test(`tables: looks up the IPv6 address of ${name}`, (t) => {
     const { apply, place } = makeTables();
     apply(NETWORK, ...commands);
     t.equal(place(SIX), expected);
@@ -146,67 +150,71 @@ for (const [name, commands, expected] of [
 }
 
 for (const [name, commands, expected] of [
-  ['an endpoint of another node', [setEndpoint('10.0.1.5', VTEP_B)], 'vtep 2'],
-  ['one that moved', [setEndpoint('10.0.1.5', VTEP_B), setEndpoint('10.0.1.5', VTEP_C)], 'vtep 3'],
+  ['a remote endpoint', [setEndpoint('10.0.1.5', VTEP_B)], 'vtep 2'],
   [
-    'one that is gone',
+    'an endpoint that moved',
+    [setEndpoint('10.0.1.5', VTEP_B), setEndpoint('10.0.1.5', VTEP_C)],
+    'vtep 3',
+  ],
+  [
+    'a removed endpoint',
     [setEndpoint('10.0.1.5', VTEP_B), removeEndpoint('10.0.1.5', VTEP_B)],
     'nowhere',
   ],
   [
-    'one whose old place is gone',
+    'an endpoint after a removal for its old VTEP',
     [setEndpoint('10.0.1.5', VTEP_C), removeEndpoint('10.0.1.5', VTEP_B)],
     'vtep 3',
   ],
-  ['one of our own', [addPort(1, '10.0.1.5')], 'port 1'],
+  ['a local endpoint', [addPort(1, '10.0.1.5')], 'port 1'],
   [
-    'our own, taken over from another node',
+    'a local endpoint, taken over from another node',
     [setEndpoint('10.0.1.5', VTEP_B), addPort(1, '10.0.1.5')],
     'port 1',
   ],
   [
-    'our own, claimed by another node',
+    'a local endpoint, claimed by another node',
     [addPort(1, '10.0.1.5'), setEndpoint('10.0.1.5', VTEP_B)],
     'port 1',
   ],
   [
-    'our own, whose MAC another node claims',
+    'a local endpoint, whose MAC another node claims',
     [addPort(1, '10.0.1.5'), setEndpoint('10.0.1.6', VTEP_B, '02:42:0a:00:01:05')],
     'port 1',
   ],
   [
-    'our own, half of whose MAC another node claims',
+    'a local endpoint, half of whose MAC another node claims',
     [addPort(1, '10.0.1.5'), setEndpoint('10.0.1.6', VTEP_B, '06:42:0a:00:01:05')],
     'port 1',
   ],
   [
-    'our own, removed as if it were another node’s',
+    'a local endpoint, removed as if it were another node’s',
     [addPort(1, '10.0.1.5'), removeEndpoint('10.0.1.5', 0)],
     'port 1',
   ],
-  ['our own, gone', [addPort(1, '10.0.1.5'), { kind: 'removePort', id: 1 }], 'nowhere'],
+  ['a removed local endpoint', [addPort(1, '10.0.1.5'), { kind: 'removePort', id: 1 }], 'nowhere'],
   [
-    'our own, gone and come again',
+    'a removed and re-added local endpoint',
     [addPort(1, '10.0.1.5'), { kind: 'removePort', id: 1 }, addPort(2, '10.0.1.5')],
     'port 2',
   ],
   [
-    'our own, replaced before the old one went',
+    'a local endpoint, replaced before the old port was removed',
     [addPort(1, '10.0.1.5'), addPort(2, '10.0.1.5'), { kind: 'removePort', id: 1 }],
     'port 2',
   ],
   [
-    'one of a network that changed',
+    'an endpoint of an updated network',
     [setEndpoint('10.0.1.5', VTEP_B), { ...NETWORK, gateway: 7 }],
     'vtep 2',
   ],
   [
-    'one of a network that came again',
+    'an endpoint of a recreated network',
     [setEndpoint('10.0.1.5', VTEP_B), { kind: 'removeNetwork', vni: BLUE }, NETWORK],
     'nowhere',
   ],
   [
-    'one whose network is gone',
+    'an endpoint of a removed network',
     [
       setEndpoint('10.0.1.5', VTEP_B),
       { kind: 'removeNetwork', vni: BLUE },
@@ -215,7 +223,7 @@ for (const [name, commands, expected] of [
     'nowhere',
   ],
 ] as const satisfies readonly (readonly [string, readonly TableCommand[], string])[]) {
-  test(`tables: where an endpoint is: ${name}`, (t) => {
+  test(`tables: looks up the IPv4 address of ${name}`, (t) => {
     const { apply, where } = makeTables();
     apply(NETWORK, ...commands);
     t.equal(where('10.0.1.5'), expected);
@@ -223,7 +231,7 @@ for (const [name, commands, expected] of [
   });
 }
 
-test('tables: a changed network answers at its new gateway', (t) => {
+test('tables: an updated network answers pings only at its new gateway', (t) => {
   const { apply, decide, tables, view } = makeTables();
   apply(NETWORK, addPort(1, '10.0.1.5'), { ...NETWORK, gateway: parseIpv4('10.0.1.254') });
   const ping = { protocol: 1, from: '10.0.1.5', toMac: GATEWAY_MAC };
@@ -241,7 +249,7 @@ test('tables: a changed network answers at its new gateway', (t) => {
   t.end();
 });
 
-test('tables: ports are served from when they are added until they are removed', (t) => {
+test('tables: adding and removing a port notifies the listener once each', (t) => {
   const { apply, tables, decide, served } = makeTables();
   const hostMac = parseMac('02:42:0a:ff:00:02');
   apply(NETWORK, addPort(1, '10.0.1.5'));
@@ -258,7 +266,7 @@ test('tables: ports are served from when they are added until they are removed',
   t.end();
 });
 
-test('tables: commands about what does not exist are refused', (t) => {
+test('tables: rejects unknown networks, duplicate port IDs and invalid MACs', (t) => {
   const { apply, served } = makeTables();
   t.throws(() => apply(addPort(1, '10.0.1.5')), /VNI 4096 has a network/);
   t.throws(() => apply(setEndpoint('10.0.1.5', VTEP_B)), /VNI 4096 has a network/);
@@ -272,11 +280,11 @@ test('tables: commands about what does not exist are refused', (t) => {
   t.end();
 });
 
-test('tables: what is known of a path is kept with its VTEP', (t) => {
+test('tables: stores the PMTU of a known VTEP and sends its probes', (t) => {
   const { apply, peers, probed } = makeTables();
   const find = (): number | undefined => peers.find(AddressWords.of(VTEP_B))?.innerMtuBytes;
   apply({ kind: 'setPathMtu', address: VTEP_B, mtuBytes: 1400 });
-  t.equal(find(), undefined, 'strangers have no path');
+  t.equal(find(), undefined, 'an unknown VTEP is ignored');
   apply({ kind: 'setVtep', address: VTEP_B, port: 4789 });
   t.equal(find(), 65_535 - 50);
   apply({ kind: 'setPathMtu', address: VTEP_B, mtuBytes: 1400 });
@@ -286,7 +294,7 @@ test('tables: what is known of a path is kept with its VTEP', (t) => {
   t.end();
 });
 
-test('tables: VTEPs, services and gauges', (t) => {
+test('tables: the gauges follow added and removed VTEPs, services and networks', (t) => {
   const { apply, tables, mesh, peers, decide, view } = makeTables();
   const vip = parseIpv4('10.0.1.100');
   const gateway = parseIpv4('10.0.1.1');
@@ -342,13 +350,17 @@ test('tables: VTEPs, services and gauges', (t) => {
   );
   t.match(tables.status(), { networks: 1, vteps: 1, services: 0 });
   t.notOk(mesh.isVip(BLUE, AddressWords.of(vip)));
-  t.match(peers.find(AddressWords.of(VTEP_B)), { isKnown: false }, 'an endpoint names it');
+  t.match(
+    peers.find(AddressWords.of(VTEP_B)),
+    { isKnown: false },
+    'an endpoint still refers to the peer',
+  );
   apply(removeEndpoint('10.0.1.6', VTEP_B));
   t.equal(peers.find(AddressWords.of(VTEP_B)), undefined);
   t.end();
 });
 
-test('tables: refused offloads are counted, and tried again where that may help', (t) => {
+test('tables: counts refused offloads and retries only UDP_SEGMENT', (t) => {
   const { tables, apply, peers } = makeTables();
   const offloads = { tcp: true, udp: false };
   const address = parseIpv4('240.255.0.2');
@@ -367,14 +379,14 @@ test('tables: refused offloads are counted, and tried again where that may help'
   t.end();
 });
 
-test('tables: without segmentation no port gets superframes of UDP', (t) => {
+test('tables: disabling segmentation disables UDP superframes on all ports', (t) => {
   const { tables, apply } = makeTables(undefined, false);
   apply(NETWORK, addPort(1, '10.0.1.5'));
   t.match(tables.status().offloads, { portsWithoutTcp: 0, portsWithoutUdp: 1 });
   t.end();
 });
 
-test('tables: a peer is there while it is a member or an endpoint is behind it, and no longer', (t) => {
+test('tables: a peer exists only while it is a member or has endpoints', (t) => {
   const vteps = [VTEP_B, VTEP_C];
   const vni = fc.constantFrom(BLUE, 4097);
   const vtep = fc.constantFrom(...vteps);
@@ -415,12 +427,12 @@ test('tables: a peer is there while it is a member or an endpoint is behind it, 
       }
       return true;
     }),
-    { numRuns: 100 }, // each has an arena, for which there is room below 2 GiB
+    { numRuns: 100 }, // Each run allocates an arena, and all must fit below 2 GiB.
   );
   t.end();
 });
 
-test('tables: a port has a queue per packet thread, or one that one of the threads reads', (t) => {
+test('tables: a TAP has one queue per packet thread, or one queue with a single reader', (t) => {
   const places = [0, 1, 2].map((index) => ({ index, count: 3 }));
   const share = (id: number, fds: readonly number[]) =>
     places.map((place) => shareOfPort(id, fds, place));
@@ -444,7 +456,7 @@ test('tables: a port has a queue per packet thread, or one that one of the threa
   t.end();
 });
 
-test('tables: one of several packet threads sends probes', (t) => {
+test('tables: only the first packet thread sends probes', (t) => {
   const probe: TableCommand = {
     kind: 'probe',
     to: VTEP_B,
@@ -461,7 +473,7 @@ test('tables: one of several packet threads sends probes', (t) => {
   t.end();
 });
 
-test('counters: of several threads, apart and together', (t) => {
+test('counters: are readable per thread and summed over all threads', (t) => {
   const memory = makeCounterMemory(3);
   const threads = [0, 1, 2].map((thread) => new Counters(memory, thread));
   for (const [thread, counters] of threads.entries()) {
@@ -475,7 +487,7 @@ test('counters: of several threads, apart and together', (t) => {
   t.end();
 });
 
-test('counters: one place each, seen by both threads', (t) => {
+test('counters: each has its own storage, visible to a reader of the shared memory', (t) => {
   const memory = makeCounterMemory(1);
   const writer = new Counters(memory);
   const reader = new Counters(memory);
@@ -494,7 +506,7 @@ test('counters: one place each, seen by both threads', (t) => {
   t.end();
 });
 
-test('captures start and end by command', (t) => {
+test('commands start and stop a capture', (t) => {
   const { apply, taps } = makeTables();
   const filter = { scopes: [BLUE], snaplen: 100 };
   apply({ kind: 'setCapture', id: 1, filter, rings: [makeCaptureRing(64)] });

@@ -31,7 +31,8 @@ export const BLUE = 4096;
 export const RED = 4097;
 const HOST_SCOPE = 0;
 
-// Addresses above 128.0.0.0 do not fit V8's small integers: those would show an allocation.
+// Test addresses. They lie above 128.0.0.0 and exceed V8's small integers, which exposes accidental
+// allocations.
 const ADDRESSES = {
   alice: '240.0.1.11',
   bob: '240.0.1.12',
@@ -43,7 +44,7 @@ type Name = keyof typeof ADDRESSES;
 const NAMES = Object.keys(ADDRESSES) as readonly Name[];
 type Macs = Readonly<Record<Name, number>>;
 const MACS = macsBy((name) => macOfIpv4(parseIpv4(ADDRESSES[name])));
-/** MACs as container engines choose them: two share their low 32 bits. */
+/** MACs like those that container engines choose. Two of them share their low 32 bits. */
 export const FOREIGN_MACS: Macs = {
   alice: 0x0a42_8000_0001,
   bob: 0x0ed7_8000_0001,
@@ -60,7 +61,7 @@ const BLUE_SUBNET = '240.0.1.0/24';
 export const GATEWAY = '240.0.1.1';
 export const VTEP: number = parseIpv4('198.51.100.2');
 export const VTEP_PORT = 4789;
-/** VIPs on the blue network by what is behind them, and VIPs of published ports. */
+/** VIPs of the blue network and of published ports, named after their backends. */
 export const VIPS = {
   bob: '240.0.1.100',
   remote: '240.0.1.101',
@@ -74,34 +75,37 @@ function address(name: Name): number {
   return parseIpv4(ADDRESSES[name]);
 }
 
-/** Families that the world speaks; tests name everything in IPv4. */
+/** Address family of a test run. Tests write addresses in IPv4, and helpers map them to IPv6. */
 export type Family = 4 | 6;
 export const FAMILIES: readonly Family[] = [4, 6];
 const PREFIX6 = 0xfdff_0000 | 0;
 const IPV4_MAPPED_BITS = 96;
 
-/** What may be special about a network. */
+/** Optional flags of a test network. */
 export type NetworkKind = Pick<NetworkAddresses, 'ingress' | 'hostReach'>;
 
-/** The IPv6 address with the same last four bytes. */
+/** Returns the IPv6 test address with the same last four bytes as `address`. */
 export function toIpv6(address: Ip): Ipv6 {
   const ip = isIpv6(address) ? address : ipFromWords(PREFIX6, 0, 0, address | 0);
   if (!isIpv6(ip)) throw new Error(`No IPv6 address for ${address}`);
   return ip;
 }
 
-/** `240.0.1.11:80` in a family: itself, or `[fdff::f000:10b]:80`. */
+/**
+ * Converts an IPv4 address with port to `family`. For IPv6, `240.0.1.11:80` becomes
+ * `[fdff::f000:10b]:80`.
+ */
 export function inFamily(family: Family, text: string): string {
   const { address: ip, port } = endpoint(text);
   return family === 4 ? text : endpointText(toIpv6(ip), port);
 }
 
-/** The other way round. */
+/** Maps an IPv6 test address back to its IPv4 counterpart. */
 function named(words: AddressWords): Ip {
   return words.w0 === PREFIX6 ? words.w3 >>> 0 : words.toIp();
 }
 
-/** A frame in a family. */
+/** Converts an IPv4 frame description to `family`. */
 export function frameIn(family: Family, spec: FrameSpec): FrameSpec {
   if (family === 4) return spec;
   const { protocol, icmpType } = spec;
@@ -111,8 +115,9 @@ export function frameIn(family: Family, spec: FrameSpec): FrameSpec {
 }
 
 /**
- * One host with a switch: alice and bob on the blue network, carol on the red one, the host's own port, and a
- * remote task on the blue network behind a VTEP.
+ * Test fixture: one host with a switch. Alice and bob are local tasks on the blue network, and
+ * carol is on the red network. There is also the host interface, and a remote task on the blue
+ * network.
  */
 export class World {
   readonly view: DataView;
@@ -124,16 +129,17 @@ export class World {
   /** The flow table's memory. */
   readonly flows: Uint8Array;
   readonly ports: Readonly<Record<'alice' | 'bob' | 'carol' | 'host', Port>>;
-  /** Where frames go, and where the switch makes its own. */
+  /** Offsets of the input frame and of the buffer for generated replies. */
   readonly start: number;
   readonly scratch: number;
   readonly #macs: Macs;
 
   /**
-   * @param view - All of it is overwritten by `send()`; whoever decides by hand may share it.
-   * @param base - Of 2 KiB that are the world's.
-   * @param frameAt - Where frames start, from `base`.
-   * @param macs - Of tasks and the host.
+   * @param view - Memory that `send()` overwrites completely. Tests that call the switch directly
+   *   may share it.
+   * @param base - Start of 2 KiB reserved for this world.
+   * @param frameAt - Offset of input frames from `base`.
+   * @param macs - MACs of the tasks and the host.
    */
   constructor(
     view: DataView = new DataView(new ArrayBuffer(2048)),
@@ -177,8 +183,9 @@ export class World {
   }
 
   /**
-   * Decides about a frame that `from` sent, a port, or the VTEP under a network's VNI; and tells it in IPv4. The
-   * host sends all by its own MAC.
+   * Passes a frame through the switch and describes the decision, with addresses in IPv4 form.
+   * `from` is a port name, or a VNI for a frame from the VTEP. Frames from the host default to the
+   * host's MAC.
    */
   send(from: keyof World['ports'] | number, spec: FrameSpec, family: Family = 4): string {
     const macs = { ...this.#macOf('fromMac', spec.from), ...this.#macOf('toMac', spec.to) };
@@ -186,7 +193,9 @@ export class World {
     return this.sendBytes(from, ethernetFrame(frameIn(family, { ...macs, ...host, ...spec })));
   }
 
-  /** The MAC of who is named by an address, as a part of a frame. */
+  /**
+   * Returns the MAC of the task or host with the address `text`, as a field of a frame description.
+   */
   #macOf(what: 'fromMac' | 'toMac', text: string): Partial<FrameSpec> {
     const name = NAMES.find((one) => text.replace(/:.*/, '') === ADDRESSES[one]);
     return name === undefined ? {} : { [what]: this.#macs[name] };
@@ -202,7 +211,10 @@ export class World {
     return found ?? mac.toString(16).padStart(12, '0');
   }
 
-  /** The same for any bytes. What is behind them must not be touched. */
+  /**
+   * Passes raw bytes through the switch and describes the decision. Throws if the switch writes
+   * past the frame.
+   */
   sendBytes(
     from: keyof World['ports'] | number,
     frame: Uint8Array,
@@ -222,10 +234,10 @@ export class World {
     if (this.bytes.subarray(start + frame.length).some((byte) => byte !== 0xee)) {
       throw new Error('The switch wrote behind the frame');
     }
-    return this.#tell(decision);
+    return this.#describe(decision);
   }
 
-  /** Makes the blue network one of a kind, with what is on it. */
+  /** Sets the flags of the blue network, keeping its endpoints. */
   makeBlue(kind: NetworkKind): void {
     const before = this.decide.networks.get(BLUE);
     const blue = makeNetwork(BLUE, BLUE_SUBNET, GATEWAY, kind);
@@ -261,8 +273,8 @@ export class World {
     }
   }
 
-  /** A decision and the frame that it is about, in one line. */
-  #tell(decision: Decision): string {
+  /** Formats a decision and its frame as one line. */
+  #describe(decision: Decision): string {
     const { action, port, vni, peer } = decision;
     switch (action) {
       case 'drop':
@@ -296,7 +308,7 @@ export class World {
   }
 }
 
-/** What names a task or the host on its network. */
+/** Returns the IP addresses and MAC of a test task or the host. */
 export function namesOf(name: Name): Required<EndpointNames> {
   const one = address(name);
   return { address: one, address6: toIpv6(one), mac: macOfIpv4(one) };
@@ -316,7 +328,10 @@ function makeNetwork(
   return new Network<Port, Peer>(vni, { ...addresses, ...addresses6, ...kind });
 }
 
-/** Who has `target`? Asked by `sender` (RFC 826), whose MAC follows from his address when absent. */
+/**
+ * Builds an ARP request from `sender` for `target` (RFC 826). The MAC defaults to the one derived
+ * from `sender`.
+ */
 export function arpRequest(
   sender: string,
   target: string,

@@ -1,4 +1,5 @@
-// Encrypted networks on the packet thread: a sender and a receiver in one arena, with the loopback between them.
+// Tests of encrypted networks on a packet thread. Sender and receiver share one arena and
+// communicate over loopback.
 import { closeSync, openSync, readFileSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -40,7 +41,9 @@ const SPEC: FrameSpec = { from: REMOTE, to: BOB, sequence: 0xffff_f000, dontFrag
 const SPEC6 = { ...SPEC, from: inFamily(6, REMOTE), to: inFamily(6, BOB), dontFragment: false };
 const ELSEWHERE = parseIpv4('127.9.9.9');
 
-/** Keys of session number `index`: what one side sends by is what the other receives by. */
+/**
+ * Returns the two keys of session `index`. Each side's send key is the other side's receive key.
+ */
 function keysOf(index: number): readonly [Uint8Array, Uint8Array] {
   return [randomBytes(32, 2 * index + 1), randomBytes(32, 2 * index + 2)];
 }
@@ -53,7 +56,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   const events: SecureEvent[] = [];
   const more = { post: (event: SecureEvent) => events.push(event), nowMs: () => time.nowMs };
 
-  // The sender: `there` is the receiver to it.
+  // Set up the sender. `there` is its peer object for the receiver.
   const peers = new Peers();
   const there = peers.add(LOOPBACK, underlay.port);
   const sending = secureSessions(arena, counters, peers, more);
@@ -70,7 +73,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     }),
   });
 
-  // The receiver, and what it sends back.
+  // Set up the receiver and its send path for replies.
   const receiving = secureSessions(arena, counters, world.peers, more);
   const back = new Egress({ ...address, secure: receiving });
   const probes = new PathProbes({ arena, peers, address: LOOPBACK, post: () => {} });
@@ -125,7 +128,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
       isConfirmed,
     });
   }
-  /** Gives both sides session number `index`, ready to be sent by. */
+  /** Installs session `index` as confirmed on both sides. */
   function connect(index = 1): void {
     install(receiving, index, true);
     install(sending, index, true);
@@ -134,11 +137,11 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   function send(bytes: Uint8Array, offload: Partial<Offload> = {}): number {
     arena.bytes.set(bytes, at);
     parseFrame(arena.view, at, bytes.length, packet);
-    const told = egress.send(packet, Object.assign(new Offload(), offload), BLUE, there);
+    const reportedMtu = egress.send(packet, Object.assign(new Offload(), offload), BLUE, there);
     egress.flush();
-    return told;
+    return reportedMtu;
   }
-  /** What lies in the receiver's socket, as it came over the wire. */
+  /** Drains the receiver's socket and returns the raw datagrams. */
   function wire(): Uint8Array[] {
     const datagrams: Uint8Array[] = [];
     const { receiver } = underlay;
@@ -150,7 +153,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     }
     return datagrams;
   }
-  /** Puts datagrams on the wire as they are; those of one size travel together. */
+  /** Sends raw datagrams to the receiver. Datagrams of equal size form one batch. */
   function inject(...datagrams: readonly Uint8Array[]): void {
     let offset = at;
     for (const datagram of datagrams) {
@@ -160,7 +163,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     }
     raw.flush();
   }
-  /** Handles all that has arrived, and gives what bob's TAP got for it. */
+  /** Processes all pending datagrams and returns the bytes written to bob's TAP. */
   function receive(): Buffer {
     while (ingress.receive(NOW_MS));
     const written = readFileSync(path);
@@ -194,7 +197,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   };
 }
 
-/** What bob gets of a frame over a network that is not encrypted. */
+/** Returns the bytes that bob's TAP gets when the frame is sent without encryption. */
 function plainly(t: Test, bytes: Uint8Array, offload: Partial<Offload>): Buffer {
   const pair = makePair(t);
   for (const sessions of [pair.sending, pair.receiving]) sessions.encryptedVnis.clear();
@@ -212,7 +215,7 @@ for (const [name, spec, offload] of [
   ['a TCP segment', { ...SPEC, payload: randomBytes(900, 3) }, {}],
   ['a UDP datagram', { ...SPEC, protocol: PROTO_UDP, payload: randomBytes(9, 3) }, {}],
   [
-    'a segment whose checksum is not made yet',
+    'a segment with a partial checksum',
     { ...SPEC, payload: randomBytes(900, 3), partial: true },
     { needsChecksum: true, checksumStart: 34, checksumOffset: 16 },
   ],
@@ -232,7 +235,7 @@ for (const [name, spec, offload] of [
     superframe(GSO_UDP_L4, 1_300),
   ],
 ] as const) {
-  test(`${name} arrives sealed as it would plainly, and cannot be read on the way`, (t) => {
+  test(`${name} is encrypted on the wire and arrives as on an unencrypted network`, (t) => {
     const bytes = ethernetFrame(spec);
     const pair = makePair(t);
     pair.connect();
@@ -251,7 +254,7 @@ for (const [name, spec, offload] of [
   });
 }
 
-test('a sealed superframe leaves in one send of equal datagrams', (t) => {
+test('an encrypted superframe is sent in one call as equal-sized datagrams', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.send(
@@ -265,7 +268,7 @@ test('a sealed superframe leaves in one send of equal datagrams', (t) => {
   t.end();
 });
 
-test('a path carries 32 bytes less of an encrypted network', (t) => {
+test('encryption lowers the inner MTU by 32 bytes', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.there.setPathMtu(1_280);
@@ -280,12 +283,12 @@ test('a path carries 32 bytes less of an encrypted network', (t) => {
   const mayBeCut = { ...udp, dontFragment: false };
   pair.send(ethernetFrame({ ...mayBeCut, payload: randomBytes(3_000, 3) }));
   const sizes = pair.wire().map(({ length }) => length);
-  t.equal(Math.max(...sizes), 1_280 - 28, 'segments and fragments fit the path when sealed');
+  t.equal(Math.max(...sizes), 1_280 - 28, 'segments and fragments fit the PMTU after encryption');
   t.equal(sizes.length, 1 + 8 + 3);
   t.end();
 });
 
-test('without a session nothing leaves, and one is asked for', (t) => {
+test('queues frames and requests a session if the peer has none', (t) => {
   const pair = makePair(t);
   for (let frame = 0; frame < 3; frame += 1) {
     pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 9 + frame) }));
@@ -296,13 +299,13 @@ test('without a session nothing leaves, and one is asked for', (t) => {
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 8) }));
   t.equal(pair.events.length, 2);
   pair.connect();
-  t.equal(pair.receive().length, 4 * (100 + 54 + 10), 'what has waited is sent, in order');
+  t.equal(pair.receive().length, 4 * (100 + 54 + 10), 'the queued frames are sent');
   t.same(pair.drops(), {});
   t.equal(pair.there.waiting?.size, 0);
   t.end();
 });
 
-test('frames wait in a bounded queue for a second', (t) => {
+test('frames wait for a session in a bounded queue for one second', (t) => {
   const pair = makePair(t);
   const small = ethernetFrame({ ...SPEC, payload: randomBytes(10, 3) });
   for (let frame = 0; frame < WAITING_FRAMES_MAX + 5; frame += 1) pair.send(small);
@@ -315,13 +318,17 @@ test('frames wait in a bounded queue for a second', (t) => {
   t.same(pair.drops(), { 'queue-full': 5, 'no-session': WAITING_FRAMES_MAX });
   const large = ethernetFrame({ ...SPEC, payload: randomBytes(60_000, 3), partial: true });
   for (let frame = 0; frame < 6; frame += 1) pair.send(large, superframe(GSO_TCPV4, 1_352));
-  t.same(pair.drops(), { 'queue-full': 7, 'no-session': WAITING_FRAMES_MAX }, 'four have room');
+  t.same(
+    pair.drops(),
+    { 'queue-full': 7, 'no-session': WAITING_FRAMES_MAX },
+    'four superframes fit the queue',
+  );
   pair.connect();
-  t.ok(pair.wire().length >= 4 * 44, 'superframes are cut when their turn comes');
+  t.ok(pair.wire().length >= 4 * 44, 'queued superframes are segmented when sent');
   t.end();
 });
 
-test('an ended session is sent by no more', (t) => {
+test('does not send with a removed or expired session', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.control.apply({ kind: 'removeSession', localIndex: 1 });
@@ -332,11 +339,11 @@ test('an ended session is sent by no more', (t) => {
   pair.time.nowMs += 180_000;
   pair.sending.sweep();
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
-  t.same(pair.wire(), [], 'nor by one of 180 s');
+  t.same(pair.wire(), [], 'a session expires after 180 s');
   t.end();
 });
 
-test('plaintext of an encrypted network is dropped, whoever sends it', (t) => {
+test('drops plaintext on an encrypted network, even from a cluster member', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.inject(vxlanDatagram(BLUE, ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) })));
@@ -345,25 +352,25 @@ test('plaintext of an encrypted network is dropped, whoever sends it', (t) => {
   t.end();
 });
 
-/** Eight data messages of one flow, as they leave. */
-function sealedRun(pair: ReturnType<typeof makePair>): Uint8Array[] {
+/** Sends one superframe and returns the resulting eight encrypted messages. */
+function encryptedBatch(pair: ReturnType<typeof makePair>): Uint8Array[] {
   const payload = randomBytes(8 * 1_000, 3);
   pair.send(ethernetFrame({ ...SPEC, payload, partial: true }), superframe(GSO_TCPV4, 1_000));
   return pair.wire();
 }
 
-test('forged, repeated and foreign messages are dropped, and the others of their run are not', (t) => {
+test('drops forged, replayed and unknown-session messages but delivers the rest of their batch', (t) => {
   for (const [name, change, drops, lost] of [
     ['nothing', () => {}, {}, 0],
     ['a bit of the text', (run) => flip(run, 3, 40), { 'bad-auth': 1 }, 1],
     ['a bit of the tag', (run) => flip(run, 3, -1), { 'bad-auth': 1 }, 1],
     ['the counter', (run) => flip(run, 3, 15), { 'bad-auth': 1 }, 1],
-    ['a lane that nobody has', (run) => flip(run, 3, 8), { 'bad-auth': 1 }, 1],
+    ['an invalid lane', (run) => flip(run, 3, 8), { 'bad-auth': 1 }, 1],
     ['a reserved byte', (run) => flip(run, 3, 2), { 'bad-auth': 1 }, 1],
     ['the index', (run) => flip(run, 3, 4), { 'unknown-session': 1 }, 1],
     ['the first message', (run) => flip(run, 0, 40), { 'bad-auth': 1 }, 1],
     ['the last message', (run) => flip(run, 7, 40), { 'bad-auth': 1 }, 1],
-    ['a repetition', (run) => run.splice(4, 1, run[2]!.slice()), { replay: 1 }, 1],
+    ['a replay', (run) => run.splice(4, 1, run[2]!.slice()), { replay: 1 }, 1],
     ['two in a row', (run) => [2, 3].map((index) => flip(run, index, 40)), { 'bad-auth': 2 }, 2],
   ] as const satisfies readonly (readonly [
     string,
@@ -373,17 +380,17 @@ test('forged, repeated and foreign messages are dropped, and the others of their
   ])[]) {
     const pair = makePair(t);
     pair.connect();
-    const run = sealedRun(pair);
+    const run = encryptedBatch(pair);
     t.equal(run.length, 8);
     change(run);
     pair.inject(...run);
     const frames = pair.receive();
     t.same(pair.drops(), drops, name);
-    // Each piece of the run that was left becomes a frame of its own, with its headers.
+    // Each contiguous run of surviving segments becomes one frame with its own headers.
     const pieces = (frames.length - (8 - lost) * 1_000) / (54 + 10);
     t.ok(Number.isInteger(pieces) && pieces >= 1 && pieces <= 2 + lost, `${pieces} pieces`);
     pair.inject(...run);
-    t.equal(pair.receive().length, 0, 'all of it is old the second time');
+    t.equal(pair.receive().length, 0, 'a replayed batch delivers nothing');
   }
   t.end();
 });
@@ -394,17 +401,17 @@ function flip(run: readonly Uint8Array[], index: number, place: number): void {
   message[at]! ^= 0x20;
 }
 
-test('a message that is too short for one is dropped', (t) => {
+test('drops a truncated data message', (t) => {
   const pair = makePair(t);
   pair.connect();
-  const [message] = sealedRun(pair);
+  const [message] = encryptedBatch(pair);
   for (const length of [1, 8, 16, 31]) pair.inject(message!.subarray(0, length));
   t.equal(pair.receive().length, 0);
   t.same(pair.drops(), { 'bad-auth': 4 });
   t.end();
 });
 
-test('who does not know a session asks its owner for a new one', (t) => {
+test('a message with an unknown session triggers a session request', (t) => {
   const pair = makePair(t);
   pair.install(pair.sending, 1, true);
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
@@ -414,7 +421,7 @@ test('who does not know a session asks its owner for a new one', (t) => {
   t.end();
 });
 
-test('the responder sends when the initiator has been heard, and what has waited first', (t) => {
+test('the responder sends its queued frames after the initiator’s first authenticated message', (t) => {
   const pair = makePair(t);
   pair.install(pair.receiving, 1, false);
   const packet = new Packet();
@@ -430,29 +437,30 @@ test('the responder sends when the initiator has been heard, and what has waited
   const [keepalive, ...none] = pair.wire();
   t.same([keepalive?.length, none.length], [32, 0]);
   pair.inject(keepalive!);
-  t.equal(pair.receive().length, 0, 'an empty message is for nobody');
+  t.equal(pair.receive().length, 0, 'a keepalive delivers no frame');
   t.same(pair.events, [{ kind: 'sessionConfirmed', localIndex: 1_001 }]);
   t.equal(pair.here.session?.localIndex, 1_001);
-  // What has waited left, for the initiator's index: on the loopback it came to the responder itself.
+  // The responder sent its queued frame with the initiator's index. Over loopback, the frame came
+  // back to the responder.
   t.same(pair.drops(), { 'unknown-session': 1 });
   t.end();
 });
 
-test('a session that another packet thread has confirmed is sent by, and what has waited first', (t) => {
+test('sends queued frames once another packet thread has confirmed the session', (t) => {
   const pair = makePair(t, { index: 1, count: 2 });
   pair.install(pair.sending, 1, false);
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
   t.same(pair.wire(), []);
   pair.events.length = 0;
   for (const localIndex of [7, 1, 1]) pair.control.apply({ kind: 'confirmSession', localIndex });
-  t.equal(pair.wire().length, 1, 'what has waited leaves once');
+  t.equal(pair.wire().length, 1, 'the queued frame is sent once');
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
   t.equal(pair.wire().length, 1);
-  t.same(pair.events, [], 'the control thread knows');
+  t.same(pair.events, [], 'no event goes to the control thread');
   t.end();
 });
 
-test('the first packet thread sends what one of them must send', (t) => {
+test('only the first packet thread sends keepalives and handshake messages', (t) => {
   for (const [index, sent] of [
     [0, 2],
     [1, 0],
@@ -484,20 +492,20 @@ test('handshake messages go to the control thread, up to a limit per second', (t
   pair.receiving.sweep();
   pair.inject(bytes);
   pair.receive();
-  t.equal(pair.events.length, 501, 'a second later there is room again');
+  t.equal(pair.events.length, 501, 'the sweep resets the limit');
   t.end();
 });
 
-test('a peer that is heard from another address is reported, and followed when told', (t) => {
+test('reports a peer’s new source address, and sends there only after a movePeer command', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.receiving.move(LOOPBACK, ELSEWHERE, 4_789);
-  pair.inject(...sealedRun(pair));
+  pair.inject(...encryptedBatch(pair));
   t.ok(pair.receive().length > 8_000);
   t.same(pair.events, [{ kind: 'peerMoved', localIndex: 1_001, address: LOOPBACK }], 'once');
   pair.events.length = 0;
   pair.receiving.move(LOOPBACK, LOOPBACK, pair.underlay.port);
-  pair.inject(...sealedRun(pair));
+  pair.inject(...encryptedBatch(pair));
   pair.receive();
   t.same(pair.events, []);
   pair.control.apply({ kind: 'movePeer', vtep: LOOPBACK, address: LOOPBACK, port: 9 });
@@ -506,10 +514,10 @@ test('a peer that is heard from another address is reported, and followed when t
   t.end();
 });
 
-test('what sessions carried is reported once a second', (t) => {
+test('each sweep reports the message counts of active sessions', (t) => {
   const pair = makePair(t);
   pair.connect();
-  pair.inject(...sealedRun(pair));
+  pair.inject(...encryptedBatch(pair));
   pair.receive();
   pair.control.apply({ kind: 'sendKeepalive', vtep: LOOPBACK });
   for (const sessions of [pair.sending, pair.receiving, pair.sending]) sessions.sweep();
@@ -524,13 +532,13 @@ test('what sessions carried is reported once a second', (t) => {
   t.end();
 });
 
-test('threads that send by one session do not take each other’s counters', (t) => {
+test('a second thread’s use of a session causes no replay drops', (t) => {
   const pair = makePair(t);
   pair.connect();
   const { arena, counters, peers } = pair;
   const second = secureSessions(arena, counters, peers, { lane: 1 });
   second.encryptedVnis.add(BLUE);
-  pair.inject(...sealedRun(pair));
+  pair.inject(...encryptedBatch(pair));
   const first = pair.receive().length;
   const [sendKey, receiveKey] = keysOf(1);
   const keypair = { localIndex: 1, remoteIndex: 1_001, isInitiator: true, createdAtMs: 0 };
@@ -543,7 +551,7 @@ test('threads that send by one session do not take each other’s counters', (t)
     replayWords: new Int32Array(SESSION_LANES_MAX * REPLAY_WINDOW_WORDS),
     isConfirmed: true,
   });
-  pair.inject(...sealedRun(pair));
+  pair.inject(...encryptedBatch(pair));
   t.equal(pair.receive().length, first);
   t.same(pair.drops(), {});
   t.end();
@@ -568,11 +576,11 @@ test('a datagram of the control thread leaves from the VXLAN port', (t) => {
   t.end();
 });
 
-test('100,000 damaged messages do no harm, and none gets through', (t) => {
+test('none of 100,000 corrupted messages is delivered or breaks the session', (t) => {
   const pair = makePair(t);
   pair.connect();
   const inputs = [
-    ...sealedRun(pair),
+    ...encryptedBatch(pair),
     encodeInitiation(7, randomBytes(108, 3)),
     vxlanDatagram(BLUE, ethernetFrame({ ...SPEC, payload: randomBytes(200, 3) })),
   ];
@@ -586,7 +594,7 @@ test('100,000 damaged messages do no harm, and none gets through', (t) => {
         const place = random(random(2) === 0 ? Math.min(40, message.length) : message.length);
         message[place] = (message[place]! + 1 + random(255)) & 255;
       }
-      if (Buffer.compare(message, input) === 0) continue; // one edit took the other back
+      if (Buffer.compare(message, input) === 0) continue; // The edits canceled each other.
       batch.push(random(8) === 0 ? message.subarray(0, random(message.length)) : message);
     }
     sent += batch.length;
@@ -597,6 +605,6 @@ test('100,000 damaged messages do no harm, and none gets through', (t) => {
   const { 'bad-auth': forged = 0, 'not-encrypted': plain = 0 } = pair.drops();
   t.ok(forged > 10_000 && plain > 1_000, JSON.stringify(pair.drops()));
   pair.inject(inputs[0]!);
-  t.ok(pair.receive().length > 0, 'the true one is still taken');
+  t.ok(pair.receive().length > 0, 'the original message is still accepted');
   t.end();
 });
