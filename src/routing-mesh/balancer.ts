@@ -15,19 +15,25 @@ import {
   opensConnection,
 } from './tcp-tracking.ts';
 
-/** Answers of {@link Balancer.open} that are no slots. */
+/** Error results of {@link Balancer.open}. Valid slots are never negative. */
 export const OPEN_NO_BACKEND = -1;
 export const OPEN_NO_PORT = -2;
 
-/** Source ports tried before a flow is refused: free ones are the rule, so more would only cost time. */
+/**
+ * Maximum number of source ports to try for a flow. Most ports are free, so more tries would only
+ * cost time.
+ */
 const PORT_TRIES = 16;
-/** Source ports given to clients whose own is taken: none that means something (RFC 6335). */
+/** Lowest port for replacing a client's source port. Excludes the system ports (RFC 6335). */
 const FIRST_PORT = 1024;
 const PORTS = 0x1_0000 - FIRST_PORT;
-/** Distance between two ports that are tried: a prime, so that all ports are tried before one comes again. */
+/** Step between candidate source ports. A prime step visits every port before repeating. */
 const PORT_STEP = 7919;
 
-/** Makes flows: picks a backend and records both directions. Allocates nothing. */
+/**
+ * Load balancer for new flows: picks a backend and adds a flow table entry for each direction.
+ * Allocates nothing.
+ */
 export class Balancer {
   readonly #flows: FlowTable;
   readonly #key = new FlowKey();
@@ -39,17 +45,21 @@ export class Balancer {
   }
 
   /**
-   * Makes a flow for a TCP or UDP packet to a VIP that has none. The client keeps its address and port,
-   * with two exceptions: a task that meets itself behind its own VIP comes from the gateway, or it would
-   * answer itself directly; and a port that another flow to the same backend port uses is replaced,
-   * or replies could not be told apart.
+   * Creates a DNAT flow for a TCP or UDP packet to a VIP. The caller must hold the flow table's
+   * lock.
    *
-   * A direct connection of the client to the backend is no flow, so that its port is not seen as used. The
-   * flow table's lock must be held.
+   * The client's address and port are preserved, with two exceptions:
+   * - Hairpin: if the backend is the client itself, the source becomes the gateway address.
+   *   Otherwise the reply would bypass NAT.
+   * - Port conflict: if another flow to the same backend port uses the source port, the port is
+   *   replaced. Otherwise replies would be ambiguous.
    *
-   * @param client - The key of the packet, which is for `service`.
-   * @param tcpFlags - Of the packet; 0 for UDP.
-   * @param attempt - How many backends were given up on.
+   * Direct connections from the client to the backend are not tracked, so conflicts with them go
+   * undetected.
+   *
+   * @param client - Flow key of the packet, whose destination is the VIP of `service`.
+   * @param tcpFlags - TCP flags of the packet; 0 for UDP.
+   * @param attempt - Number of backends already tried.
    * @returns the slot of the forward entry, {@link OPEN_NO_BACKEND} or {@link OPEN_NO_PORT}
    */
   open(client: FlowKey, tcpFlags: number, service: Service, attempt: number): number {
@@ -68,11 +78,12 @@ export class Balancer {
   }
 
   /**
-   * Makes a flow between the host and an endpoint: the packet goes on as it is, in the endpoint's scope. Its
-   * port is replaced if a flow by a VIP to the same endpoint has it. The flow table's lock must be held.
+   * Creates a flow from the host directly to an endpoint in `scope`. Addresses are preserved. The
+   * source port is replaced only if a VIP flow to the same endpoint uses it. The caller must hold
+   * the flow table's lock.
    *
-   * @param client - The key of the packet, TCP, UDP or an echo request, which is for the endpoint.
-   * @param tcpFlags - Of the packet; 0 for others than TCP.
+   * @param client - Flow key of a TCP, UDP or echo request packet to the endpoint.
+   * @param tcpFlags - TCP flags of the packet; 0 for other protocols.
    * @returns the slot of the forward entry, or {@link OPEN_NO_PORT}
    */
   openDirect(client: FlowKey, tcpFlags: number, scope: number): number {
@@ -84,10 +95,10 @@ export class Balancer {
   }
 
   /**
-   * Gives a flow whose SYN was not answered yet another source port, because its task has a connection with the
-   * present one. The flow table's lock must be held.
+   * Assigns another source port to a flow in state SYN_SENT. Used when the backend already has a
+   * connection with the current port. The caller must hold the flow table's lock.
    *
-   * @param replies - The key of the flow's replies.
+   * @param replies - Flow key of the reply direction.
    * @returns the slot of the forward entry, or {@link OPEN_NO_PORT}
    */
   changePort(replies: FlowKey): number {
@@ -114,7 +125,10 @@ export class Balancer {
     return forward;
   }
 
-  /** Finds another port for replies that now come with `replies`. Leaves their key in the fields. @returns 0 for none */
+  /**
+   * Returns a free client port to replace the one in a reply key, or 0. Leaves the new reply key in
+   * `#key`.
+   */
   #freePort({ owner, source, destination, ports }: FlowKey): number {
     const key = this.#key;
     const present = (ports & 0xffff) + PORTS - FIRST_PORT;
@@ -126,7 +140,10 @@ export class Balancer {
     return 0;
   }
 
-  /** Adds both directions of a flow: the reverse key and what becomes of packets are in the fields. */
+  /**
+   * Inserts the entries for both directions of a flow. `#key` must hold the reply key, and
+   * `#rewrite` the forward translation.
+   */
   #insert(client: FlowKey, tcpFlags: number, scope: number): number {
     const { source, destination } = client;
     const rewrite = this.#rewrite;
@@ -145,7 +162,10 @@ export class Balancer {
     return forward;
   }
 
-  /** Finds a source port whose replies belong to no one else; leaves it and the reverse key in the fields. */
+  /**
+   * Finds a source port whose reply key is unused. Leaves the port in `#rewrite` and the reply key
+   * in `#key`.
+   */
   #claimSourcePort(client: FlowKey, tcpFlags: number, scope: number, hash: number): boolean {
     const protocol = protocolOf(client.owner);
     const owner = packOwner(scope, protocol);
@@ -153,7 +173,7 @@ export class Balancer {
     const key = this.#key;
     const rewrite = this.#rewrite;
     rewrite.destinationPort = destinationPort;
-    // The identifier of a ping is not rewritten.
+    // An ICMP echo identifier is never rewritten, so a ping gets one try.
     const tries = isIcmpProtocol(protocol) ? 1 : PORT_TRIES;
     for (let attempt = 0; attempt < tries; attempt++) {
       const port = attempt === 0 ? client.ports >>> 16 : portAfter(hash >>> 1, attempt);
@@ -170,9 +190,11 @@ export class Balancer {
   }
 
   /**
-   * Decides if the flow in `slot` gives up its place: it is over; or it is a client's way back through another
-   * node, and the client has begun to come in by this one. A SYN does not show the latter, not even when the
-   * connection by the other node is over: the task's kernel remembers it (TIME-WAIT).
+   * Checks whether a new flow may replace the conflicting entry in `slot`.
+   * A flow that is closing or has lost its backend is replaceable. A return flow is replaceable if
+   * the client's connection has moved from another node to this node.
+   * A SYN never replaces a return flow, even a closed one, because the task's kernel keeps that
+   * connection in TIME-WAIT.
    */
   #mayTakeOver(slot: number, tcpFlags: number): boolean {
     const { entries } = this.#flows;
@@ -183,7 +205,10 @@ export class Balancer {
   }
 }
 
-/** Returns the source port that is tried at an attempt, counted from 1. @param start - Any number from 0 on. */
+/**
+ * Returns the candidate source port for an attempt, counted from 1. `start` is any non-negative
+ * number.
+ */
 function portAfter(start: number, attempt: number): number {
   return FIRST_PORT + ((start + attempt * PORT_STEP) % PORTS);
 }

@@ -3,22 +3,23 @@ import type { FlowKey } from './flow-key.ts';
 import { Rewrite } from './nat.ts';
 
 /**
- * One entry of the flow table, two cache lines, little-endian. The first line is all that an IPv4 flow
- * needs: addresses have their last words there and the upper ones in the second line. The memory may be a
- * file that outlives the agent: whoever changes an offset or the meaning of a number raises
- * `FLOW_TABLE_VERSION`.
+ * Size of a flow table entry: two cache lines, little-endian. An IPv4 flow needs only the first
+ * line, which holds the last word of each address. The second line holds the upper words.
+ *
+ * The table may be a file that outlives the agent. Increment `FLOW_TABLE_VERSION` when an offset or
+ * the meaning of a stored number changes.
  */
 export const FLOW_ENTRY_BYTES = 128;
 
-// Key: what packets of this direction carry.
+// Offsets of the key fields, which match the packets of one direction.
 /** Scope in the low 24 bits, IP protocol in the high 8. */
 const OWNER = 0;
 const SOURCE = 4;
 const DESTINATION = 8;
-/** Source port in the high 16 bits, destination port in the low ones. */
+/** Source port in the high 16 bits, destination port in the low 16 bits. */
 const PORTS = 12;
-// Value.
-/** State in the low byte, marks in the next one. */
+// Offsets of the value fields.
+/** Flow state in the low byte, `MARK_` bits in the high byte. */
 const STATUS = 16;
 const ACTION = 18;
 const ATTEMPT = 19;
@@ -28,61 +29,65 @@ const NEW_DESTINATION = 28;
 const NEW_PORTS = 32;
 const VTEP = 36;
 const VTEP_PORT = 40;
-/** IP version of the packets: part of the key. */
+/** IP version of the flow. This field is part of the key. */
 const FAMILY = 42;
 /** Slot of the opposite direction's entry, or {@link NO_SLOT}. */
 const PAIR = 44;
-/** In ticks of the wall clock, so that they mean something after a restart. */
+/** Timestamps in wall-clock ticks, which stay valid across an agent restart. */
 const LAST_SEEN = 48;
 const MADE = 52;
 const FIRST_LINE_BYTES = 64;
-// The upper three words of addresses: of an IPv6 flow's four, and of a return flow's VTEP in any case.
+// Offsets of the upper three words of each address. Used by IPv6 flows, and by the VTEP of every
+// return flow.
 const SOURCE_UPPER = 64;
 const DESTINATION_UPPER = 76;
 const NEW_SOURCE_UPPER = 88;
 const NEW_DESTINATION_UPPER = 100;
 const VTEP_UPPER = 112;
 
-/** "No such slot", as an answer and as the pair of an entry without one. */
+/** Slot number for a failed lookup, and for the pair of an unpaired entry. */
 export const NO_SLOT = -1;
 
-// What becomes of a packet that matches an entry. Stored in the table: never renumber.
-/** Client to VIP: destination NAT to the backend. */
+// Actions for a packet that matches an entry. The table stores these numbers: never renumber them.
+/** Action for packets from a client to a VIP: DNAT to the backend. */
 export const ACTION_FORWARD = 1;
-/** Backend to client: un-NAT. Paired with a forward entry. */
+/** Action for replies from the backend: undo the DNAT. The entry is paired with a forward entry. */
 export const ACTION_REVERSE = 2;
-/** Backend to a client outside the overlay: back to the node that it came in by. Has no pair. */
+/**
+ * Action for replies to a client outside the overlay: send to the node where the client entered.
+ * The entry is unpaired.
+ */
 export const ACTION_RETURN = 3;
 
 /** Names of the actions, by number. */
 export const FLOW_ACTION_NAMES = ['none', 'forward', 'reverse', 'return'] as const;
 export type FlowActionName = (typeof FLOW_ACTION_NAMES)[number];
 
-/** What an entry said at one moment. A reused object. */
+/** Snapshot of a flow table entry. The object is reused. */
 export class Flow {
-  /** Where it lay, or {@link NO_SLOT}: then the rest means nothing. */
+  /** Slot of the entry. If {@link NO_SLOT}, the other fields are invalid. */
   slot: number = NO_SLOT;
   /** One of the `ACTION_` constants. */
   action = 0;
-  /** State in the low byte, marks in the next one. */
+  /** Flow state in the low byte, `MARK_` bits in the high byte. */
   status = 0;
-  /** How many backends were given up on before the present one. */
+  /** Number of backends tried before the current backend. */
   attempt = 0;
-  /** When its backend was picked, in ticks. */
+  /** Time at which the backend was picked, in ticks. */
   made = 0;
-  /** The scope in which rewritten packets go on. */
+  /** Scope in which packets are forwarded after NAT. */
   outScope = 0;
-  /** What packets become; of a return flow all zero. */
+  /** Addresses and ports after NAT. Unused for a return flow. */
   readonly rewrite: Rewrite = new Rewrite();
-  /** Where packets of a return flow go; of others it means nothing. */
+  /** VTEP to which a return flow's packets are sent. Unused for other flows. */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
 }
 
 /**
- * The fields of entries, by slot. Every number in and out is a signed 32-bit integer: V8 boxes others when
- * they cross a function. Allocates nothing and checks nothing: a slot is what the table that owns
- * the memory has given out.
+ * Accessors for the fields of flow table entries, by slot. All numbers are signed 32-bit integers,
+ * because V8 boxes other numbers across calls. Allocates nothing. Slots are not validated and must
+ * come from the owning table.
  */
 export class FlowEntries {
   readonly #view: DataView;
@@ -94,7 +99,9 @@ export class FlowEntries {
     this.#start = start;
   }
 
-  /** Makes a slot an entry with everything but key, action and times zero, and without a pair. */
+  /**
+   * Initializes an unpaired entry with a key, an action and timestamps. Zeroes the other fields.
+   */
   write(slot: number, key: FlowKey, action: number, now: number): void {
     const view = this.#view;
     const at = this.#at(slot);
@@ -140,7 +147,7 @@ export class FlowEntries {
     this.#readAddress(at, DESTINATION, DESTINATION_UPPER, key.destination);
   }
 
-  /** Copies what the entry says of its packets. */
+  /** Copies the value fields of the entry in `slot` into `flow`. */
   read(slot: number, flow: Flow): void {
     const view = this.#view;
     const at = this.#at(slot);
@@ -169,30 +176,33 @@ export class FlowEntries {
     return this.#view.getUint8(this.#at(slot) + ACTION);
   }
 
-  /** State in the low byte, marks in the next one. */
+  /** Returns the flow state in the low byte and the `MARK_` bits in the high byte. */
   status(slot: number): number {
     return this.#view.getUint16(this.#at(slot) + STATUS, true);
   }
 
-  /** Sets the status of both directions. */
+  /** Sets the status of both directions of a flow. */
   setStatus(slot: number, status: number): void {
     this.#view.setUint16(this.#at(slot) + STATUS, status, true);
     const pair = this.pair(slot);
     if (pair !== NO_SLOT) this.#view.setUint16(this.#at(pair) + STATUS, status, true);
   }
 
-  /** The entry of the opposite direction, or {@link NO_SLOT}. */
+  /** Returns the slot of the opposite direction's entry, or {@link NO_SLOT}. */
   pair(slot: number): number {
     return this.#view.getInt32(this.#at(slot) + PAIR, true);
   }
 
-  /** Makes two entries the two directions of one flow: they are kept and removed together. */
+  /**
+   * Pairs two entries as the directions of one flow. Paired entries expire and are removed
+   * together.
+   */
   link(slot: number, other: number): void {
     this.#view.setInt32(this.#at(slot) + PAIR, other, true);
     this.#view.setInt32(this.#at(other) + PAIR, slot, true);
   }
 
-  /** Makes an entry single again: the opposite direction's one is removed by itself. */
+  /** Unpairs two entries, so that each can be removed separately. */
   unlink(slot: number): void {
     const pair = this.pair(slot);
     this.#view.setInt32(this.#at(slot) + PAIR, NO_SLOT, true);
@@ -203,7 +213,7 @@ export class FlowEntries {
     this.#view.setUint8(this.#at(slot) + ATTEMPT, attempt);
   }
 
-  /** When a packet of this direction was last seen, in ticks. */
+  /** Returns the time of the last packet in this entry's direction, in ticks. */
   lastSeen(slot: number): number {
     return this.#view.getInt32(this.#at(slot) + LAST_SEEN, true);
   }
@@ -212,7 +222,7 @@ export class FlowEntries {
     this.#view.setInt32(this.#at(slot) + LAST_SEEN, time, true);
   }
 
-  /** Sets the VTEP that a return flow goes back to. */
+  /** Sets the VTEP to which a return flow's packets are sent. */
   setVtep(slot: number, vtep: AddressWords, vtepPort: number): void {
     const at = this.#at(slot);
     this.#view.setInt32(at + VTEP, vtep.w3, true);
@@ -220,7 +230,10 @@ export class FlowEntries {
     this.#writeUpper(at + VTEP_UPPER, vtep);
   }
 
-  /** Sets what packets of the flow become, and the scope in which they go on. */
+  /**
+   * Sets the entry's addresses and ports after NAT, and the scope in which its packets are
+   * forwarded.
+   */
   setRewrite(slot: number, rewrite: Rewrite, outScope: number): void {
     const at = this.#at(slot);
     this.#view.setInt32(at + NEW_SOURCE, rewrite.source.w3, true);

@@ -1,11 +1,11 @@
 import type { AddressWords } from '../core/address-words.ts';
 
 /**
- * HalfSipHash-1-3 of four 32-bit words, under a secret key: where a flow lies in the table. Clients choose
- * their ports, so a hash without a key would let one of them fill a set of its choice.
+ * Computes HalfSipHash-1-3 of four 32-bit words, to select a flow's set in the flow table. The key
+ * is secret, because clients choose their ports and could otherwise flood a chosen set.
  *
- * As the reference implementation (github.com/veorq/SipHash) with a 16-byte message of little-endian
- * words. One loop with one copy of the round: closures cost four times as much.
+ * Matches the reference implementation (github.com/veorq/SipHash) for a 16-byte message of
+ * little-endian words. The round is inlined in one loop, because closures cost four times as much.
  *
  * @returns a signed 32-bit integer
  */
@@ -21,7 +21,7 @@ export function keyedFlowHash(
   let v1 = high;
   let v2 = 0x6c796765 ^ low;
   let v3 = 0x74656462 ^ high;
-  // Four message words, one with the length, and three rounds of finalisation.
+  // The eight rounds cover four message words, the length word and three finalization rounds.
   for (let round = 0; round < 8; round++) {
     let message = 0;
     if (round === 0) message = word0;
@@ -52,19 +52,19 @@ export interface FlowHashKey {
   readonly high: number;
 }
 
-/** {@link keyedFlowHash} of an address's four words: stands for an IPv6 address where there is one word of room. */
+/** Hashes an IPv6 address to one word with {@link keyedFlowHash}. */
 export function keyedAddressHash(key: FlowHashKey, address: AddressWords): number {
   return keyedFlowHash(key, address.w0, address.w1, address.w2, address.w3);
 }
 
 /**
- * MurmurHash3 (x86, 32 bits, seed 0) of who talks to whom: which slot of a Maglev table a client gets.
- * It has no key because every node, and the same node after a restart, must choose the same backend
- * for a connection that it meets in mid-stream. Hashed are one word per IPv4 address, four per IPv6 one.
+ * Computes the MurmurHash3 (x86, 32 bits, seed 0) that selects a client's slot in a Maglev table.
+ * The hash has no key. Every node, even after a restart, must pick the same backend for a
+ * connection first seen mid-stream. An IPv4 address contributes one word, an IPv6 address four.
  *
- * @param client - The client's address.
- * @param vip - The address that it talks to, of the same family.
- * @param portAndProtocol - The client's port in the high 16 bits, the IP protocol in the low ones.
+ * @param client - Address of the client.
+ * @param vip - Destination address, of the same family.
+ * @param portAndProtocol - Client port in the high 16 bits, IP protocol in the low 16 bits.
  * @returns a signed 32-bit integer
  */
 export function pickHash(client: AddressWords, vip: AddressWords, portAndProtocol: number): number {
@@ -75,10 +75,10 @@ export function pickHash(client: AddressWords, vip: AddressWords, portAndProtoco
 }
 
 /**
- * A 32-bit hash of a string: FNV-1a over its UTF-16 code units, then MurmurHash3's finaliser, since
- * FNV alone leaves the high bits of short strings alike.
+ * Hashes a string with FNV-1a over its UTF-16 code units, followed by MurmurHash3's finalizer. FNV
+ * alone mixes the high bits of short strings poorly.
  *
- * @param seed - Gives an independent function per value.
+ * @param seed - Selector of an independent hash function.
  * @returns an unsigned 32-bit integer
  */
 export function hashString(text: string, seed: number): number {

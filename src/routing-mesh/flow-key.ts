@@ -1,36 +1,39 @@
 import { AddressWords } from '../core/address-words.ts';
 
-/** Scope and protocol as one signed 32-bit integer: part of a flow's key. */
+/** Packs a scope and an IP protocol into the `owner` word of a flow key. */
 export function packOwner(scope: number, protocol: number): number {
   return scope | (protocol << 24);
 }
 
-/** The scope of an owner. */
+/** Extracts the scope from the `owner` word of a flow key. */
 export function scopeOf(owner: number): number {
   return owner & 0xff_ffff;
 }
 
-/** The IP protocol of an owner. */
+/** Extracts the IP protocol from the `owner` word of a flow key. */
 export function protocolOf(owner: number): number {
   return owner >>> 24;
 }
 
-/** Two ports as one signed 32-bit integer: part of a flow's key. */
+/** Packs two ports into the signed 32-bit `ports` word of a flow key. */
 export function packPorts(source: number, destination: number): number {
   return (source << 16) | destination;
 }
 
-/** What names one direction of a flow. A reused object. */
+/** Key of one direction of a flow: scope and 5-tuple. The object is reused. */
 export class FlowKey {
   /** Scope in the low 24 bits, IP protocol in the high 8. */
   owner = 0;
-  /** Both of one family. */
+  /** Source and destination address, both of the same family. */
   readonly source: AddressWords = new AddressWords();
   readonly destination: AddressWords = new AddressWords();
-  /** Source port in the high 16 bits, destination port in the low ones; ICMP echo has its identifier twice. */
+  /**
+   * Source port in the high 16 bits, destination port in the low 16 bits. ICMP echo uses its
+   * identifier for both.
+   */
   ports = 0;
 
-  /** Takes the key of packets from `source` to `destination`; copies both. */
+  /** Sets all fields of the key, copying both addresses. */
   set(owner: number, source: AddressWords, destination: AddressWords, ports: number): void {
     this.owner = owner;
     this.source.copy(source);
@@ -38,7 +41,7 @@ export class FlowKey {
     this.ports = ports;
   }
 
-  /** Takes the key of the packets that answer those of `key`. */
+  /** Sets this key to the reply direction of the given key. */
   setReplyTo({ owner, source, destination, ports }: FlowKey): void {
     this.set(owner, destination, source, packPorts(ports & 0xffff, ports >>> 16));
   }

@@ -5,37 +5,43 @@ import type { FlowTable } from './flow-table.ts';
 import { FLOW_STATE_NAMES, type FlowStateName, MARK_GONE } from './tcp-tracking.ts';
 import { TICK_MS, ticksBetween } from './ticks.ts';
 
-/** One entry of the flow table, for people and tests. A balanced flow has a `forward` and a `reverse` one. */
+/**
+ * Copy of a flow table entry, for listings and tests. A load-balanced flow has a `forward` and a
+ * `reverse` entry.
+ */
 export interface FlowRecord {
   readonly kind: FlowActionName;
   readonly state: FlowStateName;
-  /** Whether its backend has left the service. */
+  /** True if the flow's backend has left the service. */
   readonly gone: boolean;
-  /** What its packets carry: where they come in, and from whom to whom. */
+  /** Scope and 5-tuple of the packets before NAT. */
   readonly scope: number;
   readonly protocol: number;
   readonly source: Ip;
   readonly destination: Ip;
   readonly sourcePort: number;
   readonly destinationPort: number;
-  /** What they become. All zero for a `return` entry. */
+  /** Scope, addresses and ports after NAT. Unused for a `return` entry. */
   readonly outScope: number;
   readonly newSource: Ip;
   readonly newDestination: Ip;
   readonly newSourcePort: number;
   readonly newDestinationPort: number;
-  /** Where packets of a `return` entry go; 0 for others. */
+  /** VTEP to which a `return` entry's packets are sent; 0 for other entries. */
   readonly vtep: Ip;
   readonly vtepPort: number;
-  /** Backends given up on before this one. */
+  /** Number of backends tried before the current backend. */
   readonly attempt: number;
-  /** How long ago the entry was made, and so its backend picked, in milliseconds. */
+  /** Time since the entry was created and its backend picked, in milliseconds. */
   readonly ageMs: number;
-  /** How long neither direction was seen, in milliseconds. */
+  /** Time since the last packet in either direction, in milliseconds. */
   readonly idleMs: number;
 }
 
-/** Copies of all entries, in slot order. Allocates; an entry that comes or goes meanwhile may be missed. */
+/**
+ * Yields copies of all entries in slot order. Allocates. May miss entries that are added or removed
+ * concurrently.
+ */
 export function* listFlows(table: FlowTable): Generator<FlowRecord> {
   for (let slot = 0; slot < table.capacity; slot++) {
     const flow = readFlow(table, slot);
@@ -43,7 +49,7 @@ export function* listFlows(table: FlowTable): Generator<FlowRecord> {
   }
 }
 
-/** A copy of the entry in `slot`, if there is one. */
+/** Returns a copy of the entry in `slot`, or undefined if the slot is free. */
 export function readFlow(table: FlowTable, slot: number): FlowRecord | undefined {
   if (!table.isUsed(slot)) return undefined;
   const key = new FlowKey();

@@ -1,22 +1,26 @@
-/** Sets that one holder of the lock may change: a new flow, what makes room for it, and what it replaces. */
+/**
+ * Maximum number of sets changed under one lock hold. Covers a new flow and the flows that it
+ * evicts or replaces.
+ */
 const OPEN_SETS_MAX = 64;
 
-/** Where a {@link FlowLock} has its words, as indexes of 32-bit words. */
-export interface FlowLockPlace {
+/** Location of a {@link FlowLock}'s state in shared memory, as indexes of 32-bit words. */
+export interface FlowLockLayout {
   readonly words: Int32Array;
-  /** The lock itself. */
+  /** Index of the spinlock word. */
   readonly lock: number;
-  /** The first set's version, and the distance to the next one's. */
+  /** Index of the first set's version word, and the distance between version words. */
   readonly versions: number;
   readonly stride: number;
-  /** Whether there are other threads. Without them nothing here does anything. */
+  /** True if other threads share the table. If false, locking is a no-op. */
   readonly isShared: boolean;
 }
 
 /**
- * What keeps threads that share a flow table apart: one lock for all that change it, and a version per
- * set for those that only read. A set's version is odd while it is being changed. Waiting is spinning: changes
- * take about a microsecond, and a thread of packets has nothing else to do. Allocates nothing.
+ * Synchronization of a shared flow table: one spinlock for writers, and a seqlock version per set
+ * for readers.
+ * A set's version is odd during a change. Spinning is acceptable, because a change takes about a
+ * microsecond and a packet thread has no other work. Allocates nothing.
  */
 export class FlowLock {
   readonly isShared: boolean;
@@ -24,11 +28,11 @@ export class FlowLock {
   readonly #lock: number;
   readonly #versions: number;
   readonly #stride: number;
-  /** Words of the versions that are odd by this thread's doing. */
+  /** Indexes of the version words that this thread has made odd. */
   readonly #open = new Int32Array(OPEN_SETS_MAX);
   #openCount = 0;
 
-  constructor({ words, lock, versions, stride, isShared }: FlowLockPlace) {
+  constructor({ words, lock, versions, stride, isShared }: FlowLockLayout) {
     this.#words = words;
     this.#lock = lock;
     this.#versions = versions;
@@ -36,7 +40,7 @@ export class FlowLock {
     this.isShared = isShared;
   }
 
-  /** Waits until no other thread changes the table. */
+  /** Acquires the writer lock, spinning until it is free. */
   acquire(): void {
     if (!this.isShared) return;
     while (Atomics.compareExchange(this.#words, this.#lock, 0, 1) !== 0) {
@@ -44,7 +48,7 @@ export class FlowLock {
     }
   }
 
-  /** Says that `set` is about to be changed; the lock must be held. */
+  /** Marks `set` as being changed, so that readers retry. The caller must hold the lock. */
   open(set: number): void {
     if (!this.isShared) return;
     const word = this.#versions + set * this.#stride;
@@ -54,7 +58,7 @@ export class FlowLock {
     this.#openCount += 1;
   }
 
-  /** Ends all changes, and lets the next thread in. */
+  /** Publishes all changed sets and releases the writer lock. */
   release(): void {
     if (!this.isShared) return;
     for (let index = 0; index < this.#openCount; index++) {
@@ -64,7 +68,7 @@ export class FlowLock {
     Atomics.store(this.#words, this.#lock, 0);
   }
 
-  /** Waits until `set` is not being changed. */
+  /** Returns the version of `set`, spinning while a writer changes the set. */
   version(set: number): number {
     if (!this.isShared) return 0;
     const word = this.#versions + set * this.#stride;
@@ -73,13 +77,16 @@ export class FlowLock {
     return version;
   }
 
-  /** Whether `set` was left alone since {@link FlowLock.version} answered `version`. */
+  /** Checks whether `set` is unchanged since {@link FlowLock.version} returned `version`. */
   isAt(set: number, version: number): boolean {
     if (!this.isShared) return true;
     return Atomics.load(this.#words, this.#versions + set * this.#stride) === version;
   }
 
-  /** Frees the lock and the versions, whoever held them. Only before other threads start. */
+  /**
+   * Resets the lock and all versions, regardless of their holder. Call only before other threads
+   * start.
+   */
   reset(sets: number): void {
     this.#words[this.#lock] = 0;
     for (let set = 0; set < sets; set++) this.#words[this.#versions + set * this.#stride] = 0;

@@ -2,30 +2,30 @@ import { type FlowRecord, readFlow } from './flow-listing.ts';
 import { FLOW_HASH_KEY_BYTES, FlowTable } from './flow-table.ts';
 import { toTicks } from './ticks.ts';
 
-/** Reads of an entry that changes meanwhile, before it is given up on. */
+/** Maximum number of attempts to read an entry that changes concurrently. */
 const TRIES = 3;
 
 /**
- * Looks at a flow table that other threads change, and changes nothing. An entry is read twice, because a
- * thread that shares its table with no other one locks nothing: what came out alike was not torn.
+ * Read-only view of a flow table that packet threads are changing. A single packet thread takes no
+ * locks, so the reader reads each entry twice. Two equal copies show that the read was not torn.
  */
 export class FlowTableReader {
   readonly capacity: number;
   readonly #table: FlowTable;
 
   /**
-   * @param memory - As the table's owner has it.
-   * @param capacity - The table's slots.
-   * @throws {Error} if there is no such table
+   * @param memory - Memory of the live flow table.
+   * @param capacity - Number of slots in the table.
+   * @throws {Error} if the memory holds no flow table of that capacity
    */
   constructor(memory: Uint8Array, capacity: number) {
     this.capacity = capacity;
-    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // the table has its own
+    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // Unused: the table stores its own key.
     this.#table = new FlowTable({ memory, capacity, hashKey, sharing: 'further' });
   }
 
   /**
-   * The entry in `slot`; undefined if it is free, or changes too fast to be read.
+   * Returns the entry in `slot`, or undefined if the slot is free or changes too fast to read.
    *
    * @param nowMs - Wall-clock milliseconds since the Unix epoch.
    */
@@ -41,7 +41,7 @@ export class FlowTableReader {
   }
 }
 
-/** Whether two reads show the same flow; packets may have come in between. */
+/** Checks whether two reads show the same flow. Ignores the idle time, which any packet changes. */
 function areAlike(first: FlowRecord, second: FlowRecord): boolean {
   const names = Object.keys(first) as (keyof FlowRecord)[];
   return names.every((name) => name === 'idleMs' || first[name] === second[name]);

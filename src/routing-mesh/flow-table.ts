@@ -15,90 +15,112 @@ import { FreePages, type ReleaseMemory } from './free-pages.ts';
 import { FLOW_ICMP, FLOW_SYN_SENT, flowIdleLimit, nextTcpStatus } from './tcp-tracking.ts';
 import { ticksBetween } from './ticks.ts';
 
-// The memory of a table: a header; 16 bytes per set, with its version and a tag per slot (0: free, else 8
-// bits of the key's hash); the entries. Tags lie apart from them so that a packet without a flow costs
-// one cache line and not eight.
+// Memory layout of a flow table:
+// 1. The table header.
+// 2. 16 bytes per set: its version and one tag per slot. A tag is 8 bits of the key's hash, or 0 if
+//    free.
+// 3. The entries.
+// Tags are separate from entries, so a lookup miss costs one cache line instead of eight.
 const MAGIC = 0x77_65_66_74; // 'weft'
-/** Raise it with every change of the layout or of the numbers stored in entries. */
+/**
+ * Version of the memory format. Increment it when the layout or the numbers stored in entries
+ * change.
+ */
 const FLOW_TABLE_VERSION = 2;
 const HEADER_BYTES = 2048;
 const HEADER_MAGIC = 0;
 const HEADER_VERSION = 4;
 const HEADER_CAPACITY = 8;
 const HEADER_HASH_KEY = 12;
-/** The word that whoever changes the table holds. In a cache line of its own. */
+/** Offset of the writer lock, which has a cache line of its own. */
 const HEADER_LOCK = 64;
-/** Forward and return entries by IP protocol: 256 words. */
+/** Offset of 256 words that count the forward and return entries per IP protocol. */
 const HEADER_COUNTS = 128;
 const PROTOCOLS = 256;
 
-/** Slots per set: a flow lies in any slot of the set that its hash names. */
+/** Number of slots per set. A flow can occupy any slot of the set that its hash selects. */
 export const FLOW_WAYS = 8;
 const SET_BYTES = 16;
 const SET_TAGS = 8;
-/** A table of this size takes a gigabyte. */
+/** Maximum number of slots. A table of this size takes a gigabyte. */
 const CAPACITY_MAX = 0x80_0000;
 /** Length of the hash key, in bytes. */
 export const FLOW_HASH_KEY_BYTES = 8;
 
-/** Bytes of memory that a table of `capacity` slots needs. */
+/** Returns the memory size in bytes of a flow table with `capacity` slots. */
 export function flowTableBytes(capacity: number): number {
   return flowHeaderBytes(capacity) + capacity * FLOW_ENTRY_BYTES;
 }
 
-/** Bytes at the start of that memory which a table needs from its start on; the rest it takes as flows come. */
+/**
+ * Returns the size of the table header plus the set headers. These bytes must be allocated up
+ * front; entries take memory on demand.
+ */
 export function flowHeaderBytes(capacity: number): number {
   return HEADER_BYTES + (capacity / FLOW_WAYS) * SET_BYTES;
 }
 
 /**
- * Who else works on the memory of a table:
- * - `alone`: nobody; nothing is locked
- * - `first`: further threads of this process will, when this table is made; it takes the memory over from
- *   what was there before, and frees what a killed process left locked
- * - `further`: the first one does, and maybe more
+ * Role of a thread in sharing a flow table:
+ * - `alone`: the only thread; takes no locks
+ * - `first`: first of several threads; initializes or adopts the memory, and resets locks that a
+ *   killed process left
+ * - `further`: joins a table that the first thread has initialized
  */
 export type FlowSharing = 'alone' | 'first' | 'further';
 
-/** What a {@link FlowTable} is made of. */
 export interface FlowTableOptions {
-  /** At least {@link flowTableBytes}, at a multiple of 4 bytes. A table found in it is taken over. */
+  /**
+   * Memory of at least {@link flowTableBytes} bytes, 4-byte aligned. An existing table in it is
+   * adopted.
+   */
   readonly memory: Uint8Array;
-  /** Slots: a power of two in [8, 2^23]. A balanced flow takes two, a return flow one. */
+  /**
+   * Number of slots: a power of two in [8, 2^23]. A load-balanced flow takes two slots, a return
+   * flow one.
+   */
   readonly capacity: number;
-  /** 8 unpredictable bytes for a new table; one that is taken over keeps its own. */
+  /** Hash key of 8 random bytes for a new table. An adopted table keeps its stored key. */
   readonly hashKey: Uint8Array;
-  /** 'alone' when absent. */
+  /** Role of this thread. Default 'alone'. */
   readonly sharing?: FlowSharing;
-  /** Gives back memory that {@link FlowTable.sweep} finds without flows; all stays when absent. */
+  /**
+   * Callback that releases the empty pages that {@link FlowTable.sweep} finds. If absent, no memory
+   * is released.
+   */
   readonly release?: ReleaseMemory;
 }
 
 /**
- * Which flows exist: a set-associative table over memory of the caller's. BOUNDED by its capacity: in a
- * full set the flow nearest to its expiry makes room, so a flood of half-open connections
- * evicts itself before it reaches an idle established one.
+ * Connection tracking table: a set-associative hash table in memory that the caller provides.
  *
- * Several threads may share the memory. Packets of known flows take no lock: {@link FlowTable.read} copies
- * an entry and reads it anew if its set changed meanwhile (a sequence lock per set). Whoever adds or removes
- * holds the one lock of the table from {@link FlowTable.lock} to {@link FlowTable.unlock}. A thread that
- * is killed with the lock takes its process along, and the next one frees it. The copy relies on loads
- * that stay in order, as x86-64's do.
+ * BOUNDED by its capacity: a full set evicts the flow closest to expiry. A flood of half-open
+ * connections therefore evicts its own flows before idle established flows.
  *
- * Nothing here allocates but the constructor.
+ * Several threads may share the memory. Lookups take no lock: {@link FlowTable.read} copies an
+ * entry and retries if its set changed (a seqlock per set). The copy relies on ordered loads, which
+ * x86-64 guarantees.
+ *
+ * Writers hold the table's single lock from {@link FlowTable.lock} to {@link FlowTable.unlock}. A
+ * thread killed while holding the lock ends its process, and the next process resets the lock.
+ *
+ * Only the constructor allocates.
  */
 export class FlowTable {
   readonly capacity: number;
-  /** The fields of the flows, by slot. Whoever changes more than a time holds the lock. */
+  /** Accessors for the entries, by slot. Writing any field except a timestamp requires the lock. */
   readonly entries: FlowEntries;
-  /** Whether the memory held a table of the same shape, whose flows live on. */
+  /**
+   * True if the memory already held a table of the same version and capacity, whose flows were
+   * kept.
+   */
   readonly attached: boolean;
-  /** The time of what follows, in ticks of the wall clock; its owner sets it. */
+  /** Current wall-clock time in ticks. The table's owner sets it before calling methods. */
   now = 0;
   #evictions = 0;
-  /** The sets' headers by byte, for tags. */
+  /** Byte view of the set headers, for accessing single tags. */
   readonly #tags: Uint8Array;
-  /** The same four bytes at a time. */
+  /** Word view of the set headers, for checking four tags at once. */
   readonly #tagWords: Int32Array;
   readonly #setMask: number;
   readonly #hashKey: FlowHashKey;
@@ -108,8 +130,9 @@ export class FlowTable {
   #sweepCursor = 0;
 
   /**
-   * @throws {RangeError} if the capacity, the memory's size or place or the key's length is none
-   * @throws {Error} if it is to be a further table, and there is no first one
+   * @throws {RangeError} if the capacity, the memory's size or alignment, or the key length is
+   *   invalid
+   * @throws {Error} if `sharing` is 'further' and the first thread has not initialized the table
    */
   constructor(options: FlowTableOptions) {
     checkOptions(options);
@@ -123,7 +146,7 @@ export class FlowTable {
     this.entries = new FlowEntries(view, HEADER_BYTES + setBytes);
     this.attached = hasShape(view, capacity);
     if (sharing === 'further' && !this.attached) {
-      throw new Error('Cannot join a flow table: expected that its first thread has made it');
+      throw new Error('Cannot join a flow table: the first thread has not initialized it');
     }
     if (!this.attached) {
       this.#tags.fill(0);
@@ -147,22 +170,22 @@ export class FlowTable {
     this.#freePages = release && new FreePages(this, entriesAt, FLOW_ENTRY_BYTES, release);
   }
 
-  /** Flows that this table had to make room with, before their time. */
+  /** Number of unexpired flows that this thread has evicted from full sets. */
   get evictions(): number {
     return this.#evictions;
   }
 
-  /** Flows of an IP protocol; the two directions of a balanced flow count once. */
+  /** Returns the number of flows of an IP protocol. The two directions of a flow count once. */
   activeFlows(protocol: number): number {
     return this.#counts[protocol] ?? 0;
   }
 
-  /** True if no thread has a flow. */
+  /** True if the table holds no flows from any thread. */
   get isEmpty(): boolean {
     return this.#counts.every((count) => count === 0);
   }
 
-  /** Waits until no other thread changes the table. What follows until {@link FlowTable.unlock} is one change. */
+  /** Acquires the writer lock. All changes until {@link FlowTable.unlock} form one update. */
   lock(): void {
     this.#lock.acquire();
   }
@@ -172,10 +195,10 @@ export class FlowTable {
   }
 
   /**
-   * Copies the flow with `key`, as it was at one moment. If it has expired it is removed instead. Takes the
-   * lock if need be, so the caller must not hold it.
+   * Copies a consistent snapshot of the flow with `key` into `flow`. Removes the flow instead if it
+   * has expired. May take the lock, so the caller must not hold it.
    *
-   * @returns whether there is such a flow
+   * @returns true if the flow exists
    */
   read(key: FlowKey, flow: Flow): boolean {
     const hash = this.#hash(key);
@@ -189,16 +212,16 @@ export class FlowTable {
     if (flow.slot === NO_SLOT) return false;
     if (!this.#hasExpired(flow.slot)) return true;
     this.lock();
-    this.find(key); // it may have been used meanwhile
+    this.find(key); // Rechecks expiry: another thread may have used the flow.
     this.unlock();
     flow.slot = NO_SLOT;
     return false;
   }
 
   /**
-   * Copies what lies in `slot`, as it was at one moment. The caller must not hold the lock.
+   * Copies a consistent snapshot of the entry in `slot`. The caller must not hold the lock.
    *
-   * @returns whether there is a flow
+   * @returns true if the slot is in use
    */
   readSlot(slot: number, key: FlowKey, flow: Flow): boolean {
     const set = (slot / FLOW_WAYS) | 0;
@@ -207,7 +230,7 @@ export class FlowTable {
     do {
       version = this.#lock.version(set);
       isUsed = this.isUsed(slot);
-      if (!isUsed) continue; // a look at a free one would take memory for it
+      if (!isUsed) continue; // Reading a free slot would fault in its page.
       this.entries.readKey(slot, key);
       this.entries.read(slot, flow);
     } while (!this.#lock.isAt(set, version));
@@ -215,8 +238,10 @@ export class FlowTable {
   }
 
   /**
-   * The slot of the flow with `key`, or {@link NO_SLOT}. If it has expired it is removed instead. The lock
-   * must be held; until it is released the slot is valid, or until the next `find`, `insert` or `remove`.
+   * Returns the slot of the flow with `key`, or {@link NO_SLOT}. Removes the flow if it has
+   * expired.
+   * The caller must hold the lock. The slot is valid until the next `unlock`, `find`, `insert` or
+   * `remove`.
    */
   find(key: FlowKey): number {
     const slot = this.#search(key, this.#hash(key));
@@ -226,12 +251,12 @@ export class FlowTable {
   }
 
   /**
-   * Adds a flow that {@link find} did not find, seen now. The caller sets its status at once. The lock must be
-   * held.
+   * Inserts an entry for a key that {@link find} did not find. The caller must hold the lock and
+   * set the entry's status immediately.
    *
    * @param action - One of the `ACTION_` constants.
-   * @param keep - A slot that must not make room: the other half of a pair that is being made.
-   * @returns its slot
+   * @param keep - Slot that must not be evicted: the other entry of the pair being created.
+   * @returns the slot of the new entry
    */
   insert(key: FlowKey, action: number, keep: number): number {
     const hash = this.#hash(key);
@@ -239,34 +264,40 @@ export class FlowTable {
     const slot = this.#vacate(set * FLOW_WAYS, keep);
     this.#lock.open(set);
     this.entries.write(slot, key, action, this.now);
-    this.#tags[tagAt(slot)] = tagOf(hash); // last: what a killed agent leaves half-written is a free slot
+    this.#tags[tagAt(slot)] = tagOf(hash); // Written last, so a crash leaves the slot free.
     this.#count(slot, 1);
     return slot;
   }
 
-  /** Removes the flow in `slot`, both directions. The lock must be held. */
+  /** Removes both directions of the flow in `slot`. The caller must hold the lock. */
   remove(slot: number): void {
     const pair = this.entries.pair(slot);
     this.#free(slot);
     if (pair !== NO_SLOT) this.#free(pair);
   }
 
-  /** Says that more of `slot` than its times and status is about to be changed. The lock must be held. */
+  /**
+   * Marks `slot` as being changed, so that readers retry. Required before writing any field except
+   * timestamps and status. The caller must hold the lock.
+   */
   change(slot: number): void {
     this.#lock.open((slot / FLOW_WAYS) | 0);
   }
 
-  /** Marks the flow as seen now: that keeps both directions. Without the lock it may be another one by now. */
+  /**
+   * Refreshes the flow's timestamp, which keeps both directions alive. Without the lock, the slot
+   * may already hold another flow.
+   */
   touch(slot: number): void {
     this.entries.setLastSeen(slot, this.now);
   }
 
   /**
-   * Follows a flow by one packet: seen now, and for TCP perhaps in another state. Takes the lock if need be,
-   * so the caller must not hold it.
+   * Updates a flow for one packet: refreshes its timestamp and advances its TCP state. May take the
+   * lock, so the caller must not hold it.
    *
-   * @param key - Of the direction that `flow` is.
-   * @param fromClient - Whether the side that opened the flow sent the packet.
+   * @param key - Key of the entry that `flow` was read from.
+   * @param fromClient - True if the side that opened the flow sent the packet.
    */
   observe(key: FlowKey, flow: Flow, packet: Packet, fromClient: boolean): void {
     this.touch(flow.slot);
@@ -277,7 +308,10 @@ export class FlowTable {
     this.unlock();
   }
 
-  /** Puts the TCP flow with `key` into its next state, if it still lies in `slot`. The lock must be held. */
+  /**
+   * Advances the state of the TCP flow with `key`, if `slot` still holds it. The caller must hold
+   * the lock.
+   */
   follow(key: FlowKey, slot: number, packet: Packet, fromClient: boolean): void {
     const { entries } = this;
     if (!this.isUsed(slot) || !entries.hasKey(slot, key)) return;
@@ -285,8 +319,8 @@ export class FlowTable {
   }
 
   /**
-   * Sets or takes off `marks` of the flow with `key`, if it still lies in `slot`. Takes the lock, so the caller
-   * must not hold it.
+   * Sets or clears `marks` on the flow with `key`, if `slot` still holds it. Takes the lock, so the
+   * caller must not hold it.
    */
   mark(key: FlowKey, slot: number, marks: number, isSet: boolean): void {
     const { entries } = this;
@@ -298,21 +332,27 @@ export class FlowTable {
     this.unlock();
   }
 
-  /** How long neither direction has been seen, in ticks; negative if the clock was set back. */
+  /**
+   * Returns the ticks since the last packet in either direction. Negative if the clock was set
+   * back.
+   */
   idleTicks(slot: number): number {
     const pair = this.entries.pair(slot);
     const own = ticksBetween(this.entries.lastSeen(slot), this.now);
-    // NO_SLOT, or what a thread without the lock saw of a number that was being written byte by byte.
+    // An out-of-range pair is NO_SLOT, or a torn read by a thread without the lock.
     if (pair < 0 || pair >= this.capacity) return own;
     return Math.min(own, ticksBetween(this.entries.lastSeen(pair), this.now));
   }
 
-  /** Whether `slot` holds an entry, expired or not. */
+  /** Checks whether `slot` holds an entry, expired or not. */
   isUsed(slot: number): boolean {
     return this.#tags[tagAt(slot)] !== 0;
   }
 
-  /** The first slot from `slot` on that is used, or the capacity. Free sets are passed over whole. */
+  /**
+   * Returns the first used slot at or after `slot`, or the capacity if there is none. Skips empty
+   * sets in one step.
+   */
   nextUsed(slot: number): number {
     const words = this.#tagWords;
     let next = slot;
@@ -325,7 +365,7 @@ export class FlowTable {
     return this.capacity;
   }
 
-  /** Whether `count` slots from `first` on are all free. */
+  /** Checks whether all `count` slots starting at `first` are free. */
   areFree(first: number, count: number): boolean {
     for (let slot = first; slot < first + count; slot++) {
       if (this.isUsed(slot)) return false;
@@ -334,15 +374,15 @@ export class FlowTable {
   }
 
   /**
-   * Removes what has expired in the next `budget` slots, and gives back memory that has no flows; called
-   * again and again it goes round. One of several threads is enough to do it. The lock must not be held.
+   * Removes expired flows from the next `budget` slots and releases empty pages. Repeated calls
+   * cycle through the table. Only one thread needs to sweep. The caller must not hold the lock.
    *
-   * @returns entries removed
+   * @returns the number of entries removed
    */
   sweep(budget: number): number {
     const first = this.#sweepCursor;
     const removed = this.#removeAllExpired(budget);
-    this.#freePages?.look(first, Math.min(budget, this.capacity - first));
+    this.#freePages?.scan(first, Math.min(budget, this.capacity - first));
     return removed;
   }
 
@@ -352,7 +392,8 @@ export class FlowTable {
       const slot = this.#sweepCursor;
       this.#sweepCursor = (slot + 1) & (this.capacity - 1);
       if (!this.isUsed(slot)) continue;
-      // After the wall clock was set back, a time in the future would keep a dead flow that much longer.
+      // Reset future timestamps, which would keep dead flows alive after the wall clock was set
+      // back.
       if (ticksBetween(this.entries.lastSeen(slot), this.now) < 0) this.touch(slot);
       if (this.#hasExpired(slot)) removed += this.#removeExpired(slot);
     }
@@ -377,7 +418,10 @@ export class FlowTable {
     return keyedFlowHash(hashKey, owner, from, keyedAddressHash(hashKey, destination), ports);
   }
 
-  /** The slot with `key`, whose hash is `hash`, expired or not; or {@link NO_SLOT}. */
+  /**
+   * Returns the slot that holds `key`, expired or not, or {@link NO_SLOT}. `hash` is the key's
+   * hash.
+   */
   #search(key: FlowKey, hash: number): number {
     const tag = tagOf(hash);
     const set = hash & this.#setMask;
@@ -392,12 +436,15 @@ export class FlowTable {
 
   #hasExpired(slot: number): boolean {
     const limit = flowIdleLimit(this.entries.status(slot) & 0xff);
-    // The other direction lies in another cache line: looked at only when this one says "expired".
+    // Check the opposite direction only if this direction has expired, because it costs another
+    // cache line.
     if (ticksBetween(this.entries.lastSeen(slot), this.now) <= limit) return false;
     return this.idleTicks(slot) > limit;
   }
 
-  /** A free slot of the set that starts at `first`, made by an eviction if need be. */
+  /**
+   * Returns a free slot of the set that starts at slot `first`. Evicts a flow if the set is full.
+   */
   #vacate(first: number, keep: number): number {
     let victim = NO_SLOT;
     let shortest = Number.POSITIVE_INFINITY;
@@ -426,13 +473,16 @@ export class FlowTable {
     this.#counts[protocol] = this.activeFlows(protocol) + change;
   }
 
-  /** Frees what a killed process held, left half-made or damaged; counts the rest. */
+  /**
+   * Recovers the table from a previous process: resets locks, frees incomplete or corrupt entries,
+   * and recounts the flows.
+   */
   #takeOver(): void {
     this.#lock.reset(this.#setMask + 1);
     this.#counts.fill(0);
     for (let slot = 0; slot < this.capacity; slot++) {
       if (!this.isUsed(slot)) continue;
-      if (this.#isWhole(slot) && this.#hasItsPair(slot)) this.#count(slot, 1);
+      if (this.#isValid(slot) && this.#hasItsPair(slot)) this.#count(slot, 1);
       else this.#tags[tagAt(slot)] = 0;
     }
   }
@@ -443,10 +493,10 @@ export class FlowTable {
     const pair = entries.pair(slot);
     if (action === ACTION_RETURN) return pair === NO_SLOT;
     const opposite = action === ACTION_FORWARD ? ACTION_REVERSE : ACTION_FORWARD;
-    return this.#isWhole(pair) && entries.action(pair) === opposite && entries.pair(pair) === slot;
+    return this.#isValid(pair) && entries.action(pair) === opposite && entries.pair(pair) === slot;
   }
 
-  #isWhole(slot: number): boolean {
+  #isValid(slot: number): boolean {
     if (slot < 0 || slot >= this.capacity) return false;
     const { entries } = this;
     const key = new FlowKey();
@@ -465,13 +515,13 @@ export class FlowTable {
   }
 }
 
-/** Where the tag of `slot` is among the sets' headers. */
+/** Returns the byte offset of a slot's tag within the set headers. */
 function tagAt(slot: number): number {
   const way = slot & (FLOW_WAYS - 1);
   return ((slot - way) / FLOW_WAYS) * SET_BYTES + SET_TAGS + way;
 }
 
-/** Eight bits of the hash that do not choose the set; never 0. */
+/** Returns the tag for a hash: eight bits that set selection does not use, and never 0. */
 function tagOf(hash: number): number {
   return hash >>> 24 || 1;
 }
@@ -480,18 +530,18 @@ function checkOptions({ memory, capacity, hashKey }: FlowTableOptions): void {
   const isPowerOfTwo = Number.isInteger(capacity) && (capacity & (capacity - 1)) === 0;
   if (!isPowerOfTwo || capacity < FLOW_WAYS || capacity > CAPACITY_MAX) {
     throw new RangeError(
-      `Cannot make a flow table of ${capacity} slots: expected a power of two in [${FLOW_WAYS}, ${CAPACITY_MAX}]`,
+      `Cannot create a flow table of ${capacity} slots: expected a power of two in [${FLOW_WAYS}, ${CAPACITY_MAX}]`,
     );
   }
   const bytes = flowTableBytes(capacity);
   if (memory.byteLength < bytes) {
     throw new RangeError(
-      `Cannot make a flow table in ${memory.byteLength} bytes: expected at least ${bytes}`,
+      `Cannot create a flow table in ${memory.byteLength} bytes: expected at least ${bytes}`,
     );
   }
   if (memory.byteOffset % 4 !== 0) {
     throw new RangeError(
-      `Cannot make a flow table at offset ${memory.byteOffset}: expected a multiple of 4`,
+      `Cannot create a flow table at offset ${memory.byteOffset}: expected a multiple of 4`,
     );
   }
   if (hashKey.byteLength !== FLOW_HASH_KEY_BYTES) {
@@ -513,5 +563,5 @@ function writeHeader(view: DataView, capacity: number, hashKey: Uint8Array): voi
   view.setUint32(HEADER_VERSION, FLOW_TABLE_VERSION, true);
   view.setUint32(HEADER_CAPACITY, capacity, true);
   for (const [index, byte] of hashKey.entries()) view.setUint8(HEADER_HASH_KEY + index, byte);
-  view.setUint32(HEADER_MAGIC, MAGIC, true); // last: until then it is no table
+  view.setUint32(HEADER_MAGIC, MAGIC, true); // Written last: the magic marks the header as valid.
 }

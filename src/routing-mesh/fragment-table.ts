@@ -7,33 +7,37 @@ import type { Rewrite } from './nat.ts';
 import { FLOW_FRAGMENTS } from './tcp-tracking.ts';
 import type { Verdict } from './verdict.ts';
 
-/** Fragmented datagrams under way at once. */
+/** Maximum number of fragmented datagrams tracked at once. */
 const DATAGRAMS_MAX = 1024;
-/** Bytes of memory that a {@link FragmentTable} needs, all zero for a new one. */
+/** Memory size of a {@link FragmentTable}, in bytes. The memory of a new table must be zeroed. */
 export const FRAGMENT_TABLE_BYTES: number = flowTableBytes(DATAGRAMS_MAX);
 
 /**
- * What became of first fragments, for the later ones, which carry no ports. A flow table whose keys hold the
- * datagram's identification in place of ports. BOUNDED by {@link DATAGRAMS_MAX}: the one that
- * was quiet for longest makes room. Threads that share its memory find each other's datagrams. Lives as long
- * as the agent; after the constructor it allocates nothing.
+ * Cache of the verdict for each first fragment, applied to later fragments, which carry no ports.
+ * It is a flow table keyed by IP identification instead of ports.
+ *
+ * BOUNDED by {@link DATAGRAMS_MAX}: a full set evicts the datagram that has been idle longest.
+ * Threads that share the memory see each other's datagrams. The table does not survive an agent
+ * restart. Only the constructor allocates.
  */
 export class FragmentTable {
   readonly #table: FlowTable;
   readonly #key = new FlowKey();
 
-  /** @param options - As for {@link FlowTable}; {@link FRAGMENT_TABLE_BYTES} of memory. */
+  /**
+   * @param options - Options of a {@link FlowTable}, with {@link FRAGMENT_TABLE_BYTES} of memory.
+   */
   constructor(options: Omit<FlowTableOptions, 'capacity'>) {
     this.#table = new FlowTable({ ...options, capacity: DATAGRAMS_MAX });
   }
 
   /**
-   * Copies what became of the datagram that the later fragment `packet` belongs to: a forward or a return
-   * entry.
+   * Looks up the datagram of a non-first fragment, and copies its forward or return entry into
+   * `flow`.
    *
-   * @param key - The key of the packet.
-   * @param now - In ticks.
-   * @returns whether its first fragment was seen
+   * @param key - Flow key of the packet.
+   * @param now - Current time in ticks.
+   * @returns true if the datagram's first fragment was seen
    */
   read(packet: Packet, key: FlowKey, now: number, flow: Flow): boolean {
     this.#table.now = now;
@@ -42,12 +46,12 @@ export class FragmentTable {
   }
 
   /**
-   * Keeps the fate of the first fragment `packet`, if it went on by the mesh's decision.
+   * Records the verdict for a first fragment, if the verdict is `forward` or `viaVtep`.
    *
-   * @param packet - As it goes on.
-   * @param key - The key of the packet as it came.
-   * @param rewritten - What it became, if it was rewritten.
-   * @param now - In ticks.
+   * @param packet - The fragment after NAT.
+   * @param key - Flow key of the fragment before NAT.
+   * @param rewritten - Translation that was applied. Used only for a `forward` verdict.
+   * @param now - Current time in ticks.
    */
   remember(packet: Packet, key: FlowKey, rewritten: Rewrite, verdict: Verdict, now: number): void {
     if (verdict.kind !== 'forward' && verdict.kind !== 'viaVtep') return;
@@ -65,7 +69,10 @@ export class FragmentTable {
     table.unlock();
   }
 
-  /** IPv6 knows a datagram by addresses and identification alone (RFC 8200 section 4.5). */
+  /**
+   * Builds the key of a fragment's datagram. IPv6 identifies a datagram by addresses and
+   * identification only (RFC 8200 section 4.5).
+   */
   #setKey(packet: Packet, key: FlowKey): void {
     const protocol = packet.family === 6 ? PROTO_IPV6_FRAGMENT : packet.protocol;
     const owner = packOwner(scopeOf(key.owner), protocol);

@@ -1,48 +1,54 @@
-/** What the system gives and takes at once, in bytes. With larger pages it refuses, and all memory stays. */
+/**
+ * Page size in bytes. A kernel with larger pages refuses the release, so the memory stays
+ * allocated.
+ */
 const PAGE_BYTES = 4096;
-/** Pages that are given back by one call: the lock is held meanwhile, for some 50 us. */
+/**
+ * Maximum number of pages released in one call. The call holds the table's lock for about 50 us.
+ */
 const RUN_PAGES_MAX = 256;
 
-// What was seen of a page last: a flow, none, none once more; and that it was given back since.
+// States of a page: holds a flow, empty at one scan, empty at two consecutive scans, or released.
 const IN_USE = 0;
 const FREE = 1;
 const FREE_AGAIN = 2;
 const RELEASED = 3;
 
 /**
- * Gives memory back to the system: what was there is lost.
+ * Releases memory to the kernel, discarding its contents.
  *
- * @param offset - Into the table's memory, in bytes; a multiple of 4096, as is `bytes`.
+ * @param offset - Byte offset in the table's memory. Like `bytes`, a multiple of 4096.
  */
 export type ReleaseMemory = (offset: number, bytes: number) => void;
 
-/** The slots of a table of which {@link FreePages} looks after the memory. */
+/** Table whose empty pages {@link FreePages} releases. */
 export interface PagedSlots {
   readonly capacity: number;
-  /** Whether `count` slots from `first` on are all free. */
+  /** Checks whether all `count` slots starting at `first` are free. */
   areFree(first: number, count: number): boolean;
   lock(): void;
   unlock(): void;
 }
 
 /**
- * Gives back the memory of a table's entries a page at a time, after a flood has left: a page whose slots
- * are free at two looks in a row. One look would do, but a table that is in steady use would have its pages
- * taken and given all the time. What lies in a free slot means nothing, so it may be lost.
+ * Reclaimer of empty flow table pages, for example after a flood. A page is released once two
+ * consecutive scans find all its slots free. With a single scan, a steadily used table would
+ * constantly release and refault pages. The contents of free slots are irrelevant and may be
+ * discarded.
  */
 export class FreePages {
   readonly #slots: PagedSlots;
   readonly #release: ReleaseMemory;
-  /** Where the first whole page is, in bytes, and its first slot. */
+  /** Byte offset and first slot of the first page that holds only entries. */
   readonly #firstByte: number;
   readonly #firstSlot: number;
   readonly #slotsPerPage: number;
   readonly #states: Uint8Array;
 
   /**
-   * @param entriesAt - Where the entries start in the table's memory, which starts with a page. A multiple
-   *   of `entryBytes`.
-   * @param entryBytes - A power of two up to 4096.
+   * @param entriesAt - Offset of the entries in the table's page-aligned memory. A multiple of
+   *   `entryBytes`.
+   * @param entryBytes - Size of an entry: a power of two up to 4096.
    */
   constructor(slots: PagedSlots, entriesAt: number, entryBytes: number, release: ReleaseMemory) {
     this.#slots = slots;
@@ -54,11 +60,14 @@ export class FreePages {
     this.#states = new Uint8Array(Math.max(0, pages));
   }
 
-  /** Looks at the pages that start within `count` slots from `first` on. The lock must not be held. */
-  look(first: number, count: number): void {
+  /**
+   * Scans the pages that start within `count` slots from `first`, and releases those that stayed
+   * empty. The caller must not hold the lock.
+   */
+  scan(first: number, count: number): void {
     const start = this.#pageFrom(first);
     const end = Math.min(this.#pageFrom(first + count), this.#states.length);
-    for (let page = start; page < end; page++) this.#lookAt(page);
+    for (let page = start; page < end; page++) this.#scanPage(page);
     let page = start;
     while (page < end) {
       const runEnd = this.#endOfRun(page, Math.min(end, page + RUN_PAGES_MAX));
@@ -67,14 +76,14 @@ export class FreePages {
     }
   }
 
-  #lookAt(page: number): void {
+  #scanPage(page: number): void {
     const state = this.#states[page] ?? IN_USE;
     if (!this.#areFree(page, 1)) this.#states[page] = IN_USE;
     else if (state === IN_USE) this.#states[page] = FREE;
     else if (state === FREE) this.#states[page] = FREE_AGAIN;
   }
 
-  /** The end of the pages from `page` on that are due, at most `end`. */
+  /** Returns the end of the run of releasable pages that starts at `page`, at most `end`. */
   #endOfRun(page: number, end: number): number {
     let next = page;
     while (next < end && this.#states[next] === FREE_AGAIN) next++;
@@ -83,7 +92,7 @@ export class FreePages {
 
   #releaseRun(page: number, end: number): void {
     this.#slots.lock();
-    // Another thread may have added a flow meanwhile; with the lock none does.
+    // Check again under the lock, because another thread may have added a flow since the scan.
     if (this.#areFree(page, end - page)) {
       this.#release(this.#firstByte + page * PAGE_BYTES, (end - page) * PAGE_BYTES);
       this.#states.fill(RELEASED, page, end);
@@ -96,7 +105,7 @@ export class FreePages {
     return this.#slots.areFree(first, pages * this.#slotsPerPage);
   }
 
-  /** The first page that starts at `slot` or after it. */
+  /** Returns the first page that starts at or after `slot`. */
   #pageFrom(slot: number): number {
     return Math.max(0, Math.ceil((slot - this.#firstSlot) / this.#slotsPerPage));
   }

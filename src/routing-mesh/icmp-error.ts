@@ -28,16 +28,19 @@ import {
 const ICMP_DESTINATION_UNREACHABLE = 3;
 const ICMP_TIME_EXCEEDED = 11;
 const ICMP_PARAMETER_PROBLEM = 12;
-// RFC 4443: errors have types below 128; these are the defined ones.
+// ICMPv6 errors have types below 128. RFC 4443 defines types 1 to 4.
 const ICMPV6_DESTINATION_UNREACHABLE = 1;
 const ICMPV6_PARAMETER_PROBLEM = 4;
 const ICMP_CHECKSUM_OFFSET = 2;
-/** What a quote must have of the transport header: the ports (RFC 792). */
+/**
+ * Minimum number of transport header bytes that an ICMP error quotes, which includes the ports (RFC
+ * 792).
+ */
 const QUOTED_L4_BYTES_MIN = 8;
 
 /**
- * Whether `packet` is an ICMP error that quotes the packet which caused it: RFC 1812 section 4.3.1, RFC 4443
- * section 3.
+ * Checks whether `packet` is an ICMP error that quotes the offending packet (RFC 1812 section
+ * 4.3.1, RFC 4443 section 3).
  */
 export function isIcmpError({ icmpType, family }: Packet): boolean {
   if (family === 6) {
@@ -50,7 +53,7 @@ export function isIcmpError({ icmpType, family }: Packet): boolean {
   );
 }
 
-/** The packet that an ICMP error quotes, of the error's family: its header and a little more. A reused object. */
+/** Parsed headers of the packet quoted in an ICMP error. The object is reused. */
 export class QuotedPacket implements Ipv6Upper {
   family: 4 | 6 = 4;
   protocol = 0;
@@ -60,7 +63,7 @@ export class QuotedPacket implements Ipv6Upper {
   destinationPort = 0;
   ipStart = 0;
   l4Start = 0;
-  /** How much of the transport header and payload is there. */
+  /** Number of quoted bytes of the transport header and payload. */
   l4Bytes = 0;
   identification = 0;
   isFragment = false;
@@ -68,9 +71,9 @@ export class QuotedPacket implements Ipv6Upper {
 }
 
 /**
- * Reads what the ICMP error `packet` quotes. Checks every length before it reads.
+ * Parses the packet quoted in the ICMP error `packet`. Checks every length before reading.
  *
- * @returns false if the quote is cut off, is a later fragment or is of no protocol with flows
+ * @returns false if the quote is truncated, is a non-first fragment or is not TCP, UDP or ICMP
  */
 export function readQuotedPacket(view: DataView, packet: Packet, quoted: QuotedPacket): boolean {
   const ip = packet.l4Start + ICMP_HEADER_BYTES;
@@ -118,12 +121,12 @@ function readIpv6Header(view: DataView, ip: number, end: number, quoted: QuotedP
 }
 
 /**
- * Translates an ICMP error as the packet that it answers was translated, outside and in the quote
- * (RFC 5508 section 4.2): the receiver finds its own connection there. Every checksum is updated; the quoted
- * transport's only where the quote reaches that far.
+ * Applies a flow's NAT to an ICMP error and to its quoted packet (RFC 5508 section 4.2). The
+ * receiver can then match the error to its connection.
+ * Updates all checksums. The quoted transport checksum is updated only if the quote includes it.
  *
- * @param reply - What a packet *against* the quoted one becomes: the outer packet takes its addresses, the
- *   quoted one the same, turned round.
+ * @param reply - Translation for the direction opposite to the quoted packet. The outer packet gets
+ *   its addresses; the quoted packet gets them swapped.
  */
 export function rewriteIcmpError(
   view: DataView,
@@ -134,12 +137,12 @@ export function rewriteIcmpError(
   const outer = rewriteAddresses(view, packet, reply);
   const inner = rewriteQuote(view, quoted, reply);
   const at = packet.l4Start + ICMP_CHECKSUM_OFFSET;
-  // ICMPv6 sums the pseudo-header as well (RFC 4443 section 2.3).
+  // The ICMPv6 checksum also covers the pseudo-header (RFC 4443 section 2.3).
   const delta = packet.family === 6 ? outer + inner : inner;
   view.setUint16(at, applyDelta(view.getUint16(at), delta));
 }
 
-/** Rewrites the quote; returns by how much the sum of its words changed. */
+/** Rewrites the quoted packet and returns the change in its one's complement sum. */
 function rewriteQuote(view: DataView, quoted: QuotedPacket, reply: Rewrite): number {
   const { family, ipStart, l4Start, protocol } = quoted;
   const from = ipStart + (family === 6 ? IPV6_SOURCE_OFFSET : 12);
@@ -169,7 +172,7 @@ function rewriteQuote(view: DataView, quoted: QuotedPacket, reply: Rewrite): num
   return header + ports + delta16(before, after);
 }
 
-/** Updates the checksum field at `at`; returns by how much the field itself changed. */
+/** Applies `delta` to the checksum field at `at` and returns the change in the field itself. */
 function updateAt(view: DataView, at: number, delta: number): number {
   const before = view.getUint16(at);
   const after = applyDelta(before, delta);

@@ -10,35 +10,40 @@ const OFFSET_UNIT_BYTES = 8;
 
 const OPTION_END = 0;
 const OPTION_NONE = 1;
-/** The bit of an option's kind that says: into every fragment (RFC 791 section 3.1). */
+/**
+ * The "copied" flag of an IPv4 option type: every fragment must carry the option (RFC 791 section
+ * 3.1).
+ */
 const OPTION_COPIED = 0x80;
 
-/** Whether the sender of the IPv4 packet `packet` forbids to fragment it. */
+/** Checks whether an IPv4 packet has the DF (don't fragment) flag set. */
 export function mustNotFragment(view: DataView, packet: Packet): boolean {
   return (view.getUint16(packet.ipStart + 6) & DO_NOT_FRAGMENT) !== 0;
 }
 
 /**
- * How much payload each fragment of `packet` carries but the last: as many units of 8 bytes as fit.
+ * Returns the payload length of every fragment except the last: the largest multiple of 8 that
+ * fits.
  *
- * @param mtuBytes - The largest IP packet.
- * @returns 0 if not even one unit fits behind the header
+ * @param mtuBytes - Maximum IP packet size.
+ * @returns 0 if fewer than 8 bytes fit after the header
  */
 export function fragmentPayloadBytes(packet: Packet, mtuBytes: number): number {
   return Math.max(0, (mtuBytes - packet.ipHeaderBytes) & ~(OFFSET_UNIT_BYTES - 1));
 }
 
 /**
- * Writes the Ethernet and IPv4 headers of one fragment of `packet`: RFC 791 section 3.2, "An Example
- * Fragmentation Procedure". The payload is not touched. A packet that is a fragment itself may be cut again.
- * In later fragments, options that do not belong there become padding, so that all headers are of one
- * length.
+ * Writes the Ethernet and IPv4 headers of one fragment of `packet` (RFC 791 section 3.2, "An
+ * Example Fragmentation Procedure").
+ * The payload is not touched. `packet` may itself be a fragment. In non-first fragments, options
+ * without the "copied" flag become padding, so all headers have the same length.
  *
- * @param slot - Where the headers go; must not overlap the packet.
- * @param packet - Parsed from `view`, whole as to its checksums, left as it is.
- * @param done - Payload bytes in front of this fragment: a multiple of 8.
- * @param payloadBytes - Payload of this fragment: a multiple of 8, but in the last one.
- * @returns bytes written
+ * @param slot - Destination offset of the headers. Must not overlap the packet.
+ * @param packet - Packet parsed from `view`, with complete checksums. It is not modified.
+ * @param done - Offset of this fragment within the packet's payload: a multiple of 8.
+ * @param payloadBytes - Payload length of this fragment: a multiple of 8, except in the last
+ *   fragment.
+ * @returns the number of bytes written
  */
 export function writeIpv4FragmentHeaders(
   view: DataView,
@@ -63,7 +68,9 @@ export function writeIpv4FragmentHeaders(
   return headerBytes;
 }
 
-/** Makes padding of the options in [at, end) that are not for every fragment, as the kernel does. */
+/**
+ * Replaces the IPv4 options in [start, end) that lack the "copied" flag with NOPs, as Linux does.
+ */
 function padOptions(view: DataView, start: number, end: number): void {
   let at = start;
   while (at < end) {

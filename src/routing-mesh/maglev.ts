@@ -1,49 +1,56 @@
 import { hashString } from './flow-hash.ts';
 
 /**
- * Slots of a Maglev table. Prime, so that every `skip` visits every slot (Maglev, NSDI 2016, section
- * 3.4). 16,381 is Cilium's default (`maglev.tableSize`): the paper asks for 100 times the backends,
- * which is room for 160 replicas of a service, and a table of 16-bit indexes takes 32 KiB.
+ * Number of slots in a Maglev table. It is prime, so every `skip` visits every slot (Maglev, NSDI
+ * 2016, section 3.4).
+ * 16,381 is Cilium's default (`maglev.tableSize`). The paper recommends 100 slots per backend,
+ * which allows 160 replicas per service. A table of 16-bit indexes takes 32 KiB.
  */
 export const MAGLEV_SLOTS = 16_381;
 
-/** The value of each slot when no backend has any weight. */
+/** Value of every slot when all backends have weight 0. */
 export const MAGLEV_NONE = 0xffff;
 
-/** What {@link buildMaglevTable} needs to know of a backend. */
+/** Backend as input to {@link buildMaglevTable}. */
 export interface MaglevBackend {
-  /** Unique in its set, and the same on every node. */
+  /** Backend ID: unique within the table, and the same on every node. */
   readonly id: string;
-  /** Share of the slots in proportion to the others' weights; 0 for none. Not negative, finite. */
+  /** Relative share of the slots; 0 for none. Must be finite and non-negative. */
   readonly weight: number;
 }
 
-/** Seeds of the paper's h1 and h2. Protocol: every node must agree on both. */
+/**
+ * Seeds of the Maglev paper's hash functions h1 and h2. They are part of the protocol: all nodes
+ * must use the same seeds.
+ */
 const OFFSET_SEED = 0;
 const SKIP_SEED = 0x9e37_79b9;
 
-/** One backend's walk through its own permutation of the slots. */
+/** Position of one backend in its permutation of the slots, while the table is built. */
 interface Walk {
   readonly index: number;
   readonly skip: number;
-  /** Share of a turn that each round brings: 1 for the heaviest backend. */
+  /** Credit that the backend earns per round: its weight divided by the highest weight. */
   readonly share: number;
   slot: number;
-  /** Turns saved up so far. */
+  /** Accumulated credit. Claiming a slot costs 1. */
   credit: number;
 }
 
-/** The Maglev table of some backends. The first lookup builds the table: most nodes send no flow to most services. */
+/**
+ * Maglev table for a set of backends. The first lookup builds the table, because most nodes never
+ * send a flow to most services.
+ */
 export class MaglevTable {
   readonly #backends: readonly MaglevBackend[];
   #slots: Uint16Array | undefined;
 
-  /** @param backends - As for {@link buildMaglevTable}. */
+  /** @param backends - Backends sorted by `id`; see {@link buildMaglevTable}. */
   constructor(backends: readonly MaglevBackend[]) {
     this.#backends = backends;
   }
 
-  /** Says if `backends` lead to the same table. */
+  /** Checks whether `backends` would produce this same table. */
   isFor(backends: readonly MaglevBackend[]): boolean {
     const own = this.#backends;
     return (
@@ -63,12 +70,13 @@ export class MaglevTable {
 }
 
 /**
- * Shares `table` between backends in proportion to weight; when one leaves, few other slots move.
- * Every backend takes the next free slot of its own permutation in turn; a lighter one sits out rounds
- * until its shares add up to a turn (as Envoy's and Cilium's Maglev do).
+ * Fills a Maglev table with backends in proportion to their weights. Removing a backend changes few
+ * slots of the other backends.
+ * Backends take turns claiming the next free slot of their permutation. A backend with less weight
+ * skips rounds until its credit reaches 1, as in Envoy and Cilium.
  *
- * @param backends - Sorted by `id`: nodes that know the same set must build the same table. At most 65,535.
- * @param table - {@link MAGLEV_SLOTS} entries, overwritten with indexes into `backends`.
+ * @param backends - At most 65,535 backends, sorted by `id` so that all nodes build the same table.
+ * @param table - Array of {@link MAGLEV_SLOTS} entries, overwritten with indexes into `backends`.
  */
 export function buildMaglevTable(backends: readonly MaglevBackend[], table: Uint16Array): void {
   table.fill(MAGLEV_NONE);
@@ -91,7 +99,7 @@ export function buildMaglevTable(backends: readonly MaglevBackend[], table: Uint
       walk.credit += walk.share;
       if (walk.credit < 1) continue;
       walk.credit -= 1;
-      // Most of the work is here: a backend walks past some ten taken slots for each that it finds free.
+      // This loop dominates the cost: a backend skips about ten occupied slots for each free slot.
       const { skip } = walk;
       let { slot } = walk;
       while (table[slot] !== MAGLEV_NONE) {

@@ -18,36 +18,39 @@ import { MARK_GONE } from './tcp-tracking.ts';
 import { toTicks } from './ticks.ts';
 import { HOST_SCOPE, type HostTarget, type Verdict, type VtepOrigin } from './verdict.ts';
 
-/** Where the backends of a service are: addresses by scope. */
+/** Backend addresses of a service, by scope. */
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
 
-/** What a {@link Mesh} is made of. */
 export interface MeshOptions extends FlowTableOptions {
   /**
-   * {@link FRAGMENT_TABLE_BYTES}, zero at first, for what threads that share the flow table know of fragmented
-   * datagrams. Absent: memory of this mesh's own.
+   * Zeroed memory of {@link FRAGMENT_TABLE_BYTES} for the fragment table, shared by the threads
+   * that share the flow table. If absent, the mesh allocates private memory.
    */
   readonly fragments?: Uint8Array;
 }
 
 /**
- * The routing mesh: which backend gets a packet that is for a VIP, and how the reply finds its client. The
- * data plane asks once per frame or superframe and carries out the {@link Verdict}. Nothing here
- * sends or waits; nothing throws or allocates per packet.
+ * Routing mesh: load-balances packets to VIPs over backends, and routes the replies back to the
+ * clients.
+ * The data plane calls the mesh once per frame or superframe and executes the {@link Verdict}. The
+ * mesh never sends or blocks, and never throws or allocates per packet.
  */
 export class Mesh {
   readonly #services = new ServiceTable();
   readonly #flows: FlowTable;
   readonly #path: PacketPath;
-  /** VIPs whose flows are yet to be looked at: by scope. BOUNDED by the changes of one batch. */
+  /**
+   * Changed VIPs whose flows still need checking, by scope. BOUNDED by the changes of one batch.
+   */
   #unmarked = new Map<number, AddressMap<BackendAddresses>>();
   #isBatch = false;
 
   /**
-   * @param options - Memory of the flow table: flows that it holds from an earlier run go on. Threads that
-   *   share it have a mesh each, with services and counters of its own.
-   * @throws {RangeError} if the capacity, the memory's size or place or the key's length is none
-   * @throws {Error} if it is to be a further mesh over the memory, and there is no first one
+   * @param options - Memory of the flow table. Flows from an earlier run are kept. Each thread that
+   *   shares the memory has its own mesh, services and counters.
+   * @throws {RangeError} if the capacity, the memory's size or alignment, or the key length is
+   *   invalid
+   * @throws {Error} if `sharing` is 'further' and the first thread has not initialized the table
    */
   constructor(options: MeshOptions) {
     this.#flows = new FlowTable(options);
@@ -60,11 +63,12 @@ export class Mesh {
   }
 
   /**
-   * Adds a service or replaces it. Flows whose backend is no longer listed are marked: the client's next
-   * TCP packet is refused, its next UDP packet gets another backend. Listed again before that,
-   * the backend keeps them. Scans the flow table if the backends' addresses are not the same.
+   * Adds or replaces a service. Scans the flow table if the backend addresses changed.
    *
-   * @throws {RangeError} if a backend or the gateway is wrong; the service is as it was
+   * Flows to a removed backend are marked. The client's next TCP packet gets a reset, and its next
+   * UDP packet gets another backend. If the backend returns before that packet, it keeps its flows.
+   *
+   * @throws {RangeError} if a backend or the gateway is invalid; the service stays unchanged
    */
   setService(spec: MeshService): void {
     const { scope, vip } = spec;
@@ -73,12 +77,16 @@ export class Mesh {
     if (before === undefined || !service.hasSameAddresses(before)) this.#changed(scope, vip);
   }
 
-  /** Removes a service. Its flows fare as if all its backends had left. Scans the flow table. */
+  /**
+   * Removes a service and treats its flows as if all backends were removed. Scans the flow table.
+   */
   removeService(scope: number, vip: Ip): void {
     if (this.#services.delete(scope, vip)) this.#changed(scope, vip);
   }
 
-  /** Makes changes of services together: the flow table is scanned once, at their end. */
+  /**
+   * Runs `change` as one batch of service updates, and scans the flow table only once at the end.
+   */
   together(change: () => void): void {
     this.#isBatch = true;
     try {
@@ -89,59 +97,63 @@ export class Mesh {
     }
   }
 
-  /** Whether `address` is a VIP of `scope`. Allocates nothing. */
+  /** Checks whether `address` is a VIP in `scope`. Allocates nothing. */
   isVip(scope: number, address: AddressWords): boolean {
     return this.#services.find(scope, address) !== undefined;
   }
 
-  /** The backends of a service, sorted by ID; none if there is no such service. */
+  /** Returns a service's backends sorted by ID, or an empty list for an unknown service. */
   backends(scope: number, vip: Ip): readonly MeshBackend[] {
     return this.#services.get(scope, vip)?.backends ?? [];
   }
 
-  /** The backends of a service with their counters; none if there is no such service. */
+  /** Returns a service's backends with their counters, or an empty list for an unknown service. */
   backendStatus(scope: number, vip: Ip): readonly BackendStatus[] {
     return this.#services.get(scope, vip)?.status() ?? [];
   }
 
-  /** How many services there are. */
+  /** Number of services. */
   get size(): number {
     return this.#services.size;
   }
 
-  /** Every service, as it was set last. */
+  /** Yields the current definition of every service. */
   *services(): Generator<MeshService> {
     for (const { scope, vip, gateway, backends } of this.#services.values()) {
       yield { scope, vip, gateway, backends };
     }
   }
 
-  /** Whether the flow table's memory held the flows of an earlier run. */
+  /** True if the flow table was adopted from an earlier run. */
   get attached(): boolean {
     return this.#flows.attached;
   }
 
-  /** Flows that had to make room, before their time, for others made by this mesh. */
+  /** Number of unexpired flows that this mesh has evicted to make room for new flows. */
   get evictions(): number {
     return this.#flows.evictions;
   }
 
-  /** Flows of an IP protocol, whichever thread made them; the two directions of a balanced flow count once. */
+  /**
+   * Returns the number of flows of an IP protocol, across all threads. The two directions of a flow
+   * count once.
+   */
   activeFlows(protocol: number): number {
     return this.#flows.activeFlows(protocol);
   }
 
-  /** Copies of all entries of the flow table. Not for the packet loop. */
+  /** Yields copies of all flow table entries. Allocates, so the packet loop must not call it. */
   flows(nowMs: number): Generator<FlowRecord> {
     this.#flows.now = toTicks(nowMs);
     return listFlows(this.#flows);
   }
 
   /**
-   * Removes what has expired in the next `budget` slots of the flow table; called now and then it goes round.
+   * Removes expired flows from the next `budget` slots. Repeated calls cycle through the flow
+   * table.
    *
    * @param nowMs - Wall-clock milliseconds since the epoch.
-   * @returns entries removed
+   * @returns the number of entries removed
    */
   sweep(budget: number, nowMs: number): number {
     this.#flows.now = toTicks(nowMs);
@@ -149,13 +161,13 @@ export class Mesh {
   }
 
   /**
-   * Decides about a packet from a port of this node, and rewrites it.
+   * Computes the verdict for a packet from a local switch port, and applies NAT.
    *
-   * @param packet - As parsed from `view`; its addresses and ports are kept equal to the bytes.
-   * @param scope - The VNI of the task's network, or HOST_SCOPE for the host port.
-   * @param partialChecksum - The frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`.
+   * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
+   * @param scope - VNI of the task's network, or HOST_SCOPE for the host interface.
+   * @param partialChecksum - True if the frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`.
    * @param nowMs - Wall-clock milliseconds since the epoch.
-   * @param verdict - Overwritten.
+   * @param verdict - Output; all fields are overwritten.
    */
   fromLocal(
     packet: Packet,
@@ -169,9 +181,11 @@ export class Mesh {
   }
 
   /**
-   * The same for a packet of the host's that is for an address of a network. It becomes a flow between the
-   * host's scope and the network's, whether it is for a VIP or for an endpoint itself: the replies find their
-   * way back by it, and nothing else of the network finds one to the host.
+   * Computes the verdict for a packet from the host to an overlay address, like
+   * {@link Mesh.fromLocal}.
+   * Creates a flow between the host's scope and the network, whether the destination is a VIP or an
+   * endpoint. Replies reach the host through that flow. Packets without such a flow cannot reach
+   * the host.
    */
   fromHost(
     packet: Packet,
@@ -185,13 +199,14 @@ export class Mesh {
   }
 
   /**
-   * Decides about a packet that another node sent, and rewrites it. A routed packet that belongs to no flow
-   * leaves its way back in the table: the reply must leave by the node that the client talks to.
+   * Computes the verdict for a packet from a peer, and applies NAT. A routed packet without a flow
+   * creates a return flow. Replies must leave through the node where the client entered.
    *
-   * @param packet - As parsed from `view`; its addresses and ports are kept equal to the bytes.
-   * @param partialChecksum - Its segments were coalesced, and their transport checksum is partial.
+   * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
+   * @param partialChecksum - True if the transport checksum is partial, as after coalescing.
    * @param nowMs - Wall-clock milliseconds since the epoch.
-   * @param verdict - Overwritten. Never `viaVtep`: what came from the underlay does not go back there.
+   * @param verdict - Output. Never `viaVtep`, because packets from the underlay do not return to
+   *   it.
    */
   fromVtep(
     packet: Packet,
@@ -205,10 +220,10 @@ export class Mesh {
   }
 
   /**
-   * Gives the packet of the last {@link Mesh.fromVtep} another source port. The verdict was `port-taken`, and the
-   * packet is a SYN that this node had sent to a task, and that came back.
+   * Assigns another source port to the packet of the last {@link Mesh.fromVtep} call, whose verdict
+   * was `port-taken`. The packet is a SYN that this node sent and that the task's node returned.
    *
-   * @returns false if this node did not send the SYN, or not lately, or finds no free port
+   * @returns false if this node did not send the SYN recently, or finds no free port
    */
   changePort(): boolean {
     return this.#path.changePort();
@@ -221,7 +236,10 @@ export class Mesh {
     if (!this.#isBatch) this.#markFlows();
   }
 
-  /** Marks the flows to changed VIPs whose backend is not listed, and takes the mark off the others. */
+  /**
+   * Sets MARK_GONE on flows of changed VIPs whose backend was removed, and clears it where the
+   * backend has returned.
+   */
   #markFlows(): void {
     const changed = this.#unmarked;
     if (changed.size === 0) return;
@@ -241,7 +259,7 @@ export class Mesh {
   }
 }
 
-/** Where backends of the flow's VIP may be, if the VIP is among those that have changed. */
+/** Returns the backend addresses of a flow's VIP, or undefined if that VIP has not changed. */
 function backendsOf(
   changed: ReadonlyMap<number, AddressMap<BackendAddresses>>,
   { owner, destination }: FlowKey,
@@ -249,6 +267,6 @@ function backendsOf(
 ): BackendAddresses | undefined {
   const scope = scopeOf(owner);
   const listed = changed.get(scope)?.find(destination);
-  // The host calls VIPs of networks, whose backends are on the same network.
+  // A flow from the host can target a network's VIP, which is in the same scope as its backends.
   return listed ?? (scope === HOST_SCOPE ? changed.get(outScope)?.find(destination) : undefined);
 }

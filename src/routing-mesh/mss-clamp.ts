@@ -16,15 +16,14 @@ const OPTION_MSS = 2;
 const OPTION_MSS_BYTES = 4;
 
 /**
- * Lowers the maximum segment size that a SYN or SYN-ACK announces to what fits `mtuBytes`, so that the other
- * end sends no segment which must be cut on the way. Options that are malformed, and a segment
- * without the option, are left alone.
+ * Clamps the MSS option of a SYN or SYN-ACK to fit `mtuBytes`, so later segments need no splitting.
+ * Leaves a segment unchanged if its options are malformed or include no MSS.
  *
- * @param packet - Parsed from `view`; neither its headers nor its payload are trusted.
- * @param mtuBytes - The largest IP packet on the way to the other end.
- * @param partialChecksum - The TCP checksum field holds the sum of the pseudo-header alone, to which
- *   options do not belong: it stays as it is.
- * @returns whether the segment was changed
+ * @param packet - Packet parsed from `view`. Its headers and payload are untrusted.
+ * @param mtuBytes - Maximum inner IP packet size on the path.
+ * @param partialChecksum - True if the TCP checksum field holds only the pseudo-header sum. That
+ *   sum excludes options and stays unchanged.
+ * @returns true if the segment was changed
  */
 export function clampMss(
   view: DataView,
@@ -42,7 +41,7 @@ export function clampMss(
   if (announced <= fitting || fitting <= 0) return false;
   view.setUint16(at + 2, fitting);
   if (partialChecksum) return true;
-  // Behind an odd number of padding bytes the value's halves belong to two words of the sum.
+  // At an odd offset, the MSS value straddles two checksum words, so its bytes count swapped.
   const isOdd = ((at - packet.l4Start) & 1) === 1;
   const delta = isOdd ? delta16(swap16(announced), swap16(fitting)) : delta16(announced, fitting);
   const checksumAt = packet.l4Start + TCP_CHECKSUM_OFFSET;
@@ -50,7 +49,7 @@ export function clampMss(
   return true;
 }
 
-/** Where the MSS option of the TCP segment `packet` starts; 0 without a sound one. */
+/** Returns the offset of a TCP segment's MSS option, or 0 if it is missing or malformed. */
 function mssOption(view: DataView, packet: Packet): number {
   const end = packet.l4Start + packet.l4HeaderBytes;
   let at = packet.l4Start + TCP_HEADER_BYTES_MIN;

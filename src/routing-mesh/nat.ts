@@ -2,7 +2,9 @@ import { AddressWords } from '../core/address-words.ts';
 import { applyDelta, delta16, fold16 } from '../core/checksum.ts';
 import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
 
-/** The addresses and ports that a packet is to carry, of the packet's own family. A reused object. */
+/**
+ * Addresses and ports of a packet after NAT, in the packet's address family. The object is reused.
+ */
 export class Rewrite {
   readonly source: AddressWords = new AddressWords();
   readonly destination: AddressWords = new AddressWords();
@@ -10,15 +12,16 @@ export class Rewrite {
   destinationPort = 0;
 }
 
-/** Where the checksum lies in a TCP, a UDP and an IPv4 header. */
+/** Offsets of the checksum field in the TCP, UDP and IPv4 headers. */
 export const TCP_CHECKSUM_OFFSET = 16;
 export const UDP_CHECKSUM_OFFSET = 6;
 export const IPV4_CHECKSUM_OFFSET = 10;
 
 /**
- * Gives a packet new addresses, in its bytes and in `packet`, and updates the IPv4 header's checksum.
+ * Rewrites a packet's addresses, both in `view` and in `packet`, and updates the IPv4 header
+ * checksum.
  *
- * @returns what that adds to the sum of a pseudo-header
+ * @returns the change in the pseudo-header sum
  */
 export function rewriteAddresses(view: DataView, packet: Packet, to: Rewrite): number {
   const { family, ipStart } = packet;
@@ -35,12 +38,12 @@ export function rewriteAddresses(view: DataView, packet: Packet, to: Rewrite): n
 }
 
 /**
- * Gives a TCP or UDP packet new addresses and ports, in its bytes and in `packet`, with RFC 1624 updates
- * of every checksum: the payload is never read, so a superframe costs no more than a small one. A
- * later fragment has no ports: only its addresses change.
+ * Rewrites the addresses and ports of a TCP or UDP packet, both in `view` and in `packet`.
+ * Checksums are updated incrementally (RFC 1624), so a superframe costs no more than a small
+ * packet. A non-first fragment has no ports, so only its addresses change.
  *
- * @param partialChecksum - The frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`: its TCP or UDP checksum
- *   field holds the sum of the pseudo-header, not complemented; ports are not part of it.
+ * @param partialChecksum - True if the frame carries `VIRTIO_NET_HDR_F_NEEDS_CSUM`. The checksum
+ *   field then holds the uncomplemented pseudo-header sum, which excludes the ports.
  */
 export function rewritePacket(
   view: DataView,
@@ -67,8 +70,10 @@ export function rewritePacket(
 }
 
 /**
- * RFC 768: a zero field says "no checksum", and stays; a sum of zero is sent as all ones. Over IPv6 a zero
- * field is for tunnels only (RFC 6935): it stays as well, and the receiver judges it.
+ * Applies `delta` to a UDP checksum. A zero field means "no checksum" and stays zero; a computed
+ * zero becomes 0xffff (RFC 768).
+ * IPv6 allows a zero field only for tunnels (RFC 6935). The field stays zero there too, and the
+ * receiver decides.
  */
 export function updateUdpChecksum(checksum: number, delta: number): number {
   if (checksum === 0) return 0;

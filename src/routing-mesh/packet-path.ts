@@ -19,16 +19,17 @@ import { ticksBetween, toTicks } from './ticks.ts';
 import { HOST_SCOPE, type HostTarget, type MeshDrop, Verdict, type VtepOrigin } from './verdict.ts';
 
 /**
- * A SYN that comes again so long after its backend was picked is a retransmission (the first one is due
- * after 1 s: RFC 6298 section 2) and not a duplicate made by the network.
+ * Minimum time after picking a backend at which a repeated SYN counts as a retransmission. Earlier
+ * SYNs are duplicates from the network. The first retransmission is due after 1 s (RFC 6298 section
+ * 2).
  */
 const SYN_RETRY_TICKS: number = toTicks(500);
-/** "The flow keeps its backend", where else there is an attempt. */
+/** Result of `#nextAttempt` for a flow that keeps its backend. */
 const KEEP_BACKEND = -1;
 
 /**
- * The path of a packet through the tables. Works on one packet at a time and holds it in fields, so that
- * its steps need not hand six values on; between packets only the tables matter.
+ * Per-packet logic of the routing mesh. Fields hold the current packet, so the steps need not pass
+ * six arguments along. Only the tables carry state between packets.
  */
 export class PacketPath {
   readonly #services: ServiceTable;
@@ -36,9 +37,9 @@ export class PacketPath {
   readonly #fragments: FragmentTable;
   readonly #balancer: Balancer;
   readonly #returns: ReturnFlows;
-  /** The key of the packet as it came. */
+  /** Flow key of the current packet before NAT. */
   readonly #key = new FlowKey();
-  /** What a table says about it. */
+  /** Snapshot of the table entry that matches the current packet. */
   readonly #flow = new Flow();
   readonly #quoted = new QuotedPacket();
   readonly #quotedKey = new FlowKey();
@@ -46,12 +47,15 @@ export class PacketPath {
   #packet: Packet = new Packet();
   #view: DataView = new DataView(new ArrayBuffer(0));
   #scope = 0;
-  /** Where its destination is: the same, but for the host's packets to a network. */
+  /**
+   * Scope of the packet's destination. Differs from `#scope` only for packets from the host to an
+   * overlay network.
+   */
   #reachedScope = 0;
-  /** Whether its destination is an endpoint that the host reaches. */
+  /** True if the host addressed the packet directly to an endpoint. */
   #isDirect = false;
   #partialChecksum = false;
-  /** Whether a packet may go to another node: not if it has just come from one. */
+  /** True if the packet may be sent to a peer. False if it came from a peer. */
   #mayLeave = false;
   #verdict: Verdict = new Verdict();
 
@@ -100,9 +104,9 @@ export class PacketPath {
     this.#setKey(scope);
     const isFollowed = this.#follow();
     if (!isFollowed) {
-      const service = this.#serviceAsked();
-      if (service !== undefined) this.#meetService(service);
-      else if (this.#isDirect) this.#meetEndpoint();
+      const service = this.#targetService();
+      if (service !== undefined) this.#handleVip(service);
+      else if (this.#isDirect) this.#handleEndpoint();
       else return;
     }
     if (packet.isFragment) this.#rememberFragment();
@@ -125,8 +129,8 @@ export class PacketPath {
     this.#setKey(origin.scope);
     const isFollowed = this.#follow();
     if (!isFollowed && origin.routed && !packet.isLaterFragment) {
-      const isNoted = this.#returns.record(packet, this.#key, origin);
-      if (!isNoted) verdict.kind = 'port-taken';
+      const isRecorded = this.#returns.record(packet, this.#key, origin);
+      if (!isRecorded) verdict.kind = 'port-taken';
     }
     if (packet.isFragment) this.#rememberFragment();
   }
@@ -139,7 +143,7 @@ export class PacketPath {
     const slot = this.#balancer.changePort(this.#repliesKey);
     if (slot >= 0) this.#flows.entries.read(slot, flow);
     this.#flows.unlock();
-    // Then the client's next SYN is due, which goes to another backend.
+    // Give up if the client's next SYN is due, because that SYN goes to another backend.
     if (slot < 0 || ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
@@ -176,7 +180,9 @@ export class PacketPath {
     key.ports = packPorts(sourcePort, destinationPort);
   }
 
-  /** Does to the packet what a table says; false if none knows it. */
+  /**
+   * Applies the matching flow or fragment entry to the packet. Returns false if no entry matches.
+   */
   #follow(): boolean {
     if (this.#packet.isLaterFragment) return this.#followFragment();
     if (isIcmpError(this.#packet)) return this.#followIcmpError();
@@ -188,7 +194,7 @@ export class PacketPath {
       if (this.#mayLeave || flow.action !== ACTION_RETURN) {
         this.#flows.observe(this.#key, flow, this.#packet, false);
       }
-      this.#carryOut();
+      this.#applyFlow();
     }
     return true;
   }
@@ -197,7 +203,7 @@ export class PacketPath {
     const flow = this.#flow;
     const attempt = this.#nextAttempt();
     const isGone = ((flow.status >>> 8) & MARK_GONE) !== 0;
-    const service = attempt === KEEP_BACKEND ? undefined : this.#serviceAsked();
+    const service = attempt === KEEP_BACKEND ? undefined : this.#targetService();
     if (service !== undefined) {
       this.#openFlow(service, attempt);
     } else if (attempt === 0 && this.#isDirect) {
@@ -210,19 +216,24 @@ export class PacketPath {
       this.#refuse('backend-gone');
     } else {
       this.#flows.observe(this.#key, flow, this.#packet, true);
-      this.#carryOut();
+      this.#applyFlow();
     }
   }
 
-  /** The service whose VIP the packet is for. The host has VIPs of its own, and those of what it reaches. */
-  #serviceAsked(): Service | undefined {
+  /**
+   * Returns the service whose VIP is the packet's destination. For the host, searches its own VIPs
+   * first, then those of the destination network.
+   */
+  #targetService(): Service | undefined {
     const { destination } = this.#key;
     const own = this.#services.find(this.#scope, destination);
     if (own !== undefined || this.#reachedScope === this.#scope) return own;
     return this.#services.find(this.#reachedScope, destination);
   }
 
-  /** Which attempt to find a backend this packet of a forward flow starts, or KEEP_BACKEND. */
+  /**
+   * Returns the attempt number for picking a new backend for this packet's flow, or KEEP_BACKEND.
+   */
   #nextAttempt(): number {
     const { status, slot, made, attempt } = this.#flow;
     const isGone = ((status >>> 8) & MARK_GONE) !== 0;
@@ -236,11 +247,11 @@ export class PacketPath {
     return waited >= SYN_RETRY_TICKS ? (attempt + 1) & 0xff : KEEP_BACKEND;
   }
 
-  /** Decides about a packet to a VIP that no table knows. */
-  #meetService(service: Service): void {
+  /** Handles a packet to a VIP that matches no flow. */
+  #handleVip(service: Service): void {
     const { protocol, isIcmp, isLaterFragment } = this.#packet;
     if (isIcmp) {
-      // A fragmented ping is answered fragment by fragment.
+      // Each fragment of a ping gets its own reply fragment.
       if (isLaterFragment || isEchoRequest(this.#packet)) this.#verdict.kind = 'echo';
       else this.#drop(isIcmpError(this.#packet) ? 'no-flow' : 'unsupported-protocol');
     } else if (protocol !== PROTO_TCP && protocol !== PROTO_UDP) {
@@ -252,8 +263,8 @@ export class PacketPath {
     }
   }
 
-  /** Decides about a packet of the host's to an endpoint that no table knows. */
-  #meetEndpoint(): void {
+  /** Handles a packet from the host to an endpoint that matches no flow. */
+  #handleEndpoint(): void {
     const { protocol, isLaterFragment } = this.#packet;
     if (isLaterFragment) this.#drop('fragment-without-first');
     else if (isIcmpError(this.#packet)) this.#drop('no-flow');
@@ -262,45 +273,55 @@ export class PacketPath {
     } else this.#drop('unsupported-protocol');
   }
 
-  /** Gives the packet a backend, in place of the one that its flow has. */
+  /** Picks a backend and creates the packet's flow, replacing any existing flow. */
   #openFlow(service: Service, attempt: number): void {
-    this.#makeRoom();
+    this.#lockAndRemoveFlow();
     const { tcpFlags } = this.#packet;
     this.#opened(this.#balancer.open(this.#key, tcpFlags, service, attempt));
   }
 
-  /** Makes the packet's flow anew: to the endpoint that it is for. */
+  /**
+   * Creates a flow from the host to the packet's destination endpoint, replacing any existing flow.
+   */
   #openDirect(): void {
-    this.#makeRoom();
+    this.#lockAndRemoveFlow();
     const { tcpFlags } = this.#packet;
     this.#opened(this.#balancer.openDirect(this.#key, tcpFlags, this.#reachedScope));
   }
 
-  /** Takes the lock, and the packet's flow away. {@link PacketPath.#opened} must follow. */
-  #makeRoom(): void {
+  /**
+   * Takes the lock and removes the packet's existing flow. {@link PacketPath.#opened} must follow.
+   */
+  #lockAndRemoveFlow(): void {
     const flows = this.#flows;
     flows.lock();
     const known = flows.find(this.#key);
     if (known !== NO_SLOT) flows.remove(known);
   }
 
-  /** Lets the lock go, and follows the flow that was made. @param slot - Of it, or why there is none. */
+  /**
+   * Releases the lock and applies the new flow to the packet. A negative `slot` is an error code
+   * and rejects the packet.
+   */
   #opened(slot: number): void {
     const flows = this.#flows;
     if (slot >= 0) flows.entries.read(slot, this.#flow);
     flows.unlock();
-    if (slot >= 0) this.#carryOut();
+    if (slot >= 0) this.#applyFlow();
     else this.#refuse(slot === OPEN_NO_BACKEND ? 'no-backend' : 'no-port');
   }
 
   #followFragment(): boolean {
     const { now } = this.#flows;
     if (!this.#fragments.read(this.#packet, this.#key, now, this.#flow)) return false;
-    this.#carryOut();
+    this.#applyFlow();
     return true;
   }
 
-  /** An ICMP error belongs to the flow of the packet that it quotes, which went the other way. */
+  /**
+   * Applies a flow to an ICMP error. The error matches the reverse direction of the packet that it
+   * quotes.
+   */
   #followIcmpError(): boolean {
     const quoted = this.#quoted;
     if (!readQuotedPacket(this.#view, this.#packet, quoted)) return false;
@@ -310,7 +331,7 @@ export class PacketPath {
     const flow = this.#flow;
     if (!this.#flows.read(this.#quotedKey, flow)) return false;
     if (flow.action === ACTION_RETURN) {
-      this.#carryOut();
+      this.#applyFlow();
       return true;
     }
     rewriteIcmpError(this.#view, this.#packet, quoted, flow.rewrite);
@@ -318,8 +339,8 @@ export class PacketPath {
     return true;
   }
 
-  /** Rewrites the packet as its flow says, or sends it back where the flow says. */
-  #carryOut(): void {
+  /** Applies the matching flow: performs NAT, or directs the packet to a return flow's VTEP. */
+  #applyFlow(): void {
     const flow = this.#flow;
     if (flow.action !== ACTION_RETURN) {
       rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
@@ -332,7 +353,7 @@ export class PacketPath {
     }
   }
 
-  /** If the packet is a first fragment: keeps its verdict for the later ones. */
+  /** Records the verdict of a first fragment for the datagram's later fragments. */
   #rememberFragment(): void {
     if (this.#packet.isLaterFragment) return;
     const { rewrite } = this.#flow;
@@ -345,7 +366,7 @@ export class PacketPath {
     this.#verdict.changed = true;
   }
 
-  /** Drops the packet and tells its sender where TCP can: a reset is never answered with a reset. */
+  /** Drops the packet. A TCP segment gets a reset in reply, unless it is a reset itself. */
   #refuse(reason: MeshDrop): void {
     const { protocol, tcpFlags } = this.#packet;
     this.#drop(reason);

@@ -24,21 +24,25 @@ import {
 } from '../core/packet.ts';
 import { IPV4_CHECKSUM_OFFSET, TCP_CHECKSUM_OFFSET } from './nat.ts';
 
-/** The most that {@link writeTcpReset} writes: Ethernet, IPv6 and TCP headers without options. */
+/**
+ * Maximum size of a frame from {@link writeTcpReset}: Ethernet, IPv6 and TCP headers without
+ * options.
+ */
 export const TCP_RESET_FRAME_BYTES_MAX: number =
   ETHERNET_HEADER_BYTES + IPV6_HEADER_BYTES + TCP_HEADER_BYTES_MIN;
 
-/** Time to live of packets made here: RFC 1700's recommended default. */
+/** TTL of generated packets: the default that RFC 1700 recommends. */
 const DEFAULT_TTL = 64;
 const DO_NOT_FRAGMENT = 0x4000;
 const IPV6_VERSION = 0x6000_0000;
 
 /**
- * Writes the frame that refuses the TCP segment `packet`, with full checksums, on behalf of the address that
- * the segment was sent to: RFC 9293 section 3.10.7.1. Reads the segment from `view`, too.
+ * Writes a TCP reset in reply to `packet`, on behalf of its destination (RFC 9293 section
+ * 3.10.7.1). The reset has complete checksums. `view` must also contain the original segment.
  *
- * @param offset - Where the frame goes, {@link TCP_RESET_FRAME_BYTES_MAX} bytes; must not overlap the segment.
- * @returns bytes written; 0 if `packet` is no TCP segment or is itself a reset, which is never answered
+ * @param offset - Start of a buffer of {@link TCP_RESET_FRAME_BYTES_MAX} bytes. Must not overlap
+ *   the segment.
+ * @returns the number of bytes written; 0 if `packet` is not TCP or is itself a reset
  */
 export function writeTcpReset(view: DataView, offset: number, packet: Packet): number {
   const answerable = packet.protocol === PROTO_TCP && packet.l4HeaderBytes >= TCP_HEADER_BYTES_MIN;
@@ -55,7 +59,8 @@ export function writeTcpReset(view: DataView, offset: number, packet: Packet): n
   writeResetNumbers(view, tcp, packet);
   view.setUint32(tcp + 14, 0); // window and checksum
   view.setUint16(tcp + 18, 0);
-  // The pseudo-header is the addresses, which lie in front, and the protocol and length, added here.
+  // The pseudo-header's addresses directly precede the TCP header. Protocol and length are added
+  // separately.
   const addressBytes = packet.family === 6 ? 32 : 8;
   const sum = sum16BigEndian(view, tcp - addressBytes, addressBytes + TCP_HEADER_BYTES_MIN);
   const tcpSum = fold16(sum + PROTO_TCP + TCP_HEADER_BYTES_MIN);
@@ -63,7 +68,7 @@ export function writeTcpReset(view: DataView, offset: number, packet: Packet): n
   return tcp + TCP_HEADER_BYTES_MIN - offset;
 }
 
-/** Writes the header of the answer to `packet`; returns where it ends. */
+/** Writes the IPv4 header of a TCP reset for `packet` and returns the header's end offset. */
 function writeIpv4Header(view: DataView, ip: number, packet: Packet): number {
   view.setUint16(ip, 0x4500);
   view.setUint16(ip + 2, IPV4_HEADER_BYTES_MIN + TCP_HEADER_BYTES_MIN);
@@ -77,7 +82,7 @@ function writeIpv4Header(view: DataView, ip: number, packet: Packet): number {
   return ip + IPV4_HEADER_BYTES_MIN;
 }
 
-/** The same of an IPv6 packet. */
+/** Writes the IPv6 header of a TCP reset for `packet` and returns the header's end offset. */
 function writeIpv6Header(view: DataView, ip: number, packet: Packet): number {
   view.setUint32(ip, IPV6_VERSION);
   view.setUint16(ip + 4, TCP_HEADER_BYTES_MIN);
@@ -91,7 +96,7 @@ function writeIpv6Header(view: DataView, ip: number, packet: Packet): number {
   return ip + IPV6_HEADER_BYTES;
 }
 
-/** Sequence and acknowledgment number, header length and flags of the answer. */
+/** Writes the sequence number, acknowledgment number, header length and flags of a TCP reset. */
 function writeResetNumbers(view: DataView, tcp: number, packet: Packet): void {
   const segment = packet.l4Start;
   const headerLength = (TCP_HEADER_BYTES_MIN / 4) << 12;
@@ -110,13 +115,14 @@ function writeResetNumbers(view: DataView, tcp: number, packet: Packet): void {
 }
 
 /**
- * Turns the ICMP or ICMPv6 echo request `packet` into its reply, in place: MACs and addresses change sides,
- * the type changes, the checksum follows. A later fragment only changes sides, so that a fragmented ping
- * is answered fragment by fragment without reassembly. `packet` is left as it was parsed.
+ * Turns an ICMP or ICMPv6 echo request into its reply, in place. Swaps MACs and addresses, and
+ * updates the type and checksum.
+ * A non-first fragment has no ICMP header to update, so fragmented pings need no reassembly. The
+ * `packet` object is not updated.
  */
 export function writeEchoReply(view: DataView, packet: Packet): void {
   swapMacs(view, packet.start);
-  // Swapped addresses leave the sum of the IPv4 header and of a pseudo-header alone.
+  // Swapping the addresses changes neither the IPv4 header checksum nor the pseudo-header sum.
   const addressBytes = packet.family === 6 ? 16 : 4;
   for (let word = 0; word < addressBytes; word += 4) {
     const source = view.getInt32(packet.sourceStart + word);
@@ -131,7 +137,7 @@ export function writeEchoReply(view: DataView, packet: Packet): void {
   const reply = packet.family === 6 ? ICMPV6_ECHO_REPLY : ICMP_ECHO_REPLY;
   const change = delta16(request << 8, reply << 8);
   view.setUint8(icmp, reply);
-  // A reply of zeros only has the checksum 0xffff; for any other, 0 and 0xffff are the same.
+  // An all-zero reply needs the checksum 0xffff. For any other reply, 0 and 0xffff are equivalent.
   view.setUint16(icmp + 2, applyDelta(view.getUint16(icmp + 2), change) || 0xffff);
 }
 

@@ -14,8 +14,8 @@ import {
 import type { VtepOrigin } from './verdict.ts';
 
 /**
- * The ways back of packets that another node routed to a task of this node: replies must leave by the
- * node that the client talks to, which holds the other half of the NAT. Allocates nothing.
+ * Tracker of the return path for packets that a peer routed to a local task. Replies must go back
+ * through that peer, because it holds the NAT state. Allocates nothing.
  */
 export class ReturnFlows {
   readonly #flows: FlowTable;
@@ -27,32 +27,32 @@ export class ReturnFlows {
   }
 
   /**
-   * Notes how the reply to a routed packet finds its way back, and that the flow lives.
+   * Creates or refreshes the return flow of a routed packet.
    *
-   * @param client - The key of the packet.
-   * @returns false if the packet opens a connection, and the task has or had one by another node with the same
-   *   addresses and ports
+   * @param client - Flow key of the packet.
+   * @returns false for a SYN whose 4-tuple matches a current or recent connection through another
+   *   node
    */
   record(packet: Packet, client: FlowKey, origin: VtepOrigin): boolean {
     if (packet.isIcmp && !isEchoRequest(packet)) return true;
     const flows = this.#flows;
     const key = this.#key;
     key.setReplyTo(client);
-    if (flows.read(key, this.#flow) && this.#isAsNoted(packet, origin)) {
+    if (flows.read(key, this.#flow) && this.#isUpToDate(packet, origin)) {
       flows.touch(this.#flow.slot);
       return true;
     }
     flows.lock();
-    const isNoted = this.#note(packet, origin);
+    const isRecorded = this.#upsert(packet, origin);
     flows.unlock();
-    return isNoted;
+    return isRecorded;
   }
 
-  /** Whether the flow just read would not be changed by this packet. */
-  #isAsNoted(packet: Packet, origin: VtepOrigin): boolean {
+  /** Checks whether the flow in `#flow` needs no update for this packet. */
+  #isUpToDate(packet: Packet, origin: VtepOrigin): boolean {
     const { action, status, vtep, vtepPort } = this.#flow;
     if (action !== ACTION_RETURN || vtepPort !== origin.vtepPort || !vtep.equals(origin.vtep)) {
-      return false; // the client may have changed nodes
+      return false; // The client may have moved to another node.
     }
     if (packet.protocol !== PROTO_TCP) return true;
     return (
@@ -60,22 +60,26 @@ export class ReturnFlows {
     );
   }
 
-  /** Makes the flow or brings it up to date; the lock is held. @returns false as {@link ReturnFlows.record} does */
-  #note(packet: Packet, origin: VtepOrigin): boolean {
+  /**
+   * Creates or updates the return flow. The caller must hold the lock. Returns false on a 4-tuple
+   * conflict.
+   */
+  #upsert(packet: Packet, origin: VtepOrigin): boolean {
     const flows = this.#flows;
     const key = this.#key;
     let slot = flows.find(key);
-    if (slot !== NO_SLOT && this.#isAnother(slot, packet, origin)) return false;
+    if (slot !== NO_SLOT && this.#conflicts(slot, packet, origin)) return false;
     if (slot !== NO_SLOT && flows.entries.action(slot) !== ACTION_RETURN) {
       if (!this.#mayReplace(slot, packet)) return true;
       flows.remove(slot);
       slot = NO_SLOT;
     }
-    if (slot === NO_SLOT && (packet.tcpFlags & TCP_RST) !== 0) return true; // nothing will come back
+    // A reset gets no reply.
+    if (slot === NO_SLOT && (packet.tcpFlags & TCP_RST) !== 0) return true;
     if (slot === NO_SLOT) {
       slot = flows.insert(key, ACTION_RETURN, NO_SLOT);
       flows.entries.setStatus(slot, firstStatus(packet));
-    } else if (this.#startsAnew(slot, packet)) {
+    } else if (this.#restartsFlow(slot, packet)) {
       flows.touch(slot);
       flows.entries.setStatus(slot, firstStatus(packet));
     } else {
@@ -87,19 +91,21 @@ export class ReturnFlows {
     return true;
   }
 
-  /** Whether the packet opens a connection with the addresses and ports of one that is over. */
-  #startsAnew(slot: number, packet: Packet): boolean {
+  /** Checks whether the packet is a SYN that reuses the 4-tuple of a closed or stale flow. */
+  #restartsFlow(slot: number, packet: Packet): boolean {
     if (!opensConnection(packet.tcpFlags)) return false;
     const state = this.#flows.entries.status(slot) & 0xff;
     return state === FLOW_CLOSING || this.#flows.idleTicks(slot) >= FLOW_STALE_TICKS;
   }
 
   /**
-   * Compares the connection that the packet opens with the flow in `slot`: a client may use one port for connections
-   * to several nodes at a time. The task could not tell the two apart. A closed connection counts as well, because
-   * the task's kernel remembers it (TIME-WAIT), and the client's sequence numbers differ from node to node.
+   * Checks whether a SYN conflicts with the flow in `slot`, which came through a different node.
+   * A client may use one source port for connections to several nodes. The task could not
+   * distinguish those connections.
+   * Closed connections conflict too: the task's kernel keeps them in TIME-WAIT, and the client's
+   * sequence numbers differ per node.
    */
-  #isAnother(slot: number, packet: Packet, { vtep, vtepPort }: VtepOrigin): boolean {
+  #conflicts(slot: number, packet: Packet, { vtep, vtepPort }: VtepOrigin): boolean {
     if (!opensConnection(packet.tcpFlags)) return false;
     const flow = this.#flow;
     this.#flows.entries.read(slot, flow);
@@ -108,8 +114,8 @@ export class ReturnFlows {
   }
 
   /**
-   * Decides if a routed packet takes the place of this node's own flow with the same addresses and ports: the
-   * client came in here before, and now by another node.
+   * Checks whether a routed packet may replace a local NAT flow with the same 4-tuple. This happens
+   * when a client moves from this node to another node.
    */
   #mayReplace(slot: number, packet: Packet): boolean {
     const { entries } = this.#flows;

@@ -6,68 +6,81 @@ import { MAGLEV_NONE, MaglevTable } from './maglev.ts';
 
 /** One endpoint behind a VIP. */
 export interface MeshBackend {
-  /** Unique in its service, and the same on every node: the task's ID. */
+  /** Task ID of the backend: unique within the service, and the same on every node. */
   readonly id: string;
   readonly address: Ip;
   /** VNI of the network that `address` is on. */
   readonly scope: number;
-  /** Share of new flows in proportion to the others' weights. Finite, not negative. */
+  /** Relative share of new flows. Must be finite and non-negative. */
   readonly weight: number;
-  /** A draining backend keeps its flows and gets no new ones. */
+  /** State of the backend. A draining backend keeps its flows and gets no new flows. */
   readonly state: 'active' | 'draining';
-  /** TCP ports on which it does not listen: others get their new flows, if one of them listens there. */
+  /**
+   * TCP ports on which the backend does not listen. New flows to these ports prefer backends that
+   * listen.
+   */
   readonly closedPorts?: readonly PortRange[];
 }
 
-/** A VIP and what is behind it: all addresses are of one family, so a service with both has two of these. */
+/**
+ * VIP with its backends. All addresses are of one family, so a dual-stack service has two of these
+ * objects.
+ */
 export interface MeshService {
-  /** Where the VIP is valid: the VNI of its network, or HOST_SCOPE for the ingress VIP. */
+  /** Scope of the VIP: the VNI of its network, or HOST_SCOPE for the ingress VIP. */
   readonly scope: number;
   readonly vip: Ip;
-  /** The backends' gateway: the source that a task gets when it calls its own VIP and meets itself. */
+  /**
+   * Gateway of the backends' network. Serves as source address of hairpin flows, where a task is
+   * its own backend.
+   */
   readonly gateway: Ip;
   readonly backends: readonly MeshBackend[];
 }
 
-/** Where a flow goes. */
+/** Backend picked for a flow. */
 export interface BackendTarget {
   readonly id: string;
   readonly scope: number;
   readonly address: AddressWords;
 }
 
-/** A backend and what it got, for people and metrics. */
+/** Backend with its flow counter, for status output and metrics. */
 export interface BackendStatus extends MeshBackend {
-  /** Flows that it was picked for since it joined the service here. */
+  /** Number of flows assigned to the backend since it was added to this table's service. */
   readonly newFlows: number;
 }
 
-/** Indexes of backends are 16 bits wide, and one value means "none". */
+/** Maximum number of backends per service. Indexes have 16 bits, and one value means "none". */
 const BACKENDS_MAX = MAGLEV_NONE;
 
-/** One service with its lookup table. */
+/** Service with its Maglev lookup table. */
 export class Service {
   readonly scope: number;
   readonly vip: Ip;
   readonly gateway: Ip;
-  /** {@link Service.gateway} for the hot path. */
+  /** {@link Service.gateway} as 32-bit words, for the packet path. */
   readonly gatewayWords: AddressWords;
-  /** Sorted by ID. */
+  /** Backends sorted by ID. */
   readonly backends: readonly MeshBackend[];
-  /** Indexes of the backends that take new flows. */
+  /** Indexes of the backends that are eligible for new flows. */
   readonly #eligible: Uint16Array;
-  /** Maglev table of positions in `#eligible`. Other backends come and go without changing the table. */
+  /**
+   * Maglev table of positions in `#eligible`. Adding or removing an ineligible backend leaves the
+   * table unchanged.
+   */
   readonly #table: MaglevTable;
   readonly #newFlows: Float64Array;
   /** Closed ports of each backend; empty if no backend has any. */
   readonly #closedPorts: readonly (readonly PortRange[])[];
-  /** Where each of the backends is. */
+  /** Scope and address of each backend, in the order of `backends`. */
   readonly #targets: readonly BackendTarget[];
 
   /**
-   * @param previous - The service that this one replaces. Its counters go on.
-   * @param sibling - Another service. Services in which the same backends take new flows share a table.
-   * @throws {RangeError} naming the backend or gateway that is wrong
+   * @param previous - Service that this object replaces. Its counters carry over.
+   * @param sibling - Another service, whose Maglev table is reused if the eligible backends are the
+   *   same.
+   * @throws {RangeError} naming the invalid backend or gateway
    */
   constructor(spec: MeshService, previous: Service | undefined, sibling?: Service) {
     this.scope = spec.scope;
@@ -94,13 +107,15 @@ export class Service {
   }
 
   /**
-   * Picks a backend for a new flow and counts it. Allocates nothing once the Maglev table is built.
+   * Picks a backend for a new flow and counts the flow. Allocates nothing once the Maglev table is
+   * built.
    *
-   * @param hash - Of the client, 32 bits: equal hashes get equal backends on every node.
-   * @param attempt - How many backends were given up on: 0 asks the Maglev table; later ones go through all
-   *   others, from a place that depends on the client, so that a dead backend's load spreads.
-   * @param tcpPort - The port that the client connects to, or 0 for other protocols. Backends that do not
-   *   listen there are left out, unless none does.
+   * @param hash - 32-bit hash of the flow. Equal hashes select the same backend on every node.
+   * @param attempt - Number of backends already tried. Attempt 0 uses the Maglev table. Later
+   *   attempts cycle through the other backends from a hash-dependent start, which spreads a dead
+   *   backend's load.
+   * @param tcpPort - TCP destination port, or 0 for other protocols. Backends that do not listen on
+   *   the port are skipped, unless no backend listens.
    */
   pick(hash: number, attempt: number, tcpPort = 0): BackendTarget | undefined {
     if (this.#eligible.length === 0) return undefined;
@@ -112,7 +127,10 @@ export class Service {
     return this.#targets[index];
   }
 
-  /** The index of the backend for an attempt: as many attempts as there are backends meet each one once. */
+  /**
+   * Returns the backend index for an attempt. With N eligible backends, N consecutive attempts
+   * visit each backend once.
+   */
   #candidate(hash: number, attempt: number): number {
     const count = this.#eligible.length;
     if (count === 1) return this.#eligible[0] ?? 0;
@@ -123,7 +141,10 @@ export class Service {
     return this.#eligible[(position + step) % count] ?? 0;
   }
 
-  /** The same among the backends that listen on a port; among all if none does. */
+  /**
+   * Returns the backend index for an attempt among the backends that listen on `tcpPort`. Uses all
+   * eligible backends if none listens.
+   */
   #listening(hash: number, attempt: number, tcpPort: number): number {
     let count = 0;
     for (let round = 0; round < this.#eligible.length; round += 1) {
@@ -136,17 +157,17 @@ export class Service {
     return this.#listening(hash, attempt % count, tcpPort);
   }
 
-  /** Whether its backends, draining ones included, are at the same addresses as those of `other`. */
+  /** Checks whether both services have the same backend addresses, including draining backends. */
   hasSameAddresses(other: Service): boolean {
     if (this.backends.length !== other.backends.length) return false;
-    // Both are sorted by ID. One that has another address, or is another one, is reason enough to look.
+    // Both lists are sorted by ID. A mere reordering counts as a change, which only costs a scan.
     return this.backends.every(({ scope, address }, index) => {
       const before = other.backends[index];
       return before?.scope === scope && before.address === address;
     });
   }
 
-  /** Where its backends are, draining ones included: addresses by scope. */
+  /** Returns the addresses of all backends by scope, including draining backends. */
   addresses(): ReadonlyMap<number, AddressMap<true>> {
     const byScope = new Map<number, AddressMap<true>>();
     for (const { scope, address } of this.backends) {
@@ -157,7 +178,7 @@ export class Service {
     return byScope;
   }
 
-  /** The backends and what they got. */
+  /** Returns the backends with their flow counters. */
   status(): BackendStatus[] {
     return this.backends.map((backend, index) => ({
       ...backend,
@@ -167,34 +188,37 @@ export class Service {
 }
 
 /**
- * Services by scope and VIP. BOUNDED by what the managers assign: one service per VIP, each with a table
- * of 32 KiB at most.
+ * Services by scope and VIP. BOUNDED by the managers' assignments: one service per VIP, each with a
+ * Maglev table of at most 32 KiB.
  */
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
   #size = 0;
-  /** The service that was set last. The VIPs of a service change together, and mostly need equal tables. */
+  /**
+   * Most recently set service. The VIPs of one service are updated together and can usually share a
+   * Maglev table.
+   */
   #latest: Service | undefined;
 
-  /** How many there are. */
+  /** Number of services. */
   get size(): number {
     return this.#size;
   }
 
-  /** The service whose VIP `address` is. Allocates nothing. */
+  /** Returns the service whose VIP is `address`. Allocates nothing. */
   find(scope: number, address: AddressWords): Service | undefined {
     return this.#byScope.get(scope)?.find(address);
   }
 
-  /** The same for control code. */
+  /** Returns the service with `vip`. For control code; the packet path uses `find`. */
   get(scope: number, vip: Ip): Service | undefined {
     return this.#byScope.get(scope)?.get(vip);
   }
 
   /**
-   * Adds a service, in place of the one with the same scope and VIP.
+   * Adds a service, replacing any service with the same scope and VIP.
    *
-   * @throws {RangeError} if a backend or the gateway is wrong; the table is as it was
+   * @throws {RangeError} if a backend or the gateway is invalid; the table stays unchanged
    */
   set(spec: MeshService): Service {
     const previous = this.get(spec.scope, spec.vip);
@@ -207,7 +231,7 @@ export class ServiceTable {
     return service;
   }
 
-  /** @returns whether there was such a service */
+  /** Deletes a service. Returns true if the service existed. */
   delete(scope: number, vip: Ip): boolean {
     const services = this.#byScope.get(scope);
     const existed = services?.delete(vip) === true;
@@ -216,7 +240,7 @@ export class ServiceTable {
     return existed;
   }
 
-  /** All services, in no particular order. */
+  /** Yields all services, in no particular order. */
   *values(): Generator<Service> {
     for (const services of this.#byScope.values()) yield* services.values();
   }
@@ -230,7 +254,10 @@ function nameOf(spec: MeshService): string {
   return `service ${formatIp(spec.vip)} of scope ${spec.scope}`;
 }
 
-/** A packet keeps its family: what it becomes must be of the VIP's. */
+/**
+ * Throws unless the gateway and all backends have the VIP's address family. NAT cannot change a
+ * packet's family.
+ */
 function checkFamilies(spec: MeshService): void {
   const family = isIpv6(spec.vip) ? 'IPv6' : 'IPv4';
   const ends = spec.backends.map(({ id, address }) => ({ what: `backend ${id}`, address }));
@@ -242,7 +269,10 @@ function checkFamilies(spec: MeshService): void {
   }
 }
 
-/** Checks the backends, and sorts them as every node does: by UTF-16 code units, whatever the locale. */
+/**
+ * Validates the backends and sorts them by ID. Compares UTF-16 code units, so the order is
+ * independent of a node's locale.
+ */
 function sortedById(spec: MeshService): MeshBackend[] {
   const name = nameOf(spec);
   if (spec.backends.length > BACKENDS_MAX) {

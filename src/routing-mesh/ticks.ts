@@ -1,15 +1,15 @@
 /**
- * Resolution of the mesh's clock. Times are counts of ticks modulo 2^32, as signed integers, because V8 boxes
- * a double that crosses a function; differences are right up to 248 days.
+ * Resolution of the mesh's clock. Times are tick counts modulo 2^32, stored as signed integers
+ * because V8 boxes doubles across calls. Differences are correct up to 248 days.
  */
 export const TICK_MS = 10;
 
-/** A time or duration in milliseconds as ticks. */
+/** Converts a time or duration from milliseconds to ticks. */
 export function toTicks(ms: number): number {
   return (ms / TICK_MS) | 0;
 }
 
-/** Ticks from `start` to `end`; negative if `end` is earlier. */
+/** Returns the ticks from `start` to `end`; negative if `end` is earlier. */
 export function ticksBetween(start: number, end: number): number {
   return (end - start) | 0;
 }

@@ -20,33 +20,44 @@ import {
 } from '../core/packet.ts';
 import { IPV4_CHECKSUM_OFFSET } from './nat.ts';
 
-/** The smallest MTU of an IPv6 link (RFC 8200 section 5): no packet is called too big for less. */
+/** Minimum MTU of an IPv6 link (RFC 8200 section 5). "Packet too big" errors never report less. */
 export const IPV6_MTU_BYTES_MIN = 1280;
-/** Largest ICMP error over IPv4 (RFC 1812 section 4.3.2.3), and over IPv6 (RFC 4443 section 3.2). */
+/**
+ * Maximum size of an ICMP error over IPv4 (RFC 1812 section 4.3.2.3) and over IPv6 (RFC 4443
+ * section 3.2).
+ */
 const ICMPV4_ERROR_BYTES_MAX = 576;
 const ICMPV6_ERROR_BYTES_MAX = IPV6_MTU_BYTES_MIN;
-/** The largest frame that {@link writeTooBig} writes. */
+/** Maximum size of a frame from {@link writeTooBig}. */
 export const TOO_BIG_FRAME_BYTES_MAX: number = ETHERNET_HEADER_BYTES + ICMPV6_ERROR_BYTES_MAX;
 
 const DEFAULT_TTL = 64;
-/** Type and code: destination unreachable, fragmentation needed and DF set (RFC 792, RFC 1191). */
+/**
+ * ICMP type and code for "destination unreachable, fragmentation needed and DF set" (RFC 792, RFC
+ * 1191).
+ */
 const FRAGMENTATION_NEEDED = 0x0304;
-/** Type and code: packet too big (RFC 4443 section 3.2). */
+/** ICMPv6 type and code for "packet too big" (RFC 4443 section 3.2). */
 const PACKET_TOO_BIG = 0x0200;
-/** ICMPv4 types that may be answered by an error: all others are errors themselves (RFC 1122 section 3.2.2). */
+/**
+ * ICMPv4 query types, which may trigger an ICMP error. All other types count as errors and must not
+ * (RFC 1122 section 3.2.2).
+ */
 const ICMP_QUERIES: readonly number[] = [0, 8, 9, 10, 13, 14, 15, 16, 17, 18];
-/** ICMPv6 types from here on are informational (RFC 4443 section 2.1). */
+/** Minimum type of an informational ICMPv6 message (RFC 4443 section 2.1). */
 const ICMPV6_INFORMATIONAL_MIN = 128;
 
 /**
- * Writes the frame that tells the sender of `packet` the largest packet that passes: ICMP "fragmentation
- * needed" (RFC 1191) or ICMPv6 "packet too big", quoting as much of the packet as their RFCs say.
+ * Writes an ICMP "fragmentation needed" (RFC 1191) or ICMPv6 "packet too big" error for `packet`.
+ * The error quotes as much of the packet as the RFCs allow.
  *
- * @param offset - Where the frame goes, {@link TOO_BIG_FRAME_BYTES_MAX} bytes; must not overlap the packet.
- * @param packet - Parsed from `view`. Its frame may be a superframe.
- * @param from - The sender of the error, a router of the network, of the packet's family.
- * @param mtuBytes - The largest IP packet that passes.
- * @returns bytes written; 0 if the packet must not be answered: an ICMP error, a later fragment
+ * @param offset - Start of a buffer of {@link TOO_BIG_FRAME_BYTES_MAX} bytes. Must not overlap the
+ *   packet.
+ * @param packet - Packet parsed from `view`. Its frame may be a superframe.
+ * @param from - Source address of the error: a router of the network, in the packet's family.
+ * @param mtuBytes - MTU to report.
+ * @returns the number of bytes written; 0 for an ICMP error or a non-first IPv4 fragment, which get
+ *   no reply
  */
 export function writeTooBig(
   view: DataView,
@@ -127,13 +138,17 @@ function writePacketTooBig(
   view.setUint16(icmp + 2, 0);
   view.setUint32(icmp + 4, Math.max(mtuBytes, IPV6_MTU_BYTES_MIN));
   copy(view, packet.ipStart, icmp + ICMP_HEADER_BYTES, quoted);
-  // The pseudo-header: both addresses, which lie in front, length and next header.
+  // The pseudo-header's addresses directly precede the ICMPv6 header. Length and next header are
+  // added separately.
   const sum = sum16BigEndian(view, ip + IPV6_SOURCE_OFFSET, 32 + icmpBytes);
   view.setUint16(icmp + 2, ~fold16(sum + icmpBytes + PROTO_ICMPV6) & 0xffff);
   return ETHERNET_HEADER_BYTES + headerBytes + quoted;
 }
 
-/** Word by word, since a view over the same bytes would be made anew each time. */
+/**
+ * Copies bytes within `view` word by word, because a typed-array copy would allocate a view per
+ * call.
+ */
 function copy(view: DataView, from: number, to: number, bytes: number): void {
   const words = bytes & ~3;
   for (let at = 0; at < words; at += 4) view.setInt32(to + at, view.getInt32(from + at));

@@ -1,28 +1,32 @@
 import { AddressWords } from '../core/address-words.ts';
 
-/** The scope of the host's own port: published ports, and what the host sends. Others are VNIs. */
+/**
+ * Scope of the host interface, used for published ports and the host's own traffic. Every other
+ * scope is a VNI.
+ */
 export const HOST_SCOPE = 0;
 
 /**
- * What the mesh says about a packet:
- * - `pass`: not the mesh's business; unchanged, switch it by its addresses
- * - `forward`: rewritten; goes to its new destination in {@link Verdict.outScope}, which may be the host port
- * - `viaVtep`: unchanged; goes as a routed packet of its own scope to {@link Verdict.vtep}
- * - `echo`: a ping of a VIP; answer it (`writeEchoReply`)
- * - `port-taken`: unchanged; it opens a connection with the addresses and ports of one by another node
- * - `reset`: unchanged; answer it with a TCP reset (`writeTcpReset`)
- * - `drop`: for {@link Verdict.dropReason}
+ * Result of the routing mesh for a packet. Only `forward` rewrites the packet.
+ * - `pass`: no VIP or flow applies; switch the packet by its addresses
+ * - `forward`: send to the new destination in {@link Verdict.outScope}, which may be the host
+ *   interface
+ * - `viaVtep`: send to {@link Verdict.vtep} as a routed packet in the same scope
+ * - `echo`: reply to a ping of a VIP (`writeEchoReply`)
+ * - `port-taken`: the SYN's 4-tuple conflicts with a connection through another node
+ * - `reset`: reply with a TCP reset (`writeTcpReset`)
+ * - `drop`: drop for {@link Verdict.dropReason}
  */
 export type VerdictKind = 'pass' | 'forward' | 'viaVtep' | 'echo' | 'port-taken' | 'reset' | 'drop';
 
 /**
- * Why the verdict is `drop` or `reset`, else 'none':
- * - `no-backend`: the service has no backend that takes new flows
+ * Reason for a `drop` or `reset` verdict; 'none' for other verdicts:
+ * - `no-backend`: the service has no eligible backend
  * - `backend-gone`: the flow's backend has left the service
- * - `fragment-without-first`: part of a datagram to a VIP whose ports were never seen
- * - `unsupported-protocol`: neither TCP nor UDP nor a ping, to a VIP
- * - `no-flow`: an ICMP error to a VIP about no flow of it
- * - `no-port`: every source port tried leads to another flow's replies
+ * - `fragment-without-first`: the datagram's first fragment, which has the ports, was never seen
+ * - `unsupported-protocol`: the packet is not TCP, UDP or an echo request
+ * - `no-flow`: an ICMP error matches no flow
+ * - `no-port`: every source port tried conflicts with another flow
  */
 export type MeshDrop =
   | 'none'
@@ -33,33 +37,41 @@ export type MeshDrop =
   | 'no-flow'
   | 'no-port';
 
-/** The mesh's answer about one packet. A reused object: every field is set each time. */
+/**
+ * Result of the routing mesh for one packet. The object is reused, and each call sets every field.
+ */
 export class Verdict {
   kind: VerdictKind = 'pass';
   dropReason: MeshDrop = 'none';
-  /** Where a `forward` goes on: a VNI or {@link HOST_SCOPE}. */
+  /** Destination scope of a `forward` verdict: a VNI or {@link HOST_SCOPE}. */
   outScope = 0;
-  /** Where a `viaVtep` goes on: address and UDP port. The address may be of another family than the packet. */
+  /**
+   * Address and UDP port of the VTEP for a `viaVtep` verdict. Its address family may differ from
+   * the packet's.
+   */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
-  /** Whether the frame's bytes, and the parsed packet, were rewritten. */
+  /** True if the frame's bytes and the parsed packet were rewritten. */
   changed = false;
 }
 
-/** What the host's packet is for, if it is for something on a network. A reused object: filled per frame. */
+/** Overlay destination of a packet from the host. The object is reused for every frame. */
 export class HostTarget {
-  /** The VNI of the network that the destination is of: its VIPs are the host's as well. */
+  /** VNI of the destination's network. The host can also reach that network's VIPs. */
   scope = 0;
-  /** Whether the destination is an endpoint of that network. */
+  /** True if the destination address belongs to an endpoint. */
   isEndpoint = false;
 }
 
-/** Where a frame from the underlay came from. A reused object: the data plane fills it per frame. */
+/** Origin of a frame from the underlay. The object is reused for every frame. */
 export class VtepOrigin {
-  /** The VNI that it came under. */
+  /** VNI in the frame's VXLAN header. */
   scope = 0;
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
-  /** Whether the other node routed it (its Ethernet source is GATEWAY_MAC): its client is outside the overlay. */
+  /**
+   * True if the peer routed the frame (source MAC is GATEWAY_MAC), so the client is outside the
+   * overlay.
+   */
   routed = false;
 }

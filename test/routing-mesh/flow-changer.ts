@@ -1,5 +1,5 @@
-// A thread that makes and removes flows as fast as it can. All fields of a flow follow from one number, so
-// that a torn one shows.
+// Worker thread that inserts and evicts flows as fast as possible. All fields of a flow derive from
+// one number, so readers can detect torn reads.
 import { workerData } from 'node:worker_threads';
 import { AddressWords } from '../../src/core/address-words.ts';
 import { ACTION_RETURN, NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';

@@ -13,12 +13,12 @@ import { FLOW_DATAGRAM } from '../../src/routing-mesh/tcp-tracking.ts';
 import { toTicks } from '../../src/routing-mesh/ticks.ts';
 
 const CAPACITY = 64;
-/** Full after a moment: from then on each new flow evicts another one. */
+/** Capacity small enough to fill at once, so that each new flow evicts another. */
 const SHARED_CAPACITY = 512;
 const HASH_KEY = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 const NOW_MS = 1_790_000_000_000;
 
-test('a reader sees what the table holds', (t) => {
+test('a flow table reader returns all entries without modifying the table', (t) => {
   const memory = new Uint8Array(flowTableBytes(CAPACITY));
   t.throws(() => new FlowTableReader(memory, CAPACITY), { message: /^Cannot join a flow table/ });
   const table = new FlowTable({ memory, capacity: CAPACITY, hashKey: HASH_KEY });
@@ -51,7 +51,7 @@ test('a reader sees what the table holds', (t) => {
   t.end();
 });
 
-/** Whether what names a flow follows from one number, as its maker wrote it. */
+/** Checks whether all key fields of a flow derive from the same number. */
 function isOneFlow(flow: FlowRecord): boolean {
   const number = flow.scope;
   return (
@@ -62,7 +62,7 @@ function isOneFlow(flow: FlowRecord): boolean {
   );
 }
 
-/** Whether that and the rest do. */
+/** Checks whether the key and value fields of a flow all derive from the same number. */
 function isWholeFlow(flow: FlowRecord): boolean {
   const { outScope, newSource, vtep } = flow;
   const ip = addressOf(outScope);
@@ -73,14 +73,14 @@ function addressOf(number: number): Ip {
   return number % 2 === 0 ? number : ipFromWords(number, number, number, number);
 }
 
-/** Reads flows of many moments while another thread changes them. */
+/** Reads and checks many flows while another thread changes the table. */
 async function readWhileChanged(
   t: Test,
   sharing: 'alone' | 'first',
   isRight: (flow: FlowRecord) => boolean,
 ): Promise<void> {
   const memory = new SharedArrayBuffer(flowTableBytes(SHARED_CAPACITY));
-  // The changer is to find a table: then the reader need not wait for one.
+  // Initialize the table first, so the reader need not wait for the writer thread.
   new FlowTable({ memory: new Uint8Array(memory), capacity: SHARED_CAPACITY, hashKey: HASH_KEY });
   const stop = new Int32Array(new SharedArrayBuffer(4));
   const changer = new Worker(new URL('./flow-changer.ts', import.meta.url), {
@@ -99,11 +99,11 @@ async function readWhileChanged(
   }
   Atomics.store(stop, 0, 1);
   await ended;
-  t.ok(seen.size >= 2_000, 'flows of many moments were seen');
+  t.ok(seen.size >= 2_000, 'the reader saw many different flows');
 }
 
-test('a thread that shares its table is seen to change it at once', (t) =>
+test('a reader sees only complete entries from a writer that takes locks', (t) =>
   readWhileChanged(t, 'first', isWholeFlow));
 
-test('one that does not may be seen before it is done, but never as two flows', (t) =>
+test('a reader never sees a torn key from a writer that takes no locks', (t) =>
   readWhileChanged(t, 'alone', isOneFlow));

@@ -52,7 +52,10 @@ const addresses = {
   source6: AddressWords.of(parseIp('2001:db8::ffff:fff0')),
 };
 
-/** The key of flow number `index`: 0 and 2 differ in the family only, and neighbours in one field each. */
+/**
+ * Returns a distinct key for each `index`. Keys 0 and 2 differ only in address family; nearby keys
+ * are deliberately similar.
+ */
 function keyOf(index: number): FlowKey {
   const key = new FlowKey();
   const protocol = index % 2 === 0 ? PROTO_TCP : PROTO_UDP;
@@ -71,7 +74,7 @@ interface ModelFlow {
   lastSeenMs: number;
 }
 
-/** The table as one would write it with a Map and all the time in the world. */
+/** Reference model of the flow table, built on a Map. */
 class Model {
   readonly flows: Map<number, ModelFlow> = new Map();
   nowMs: number = START_MS;
@@ -122,7 +125,10 @@ const commands: fc.Arbitrary<Command[]> = fc.array(
   { maxLength: 120 },
 );
 
-/** Adds to both; checks that what made room, if anything, was nearest to its expiry. */
+/**
+ * Inserts an entry into the table and mirrors any eviction in the model. Checks that the evicted
+ * flow was closest to expiry.
+ */
 function insert(
   table: FlowTable,
   model: Model,
@@ -145,7 +151,7 @@ function insert(
   return slot;
 }
 
-/** The flows that only the model has. */
+/** Returns the flows that are in the model but not in the table. */
 function missing(table: FlowTable, model: Model): Set<ModelFlow> {
   const present = new Set([...listFlows(table)].map((flow) => flowName(flow)));
   const absent = [...model.flows].filter(([number]) => !present.has(nameOf(number)));
@@ -245,7 +251,10 @@ function protocolOf(number: number): number {
   return keyOf(number).owner >>> 24;
 }
 
-/** A table that fills what it gives back: whoever reads it after all gets nonsense. */
+/**
+ * Creates a table that overwrites released pages with garbage, which exposes any later read of
+ * them.
+ */
 function makeReleasingTable(capacity: number): FlowTable {
   const memory = new Uint8Array(flowTableBytes(capacity));
   const release = (offset: number, bytes: number): void => {
@@ -256,9 +265,9 @@ function makeReleasingTable(capacity: number): FlowTable {
   return table;
 }
 
-// One set shows every eviction to the model; many sets show the hashing, and have pages to give back.
+// A single set lets the model predict every eviction. Many sets exercise hashing and page release.
 for (const capacity of [FLOW_WAYS, 512]) {
-  test(`a table of ${capacity} slots does what a Map would`, (t) => {
+  test(`a flow table of ${capacity} slots behaves like the Map model`, (t) => {
     fc.assert(
       fc.property(commands, (list) => {
         const table = makeReleasingTable(capacity);
@@ -272,7 +281,7 @@ for (const capacity of [FLOW_WAYS, 512]) {
   });
 }
 
-// Idle limits: the state, how long it was quiet in seconds, whether it is still there.
+// Columns: flow state, idle time in seconds, and whether the flow survives.
 for (const [name, quietS, isThere] of [
   ['syn-sent', 60, true],
   ['syn-sent', 61, false],
@@ -287,7 +296,7 @@ for (const [name, quietS, isThere] of [
   ['fragments', 30, true],
   ['fragments', 31, false],
 ] as const) {
-  test(`a flow in ${name} ${isThere ? 'survives' : 'does not survive'} ${quietS} quiet seconds`, (t) => {
+  test(`a flow in ${name} ${isThere ? 'survives' : 'does not survive'} ${quietS} idle seconds`, (t) => {
     for (const how of ['find', 'sweep']) {
       const table = makeTable(64);
       const slot = table.insert(keyOf(1), ACTION_RETURN, NO_SLOT);
@@ -332,7 +341,7 @@ test('a flood of half-open flows does not evict an idle established one', (t) =>
   t.end();
 });
 
-test('a wall clock set back does not keep dead flows', (t) => {
+test('flows still expire after the wall clock is set back', (t) => {
   const table = makeTable(64);
   const slot = table.insert(keyOf(0), ACTION_RETURN, NO_SLOT);
   table.entries.setStatus(slot, FLOW_DATAGRAM);
@@ -343,11 +352,11 @@ test('a wall clock set back does not keep dead flows', (t) => {
   t.end();
 });
 
-// status before (state and who has sent a FIN), segment, who sent it, status after
+// Columns: status before (state and marks), TCP flags, sender, status after.
 for (const [before, flags, side, after] of [
   ['syn-sent', TCP_SYN, 'client', 'syn-sent'],
   ['syn-sent', TCP_SYN | TCP_ACK, 'server', 'established'],
-  ['syn-sent', TCP_ACK, 'client', 'established'], // the SYN-ACK took another way
+  ['syn-sent', TCP_ACK, 'client', 'established'], // The SYN-ACK took another path.
   ['syn-sent', TCP_RST | TCP_ACK, 'server', 'closing'],
   ['established', TCP_ACK, 'client', 'established'],
   ['established', TCP_SYN | TCP_ACK, 'server', 'established'],
@@ -355,7 +364,8 @@ for (const [before, flags, side, after] of [
   ['established', TCP_FIN | TCP_ACK, 'server', 'established server-fin'],
   ['established client-fin', TCP_FIN | TCP_ACK, 'client', 'established client-fin'],
   ['established client-fin', TCP_FIN | TCP_ACK, 'server', 'closing client-fin server-fin'],
-  ['established server-fin', TCP_ACK, 'server', 'established server-fin'], // half-closed may last for days
+  // A half-closed connection may last for days.
+  ['established server-fin', TCP_ACK, 'server', 'established server-fin'],
   ['established gone', TCP_FIN | TCP_ACK, 'server', 'established server-fin gone'],
   ['established', TCP_RST, 'client', 'closing'],
   ['closing', TCP_ACK, 'server', 'closing'],
@@ -379,7 +389,7 @@ function statusOf(text: string): number {
   return stateNumber | (bits.reduce((sum, bit) => sum | bit, 0) << 8);
 }
 
-/** Where a table of 64 slots has its tags and entries. */
+/** Byte offsets of the set headers and entries in a table of 64 slots. */
 const SETS = 2048;
 const ENTRIES = SETS + (64 / FLOW_WAYS) * 16;
 const ENTRY_BYTES = 128;
@@ -388,7 +398,9 @@ function tagAt(slot: number): number {
   return SETS + Math.floor(slot / FLOW_WAYS) * 16 + 8 + (slot % FLOW_WAYS);
 }
 
-/** A table with a pair and a return flow, as a stopped agent leaves it. */
+/**
+ * Returns the memory that a stopped agent leaves: a table with one paired flow and one return flow.
+ */
 function leftBehind(): { memory: Uint8Array; slots: number[] } {
   const memory = new Uint8Array(flowTableBytes(64));
   const table = makeTable(64, memory);
@@ -407,7 +419,7 @@ function leftBehind(): { memory: Uint8Array; slots: number[] } {
   return { memory, slots: [forward, reverse, back] };
 }
 
-test('a table found in memory goes on, with the hash key that it was made with', (t) => {
+test('adopts an existing flow table with its flows and its original hash key', (t) => {
   const { memory, slots } = leftBehind();
   const table = new FlowTable({ memory, capacity: 64, hashKey: new Uint8Array(8) });
   table.now = toTicks(START_MS + 1000);
@@ -424,7 +436,7 @@ test('a table found in memory goes on, with the hash key that it was made with',
   t.end();
 });
 
-test('memory of another shape is made a new table', (t) => {
+test('reinitializes memory with another magic, version or capacity', (t) => {
   for (const damage of [0, 4, 8]) {
     const { memory } = leftBehind();
     memory[damage]! ^= 0xff;
@@ -436,7 +448,7 @@ test('memory of another shape is made a new table', (t) => {
   t.end();
 });
 
-test('no damage to the entries makes a table that breaks', (t) => {
+test('a flow table adopted from corrupted memory remains usable', (t) => {
   const { memory } = leftBehind();
   const damage = fc.array(
     fc.tuple(fc.integer({ min: 64, max: memory.length - 1 }), fc.nat({ max: 255 })),
@@ -469,7 +481,7 @@ test('no damage to the entries makes a table that breaks', (t) => {
   t.end();
 });
 
-test('a pair with one bad half is dropped whole', (t) => {
+test('adopting a table drops both entries of a pair if one is corrupt', (t) => {
   for (const which of [0, 1]) {
     for (const damage of ['no tag', 'no pair', 'a return flow']) {
       const { memory, slots } = leftBehind();
@@ -490,7 +502,7 @@ test('a pair with one bad half is dropped whole', (t) => {
   t.end();
 });
 
-test('one direction keeps the other', (t) => {
+test('traffic in one direction keeps both entries of a flow alive', (t) => {
   const table = makeTable(64);
   const reverse = table.insert(keyOf(1), ACTION_REVERSE, NO_SLOT);
   const forward = table.insert(keyOf(3), ACTION_FORWARD, reverse);
@@ -515,7 +527,7 @@ for (const [what, options, message] of [
   ['a fractional capacity', { capacity: 64.5 }, /of 64\.5 slots/],
   ['too little memory', { capacity: 128 }, /in 10368 bytes: expected at least 18688/],
   [
-    'memory at an odd place',
+    'misaligned memory',
     { memory: new Uint8Array(20_000).subarray(2) },
     /offset 2: expected a multiple of 4/,
   ],

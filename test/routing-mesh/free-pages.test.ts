@@ -5,15 +5,15 @@ const PAGE = 4096;
 const ENTRY = 128;
 const SLOTS_PER_PAGE = PAGE / ENTRY;
 
-/** Slots whose entries start at `entriesAt`, and the pages of memory that were given back. */
+/** Fake table whose entries start at `entriesAt`. Records the released pages. */
 class World {
   readonly used = new Set<number>();
   readonly capacity: number;
   readonly pages: FreePages;
-  /** Of the whole memory, in the order in which they were given back. */
+  /** Numbers of the released pages, counted from the start of the memory, in release order. */
   released: number[] = [];
   isLocked = false;
-  /** Done as soon as the lock is taken, as by a thread that had it until then. */
+  /** Hook that runs just before the lock is taken, to simulate another thread's change. */
   beforeLock: () => void = () => {};
 
   constructor(capacity: number, entriesAt: number) {
@@ -39,36 +39,36 @@ class World {
     this.isLocked = false;
   }
 
-  /** Looks at all, and says what that gave back. */
-  look(): readonly number[] {
+  /** Scans all slots and returns the pages that the scan released. */
+  scan(): readonly number[] {
     this.released = [];
-    this.pages.look(0, this.capacity);
+    this.pages.scan(0, this.capacity);
     return this.released;
   }
 }
 
-test('a page is given back once, when it was free at two looks in a row', (t) => {
+test('releases a page once after two consecutive scans find it empty', (t) => {
   const world = new World(4 * SLOTS_PER_PAGE, PAGE);
-  const slot = 2 * SLOTS_PER_PAGE + 5; // of page 3: page 0 holds no entries
+  const slot = 2 * SLOTS_PER_PAGE + 5; // This slot is on page 3; page 0 holds no entries.
   world.used.add(slot);
-  t.same(world.look(), [], 'the first look');
-  t.same(world.look(), [1, 2, 4], 'the second one; page 3 is in use');
-  t.same(world.look(), [], 'they are gone already');
+  t.same(world.scan(), [], 'the first scan');
+  t.same(world.scan(), [1, 2, 4], 'the second scan; page 3 is in use');
+  t.same(world.scan(), [], 'the pages are already released');
   world.used.clear();
-  t.same(world.look(), [], 'page 3 has just become free');
+  t.same(world.scan(), [], 'page 3 has just become free');
   world.used.add(slot);
-  t.same(world.look(), [], 'and is used again');
+  t.same(world.scan(), [], 'and is used again');
   world.used.clear();
-  t.same(world.look(), []);
-  t.same(world.look(), [3]);
+  t.same(world.scan(), []);
+  t.same(world.scan(), [3]);
   world.used.add(slot);
-  world.look();
+  world.scan();
   world.used.clear();
-  t.same([world.look(), world.look()], [[], [3]], 'a page that was given back can be so again');
+  t.same([world.scan(), world.scan()], [[], [3]], 'a reused page can be released again');
   t.end();
 });
 
-// Where entries start, how many slots there are, and the pages that hold nothing but whole entries.
+// Columns: offset of the entries, number of slots, and the pages that hold only entries.
 for (const [entriesAt, capacity, expected] of [
   [0, 2 * SLOTS_PER_PAGE, [0, 1]],
   [2048, 2 * SLOTS_PER_PAGE, [1]],
@@ -77,44 +77,44 @@ for (const [entriesAt, capacity, expected] of [
   [2048, SLOTS_PER_PAGE, []],
   [2048, 8, []],
 ] as const) {
-  test(`of ${capacity} entries from byte ${entriesAt} on, pages ${expected} are given back`, (t) => {
+  test(`releases pages [${expected}] for ${capacity} entries starting at byte ${entriesAt}`, (t) => {
     const world = new World(capacity, entriesAt);
-    world.look();
-    t.same(world.look(), expected);
+    world.scan();
+    t.same(world.scan(), expected);
     t.end();
   });
 }
 
-test('looks at a part each go round, and miss no page', (t) => {
+test('successive partial scans release every empty page', (t) => {
   const world = new World(40 * SLOTS_PER_PAGE, 2048);
   for (let round = 0; round < 2; round++) {
-    for (let first = 0; first < world.capacity; first += 80) world.pages.look(first, 80);
+    for (let first = 0; first < world.capacity; first += 80) world.pages.scan(first, 80);
   }
   const pages = Array.from({ length: 39 }, (_, index) => index + 1);
   t.same(world.released, pages);
   t.end();
 });
 
-test('a long run is given back in pieces', (t) => {
+test('releases a long run of pages in several lock holds', (t) => {
   const world = new World(600 * SLOTS_PER_PAGE, 0);
   let locks = 0;
   world.beforeLock = () => {
     locks += 1;
   };
-  world.look();
-  t.equal(world.look().length, 600);
+  world.scan();
+  t.equal(world.scan().length, 600);
   t.equal(locks, 3);
   t.end();
 });
 
-test('a flow that another thread adds at the last moment keeps its page', (t) => {
+test('keeps a page if another thread adds a flow just before the release', (t) => {
   const world = new World(SLOTS_PER_PAGE, 0);
-  world.look();
+  world.scan();
   world.beforeLock = () => world.used.add(7);
-  t.same(world.look(), []);
+  t.same(world.scan(), []);
   t.notOk(world.isLocked);
   world.beforeLock = () => {};
   world.used.clear();
-  t.same(world.look(), [0], 'it is tried again');
+  t.same(world.scan(), [0], 'the next scan retries the release');
   t.end();
 });

@@ -24,7 +24,7 @@ const NET = 4096;
 const NOW_MS = 1_790_000_000_000;
 const HASH_KEY = Uint8Array.of(1, 9, 2, 8, 3, 7, 4, 6);
 
-// Addresses above 128.0.0.0 do not fit V8's small integers: those would show an allocation.
+// Test services. Their addresses exceed V8's small integers, which exposes accidental allocations.
 const SERVICES = [
   [NET, '172.31.1.254', '172.31.1.1', '172.31.1.1'],
   [0, '172.31.255.9', '172.31.1.1', '172.31.1.1'],
@@ -48,7 +48,7 @@ function makeMesh(capacity = 4096, sharing: FlowSharing = 'alone'): Mesh {
   return mesh;
 }
 
-/** A packet and where it comes in. */
+/** Test case: a packet and its entry point. */
 interface Case extends PacketSpec {
   readonly scope?: number;
   readonly routed?: boolean;
@@ -137,7 +137,7 @@ function casesOf(ends: Ends): Record<string, Case> {
 
 const CASES: Record<string, Case> = Object.assign({}, ...FAMILIES.map(casesOf));
 
-/** A round of the hot path over one frame: restore its bytes, parse, decide. */
+/** Returns a function that repeatedly restores one frame, parses it and runs the mesh on it. */
 function looper(mesh: Mesh, spec: Case): { round: (count: number) => void; verdict: Verdict } {
   const bytes = new Uint8Array(frame(spec).buffer);
   const arena = new Uint8Array(2048);
@@ -179,7 +179,7 @@ const KINDS = {
 const CALLS = 10_000;
 
 for (const sharing of ['alone', 'first'] as const) {
-  test(`deciding about a packet allocates nothing, ${sharing}`, (t) => {
+  test(`the mesh allocates nothing per packet with sharing mode ${sharing}`, (t) => {
     const mesh = makeMesh(4096, sharing);
     for (const [name, spec] of Object.entries(CASES)) {
       const { round, verdict } = looper(mesh, spec);
@@ -191,7 +191,7 @@ for (const sharing of ['alone', 'first'] as const) {
   });
 }
 
-/** xorshift32: small, and a seed replays a run. */
+/** Returns a seeded xorshift32 generator, so that runs are reproducible. */
 function makeRandom(seed: number): (below: number) => number {
   let state = seed;
   return (below) => {
@@ -202,7 +202,7 @@ function makeRandom(seed: number): (below: number) => number {
   };
 }
 
-test('100,000 mutated packets do no harm', (t) => {
+test('the mesh stays within its buffers for 100,000 mutated packets', (t) => {
   const random = makeRandom(0x5eed);
   const mesh = makeMesh(256);
   const seeds = Object.values(CASES).map((spec) => ({
@@ -272,6 +272,6 @@ test('100,000 mutated packets do no harm', (t) => {
     'runt',
     'viaVtep',
   ];
-  t.same([...seen.keys()].sort(), kinds, 'every way out was taken');
+  t.same([...seen.keys()].sort(), kinds, 'every outcome occurred');
   t.end();
 });

@@ -16,7 +16,7 @@ function datagram(length: number, spec: Partial<PacketSpec> = {}): DataView {
   return frame({ from: '10.0.0.5:4000', to: '10.0.0.6:80', protocol: PROTO_UDP, payload, ...spec });
 }
 
-/** Cuts the frame in `view` into whole frames for `mtu`, if it does not fit. */
+/** Fragments the frame in `view` to fit `mtu`. Returns the frame itself if it already fits. */
 function cut(view: DataView, mtu: number): Uint8Array[] {
   const packet = parsed(view);
   if (packet.ipTotalBytes <= mtu) return [new Uint8Array(view.buffer)];
@@ -36,7 +36,7 @@ function cut(view: DataView, mtu: number): Uint8Array[] {
   return fragments;
 }
 
-/** Puts fragments together by their offsets, in whatever order: RFC 791's reassembly, slowly. */
+/** Reassembles fragments given in any order: a naive version of RFC 791's algorithm. */
 function reassemble(fragments: readonly Uint8Array[]): Uint8Array {
   const views = fragments.map((bytes) => new DataView(bytes.buffer));
   const first = views.find((view) => (view.getUint16(20) & 0x1fff) === 0);
@@ -59,7 +59,7 @@ function reassemble(fragments: readonly Uint8Array[]): Uint8Array {
   return whole;
 }
 
-test('fragments of any datagram fit, are sound, and make the datagram again', (t) => {
+test('fragments of any datagram fit the MTU, have valid checksums and reassemble correctly', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 0, max: 4000 }),
@@ -83,7 +83,7 @@ test('fragments of any datagram fit, are sound, and make the datagram again', (t
   t.end();
 });
 
-test('a fragment is cut again', (t) => {
+test('a fragment can be fragmented again', (t) => {
   const view = datagram(4000);
   const coarse = cut(view, 1500);
   t.equal(coarse.length, 3);
@@ -93,11 +93,11 @@ test('a fragment is cut again', (t) => {
   const unfinished = fine.filter(
     (bytes) => (new DataView(bytes.buffer).getUint16(20) & 0x2000) !== 0,
   );
-  t.equal(unfinished.length, fine.length - 1, 'all but the last say that more follows');
+  t.equal(unfinished.length, fine.length - 1, 'all but the last have MF set');
   t.end();
 });
 
-test('only options that ask for it are in every fragment', (t) => {
+test('only options with the copied flag appear in every fragment', (t) => {
   const timestamp = [0x44, 4, 5, 0]; // RFC 781: not copied
   const looseRoute = [0x83, 7, 4, 10, 0, 0, 9]; // copied
   const list = [...timestamp, ...looseRoute, 0];
@@ -115,10 +115,10 @@ test('only options that ask for it are in every fragment', (t) => {
 
 for (const [name, list] of [
   ['no length', [0x44, 0, 1, 1]],
-  ['a length behind the header', [0x44, 9, 1, 1]],
+  ['a length beyond the header', [0x44, 9, 1, 1]],
   ['no room for a length', [1, 1, 1, 0x44]],
 ] as const) {
-  test(`an option with ${name} ends the walk`, (t) => {
+  test(`an option with ${name} stops option processing`, (t) => {
     const view = datagram(100, { ipOptions: 1 });
     new Uint8Array(view.buffer).set(list, 34);
     for (const bytes of cut(view, 96)) t.same([...bytes.slice(34, 38)], list);
@@ -134,7 +134,7 @@ for (const [ipOptions, mtu, expected] of [
   [10, 60, 0],
   [10, 68, 8],
 ] as const) {
-  test(`a header of ${20 + 4 * ipOptions} bytes leaves ${expected} of ${mtu}`, (t) => {
+  test(`a header of ${20 + 4 * ipOptions} bytes leaves ${expected} payload bytes at MTU ${mtu}`, (t) => {
     t.equal(fragmentPayloadBytes(parsed(datagram(10, { ipOptions })), mtu), expected);
     t.end();
   });

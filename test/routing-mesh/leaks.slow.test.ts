@@ -1,4 +1,4 @@
-// Half an hour of flows in virtual time: what is over leaves nothing behind.
+// Leak tests: half an hour of flows in virtual time must leave no expired entries behind.
 import { test } from 'tap';
 import { parseIp } from '../../src/core/ip.ts';
 import {
@@ -21,16 +21,16 @@ const SCOPE = 4096;
 const START_MS = 1_790_000_000_000;
 const SECOND_MS = 1_000;
 const MINUTES = 30;
-/** Ten times the entries that live at once: no set of the table is ever full. */
+/** Table capacity: ten times the number of live entries, so that no set ever fills. */
 const CAPACITY = 32_768;
-/** Fragmented datagrams under way: a part of those that there is room for. */
+/** Number of concurrent fragmented datagrams, well below the fragment table's capacity. */
 const DATAGRAMS = 200;
-/** When a flow that was established and then fell silent is over, and then some. */
+/** Idle timeout of an established flow, plus one second. */
 const LONGEST_IDLE_MS = 5 * 24 * 3_600_000 + SECOND_MS;
 const VIP = '10.1.0.100';
 const VIP6 = 'fd01::100';
 
-/** A mesh with a service of each family, whose clients' packets are given to it. */
+/** Test fixture: a mesh with one IPv4 and one IPv6 service, and their clients. */
 class Clients {
   readonly mesh = new Mesh({
     memory: new Uint8Array(flowTableBytes(CAPACITY)),
@@ -57,13 +57,13 @@ class Clients {
     }
   }
 
-  /** All entries of the table, and the flows that are counted. */
+  /** Number of table entries, followed by the TCP, UDP and ICMP flow counts. */
   get size(): readonly [entries: number, ...flows: number[]] {
     const counted = [PROTO_TCP, PROTO_UDP, PROTO_ICMP].map((one) => this.mesh.activeFlows(one));
     return [[...this.mesh.flows(this.nowMs)].length, ...counted];
   }
 
-  /** Gives a packet to the mesh, and says what becomes of it. */
+  /** Passes a packet to the mesh and returns the verdict kind or drop reason. */
   send(spec: PacketSpec): string {
     const view = frame(spec);
     parseFrame(view, 0, view.byteLength, this.#packet);
@@ -72,7 +72,7 @@ class Clients {
     return kind === 'drop' ? dropReason : kind;
   }
 
-  /** A client's address and port that were not used for long. */
+  /** Returns a client address and port that have not been used recently. */
   client(isV6 = false): string {
     this.#next += 1;
     const host = (this.#next >>> 14) & 0xff;
@@ -80,14 +80,14 @@ class Clients {
     return isV6 ? `[fd01::${(0x200 + host).toString(16)}]:${port}` : `10.1.1.${host}:${port}`;
   }
 
-  /** A second passes: the table is swept, as the packet loop does. */
+  /** Advances time by one second and sweeps the table, as the packet loop does. */
   tick(): void {
     this.nowMs += SECOND_MS;
     this.mesh.sweep(CAPACITY, this.nowMs);
   }
 }
 
-/** One flow of each kind that ends, or is given up. */
+/** Creates one closed, one reset, one half-open and one UDP flow per address family. */
 function oneOfEach(clients: Clients): void {
   for (const isV6 of [false, true]) {
     const vip = isV6 ? `[${VIP6}]:80` : `${VIP}:80`;
@@ -107,7 +107,7 @@ function oneOfEach(clients: Clients): void {
   }
 }
 
-test('flows come and go, and the table is as large as those that live', (t) => {
+test('the flow table’s size stays constant under a steady rate of short flows', (t) => {
   const clients = new Clients();
   const empty = clients.size;
   t.same(empty, [0, 0, 0, 0]);
@@ -117,17 +117,17 @@ test('flows come and go, and the table is as large as those that live', (t) => {
     clients.tick();
     if (second % 300 === 0) sizes.push(clients.size[0]);
   }
-  t.equal(clients.mesh.evictions, 0, 'none had to make room');
+  t.equal(clients.mesh.evictions, 0, 'no flow was evicted');
   const [first = 0] = sizes;
   t.ok(first > 1_000, `${first} entries after five minutes`);
-  t.same(new Set(sizes), new Set([first]), 'as many ever after');
+  t.same(new Set(sizes), new Set([first]), 'the size stays constant');
   clients.nowMs += 181 * SECOND_MS;
   clients.tick();
-  t.same(clients.size, empty, 'all are over three minutes after the last packet');
+  t.same(clients.size, empty, 'all flows expire three minutes after the last packet');
   t.end();
 });
 
-test('connections that were never closed are forgotten in the end', (t) => {
+test('connections that are never closed eventually expire', (t) => {
   const clients = new Clients();
   for (let flow = 0; flow < 1_000; flow += 1) {
     const client = clients.client();
@@ -144,7 +144,7 @@ test('connections that were never closed are forgotten in the end', (t) => {
   t.end();
 });
 
-test('a fragmented datagram is followed, and then forgotten', (t) => {
+test('tracks a fragmented datagram until its timeout', (t) => {
   const clients = new Clients();
   const datagram = (identification: number, rest: Partial<PacketSpec>): PacketSpec => ({
     from: '10.1.1.1:5000',

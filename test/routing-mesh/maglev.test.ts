@@ -36,7 +36,8 @@ function slotsPerBackend(table: Uint16Array, count: number): number[] {
 }
 
 test('keyedFlowHash() is HalfSipHash-1-3', (t) => {
-  // The 16-byte vector of Linux's lib/siphash_kunit.c (32-bit): key 00..07, message 00..0f.
+  // This is the 16-byte test vector of Linux's lib/siphash_kunit.c (32-bit): key 00..07, message
+  // 00..0f.
   const key = { low: 0x03020100, high: 0x07060504 };
   const hash = keyedFlowHash(key, 0x03020100, 0x07060504, 0x0b0a0908, 0x0f0e0d0c);
   t.equal(hash >>> 0, 0x8b31d501);
@@ -48,7 +49,10 @@ test('keyedFlowHash() is HalfSipHash-1-3', (t) => {
   t.end();
 });
 
-/** MurmurHash3_x86_32 as its author wrote it: over bytes, with exact 32-bit products. */
+/**
+ * Computes MurmurHash3_x86_32 like the reference implementation: over bytes, with exact 32-bit
+ * products.
+ */
 function murmur3(bytes: Uint8Array): number {
   const multiply = (a: number, b: number): number => Number((BigInt(a) * BigInt(b)) % 2n ** 32n);
   const rotate = (a: number, by: number): number => ((a << by) | (a >>> (32 - by))) >>> 0;
@@ -64,8 +68,8 @@ function murmur3(bytes: Uint8Array): number {
   return (hash ^ (hash >>> 16)) >>> 0;
 }
 
-test('pickHash() is MurmurHash3 of little-endian words: three of IPv4, nine of IPv6', (t) => {
-  // "test", seed 0, from the reference implementation: the oracle is right, too.
+test('pickHash() is MurmurHash3 of three little-endian words for IPv4 and nine for IPv6', (t) => {
+  // Verify the oracle itself against the reference hash of "test" with seed 0.
   t.equal(murmur3(new TextEncoder().encode('test')), 0xba6bd213);
   const word = fc.integer({ min: 0, max: 0xffff_ffff });
   const ipv6 = fc.tuple(word, word, word, word).map((words) => ipFromWords(...words));
@@ -81,7 +85,7 @@ test('pickHash() is MurmurHash3 of little-endian words: three of IPv4, nine of I
   t.end();
 });
 
-test('hashString() tells seeds and strings apart', (t) => {
+test('hashString() gives distinct hashes for different seeds and strings', (t) => {
   const hashes = new Set<number>();
   for (const { id } of equals(1000)) hashes.add(hashString(id, 0)).add(hashString(id, 1));
   t.ok(hashes.size >= 1999, `${hashes.size} of 2000 hashes are distinct`);
@@ -98,7 +102,7 @@ test('a hundred equal backends differ by one slot at most', (t) => {
   t.end();
 });
 
-test('when one of ten leaves, few slots of the others move', (t) => {
+test('removing one of ten backends moves few slots of the remaining backends', (t) => {
   const before = equals(10);
   const full = build(before);
   for (const [gone, { id }] of before.entries()) {
@@ -136,7 +140,7 @@ test('slots are in proportion to weights, and every slot has an owner', (t) => {
   t.end();
 });
 
-test('nodes that learn the same set in any order build the same table', (t) => {
+test('the Maglev table is independent of the order of the backends', (t) => {
   const backends = equals(20).map(({ id, weight }, index) => ({
     id,
     weight,
@@ -154,7 +158,7 @@ test('nodes that learn the same set in any order build the same table', (t) => {
     one.status().reduce((sum, { newFlows }) => sum + newFlows, 0),
     MAGLEV_SLOTS,
   );
-  // Golden: what this version picks, the next one must pick as well, or a rolling upgrade cuts flows.
+  // These golden picks must never change, or a rolling upgrade would break flows.
   t.same(
     [0, 1, 2, 8_190, 16_380].map((hash) => one.pick(hash, 0)?.id),
     ['task-016', 'task-009', 'task-017', 'task-019', 'task-016'],
@@ -188,11 +192,15 @@ test('flows to a TCP port go to backends that listen there, if one does', (t) =>
   );
   const none = backends.map((backend) => ({ ...backend, closedPorts: [[443, 443] as const] }));
   const closed = new Service({ scope: 4096, vip: 9, gateway: 8, backends: none }, undefined);
-  t.equal(closed.pick(7, 0, 443)?.id, closed.pick(7, 0, 80)?.id, 'it is tried, and refused there');
+  t.equal(
+    closed.pick(7, 0, 443)?.id,
+    closed.pick(7, 0, 80)?.id,
+    'falls back to all backends if none listens',
+  );
   t.end();
 });
 
-test('successive attempts go through every backend once', (t) => {
+test('successive attempts visit every eligible backend once', (t) => {
   const backends = equals(7).map(({ id, weight }, index) => ({
     id,
     weight,
@@ -212,7 +220,7 @@ test('successive attempts go through every backend once', (t) => {
 });
 
 for (const [what, change, message] of [
-  ['twice the same ID', { id: 'b' }, /Cannot add backend b to service 10\.0\.0\.254 .* twice/],
+  ['a duplicate backend ID', { id: 'b' }, /Cannot add backend b to service 10\.0\.0\.254 .* twice/],
   ['a negative weight', { weight: -1 }, /Cannot give backend a .* the weight -1/],
   [
     'a backend of another family',

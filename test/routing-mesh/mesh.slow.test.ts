@@ -35,10 +35,13 @@ const CAPACITY = 4096;
 const HASH_KEY = Uint8Array.of(8, 7, 6, 5, 4, 3, 2, 1);
 const START_MS = 1_790_000_000_000;
 
-// Tests are written in IPv4, and run in either family: every address has an IPv6 one with the same name.
+// Address family of a test run. Tests write addresses in IPv4, and helpers map them to IPv6.
 type Family = 4 | 6;
 
-/** `10.0.1.5` as `fd00::10:0:1:5`, with a port as `[fd00::10:0:1:5]:80`. */
+/**
+ * Converts the IPv4 addresses in `text` to `family`. For IPv6, `10.0.1.5:80` becomes
+ * `[fd00::10:0:1:5]:80`.
+ */
 function inFamily(family: Family, text: string): string {
   if (family === 4) return text;
   return text.replaceAll(/(\d+(?:\.\d+){3})(?::(\d+))?/g, (_, address: string, port = '0') =>
@@ -46,7 +49,7 @@ function inFamily(family: Family, text: string): string {
   );
 }
 
-/** The other way round. */
+/** Converts the IPv6 test addresses in `text` back to IPv4. */
 function inIpv4(family: Family, text: string): string {
   if (family === 4) return text;
   return text.replaceAll(/\[?(fd00:[:\d]*\d)\]?/g, (_, address: string) =>
@@ -57,7 +60,7 @@ function inIpv4(family: Family, text: string): string {
   );
 }
 
-/** ICMP types by what they mean: pings, errors, and one that is neither. */
+/** ICMPv6 counterpart of each ICMPv4 type that the tests use. */
 const ICMPV6_TYPES: Record<number, number> = {
   0: 129,
   3: 1,
@@ -68,7 +71,7 @@ const ICMPV6_TYPES: Record<number, number> = {
   13: 139,
 };
 
-/** What tests are made of, in one family. */
+/** Returns the test builders for one address family. */
 function partsOf(family: Family) {
   const ip = (text: string): Ip => parseIp(inFamily(family, text));
   const backend = (last: number, change: Partial<MeshBackend> = {}): MeshBackend => {
@@ -90,7 +93,10 @@ function partsOf(family: Family) {
     three: service({ backends: [backend(11), backend(12), backend(13)] }),
     make: (services: readonly MeshService[], memory?: Uint8Array): Node =>
       new Node(family, services, memory),
-    /** An ICMP error of `type` about the packet in `line`, as one more change to {@link Node.send}. */
+    /**
+     * Returns packet overrides for {@link Node.send} that form an ICMP error quoting the packet
+     * `line`.
+     */
     errorAbout: (line: string, icmpType = 3): Partial<PacketSpec> => {
       const quoted = frame(read(inFamily(family, line)));
       const payload = new Uint8Array(quoted.buffer.slice(14, parsed(quoted).l4Start + 8));
@@ -107,7 +113,10 @@ function eachFamily(name: string, body: (t: Test, parts: Parts) => void): void {
   }
 }
 
-/** One node's mesh, spoken to in lines such as `4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80`. */
+/**
+ * Test fixture: one node's mesh, driven by packet descriptions such as `4096 tcp S 10.0.1.5:5000 >
+ * 10.0.1.254:80`.
+ */
 class Node {
   readonly memory: Uint8Array;
   readonly mesh: Mesh;
@@ -123,10 +132,11 @@ class Node {
   }
 
   /**
-   * Sends one packet and tells what became of it. Checks every checksum on the way.
+   * Passes one packet to the mesh and describes the result. Verifies all checksums.
    *
-   * @param line - Scope (`host` for the host port), the VTEP that it comes from (`via 172.16.0.2`, `routed`),
-   *   protocol, TCP flags, source and destination; in IPv4, whatever the family.
+   * @param line - Scope (`host` for the host interface), optional source VTEP (`via 172.16.0.2` or
+   *   `routed …`), protocol, TCP flags, source and destination. Addresses are always written in
+   *   IPv4.
    */
   send(line: string, change: Partial<PacketSpec> = {}): string {
     const family = this.#family;
@@ -148,10 +158,10 @@ class Node {
     if (wrong.length > 0) throw new Error(`Wrong checksums after "${line}": ${wrong}`);
     const isSame = new Uint8Array(view.buffer).every((byte, at) => byte === before[at]);
     if (isSame === this.verdict.changed) throw new Error(`"changed" is wrong after "${line}"`);
-    return inIpv4(family, this.#tell(view));
+    return inIpv4(family, this.#describe(view));
   }
 
-  #tell(view: DataView): string {
+  #describe(view: DataView): string {
     const { kind, dropReason, outScope, vtep, vtepPort } = this.verdict;
     if (kind === 'viaVtep') return `viaVtep ${outScope} ${formatIpPort(vtep.toIp(), vtepPort)}`;
     if (kind !== 'forward') return dropReason === 'none' ? kind : `${kind} ${dropReason}`;
@@ -167,7 +177,10 @@ class Node {
     return `${outScope === HOST_SCOPE ? 'host' : outScope} ${from} > ${to}`;
   }
 
-  /** `forward` entries by state, such as `1 established, 2 datagram`. */
+  /**
+   * Summarizes the flow table by kind and state, such as `1 forward established, 1 reverse
+   * established`.
+   */
   flows(): string {
     const counts = new Map<string, number>();
     for (const { kind, state, gone } of this.mesh.flows(this.nowMs)) {
@@ -215,7 +228,7 @@ function originOf(line: string, scope: number): VtepOrigin | undefined {
 
 type Step = readonly [line: string, outcome: string] | readonly [waitMs: number];
 
-/** Scenarios against one node: what comes in, what goes out. */
+/** Scenario for one node: input packets with their expected results, and the final flow table. */
 interface Scenario {
   readonly services?: (parts: Parts) => MeshService[];
   readonly steps: Step[];
@@ -223,7 +236,7 @@ interface Scenario {
 }
 const ONE = ({ service }: Parts): MeshService[] => [service()];
 const SCENARIOS: Record<string, Scenario> = {
-  'a task talks to a VIP, and the reply comes from the VIP': {
+  'a request to a VIP reaches a backend, and the reply comes from the VIP': {
     services: ONE,
     steps: [
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
@@ -243,7 +256,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward datagram, 1 reverse datagram',
   },
-  'what is for no VIP is not touched': {
+  'packets that match no VIP or flow pass unchanged': {
     services: ONE,
     steps: [
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.11:80', 'pass'],
@@ -255,7 +268,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '',
   },
-  'a task that meets itself behind its own VIP comes from the gateway': {
+  'a hairpin flow gets the gateway as its source address': {
     services: ONE,
     steps: [
       ['4096 tcp S 10.0.1.11:5000 > 10.0.1.254:80', '4096 10.0.1.1:5000 > 10.0.1.11:80'],
@@ -263,7 +276,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward established, 1 reverse established',
   },
-  'a published port: in by the host port, the client keeps its address, and out again': {
+  'a published port preserves the client address and replies through the host interface': {
     services: ({ service, ingress }) => [service(ingress)],
     steps: [
       ['host tcp S 192.0.2.7:5000 > 10.255.0.9:80', '4096 192.0.2.7:5000 > 10.0.1.11:80'],
@@ -275,41 +288,43 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward established, 1 reverse established',
   },
-  'the reply to a routed packet leaves by the node that it came in by': {
+  'the reply to a routed packet returns to the node that routed it': {
     steps: [
       ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
       ['4096 tcp SA 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.2:4789'],
-      ['4096 routed 172.16.0.3:4790 tcp A 192.0.2.7:5000 > 10.0.1.11:80', 'pass'], // it changed nodes
+      // The client moved to another node.
+      ['4096 routed 172.16.0.3:4790 tcp A 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
       ['4096 tcp A 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.3:4790'],
       ['4096 tcp A 10.0.1.11:80 > 192.0.2.7:5001', 'pass'],
-      ['4096 via 172.16.0.3 tcp A 10.0.1.11:80 > 192.0.2.7:5000', 'pass'], // never back to the underlay
+      // Never sent back to the underlay.
+      ['4096 via 172.16.0.3 tcp A 10.0.1.11:80 > 192.0.2.7:5000', 'pass'],
       ['4096 routed 172.16.0.2:4789 icmp 192.0.2.7:77 > 10.0.1.11', 'pass'],
       ['4096 icmp 10.0.1.11:77 > 192.0.2.7', 'viaVtep 4096 172.16.0.2:4789'],
     ],
     flows: '1 return established, 1 return icmp',
   },
-  'a routed connection that reuses the ports of one that is over begins anew': {
+  'a routed SYN with the ports of a closed connection restarts the flow': {
     steps: [
       ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
       ['4096 tcp R 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.2:4789'],
       ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
-      ['4096 routed 172.16.0.3:4789 tcp R 192.0.2.7:6000 > 10.0.1.11:80', 'pass'], // nothing to come back
+      // A reset creates no return flow.
+      ['4096 routed 172.16.0.3:4789 tcp R 192.0.2.7:6000 > 10.0.1.11:80', 'pass'],
     ],
     flows: '1 return syn-sent',
   },
-  'a routed connection by another node needs another port, as long as the task may remember the first one':
-    {
-      steps: [
-        ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
-        ['4096 tcp F 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.2:4789'],
-        ['4096 routed 172.16.0.2:4789 tcp F 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
-        ['4096 routed 172.16.0.3:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'port-taken'],
-        [121_000],
-        ['4096 routed 172.16.0.3:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
-      ],
-      flows: '1 return syn-sent',
-    },
-  'a SYN by another node does not take the way back of a connection with the same ports': {
+  'a SYN through another node needs another port while the old connection is in TIME-WAIT': {
+    steps: [
+      ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
+      ['4096 tcp F 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.2:4789'],
+      ['4096 routed 172.16.0.2:4789 tcp F 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
+      ['4096 routed 172.16.0.3:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'port-taken'],
+      [121_000],
+      ['4096 routed 172.16.0.3:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
+    ],
+    flows: '1 return syn-sent',
+  },
+  'a SYN through another node does not replace a return flow with the same ports': {
     steps: [
       ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
       ['4096 tcp SA 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.2:4789'],
@@ -339,7 +354,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 return established',
   },
-  "a SYN by another node does not cut this node's own connection with the same ports": {
+  "a SYN through another node does not replace this node's flow with the same ports": {
     services: ({ service, ingress }) => [service(ingress)],
     steps: [
       ['host tcp S 192.0.2.7:5000 > 10.255.0.9:80', '4096 192.0.2.7:5000 > 10.0.1.11:80'],
@@ -356,12 +371,12 @@ const SCENARIOS: Record<string, Scenario> = {
     steps: [['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80']],
     flows: '1 forward established, 1 reverse established',
   },
-  'a reset in mid-stream goes on, and the flow is not kept for days': {
+  'a reset without a flow is forwarded and creates a closing flow': {
     services: ONE,
     steps: [['4096 tcp R 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80']],
     flows: '1 forward closing, 1 reverse closing',
   },
-  'a service without backends refuses': {
+  'a service without eligible backends resets TCP and drops UDP': {
     services: ({ service, backend, ip }) => [
       service({ backends: [] }),
       service({ vip: ip('10.0.1.253'), backends: [backend(11, { weight: 0 })] }),
@@ -375,7 +390,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '',
   },
-  'a connection that is over gives its ports to the next one': {
+  'a new connection reuses the ports of a closed connection': {
     services: ONE,
     steps: [
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
@@ -385,7 +400,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward syn-sent, 1 reverse syn-sent',
   },
-  'a SYN on a live connection goes where the connection goes': {
+  'a SYN on a live connection keeps its backend': {
     services: ONE,
     steps: [
       ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
@@ -394,7 +409,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward established, 1 reverse established',
   },
-  'a SYN on a connection quiet for two minutes opens another': {
+  'a SYN after two idle minutes starts a new flow': {
     services: ONE,
     steps: [
       ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
@@ -403,7 +418,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward syn-sent, 1 reverse syn-sent',
   },
-  'replies alone keep a flow': {
+  'replies alone keep a flow alive': {
     services: ONE,
     steps: [
       ['4096 udp 10.0.1.5:5000 > 10.0.1.254:53', '4096 10.0.1.5:5000 > 10.0.1.11:53'],
@@ -427,7 +442,7 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     flows: '1 forward established, 1 reverse established',
   },
-  'what is neither TCP nor UDP nor a ping cannot be balanced': {
+  'a ping of a VIP is answered without creating a flow': {
     services: ONE,
     steps: [['4096 icmp 10.0.1.5:7 > 10.0.1.254', 'echo']],
     flows: '',
@@ -446,7 +461,9 @@ for (const [name, { services, steps, flows }] of Object.entries(SCENARIOS)) {
   });
 }
 
-/** Who got the packet: the destination without its port. */
+/**
+ * Returns the backend that received a packet: the outcome's destination address without the port.
+ */
 function pickedBy(outcome: string): string {
   return /> ([\d.]+)/.exec(outcome)?.[1] ?? outcome;
 }
@@ -484,11 +501,7 @@ eachFamily(
     for (let port = 2000; port < 2050; port++) {
       const tried = [pickedBy(node.send(syn(port)))];
       node.nowMs += 100;
-      t.equal(
-        pickedBy(node.send(syn(port))),
-        tried[0],
-        'a duplicate of the network changes nothing',
-      );
+      t.equal(pickedBy(node.send(syn(port))), tried[0], 'a duplicated SYN keeps its backend');
       for (const waitMs of [1000, 2000]) {
         node.nowMs += waitMs;
         tried.push(pickedBy(node.send(syn(port))));
@@ -498,7 +511,7 @@ eachFamily(
       t.equal(
         node.send(`4096 tcp SA ${first}:80 > 10.0.1.5:${port}`),
         'pass',
-        'the first one is out',
+        'the first backend no longer matches the flow',
       );
       t.equal(
         node.send(`4096 tcp SA ${last}:80 > 10.0.1.5:${port}`),
@@ -508,7 +521,7 @@ eachFamily(
       t.equal(
         pickedBy(node.send(syn(port))),
         last,
-        'an answered SYN stays, although it is sent again',
+        'a retransmitted SYN keeps a backend that has replied',
       );
     }
     t.equal(node.flows(), '50 forward established, 50 reverse established');
@@ -546,7 +559,7 @@ eachFamily(
 );
 
 eachFamily(
-  'when a backend is gone, TCP clients are told and UDP clients move',
+  'removing a backend resets its TCP flows and moves its UDP flows',
   (t, { make, backend, three }) => {
     const node = make([three]);
     const udp = (port: number): string => `4096 udp 10.0.1.5:${port} > ${VIP}:53`;
@@ -560,13 +573,17 @@ eachFamily(
         t.equal(
           node.send(`4096 tcp A 10.0.1.12:80 > 10.0.1.5:${port}`),
           `4096 ${VIP}:80 > 10.0.1.5:${port}`,
-          'its last words are heard',
+          'replies from the removed backend are still translated',
         );
         if (index % 3 === 0) t.equal(node.send(ack), 'reset backend-gone');
         else if (index % 3 === 1)
           t.equal(node.send(ack.replace('tcp A', 'tcp R')), 'drop backend-gone');
         else
-          t.not(pickedBy(node.send(syn(port))), '10.0.1.12', 'a new connection finds another one');
+          t.not(
+            pickedBy(node.send(syn(port))),
+            '10.0.1.12',
+            'a new connection gets another backend',
+          );
       } else {
         t.equal(pickedBy(node.send(ack)), before[index]);
       }
@@ -580,7 +597,7 @@ eachFamily(
 );
 
 eachFamily(
-  'a backend that is back before the client has noticed keeps its flows',
+  'a backend that returns before the next client packet keeps its flows',
   (t, { make, service }) => {
     const node = make([service()]);
     node.send(syn(8000));
@@ -594,7 +611,7 @@ eachFamily(
 );
 
 eachFamily(
-  'flows of an earlier run whose backend has left meanwhile are told so',
+  'resets a flow whose backend was removed during a restart',
   (t, { make, service, backend }) => {
     const before = make([service()]);
     before.send(syn(8000));
@@ -606,7 +623,7 @@ eachFamily(
 );
 
 eachFamily(
-  'changes of services that are made together do to flows what each does by itself',
+  'batched service updates affect flows like individual updates',
   (t, { make, service, backend, ip }) => {
     const vips = [VIP, '10.0.1.253'];
     const ids = fc.subarray([11, 12, 13]);
@@ -648,7 +665,7 @@ eachFamily(
         throw new Error('the next command is refused');
       }),
     );
-    t.match(node.flows(), /gone/, 'what was changed before a failure is in effect');
+    t.match(node.flows(), /gone/, 'updates before the failure stay in effect');
     t.equal(node.mesh.size, 1);
     t.end();
   },
@@ -679,7 +696,7 @@ eachFamily(
 );
 
 eachFamily(
-  'a service that is refused leaves the one before in place',
+  'an invalid service update leaves the previous service in place',
   (t, { make, service, backend }) => {
     const node = make([service()]);
     t.throws(
@@ -692,7 +709,7 @@ eachFamily(
 );
 
 eachFamily(
-  'two VIPs with one backend do not mix up a client that uses one port for both',
+  'translates the source port when a client uses it for two VIPs with the same backend',
   (t, { make, service, ip }) => {
     const other = '10.0.1.253';
     const node = make([service(), service({ vip: ip(other) })]);
@@ -701,7 +718,11 @@ eachFamily(
     const [, translated = ''] = /^4096 10\.0\.1\.5:(\d+) > 10\.0\.1\.11:53$/.exec(second) ?? [];
     t.not(translated, '5000');
     t.ok(Number(translated) >= 1024);
-    t.equal(node.send(`4096 udp 10.0.1.5:5000 > ${other}:53`), second, 'it stays so');
+    t.equal(
+      node.send(`4096 udp 10.0.1.5:5000 > ${other}:53`),
+      second,
+      'the translated port is stable',
+    );
     t.equal(node.send('4096 udp 10.0.1.11:53 > 10.0.1.5:5000'), `4096 ${VIP}:53 > 10.0.1.5:5000`);
     t.equal(
       node.send(`4096 udp 10.0.1.11:53 > 10.0.1.5:${translated}`),
@@ -712,24 +733,24 @@ eachFamily(
 );
 
 eachFamily(
-  'a port is taken as long as its flow may get replies',
+  'a source port stays reserved only while its flow may get replies',
   (t, { make, service, ingress, ip }) => {
     const other = service({ vip: ip('10.0.1.253') });
     const node = make([service(), other, service(ingress)]);
     node.send(`4096 udp 10.0.1.5:5000 > ${VIP}:53`);
     node.mesh.setService(service({ backends: [] }));
     const taken = node.send('4096 udp 10.0.1.5:5000 > 10.0.1.253:53');
-    t.equal(taken, '4096 10.0.1.5:5000 > 10.0.1.11:53', 'the flow to a gone backend gives way');
+    t.equal(taken, '4096 10.0.1.5:5000 > 10.0.1.11:53', 'a flow to a removed backend is replaced');
 
     node.mesh.setService(service());
     node.send(`4096 tcp R 10.0.1.5:5000 > ${VIP}:80`);
     const after = node.send('4096 tcp S 10.0.1.5:5000 > 10.0.1.253:80');
-    t.equal(after, '4096 10.0.1.5:5000 > 10.0.1.11:80', 'and so does one that is over');
+    t.equal(after, '4096 10.0.1.5:5000 > 10.0.1.11:80', 'a closed flow is replaced');
 
     node.send('4096 routed 172.16.0.2:4789 tcp A 192.0.2.7:6000 > 10.0.1.11:80');
     const second = node.send(`host tcp S 192.0.2.7:6000 > ${INGRESS_VIP}:80`);
     t.match(second, /^4096 192\.0\.2\.7:\d+ > 10\.0\.1\.11:80$/);
-    t.notMatch(second, /:6000/, 'a SYN leaves the way back of a connection through another node');
+    t.notMatch(second, /:6000/, 'a SYN does not replace a return flow');
     t.equal(node.send('4096 tcp A 10.0.1.11:80 > 192.0.2.7:6000'), 'viaVtep 4096 172.16.0.2:4789');
     t.end();
   },
@@ -752,15 +773,18 @@ eachFamily(
   },
 );
 
-eachFamily('of routed ICMP only a ping expects something back', (t, { make }) => {
-  const node = make([]);
-  const line = '4096 routed 172.16.0.2:4789 icmp 192.0.2.7:77 > 10.0.1.11';
-  for (const icmpType of [0, 3, 5, 13]) t.equal(node.send(line, { icmpType }), 'pass');
-  t.equal(node.flows(), '');
-  t.equal(node.send(line, { icmpType: 8 }), 'pass');
-  t.equal(node.flows(), '1 return icmp');
-  t.end();
-});
+eachFamily(
+  'an echo request is the only routed ICMP packet that creates a return flow',
+  (t, { make }) => {
+    const node = make([]);
+    const line = '4096 routed 172.16.0.2:4789 icmp 192.0.2.7:77 > 10.0.1.11';
+    for (const icmpType of [0, 3, 5, 13]) t.equal(node.send(line, { icmpType }), 'pass');
+    t.equal(node.flows(), '');
+    t.equal(node.send(line, { icmpType: 8 }), 'pass');
+    t.equal(node.flows(), '1 return icmp');
+    t.end();
+  },
+);
 
 eachFamily('superframes with a partial checksum keep it partial', (t, { make, service }) => {
   const node = make([service()]);
@@ -794,7 +818,7 @@ eachFamily('later fragments follow the first one', (t, { make, service, ingress 
   node.nowMs += 31_000;
   t.equal(node.send(there, later), 'drop fragment-without-first');
 
-  // By a node that only sends back.
+  // Repeat on the backend's node, which has only return flows.
   const remote = make([]);
   t.equal(
     remote.send('4096 routed 172.16.0.2:4789 udp 192.0.2.7:5000 > 10.0.1.11:53', first),
@@ -813,7 +837,7 @@ eachFamily('later fragments follow the first one', (t, { make, service, ingress 
     remote.send('4096 udp 10.0.1.11:53 > 192.0.2.7:5000', later),
     'viaVtep 4096 172.16.0.2:4789',
   );
-  // The client changes nodes, and identifications come round.
+  // The client moves to another node, and the same IP identification is reused.
   remote.send('4096 routed 172.16.0.3:4789 udp 192.0.2.7:5000 > 10.0.1.11:53');
   remote.send('4096 udp 10.0.1.11:53 > 192.0.2.7:5000', first);
   t.equal(
@@ -851,11 +875,11 @@ eachFamily(
     const node = make([service(), service(ingress)]);
     node.send(`4096 udp 10.0.1.5:5000 > ${VIP}:53`);
     node.send(`host udp 192.0.2.7:6000 > ${INGRESS_VIP}:53`);
-    node.send('4096 udp 10.0.1.11:5000 > 10.0.1.254:53'); // it meets itself
+    node.send('4096 udp 10.0.1.11:5000 > 10.0.1.254:53'); // hairpin flow
 
-    // line in which the error comes, packet that it quotes, what becomes of it
+    // Columns: the ICMP error, the packet that it quotes, and the expected outcome.
     for (const [line, about, outcome] of [
-      // The backend has no such port.
+      // The backend reports "port unreachable".
       [
         '4096 icmp 10.0.1.11 > 10.0.1.5',
         'udp 10.0.1.5:5000 > 10.0.1.11:53',
@@ -876,7 +900,7 @@ eachFamily(
         'udp 10.0.1.1:5000 > 10.0.1.11:53',
         `4096 ${VIP} > 10.0.1.11`,
       ],
-      // A router on the way to the backend: the client knows the VIP only.
+      // A router on the path to the backend reports an error. The client knows only the VIP.
       [
         '4096 icmp 10.0.1.1 > 10.0.1.5',
         'udp 10.0.1.5:5000 > 10.0.1.11:53',
@@ -889,7 +913,7 @@ eachFamily(
         `udp ${INGRESS_VIP}:53 > 192.0.2.7:6000`,
         '4096 192.0.2.7 > 10.0.1.11',
       ],
-      // No flow of ours.
+      // These errors match no flow.
       [`4096 icmp 10.0.1.5 > ${VIP}`, `udp ${VIP}:53 > 10.0.1.5:5001`, 'drop no-flow'],
       ['4096 icmp 10.0.1.11 > 10.0.1.5', 'udp 10.0.1.5:5001 > 10.0.1.11:53', 'pass'],
     ] as const) {
@@ -909,7 +933,7 @@ eachFamily(
 );
 
 eachFamily(
-  'flows go on after a restart with the same memory, and services may come later',
+  'flows survive a restart, even before their services are set again',
   (t, { make, three }) => {
     const before = make([three]);
     const ports = Array.from({ length: 40 }, (_, index) => 9000 + index);
@@ -933,7 +957,7 @@ eachFamily(
   },
 );
 
-eachFamily('a full table evicts and goes on', (t, { make, service }) => {
+eachFamily('a full flow table evicts old flows and accepts new ones', (t, { make, service }) => {
   const node = make([service()]);
   const picked = new Set<string>();
   for (let port = 10_000; port < 20_000; port++) picked.add(pickedBy(node.send(syn(port))));
@@ -961,14 +985,15 @@ eachFamily('frames that are not IP pass', (t, { make, service }) => {
   t.end();
 });
 
-test('flows of both families live side by side, and a way back may be of the other one', (t) => {
+test('IPv4 and IPv6 flows coexist, and a return flow’s VTEP may be of the other family', (t) => {
   const [ipv4, ipv6] = [partsOf(4), partsOf(6)];
   const node = ipv4.make([ipv4.service(), ipv6.service()]);
   const origin = new VtepOrigin();
   Object.assign(origin, { scope: NET, vtepPort: 4789, routed: true });
   for (const [vtep, from, to] of [
     ['fd00:5::2', '192.0.2.7:5000', '10.0.1.11:80'],
-    ['172.16.0.2', '[2001:db8::c000:207]:5000', '[fd00::a00:10b]:80'], // the same last words
+    // Same last words as the IPv4 addresses.
+    ['172.16.0.2', '[2001:db8::c000:207]:5000', '[fd00::a00:10b]:80'],
   ] as const) {
     origin.vtep.set(...ipWords(parseIp(vtep)));
     for (const [line, isReply] of [

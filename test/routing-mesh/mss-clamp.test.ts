@@ -31,15 +31,15 @@ function options(view: DataView): number[] {
 
 for (const [name, before, after] of [
   ['alone', MSS_1460, [2, 4, 0x04, 0xa6]],
-  ['behind padding, at an odd place', [1, ...MSS_1460, 1, 1, 1], [1, 2, 4, 0x04, 0xa6, 1, 1, 1]],
+  ['after padding, at an odd offset', [1, ...MSS_1460, 1, 1, 1], [1, 2, 4, 0x04, 0xa6, 1, 1, 1]],
   [
     'as Linux sends it, with SACK, timestamps and window scale',
     [...MSS_1460, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7],
     [2, 4, 0x04, 0xa6, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7],
   ],
-  ['behind an option of odd length', [3, 3, 7, ...MSS_1460, 0], [3, 3, 7, 2, 4, 0x04, 0xa6, 0]],
+  ['after an option of odd length', [3, 3, 7, ...MSS_1460, 0], [3, 3, 7, 2, 4, 0x04, 0xa6, 0]],
 ] as const) {
-  test(`clampMss() lowers an MSS that stands ${name}`, (t) => {
+  test(`clampMss() lowers an MSS option placed ${name}`, (t) => {
     for (const tcpFlags of [TCP_SYN, TCP_SYN | TCP_ACK]) {
       const view = syn(before, { tcpFlags });
       t.equal(clampMss(view, parsed(view), 1230, false), true);
@@ -49,7 +49,7 @@ for (const [name, before, after] of [
     t.end();
   });
 
-  test(`clampMss() leaves a partial checksum alone: an MSS that stands ${name}`, (t) => {
+  test(`clampMss() keeps a partial checksum with the MSS option placed ${name}`, (t) => {
     const view = syn(before, { partial: true });
     t.equal(clampMss(view, parsed(view), 1230, true), true);
     t.same(options(view), after);
@@ -59,17 +59,17 @@ for (const [name, before, after] of [
 }
 
 for (const [name, given, mtu] of [
-  ['it fits', MSS_1460, 1500],
-  ['it is lower', [2, 4, 0x02, 0x18], 1230],
-  ['there is none', [1, 1, 1, 1], 1230],
+  ['the MSS fits', MSS_1460, 1500],
+  ['the MSS is lower', [2, 4, 0x02, 0x18], 1230],
+  ['it has no MSS option', [1, 1, 1, 1], 1230],
   ['there are no options', [], 1230],
-  ['it is behind the end of the options', [0, 1, 1, 1, ...MSS_1460], 1230],
-  ['it is cut off', [1, 1, 1, 2], 1230],
-  ['it is longer than the header', [1, 1, 2, 4], 1230],
-  ['it has another length', [2, 6, 0x05, 0xb4, 0, 0, 1, 1], 1230],
+  ['the MSS is behind the end of the options', [0, 1, 1, 1, ...MSS_1460], 1230],
+  ['the MSS is cut off', [1, 1, 1, 2], 1230],
+  ['the MSS is longer than the header', [1, 1, 2, 4], 1230],
+  ['the MSS option has a wrong length', [2, 6, 0x05, 0xb4, 0, 0, 1, 1], 1230],
   ['an option in front has no length', [8, 0, ...MSS_1460, 1, 1], 1230],
   ['an option in front is longer than the header', [8, 40, ...MSS_1460, 1, 1], 1230],
-  ['nothing would be left', MSS_1460, 40],
+  ['the MTU leaves no room for payload', MSS_1460, 40],
 ] as const) {
   test(`clampMss() leaves a SYN alone when ${name}`, (t) => {
     const view = syn(given);
@@ -80,7 +80,7 @@ for (const [name, given, mtu] of [
   });
 }
 
-test('clampMss() looks at SYNs only', (t) => {
+test('clampMss() changes only unfragmented SYNs', (t) => {
   const plain = syn(MSS_1460, { tcpFlags: TCP_ACK });
   t.equal(clampMss(plain, parsed(plain), 1230, false), false);
   const fragment = syn(MSS_1460);
@@ -91,12 +91,12 @@ test('clampMss() looks at SYNs only', (t) => {
   t.end();
 });
 
-test('clampMss() leaves 20 more bytes to the header of IPv6', (t) => {
+test('clampMss() allows for the 20 extra header bytes of IPv6', (t) => {
   for (const ipOptions of [0, 2]) {
     const payload = Uint8Array.from(MSS_1460);
     const ends = { from: '[fd00::5]:40000', to: '[fd00::6]:80', ipOptions };
     const view = frame({ ...ends, tcpFlags: TCP_SYN, payload });
-    // The payload becomes an option: the header is a word longer, and says so.
+    // Turn the payload into a TCP option by raising the data offset by one word.
     const { l4Start } = parsed(view);
     view.setUint8(l4Start + 12, 6 << 4);
     const checksum = view.getUint16(l4Start + 16);
@@ -110,7 +110,7 @@ test('clampMss() leaves 20 more bytes to the header of IPv6', (t) => {
   t.end();
 });
 
-test('clampMss() writes nothing but the MSS and the checksum, and keeps the sum right', (t) => {
+test('clampMss() changes only the MSS and the checksum, which stays correct', (t) => {
   const piece = fc.oneof(
     fc.constantFrom([1], [3, 3, 7], [4, 2], [2, 4, 0xff, 0xff], MSS_1460),
     fc.array(fc.integer({ min: 0, max: 255 }), { maxLength: 4 }),

@@ -42,7 +42,7 @@ const ipv6 = fc
   .map((words) => ipFromWords(...words))
   .filter(isIpv6);
 
-/** Who talks to whom. */
+/** Addresses and ports of a packet. */
 interface Ends {
   readonly source: Ip;
   readonly destination: Ip;
@@ -55,7 +55,9 @@ function endsOf(address: fc.Arbitrary<Ip>): fc.Arbitrary<Ends> {
   return fc.record(fields);
 }
 
-/** The ends of a packet, what they become, and a third party; all of one family. */
+/**
+ * Generator of a packet's 4-tuple before and after NAT, plus a router address, all of one family.
+ */
 const change = fc
   .constantFrom<fc.Arbitrary<Ip>>(ipv4, ipv6)
   .chain((address) => fc.record({ before: endsOf(address), to: endsOf(address), router: address }));
@@ -74,7 +76,7 @@ function from(ends: Ends): { from: string; to: string } {
   };
 }
 
-/** The ends that the frame in `view` has, read back from its bytes. */
+/** Reads the addresses and ports from the bytes of the frame in `view`. */
 function endsIn(view: DataView): Ends {
   const packet = parsed(view);
   const words = new AddressWords();
@@ -117,7 +119,7 @@ for (const [name, protocol, partial] of [
   });
 }
 
-test('rewritePacket() leaves a UDP checksum of 0 alone: it says "none"', (t) => {
+test('rewritePacket() keeps a UDP checksum of 0, which means "no checksum"', (t) => {
   const ends = { from: '10.0.0.1:1', to: '10.0.0.2:2' };
   const view = frame({ ...ends, protocol: PROTO_UDP, noChecksum: true });
   rewritePacket(
@@ -139,7 +141,7 @@ test('rewritePacket() sends a UDP sum of zero as all ones', (t) => {
     const view = frame({ ...ends, protocol: PROTO_UDP });
     const packet = parsed(view);
     const checksumAt = packet.l4Start + 6;
-    // The checksum is ~sum, so a port raised by the checksum brings the sum to all ones.
+    // The checksum is the complement of the sum, so adding it to a port makes the sum all ones.
     const raised = { ...endsIn(view), destinationPort: 2 + view.getUint16(checksumAt) };
     rewritePacket(view, packet, rewriteTo(raised), false);
     t.equal(view.getUint16(checksumAt), 0xffff);
@@ -162,7 +164,7 @@ test('rewritePacket() changes ports and transport checksum of a first fragment o
       for (const view of [first, later]) rewritePacket(view, parsed(view), rewriteTo(to), false);
       t.same(wrongChecksums(first), []);
       t.same(wrongChecksums(later), []);
-      // Reassembled, it is the datagram as NAT would have sent it whole.
+      // The reassembled fragments must equal the unfragmented datagram after NAT.
       const parts = [first, later].map((view) => view.buffer.slice(parsed(view).l4Start));
       const joined = Buffer.concat(parts.map((part) => new Uint8Array(part)));
       rewritePacket(whole, parsed(whole), rewriteTo(to), false);
@@ -174,7 +176,8 @@ test('rewritePacket() changes ports and transport checksum of a first fragment o
   t.end();
 });
 
-// How much of the transport header is quoted: RFC 792 wants 8 bytes, RFC 4443 all that fits.
+// The last column is the number of quoted transport bytes. RFC 792 requires 8; RFC 4443 quotes as
+// many as fit.
 for (const [name, protocol, quotedBytes] of [
   ['TCP, 8 bytes of it', PROTO_TCP, 8],
   ['TCP, the whole header', PROTO_TCP, 28],
@@ -210,11 +213,11 @@ for (const [name, protocol, quotedBytes] of [
         t.match(endsIn(view), { source: to.source, destination: to.destination });
         t.same(parsed(view), packet);
 
-        // The quote, completed with what was cut off, is the original as NAT would have sent it.
+        // The rewritten quote plus the truncated rest must equal the original packet after NAT.
         const whole = new Uint8Array(original.buffer.slice(0));
         whole.set(new Uint8Array(view.buffer.slice(packet.l4Start + 8)), 14);
         const restored = new DataView(whole.buffer);
-        // The first 8 bytes of TCP end before its checksum, which is the original's for that reason.
+        // An 8-byte quote excludes the TCP checksum, so that checksum is not updated.
         const isCut = protocol === PROTO_TCP && quotedBytes === 8;
         const compared = wrongChecksums(restored).filter((part) => !isCut || part !== 'transport');
         t.same(compared, []);
@@ -297,14 +300,17 @@ for (const [what, change, quotedBytes] of [
   });
 }
 
-/** Room for the answer behind the frame, filled with garbage as a reused arena is. */
+/**
+ * Copies a frame into a buffer with room for a reset. The room holds garbage, as a reused arena
+ * does.
+ */
 function withRoom(view: DataView): DataView {
   const bytes = new Uint8Array(view.byteLength + TCP_RESET_FRAME_BYTES_MAX).fill(0xa5);
   bytes.set(new Uint8Array(view.buffer));
   return new DataView(bytes.buffer);
 }
 
-// RFC 9293 section 3.10.7.1, "If the state is CLOSED".
+// The expected values follow RFC 9293 section 3.10.7.1, "If the state is CLOSED".
 for (const [what, tcpFlags, payloadBytes, sequence, acknowledgment, flags] of [
   ['a SYN', TCP_SYN, 0, 0, 1001, TCP_RST | TCP_ACK],
   ['a FIN with data and no ACK', TCP_FIN, 10, 0, 1011, TCP_RST | TCP_ACK],
@@ -340,7 +346,7 @@ for (const [what, tcpFlags, payloadBytes, sequence, acknowledgment, flags] of [
   });
 }
 
-test('writeTcpReset() never answers a reset, nor what is not TCP', (t) => {
+test('writeTcpReset() never replies to a reset or a non-TCP packet', (t) => {
   for (const spec of [
     { tcpFlags: TCP_RST },
     { tcpFlags: TCP_RST | TCP_ACK },
@@ -359,7 +365,7 @@ const PINGS = [
   { from: 'fd00::5', to: 'fd00::fe', protocol: PROTO_ICMPV6, reply: 129 },
 ] as const;
 
-test('writeEchoReply() turns a ping of any size round', (t) => {
+test('writeEchoReply() turns an echo request of any size into its reply', (t) => {
   fc.assert(
     fc.property(
       fc.constantFrom(...PINGS),
@@ -376,7 +382,8 @@ test('writeEchoReply() turns a ping of any size round', (t) => {
         t.same(new Uint8Array(view.buffer.slice(view.byteLength - payload.length)), payload);
       },
     ),
-    { numRuns: 100, examples: [[PINGS[0], new Uint8Array(0), 0]] }, // a reply of zeros only
+    // The example produces an all-zero reply.
+    { numRuns: 100, examples: [[PINGS[0], new Uint8Array(0), 0]] },
   );
   for (const { from, to, protocol } of PINGS) {
     const payload = Uint8Array.of(8, 0, 1, 2);
@@ -384,7 +391,11 @@ test('writeEchoReply() turns a ping of any size round', (t) => {
     writeEchoReply(later, parsed(later));
     t.same(wrongChecksums(later), []);
     t.match(endsIn(later), { source: parseIp(to), destination: parseIp(from) });
-    t.same(new Uint8Array(later.buffer.slice(parsed(later).l4Start)), payload, 'data stays data');
+    t.same(
+      new Uint8Array(later.buffer.slice(parsed(later).l4Start)),
+      payload,
+      'the payload is unchanged',
+    );
   }
   t.end();
 });

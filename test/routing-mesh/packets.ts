@@ -10,7 +10,7 @@ import {
   parseFrame,
 } from '../../src/core/packet.ts';
 
-/** What a test says of a packet; everything else has a plain default. */
+/** Description of a test packet. Omitted fields get simple defaults. */
 export interface PacketSpec {
   readonly protocol?: number;
   readonly from: string;
@@ -21,25 +21,27 @@ export interface PacketSpec {
   readonly payload?: Uint8Array;
   readonly identification?: number;
   readonly moreFragments?: boolean;
-  /** Byte offset in the datagram, a multiple of 8; a later fragment is all payload. */
+  /** Byte offset in the datagram, a multiple of 8. A non-first fragment has no transport header. */
   readonly fragmentOffset?: number;
   readonly icmpType?: number;
-  /** IPv4: 4-byte words of options. IPv6: 8-byte units of a destination options header. */
+  /**
+   * Size of IPv4 options in 4-byte words, or of an IPv6 destination options header in 8-byte units.
+   */
   readonly ipOptions?: number;
-  /** A UDP packet that says "no checksum". */
+  /** True to leave the transport checksum zero, which means "no checksum" in UDP. */
   readonly noChecksum?: boolean;
-  /** The transport checksum field holds the folded pseudo-header sum. */
+  /** True to store only the folded pseudo-header sum in the transport checksum field. */
   readonly partial?: boolean;
 }
 
-/** Reads `10.0.0.1:80`, `[fd00::1]:80` or an address alone; the port is 0 without one. */
+/** Parses `10.0.0.1:80`, `[fd00::1]:80` or a bare address. The port defaults to 0. */
 export function endpoint(text: string): { address: Ip; port: number } {
   const [, bracketed, rest, port = '0'] =
     /^(?:\[(.*)\]|([^:]*|.*:.*:.*))(?::(\d+))?$/.exec(text) ?? [];
   return { address: parseIp(bracketed ?? rest ?? ''), port: Number(port) };
 }
 
-/** The other way round; without the port if it is 0. */
+/** Formats an address and port. Omits the port if it is 0. */
 export function endpointText(address: Ip, port: number): string {
   return port === 0 ? formatIp(address) : formatIpPort(address, port);
 }
@@ -50,7 +52,7 @@ const ETHERNET_BYTES = 14;
 const FRAGMENT_HEADER = 44;
 const DESTINATION_OPTIONS = 60;
 
-/** A frame with right checksums, of the family of its addresses. */
+/** Builds an IPv4 or IPv6 frame with correct checksums. */
 export function frame(spec: PacketSpec): DataView {
   const protocol = spec.protocol ?? PROTO_TCP;
   const payload = spec.payload ?? new Uint8Array(0);
@@ -157,7 +159,7 @@ function onesSum(a: number, b: number): number {
   return a + b > 0xffff ? a + b - 0xffff : a + b;
 }
 
-/** The sum of a pseudo-header: RFC 793, and RFC 8200 section 8.1. */
+/** Returns the sum of the pseudo-header (RFC 793, RFC 8200 section 8.1). */
 function pseudoHeaderSum(view: DataView, start: number, protocol: number, l4Bytes: number): number {
   const ip = start + ETHERNET_BYTES;
   const isV6 = view.getUint8(ip) >>> 4 === 6;
@@ -180,7 +182,7 @@ interface Upper {
   readonly isFragment: boolean;
 }
 
-/** What is behind the IP headers, of those that {@link frame} makes. */
+/** Locates the transport segment in a frame built by {@link frame}. */
 function upperLayer(view: DataView, start: number): Upper {
   const ip = start + ETHERNET_BYTES;
   if (view.getUint8(ip) >>> 4 === 4) {
@@ -205,8 +207,8 @@ function upperLayer(view: DataView, start: number): Upper {
 }
 
 /**
- * Which checksums of a whole packet are wrong, all recomputed from scratch: the oracle of every RFC 1624
- * update. Zero and all ones are the same number to a one's complement sum.
+ * Recomputes a packet's checksums from scratch and returns the names of the wrong ones. Serves as
+ * the oracle for RFC 1624 updates. Zero and all ones are equivalent in one's complement.
  */
 export function wrongChecksums(view: DataView, start = 0, partial = false): string[] {
   const wrong: string[] = [];

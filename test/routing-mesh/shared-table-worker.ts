@@ -1,4 +1,4 @@
-// One of several threads that work on the same flow table: see shared-table.test.ts.
+// Worker thread that stresses a shared flow table for shared-table.slow.test.ts.
 import { parentPort, workerData } from 'node:worker_threads';
 import { hammer } from './shared-table.ts';
 

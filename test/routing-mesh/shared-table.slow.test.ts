@@ -18,7 +18,7 @@ async function runThread(task: HammerTask): Promise<HammerResult> {
   return result;
 }
 
-/** Lets three threads work on one table; checks it, and gives what they saw. */
+/** Runs three threads on one flow table, checks the table, and returns each thread's results. */
 async function fight(
   t: Test,
   how: Omit<HammerTask, 'memory' | 'sharing' | 'seed'>,
@@ -33,7 +33,7 @@ async function fight(
   const keys = [...listFlows(first)].map(({ idleMs, ageMs, ...flow }) => JSON.stringify(flow));
   t.equal(new Set(keys).size, keys.length, 'no flow is there twice');
   t.equal(keys.length, 2 * counts.reduce((sum, count) => sum + count, 0), 'in pairs');
-  // Taking the table over checks every entry: nothing is damaged.
+  // Adopting the table validates every entry, so equal counts show that nothing is corrupt.
   const next = new FlowTable({ ...options, sharing: 'first' });
   t.same([...listFlows(next)].length, keys.length);
   t.same(
@@ -43,7 +43,7 @@ async function fight(
   return results;
 }
 
-test('threads that share a small table see whole flows, and count each once', async (t) => {
+test('threads that share a small flow table see no torn flows and count each flow once', async (t) => {
   const how = { capacity: 64, rounds: 30_000, flows: 400, ownFlows: 0 };
   for (const ticksPerRound of [0, 100]) {
     for (const { found, made, removed, torn } of await fight(t, { ...how, ticksPerRound })) {
@@ -53,7 +53,7 @@ test('threads that share a small table see whole flows, and count each once', as
   }
 });
 
-test('threads that share a table find what is theirs, while others come and go', async (t) => {
+test('each thread finds its own flows while other threads add and remove flows', async (t) => {
   const how = { capacity: 32_768, rounds: 60_000, flows: 40, ownFlows: 200, ticksPerRound: 0 };
   for (const { found, torn, wrong } of await fight(t, how)) {
     t.same({ torn, wrong }, { torn: 0, wrong: 0 });
@@ -61,7 +61,7 @@ test('threads that share a table find what is theirs, while others come and go',
   }
 });
 
-test('a table is joined only where there is one', (t) => {
+test('a further thread cannot join a flow table before the first has initialized it', (t) => {
   const options = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
   t.throws(() => new FlowTable({ ...options, sharing: 'further' }), /Cannot join a flow table/);
   new FlowTable({ ...options, sharing: 'first' });
@@ -69,7 +69,7 @@ test('a table is joined only where there is one', (t) => {
   t.end();
 });
 
-test('what a killed process held is free for the next one', (t) => {
+test('adopting a flow table resets the locks of a killed process', (t) => {
   const options = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
   const killed = new FlowTable({ ...options, sharing: 'first' });
   killed.lock();
@@ -77,11 +77,11 @@ test('what a killed process held is free for the next one', (t) => {
   const next = new FlowTable({ ...options, sharing: 'first' });
   next.lock();
   next.unlock();
-  t.equal(next.readSlot(0, new FlowKey(), new Flow()), false, 'which did not wait forever');
+  t.equal(next.readSlot(0, new FlowKey(), new Flow()), false, 'the read does not spin forever');
   t.end();
 });
 
-test('FlowLock: a set that changed is not at its version, others are', (t) => {
+test('FlowLock: a write changes only the version of the opened set', (t) => {
   const words = new Int32Array(16);
   const place = { words, lock: 0, versions: 4, stride: 2 };
   const writer = new FlowLock({ ...place, isShared: true });
@@ -90,9 +90,17 @@ test('FlowLock: a set that changed is not at its version, others are', (t) => {
   writer.acquire();
   writer.open(1);
   writer.open(1);
-  t.same([reader.isAt(0, before[0]!), reader.isAt(1, before[1]!)], [true, false], 'under way');
+  t.same(
+    [reader.isAt(0, before[0]!), reader.isAt(1, before[1]!)],
+    [true, false],
+    'during the write',
+  );
   writer.release();
-  t.same([reader.isAt(0, before[0]!), reader.isAt(1, before[1]!)], [true, false], 'done');
+  t.same(
+    [reader.isAt(0, before[0]!), reader.isAt(1, before[1]!)],
+    [true, false],
+    'after the write',
+  );
   t.equal(reader.version(1) % 2, 0);
   t.equal(words[0], 0);
 

@@ -12,37 +12,41 @@ import { type FlowSharing, FlowTable } from '../../src/routing-mesh/flow-table.t
 import { Rewrite } from '../../src/routing-mesh/nat.ts';
 import { FLOW_DATAGRAM } from '../../src/routing-mesh/tcp-tracking.ts';
 
-/** What one thread is told. */
+/** Parameters of one stress test thread. */
 export interface HammerTask {
   readonly memory: SharedArrayBuffer;
   readonly capacity: number;
   readonly sharing: FlowSharing;
-  /** Different for each thread. */
+  /** Random seed, different for each thread. */
   readonly seed: number;
   readonly rounds: number;
-  /** Flows that the threads fight for. */
+  /** Number of flows that all threads contend for. */
   readonly flows: number;
-  /** Flows of this thread's own, which it alone makes and removes. */
+  /** Number of flows that only this thread creates and removes. */
   readonly ownFlows: number;
-  /** How much the table's clock goes on with each round. */
+  /** Ticks by which the table's clock advances per round. */
   readonly ticksPerRound: number;
 }
 
-/** What one thread saw. */
+/** Counts that one stress test thread reports. */
 export interface HammerResult {
   readonly found: number;
   readonly made: number;
   readonly removed: number;
-  /** Copies of entries whose fields were not of one flow. */
+  /** Number of reads that returned fields of different flows. */
   readonly torn: number;
-  /** Own flows that were not there though they should be, or the other way round. */
+  /** Number of lookups in which a thread's own flow was unexpectedly present or absent. */
   readonly wrong: number;
 }
 
-/** Where the numbers of the first thread's own flows start, and the distance to the next one's. */
+/**
+ * Size of each thread's range of private flow numbers. The range starts at `seed` times this value.
+ */
 const OWN_FLOWS = 1_000;
 
-/** Direction `action` of flow number `flow`: all fields follow from the number. */
+/**
+ * Returns the key for direction `action` of flow number `flow`. All fields derive from that number.
+ */
 function keyOf(flow: number, action: number): FlowKey {
   const key = new FlowKey();
   const protocol = flow % 2 === 0 ? PROTO_TCP : PROTO_UDP;
@@ -72,7 +76,7 @@ function isOf(flow: number, copy: Flow, rewrite: Rewrite): boolean {
   );
 }
 
-/** Makes both directions of `flow`, as the balancer does. */
+/** Inserts both directions of `flow`, as the balancer does. Returns false if the flow exists. */
 function make(table: FlowTable, flow: number, rewrite: Rewrite): boolean {
   const { entries } = table;
   const forwardKey = keyOf(flow, ACTION_FORWARD);
@@ -99,7 +103,7 @@ function remove(table: FlowTable, key: FlowKey): void {
   table.unlock();
 }
 
-/** One thread that works on a shared table at random, and checks every copy that it gets. */
+/** Stress test thread: performs random operations on a shared table and verifies every read. */
 class Hammer {
   readonly #task: HammerTask;
   readonly #table: FlowTable;
@@ -149,7 +153,10 @@ class Hammer {
     }
   }
 
-  /** What nobody else touches is there from when it is made until it is removed. */
+  /**
+   * Toggles a private flow, and checks that the flow exists exactly between its creation and
+   * removal.
+   */
   #useOwn(number: number, action: number): void {
     const flow = this.#task.seed * OWN_FLOWS + number;
     const key = keyOf(flow, action);
@@ -172,7 +179,7 @@ class Hammer {
   }
 }
 
-/** Does what `task` says, and tells what came of it. */
+/** Runs one thread's stress test and returns its counts. */
 export function hammer(task: HammerTask): HammerResult {
   return new Hammer(task).run();
 }

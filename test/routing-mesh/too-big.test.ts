@@ -15,7 +15,7 @@ const GATEWAY6 = AddressWords.of(parseIpv6('fd00::1'));
 const SENDER6 = parseIpv6('fd00::5');
 const GUARD = 0xee;
 
-/** Writes the answer to `packet` behind it; returns the answer alone. */
+/** Writes the ICMP error for `packet` after the frame, and returns only the error. */
 function answer(view: DataView, packet: Packet, from: AddressWords, mtu: number): DataView {
   const bytes = new Uint8Array(view.byteLength + TOO_BIG_FRAME_BYTES_MAX + 8).fill(GUARD);
   bytes.set(new Uint8Array(view.buffer));
@@ -30,7 +30,7 @@ function answer4(spec: Partial<PacketSpec>, mtu: number): DataView {
   return answer(view, parsed(view), GATEWAY, mtu);
 }
 
-test('writeTooBig() tells an IPv4 sender the next hop MTU, as the gateway', (t) => {
+test('writeTooBig() reports the next-hop MTU to an IPv4 sender, from the gateway address', (t) => {
   const reply = answer4({ payload: new Uint8Array(1400).fill(7) }, 1230);
   const packet = parsed(reply);
   t.match(packet, {
@@ -49,7 +49,7 @@ test('writeTooBig() tells an IPv4 sender the next hop MTU, as the gateway', (t) 
   t.end();
 });
 
-test('writeTooBig() quotes what the sender needs to find its socket', (t) => {
+test('writeTooBig() quotes the addresses and ports of the original packet', (t) => {
   const reply = answer4({ payload: new Uint8Array(1400) }, 1230);
   const quoted = new QuotedPacket();
   t.equal(readQuotedPacket(reply, parsed(reply), quoted), true);
@@ -101,7 +101,7 @@ test('writeTooBig() answers a ping and a first fragment', (t) => {
   t.end();
 });
 
-test('writeTooBig() answers nothing but IP', (t) => {
+test('writeTooBig() does not answer a non-IP frame', (t) => {
   const view = new DataView(new ArrayBuffer(60));
   view.setUint16(12, 0x0806);
   t.equal(answer(view, parsed(view), GATEWAY, 1230).byteLength, 0);
@@ -114,7 +114,7 @@ function packet6(protocol: number, payloadBytes: number, icmpType = 128): [DataV
   return [view, parsed(view)];
 }
 
-for (const [payloadBytes, mtu, told, quoted] of [
+for (const [payloadBytes, mtu, reportedMtu, quoted] of [
   [1400, 1430, 1430, 1232],
   [1400, 1230, 1280, 1232],
   [60_000, 1430, 1430, 1232],
@@ -135,7 +135,7 @@ for (const [payloadBytes, mtu, told, quoted] of [
     writeIp16(addresses, 16, SENDER6);
     t.same(bytes.subarray(22, 54), new Uint8Array(addresses.buffer));
     t.equal(reply.getUint16(54), 0x0200);
-    t.equal(reply.getUint32(58), told);
+    t.equal(reply.getUint32(58), reportedMtu);
     t.same(bytes.subarray(62), new Uint8Array(view.buffer).subarray(14, 14 + quoted));
     const sum = sum16BigEndian(reply, 22, 32 + 8 + quoted) + 8 + quoted + PROTO_ICMPV6;
     t.equal(sum % 0xffff, 0, 'the checksum, pseudo-header included');
@@ -157,7 +157,7 @@ test('writeTooBig() never answers an ICMPv6 error', (t) => {
   t.end();
 });
 
-test('an answer to any packet is sound', (t) => {
+test('writeTooBig() writes valid checksums and the MTU for any IPv4 packet', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 0, max: 3000 }),
