@@ -8,10 +8,13 @@ const LENGTHS = 0x0604;
 const REQUEST = 1;
 const REPLY = 2;
 
-/** Bytes of an ARP frame without padding. */
+/** Size of an ARP frame without padding, in bytes. */
 export const ARP_FRAME_BYTES: number = ETHERNET_HEADER_BYTES + ARP_BYTES;
 
-/** Whether the frame in [start, start + length), of type ARP, is a well-formed request for IPv4. */
+/**
+ * Checks whether the ARP frame in [start, start + length) is a well-formed request for an IPv4
+ * address.
+ */
 export function isArpRequest(view: DataView, start: number, length: number): boolean {
   if (length < ARP_FRAME_BYTES) return false;
   const arp = start + ETHERNET_HEADER_BYTES;
@@ -22,20 +25,25 @@ export function isArpRequest(view: DataView, start: number, length: number): boo
   );
 }
 
-/** Where the request at `start` has the address that it asks for. */
+/** Returns the offset of the target IP address in the ARP frame at `start`. */
 export function arpTargetAt(start: number): number {
   return start + ETHERNET_HEADER_BYTES + 24;
 }
 
-/** Where it has the address of the asker, 0 for a probe (RFC 5227), behind his MAC. */
+/**
+ * Returns the offset of the sender IP address, which follows the sender MAC. The address is 0 in a
+ * probe (RFC 5227).
+ */
 export function arpSenderAt(start: number): number {
   return start + ETHERNET_HEADER_BYTES + 14;
 }
 
-/** Turns the request at `start` into its reply: `owner` has the address asked for. */
+/**
+ * Turns the ARP request at `start` into a reply in place, resolving the target address to `owner`.
+ */
 export function answerArp(view: DataView, start: number, owner: MacWords): void {
   const arp = start + ETHERNET_HEADER_BYTES;
-  const askerAddress = view.getInt32(arp + 14);
+  const senderAddress = view.getInt32(arp + 14);
   const target = view.getInt32(arp + 24);
   copyMac(view, arp + 8, start);
   writeMacWords(view, start + 6, owner);
@@ -43,5 +51,5 @@ export function answerArp(view: DataView, start: number, owner: MacWords): void 
   copyMac(view, arp + 8, arp + 18);
   writeMacWords(view, arp + 8, owner);
   view.setInt32(arp + 14, target);
-  view.setInt32(arp + 24, askerAddress);
+  view.setInt32(arp + 24, senderAddress);
 }

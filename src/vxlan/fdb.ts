@@ -4,26 +4,31 @@ import { AddressWords, isLinkLocalOf, linkLocalOf } from '../core/address-words.
 import type { IpCidr, Ipv6Cidr } from '../core/cidr.ts';
 import type { Ipv6 } from '../core/ip.ts';
 
-/** Of a MAC's upper 16 bits: inverted in an address that is made of the MAC (RFC 4291 appendix A). */
+/**
+ * Universal/local bit within a MAC's upper 16 bits. Modified EUI-64 addresses invert it (RFC 4291
+ * appendix A).
+ */
 const UNIVERSAL_BIT = 0x0200;
 
-/** What names an endpoint on its network. */
+/** IP addresses and MAC that identify an endpoint on its network. */
 export interface EndpointNames {
   readonly address: Ipv4;
-  /** Set on a network with both families. */
+  /** IPv6 address. Set only on a dual-stack network. */
   readonly address6?: Ipv6;
   readonly mac: Mac;
 }
 
-/** Where the addresses of an endpoint are: at a port of this node, or behind another node's VTEP. */
+/**
+ * FDB entry: an endpoint's addresses and its location, either a local switch port or a peer's VTEP.
+ */
 export class Endpoint<Port, Peer> implements EndpointNames, MacWords {
   readonly address: Ipv4;
   readonly address6?: Ipv6;
   readonly macHigh: number;
   readonly macLow: number;
-  /** Set for an endpoint of this node. */
+  /** Switch port of a local endpoint. Undefined for a remote endpoint. */
   readonly port: Port | undefined;
-  /** Set for an endpoint of another node: its VTEP. */
+  /** VTEP of a remote endpoint. Undefined for a local endpoint. */
   readonly peer: Peer | undefined;
 
   constructor(names: EndpointNames, where: { readonly port: Port } | { readonly peer: Peer }) {
@@ -36,35 +41,41 @@ export class Endpoint<Port, Peer> implements EndpointNames, MacWords {
     this.peer = 'peer' in where ? where.peer : undefined;
   }
 
-  /** For control code: a number of 48 bits takes memory of its own, and there are many endpoints. */
+  /**
+   * MAC as one number, for control code. It is computed on demand, because storing 48 bits costs a
+   * heap object per endpoint.
+   */
   get mac(): Mac {
     return this.macHigh * 0x1_0000_0000 + (this.macLow >>> 0);
   }
 
-  /** The IPv6 address that its interface makes of the MAC. For control code. */
+  /** IPv6 link-local address derived from the MAC. For control code only. */
   get linkLocal(): AddressWords {
     return linkLocalOf(this.mac);
   }
 }
 
-/** A network's own addresses. */
+/** Subnets, gateways and flags of a network. */
 export interface NetworkAddresses {
   readonly subnet: Ipv4Cidr;
   readonly gateway: Ipv4;
-  /** Both set on a network with both families. */
+  /** IPv6 subnet and gateway. Both are set only on a dual-stack network. */
   readonly subnet6?: Ipv6Cidr;
   readonly gateway6?: Ipv6;
-  /** The hosts have addresses on it, which no node announces: they are behind the gateway. */
+  /**
+   * True for the ingress network. Hosts have unannounced addresses on it, which are reached through
+   * the gateway.
+   */
   readonly ingress?: boolean;
-  /** Hosts reach what is on it by its addresses. */
+  /** True if hosts can reach the network's endpoints and VIPs by address. */
   readonly hostReach?: boolean;
 }
 
 /**
- * One overlay segment: its forwarding database, by MAC and by address of either family. Filled only by
- * what nodes announce of themselves; nothing is learned from packets.
+ * FDB of one overlay network, indexed by MAC and by IPv4 and IPv6 address. Entries come only from
+ * the nodes' announcements; nothing is learned from packets.
  *
- * BOUNDED by the size of the subnet: an address has one endpoint.
+ * BOUNDED by the size of the subnet: each address has at most one endpoint.
  */
 export class Network<Port, Peer> {
   readonly vni: number;
@@ -72,13 +83,18 @@ export class Network<Port, Peer> {
   readonly gateway: Ipv4;
   readonly ingress: boolean;
   readonly hostReach: boolean;
-  /** Its own of each family that it has, IPv4 first. */
+  /** Subnets and gateways of the network, one per address family, IPv4 first. */
   readonly subnets: readonly IpCidr[];
   readonly gateways: readonly AddressWords[];
   readonly #byAddress = new AddressMap<Endpoint<Port, Peer>>();
-  /** By the low 32 bits, which are unique for MACs that are made from addresses. */
+  /**
+   * Endpoints by the low 32 bits of their MAC. These bits are unique for MACs derived from IP
+   * addresses.
+   */
   readonly #byMac = new Map<number, Endpoint<Port, Peer>>();
-  /** Those whose low 32 bits were taken: of MACs that are chosen by chance hardly ever any. */
+  /**
+   * Endpoints whose low 32 MAC bits collide with an entry of `#byMac`. Random MACs rarely collide.
+   */
   #sameLow: readonly Endpoint<Port, Peer>[] = [];
 
   constructor(vni: number, addresses: NetworkAddresses) {
@@ -93,7 +109,7 @@ export class Network<Port, Peer> {
     this.gateways = gateways.map((address) => AddressWords.of(address));
   }
 
-  /** How many endpoints are known. */
+  /** Number of endpoints. */
   get size(): number {
     return this.#byMac.size + this.#sameLow.length;
   }
@@ -102,29 +118,31 @@ export class Network<Port, Peer> {
     return [...this.#byMac.values(), ...this.#sameLow];
   }
 
-  /** The gateway's address in `family`, if the network has that. */
+  /** Returns the gateway address in `family`, or undefined if the network lacks that family. */
   gatewayOf(family: 4 | 6): AddressWords | undefined {
     return this.gateways[family === 4 ? 0 : 1];
   }
 
-  /** Whether `address` is the gateway's, in its family. Allocates nothing. */
+  /** Checks whether `address` is the network's IPv4 or IPv6 gateway. Allocates nothing. */
   isGateway(address: AddressWords): boolean {
     return this.gatewayOf(address.isIpv4 ? 4 : 6)?.equals(address) === true;
   }
 
-  /** The endpoint with the IPv4 address `address`. For control code. */
+  /** Returns the endpoint with an IPv4 address. For control code only. */
   byAddress(address: Ipv4): Endpoint<Port, Peer> | undefined {
     return this.#byAddress.get(address);
   }
 
-  /** The endpoint with `address`, its link-local one included. Allocates nothing. */
+  /**
+   * Returns the endpoint with `address`, which may be its link-local address. Allocates nothing.
+   */
   find(address: AddressWords): Endpoint<Port, Peer> | undefined {
     return this.#byAddress.find(address) ?? this.#byLinkLocal(address);
   }
 
   /**
-   * The endpoint with the MAC that stands at `offset`. Allocates nothing: 48 bits are no small integer, so
-   * a MAC that is passed as a number may become a heap object per call.
+   * Returns the endpoint whose MAC is at `offset` in `view`. Allocates nothing, whereas passing a
+   * 48-bit MAC as a number could allocate on every call.
    */
   byMacAt(view: DataView, offset: number): Endpoint<Port, Peer> | undefined {
     return this.#withMac(view.getUint16(offset), view.getInt32(offset + 2));
@@ -140,27 +158,30 @@ export class Network<Port, Peer> {
     return undefined;
   }
 
-  /** What {@link Network.set} would remove to make room for an endpoint with `names`. */
-  rivals({ address, address6, mac }: EndpointNames): Set<Endpoint<Port, Peer>> {
+  /**
+   * Returns the endpoints that share an IP address or the MAC with the argument.
+   * {@link Network.set} would remove them.
+   */
+  conflicts({ address, address6, mac }: EndpointNames): Set<Endpoint<Port, Peer>> {
     const { macHigh, macLow } = macWords(mac);
-    const rivals = [
+    const conflicts = [
       this.#byAddress.get(address),
       address6 === undefined ? undefined : this.#byAddress.get(address6),
       this.#withMac(macHigh, macLow),
     ];
-    return new Set(rivals.filter((endpoint) => endpoint !== undefined));
+    return new Set(conflicts.filter((endpoint) => endpoint !== undefined));
   }
 
-  /** Adds `endpoint`, in place of what had one of its addresses or its MAC. */
+  /** Adds `endpoint`, replacing any endpoints that share one of its IP addresses or its MAC. */
   set(endpoint: Endpoint<Port, Peer>): void {
-    for (const { address } of this.rivals(endpoint)) this.delete(address);
+    for (const { address } of this.conflicts(endpoint)) this.delete(address);
     this.#byAddress.set(endpoint.address, endpoint);
     if (endpoint.address6 !== undefined) this.#byAddress.set(endpoint.address6, endpoint);
     if (this.#byMac.has(endpoint.macLow)) this.#sameLow = [...this.#sameLow, endpoint];
     else this.#byMac.set(endpoint.macLow, endpoint);
   }
 
-  /** Forgets the endpoint at `address`, with all its names. */
+  /** Removes the endpoint with an IPv4 address from all indexes. */
   delete(address: Ipv4): void {
     const known = this.#byAddress.get(address);
     if (known === undefined) return;
@@ -181,7 +202,10 @@ export class Network<Port, Peer> {
     this.#sameLow = this.#sameLow.filter((one) => one !== next);
   }
 
-  /** A link-local address made of a MAC has the MAC's low 32 bits around `fffe` (RFC 4291 appendix A). */
+  /**
+   * Finds an endpoint by its EUI-64 link-local address, which embeds the MAC around `fffe` (RFC
+   * 4291 appendix A).
+   */
   #byLinkLocal(address: AddressWords): Endpoint<Port, Peer> | undefined {
     const low = ((address.w2 << 16) & 0xff00_0000) | (address.w3 & 0x00ff_ffff);
     const high = (address.w2 >>> 16) ^ UNIVERSAL_BIT;

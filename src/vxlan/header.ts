@@ -7,14 +7,15 @@ export const VXLAN_PORT = 4789;
 /** The I flag: the VNI field is valid. */
 const FLAGS_VNI_VALID = 0x0800_0000;
 
-/** What {@link readVxlanVni} returns for a packet that is no VXLAN. */
+/** Result of {@link readVxlanVni} for a datagram that is not VXLAN. */
 export const NOT_VXLAN = -1;
 
 /**
- * Writes a VXLAN header, reserved bits included: a reused buffer must not leak its last packet.
+ * Writes a VXLAN header. Zeroes the reserved bits, so a reused buffer cannot leak its previous
+ * packet.
  *
  * @param target - View over the caller's buffer, at least `offset + VXLAN_HEADER_BYTES` bytes.
- * @param offset - Where the header starts, in bytes.
+ * @param offset - Byte offset of the header.
  * @param vni - Network identifier, below 2^24.
  */
 export function writeVxlanHeader(target: DataView, offset: number, vni: number): void {
@@ -36,13 +37,20 @@ export function readVxlanVni(source: DataView, offset: number, length: number): 
 
 declare const vniBrand: unique symbol;
 
-/** Highest VXLAN network identifier: 24 bits (RFC 7348 section 4). */
+/** Maximum VXLAN network identifier: 24 bits (RFC 7348 section 4). */
 export const VNI_MAX = 0xff_ffff;
 
-/** A VXLAN network identifier in `[1, VNI_MAX]`; 0 is our "none". Only {@link toVni} makes one. */
+/**
+ * A VXLAN network identifier in `[1, VNI_MAX]`. weft reserves 0 for "none". Only {@link toVni}
+ * creates this type.
+ */
 export type Vni = number & { readonly [vniBrand]: true };
 
-/** @throws {RangeError} if `value` is not an integer in `[1, VNI_MAX]` */
+/**
+ * Validates a number as a VNI.
+ *
+ * @throws {RangeError} if `value` is not an integer in `[1, VNI_MAX]`
+ */
 export function toVni(value: number): Vni {
   if (!Number.isInteger(value) || value < 1 || value > VNI_MAX) {
     throw new RangeError(`Cannot use ${value} as a VNI: expected an integer in [1, ${VNI_MAX}]`);

@@ -25,33 +25,36 @@ const TARGET = 8;
 const OPTIONS = 24;
 const OPTION_SOURCE_LINK_LAYER = 1;
 const OPTION_TARGET_LINK_LAYER = 2;
-/** Only a packet that no router has passed on has it. */
+/** Hop limit of all Neighbor Discovery messages. It proves that no router forwarded the packet. */
 const HOP_LIMIT = 255;
 const FLAG_ROUTER = 0x8000_0000 | 0;
 const FLAG_SOLICITED = 0x4000_0000;
 const FLAG_OVERRIDE = 0x2000_0000;
 const ADVERTISEMENT_BYTES: number = OPTIONS + 8;
-/** `ff02::1` and its MAC: where those hear it who have no address yet. */
+/** All-nodes multicast address `ff02::1` and its MAC. It reaches nodes that have no address yet. */
 const ALL_NODES_FIRST_WORD = 0xff02_0000 | 0;
 const ALL_NODES_LAST_WORD = 1;
 const ALL_NODES: MacWords = macWords(0x3333_0000_0001);
-/** `ff02::1:ff00:0/104` (RFC 4291 section 2.7.1). */
+/** Parts of the solicited-node multicast prefix `ff02::1:ff00:0/104` (RFC 4291 section 2.7.1). */
 const SOLICITED_NODE_WORD = 1;
 const SOLICITED_NODE_BYTE = 0xff;
 
-/** Bytes of the frame that {@link writeNeighborAdvertisement} writes. */
+/** Size of a frame from {@link writeNeighborAdvertisement}, in bytes. */
 export const NEIGHBOR_ADVERTISEMENT_FRAME_BYTES: number =
   ETHERNET_HEADER_BYTES + IPV6_HEADER_BYTES + ADVERTISEMENT_BYTES;
 
 /**
- * Whether `packet` tells or asks of neighbours and routes: advertisements, redirects, Neighbor Solicitations. A
- * Router Solicitation does no harm to whom it reaches.
+ * Checks whether `packet` is a Router Advertisement, Neighbor Solicitation, Neighbor Advertisement
+ * or Redirect. Router Solicitations are harmless and not included.
  */
 export function isNeighborDiscovery({ family, icmpType }: Packet): boolean {
   return family === 6 && icmpType >= ROUTER_ADVERTISEMENT && icmpType <= REDIRECT;
 }
 
-/** Whether `packet` asks who has an address, with all that RFC 4861 section 7.1.1 and RFC 6980 demand. */
+/**
+ * Checks whether `packet` is a valid Neighbor Solicitation according to RFC 4861 section 7.1.1 and
+ * RFC 6980.
+ */
 export function isNeighborSolicitation(view: DataView, packet: Packet): boolean {
   const { icmpType, isFragment, ipStart, ipHeaderBytes, ipTotalBytes, l4Start } = packet;
   const bytes = ipTotalBytes - ipHeaderBytes;
@@ -62,29 +65,32 @@ export function isNeighborSolicitation(view: DataView, packet: Packet): boolean 
     view.getUint8(ipStart + IPV6_HOP_LIMIT_OFFSET) === HOP_LIMIT &&
     view.getUint8(l4Start + 1) === 0 &&
     view.getUint8(l4Start + TARGET) !== 0xff &&
-    hasSoundOptions(view, packet, l4Start + OPTIONS, l4Start + bytes) &&
+    hasValidOptions(view, packet, l4Start + OPTIONS, l4Start + bytes) &&
     (!isUnspecified(view, packet.sourceStart) || isSolicitedNode(view, packet.destinationStart)) &&
-    isSoundChecksum(view, packet, bytes)
+    hasValidChecksum(view, packet, bytes)
   );
 }
 
-/** Whether the solicitation asks if an address is free (RFC 4862 section 5.4): its sender has none yet. */
+/**
+ * Checks whether a solicitation is for duplicate address detection: its source is unspecified (RFC
+ * 4862 section 5.4).
+ */
 export function isAddressProbe(view: DataView, packet: Packet): boolean {
   return isUnspecified(view, packet.sourceStart);
 }
 
-/** The address that the solicitation asks for, into `target`. */
+/** Reads the target address of a Neighbor Solicitation into `target`. */
 export function readSolicitedTarget(view: DataView, packet: Packet, target: AddressWords): void {
   target.read(view, packet.l4Start + TARGET, 6);
 }
 
 /**
- * Writes the frame that answers the solicitation `packet`: `owner` has the address asked for. A probe is
- * answered to all nodes (RFC 4861 section 7.2.4).
+ * Writes a Neighbor Advertisement that resolves the target of the solicitation `packet` to `owner`.
+ * The reply to a duplicate address probe goes to all nodes (RFC 4861 section 7.2.4).
  *
- * @param offset - Where the frame goes, {@link NEIGHBOR_ADVERTISEMENT_FRAME_BYTES} bytes; must not overlap
- *   the solicitation.
- * @param isRouter - Whether the owner is the gateway.
+ * @param offset - Start of a buffer of {@link NEIGHBOR_ADVERTISEMENT_FRAME_BYTES} bytes. Must not
+ *   overlap the solicitation.
+ * @param isRouter - True if the owner is the gateway.
  */
 export function writeNeighborAdvertisement(
   view: DataView,
@@ -121,8 +127,11 @@ export function writeNeighborAdvertisement(
   view.setUint16(icmp + 2, ~total & 0xffff);
 }
 
-/** Every option has a length, all of them fit, and who has no address names no link-layer address. */
-function hasSoundOptions(view: DataView, packet: Packet, start: number, end: number): boolean {
+/**
+ * Validates the options of a solicitation. Each option must have a nonzero length and fit the
+ * packet. An unspecified source must not include a source link-layer address.
+ */
+function hasValidOptions(view: DataView, packet: Packet, start: number, end: number): boolean {
   let at = start;
   while (at < end) {
     if (at + 2 > end) return false;
@@ -135,7 +144,7 @@ function hasSoundOptions(view: DataView, packet: Packet, start: number, end: num
   return true;
 }
 
-function isSoundChecksum(view: DataView, packet: Packet, bytes: number): boolean {
+function hasValidChecksum(view: DataView, packet: Packet, bytes: number): boolean {
   const pseudo = sum16BigEndian(view, packet.sourceStart, 32) + PROTO_ICMPV6 + bytes;
   return fold16(pseudo + sum16BigEndian(view, packet.l4Start, bytes)) === 0xffff;
 }

@@ -1,28 +1,31 @@
 import { ETHERNET_HEADER_BYTES, UDP_HEADER_BYTES } from '../core/packet.ts';
 import { VXLAN_HEADER_BYTES } from './header.ts';
 
-/** Headers of the outer packet, without options or extension headers. */
+/** Sizes of the outer IP header, without options or extension headers. */
 const OUTER_IPV4_HEADER_BYTES = 20;
 const OUTER_IPV6_HEADER_BYTES = 40;
-/** What encryption adds to a datagram: type and receiver index 8, counter 8, authentication tag 16. */
+/**
+ * Bytes that encryption adds to a datagram: type and receiver index (8), counter (8),
+ * authentication tag (16).
+ */
 const ENCRYPTION_OVERHEAD_BYTES = 32;
 
-/** How a frame travels between two nodes. */
+/** Encapsulation of a frame between two nodes. */
 export interface TunnelKind {
-  /** Whether the outer packet is IPv6. */
+  /** True if the outer packet is IPv6. */
   readonly ipv6: boolean;
-  /** Whether the network that the frame belongs to is encrypted. */
+  /** True if the frame's network is encrypted. */
   readonly encrypted: boolean;
 }
 
-/** Bytes of an outer packet in front of its UDP payload: IP and UDP headers. */
+/** Returns the total size of the outer IP and UDP headers, in bytes. */
 export function outerHeaderBytes(ipv6: boolean): number {
   return (ipv6 ? OUTER_IPV6_HEADER_BYTES : OUTER_IPV4_HEADER_BYTES) + UDP_HEADER_BYTES;
 }
 
 /**
- * What the tunnel adds to an inner IP packet: outer IP and UDP, VXLAN and the inner Ethernet header,
- * which are 50 bytes over IPv4 and 70 over IPv6, and 32 more where the network is encrypted.
+ * Returns the encapsulation overhead per inner IP packet: outer IP, UDP, VXLAN and inner Ethernet
+ * headers. The overhead is 50 bytes over IPv4 and 70 over IPv6, plus 32 with encryption.
  */
 export function tunnelOverheadBytes({ ipv6, encrypted }: TunnelKind): number {
   const plain = outerHeaderBytes(ipv6) + VXLAN_HEADER_BYTES + ETHERNET_HEADER_BYTES;
@@ -30,9 +33,9 @@ export function tunnelOverheadBytes({ ipv6, encrypted }: TunnelKind): number {
 }
 
 /**
- * The largest inner IP packet that one outer packet carries.
+ * Returns the size of the largest inner IP packet that fits into one outer packet.
  *
- * @param pathMtuBytes - The largest outer IP packet that gets through.
+ * @param pathMtuBytes - PMTU of the underlay.
  */
 export function innerMtuBytes(pathMtuBytes: number, kind: TunnelKind): number {
   return pathMtuBytes - tunnelOverheadBytes(kind);

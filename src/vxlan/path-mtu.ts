@@ -3,68 +3,89 @@ import { outerHeaderBytes } from './overhead.ts';
 import { PROBE_HEADER_BYTES } from './path-probe.ts';
 import { PathQuality } from './path-quality.ts';
 
-// RFC 8899: datagram packetization layer path MTU discovery. Sizes are outer IP packets, in bytes.
+// Datagram packetization layer path MTU discovery (RFC 8899). All sizes are outer IP packet sizes
+// in bytes.
 
-/** Where the search starts (BASE_PLPMTU): every IPv6 path carries it, and nearly every IPv4 path. */
+/**
+ * Fallback size after a black hole (BASE_PLPMTU). Every IPv6 path and nearly every IPv4 path
+ * carries it.
+ */
 const BASE_MTU_BYTES = 1280;
-/** What remains when the base does not pass: every IPv4 host takes 576 bytes (RFC 1122), IPv6 has no less. */
+/**
+ * Minimum PMTU over IPv4, used when the base size fails (RFC 1122). IPv6 never goes below the base
+ * size.
+ */
 const FLOOR_MTU_IPV4_BYTES = 576;
-/** The largest IP packet that a probe can ask about. */
+/** Maximum size of a probe's IP packet. */
 const IP_PACKET_BYTES_MAX = 65_535;
-/** How often a size is tried before it counts as too large, and a peer before it counts as silent. */
+/** Maximum consecutive failures before a size counts as too large, or a peer as unresponsive. */
 const MAX_PROBES = 3;
-/** When larger sizes are tried again (PMTU_RAISE_TIMER). */
+/** Delay before larger sizes are probed again (PMTU_RAISE_TIMER). */
 const RAISE_MS = 600_000;
-/** Between attempts while the search runs; while the peer is silent at first. */
+/**
+ * Interval between attempts during a search, and between the first attempts to an unresponsive
+ * peer.
+ */
 const SEARCH_INTERVAL_MS = 1_000;
-/** Between confirmations of what was found; between calls to a peer that does not answer. */
+/**
+ * Intervals between confirmations of the current PMTU, and between probes to an unresponsive peer.
+ */
 const CONFIRM_INTERVAL_MS = 7_500;
 const SILENT_INTERVAL_MS = 10_000;
-/** Intervals vary by this share, so that a thousand peers are not probed in step. */
+/** Relative jitter of all intervals, so that a thousand peers are not probed simultaneously. */
 const JITTER = 1 / 3;
-/** Maximum number of pulses whose late answers count: those of a minute of silence. */
+/**
+ * Maximum number of pulses (minimum-size probes) kept to match late replies. Covers a minute
+ * without replies.
+ */
 const PULSES_KEPT = 12;
-/** Maximum number of first pulses that a new peer may ignore without any loss: those of some 20 s. */
+/**
+ * Maximum number of initial pulses (minimum-size probes) that a new peer may ignore without
+ * counting as loss. Covers about 20 s.
+ */
 const GRACE_PULSES = 4;
 
 /**
- * What a path's prober does:
- * - `unanswered`: the peer has answered nothing lately, or never could: an old node, a kernel VTEP
- * - `confirming`: tries the MTU in use, in quick succession
- * - `searching`: tries larger sizes
- * - `complete`: nothing larger passes; what was found is confirmed now and then
+ * State of path MTU discovery for one peer:
+ * - `unanswered`: the peer has not replied recently, or cannot reply (an old agent or a kernel
+ *   VTEP)
+ * - `confirming`: probing the current PMTU in quick succession
+ * - `searching`: probing larger sizes
+ * - `complete`: no larger size passes; the PMTU is confirmed periodically
  * - `error`: even the base size does not pass (IPv4 only)
  */
 export type PathState = 'unanswered' | 'confirming' | 'searching' | 'complete' | 'error';
 
-/** A probe to send. */
+/** PMTU probe that the caller must send. */
 export interface ProbeOrder {
   readonly sequence: number;
   readonly nonce: bigint;
-  /** UDP payload of the probe, in bytes. */
+  /** UDP payload length of the probe, in bytes. */
   readonly sizeBytes: number;
 }
 
-/** What a path's prober is set up with. */
 export interface PathMtuOptions {
   /** MTU of the route to the peer, in bytes. */
   readonly linkMtuBytes: number;
-  /** Whether the underlay is IPv6. */
+  /** True if the underlay is IPv6. */
   readonly ipv6: boolean;
 }
 
-/** A probe under way. */
+/** Record of a sent probe. */
 interface Sent {
   readonly nonce: bigint;
   readonly sizeBytes: number;
   isAnswered: boolean;
-  /** Number under which {@link PathQuality} has recorded the fate of a pulse. */
-  fate?: number;
+  /**
+   * Serial number under which {@link PathQuality} recorded this probe as lost or answered. Set only
+   * for pulses.
+   */
+  outcome?: number;
 }
 
 /**
- * One attempt: a probe of the size in question, and right behind it a pulse, a probe of the smallest
- * size. Without an answer to the pulse the peer, not the size, is in doubt.
+ * One probing attempt: a target probe of the size under test, directly followed by a pulse. A pulse
+ * is a minimum-size probe. If the pulse is lost too, the attempt proves nothing about the size.
  */
 interface Attempt {
   readonly startedMs: number;
@@ -74,10 +95,10 @@ interface Attempt {
 }
 
 /**
- * Finds out how large packets to one peer may be, and notices when that changes, without needing ICMP: a
- * state machine after RFC 8899. It sends nothing: {@link PathMtu.tick} says what to send.
+ * State machine that discovers and monitors the PMTU to one peer without relying on ICMP (RFC
+ * 8899). It performs no I/O: {@link PathMtu.tick} returns the probes to send.
  *
- * Until the peer answers its path is taken to carry what the link does.
+ * Until the peer replies, the PMTU is assumed to equal the link MTU.
  */
 export class PathMtu {
   readonly quality: PathQuality = new PathQuality();
@@ -88,21 +109,27 @@ export class PathMtu {
   readonly #headerBytes: number;
   #state: PathState = 'unanswered';
   #mtuBytes: number;
-  /** The smallest size that is known to be too large. */
+  /** Smallest size known to exceed the PMTU. */
   #failsBytes: number;
-  /** The size under search. */
+  /** Size that the search is currently probing. */
   #candidateBytes = 0;
-  /** Attempts of one size that failed, and attempts in a row that brought no answer at all. */
+  /**
+   * Number of failed attempts at the current size, and number of consecutive attempts without any
+   * reply.
+   */
   #failures = 0;
   #silences = 0;
   #attempt: Attempt | undefined;
   #nextMs: number;
   #raiseMs = Number.POSITIVE_INFINITY;
   #sequence = 0;
-  /** The last pulses, the latest first. BOUNDED by {@link PULSES_KEPT}. */
+  /** Recent minimum-size probes, newest first. BOUNDED by {@link PULSES_KEPT}. */
   #pulses: readonly Sent[] = [];
 
-  /** @param nowMs - On the clock of all other calls; the first probe is due then. */
+  /**
+   * @param nowMs - Current time, on the clock that all other calls use. The first probe is due
+   *   immediately.
+   */
   constructor(random: Random, options: PathMtuOptions, nowMs: number) {
     this.#random = random;
     this.#maxBytes = Math.min(options.linkMtuBytes, IP_PACKET_BYTES_MAX);
@@ -116,7 +143,7 @@ export class PathMtu {
     this.#nextMs = nowMs;
   }
 
-  /** The largest outer packet to send to the peer. */
+  /** Current PMTU: the maximum size of an outer packet to the peer. */
   get mtuBytes(): number {
     return this.#mtuBytes;
   }
@@ -125,52 +152,55 @@ export class PathMtu {
     return this.#state;
   }
 
-  /** When {@link PathMtu.tick} has something to do next. */
+  /** Time at which {@link PathMtu.tick} must be called next. */
   get dueMs(): number {
     return this.#attempt?.deadlineMs ?? this.#nextMs;
   }
 
-  /** Tells whether the next attempt only confirms a path that gave no reason for doubt. */
+  /** True if the search is complete and the next attempt is only a routine confirmation. */
   get isSettled(): boolean {
     return this.#state === 'complete' && this.#attempt === undefined && this.#silences === 0;
   }
 
-  /** Lets time pass: judges an attempt that is over, and starts the next one when it is due. */
+  /**
+   * Evaluates a timed-out attempt and starts the next attempt when due. Returns the probes to send.
+   */
   tick(nowMs: number): ProbeOrder[] {
-    if (this.#attempt !== undefined && nowMs >= this.#attempt.deadlineMs) this.#judge(nowMs);
+    if (this.#attempt !== undefined && nowMs >= this.#attempt.deadlineMs) this.#evaluate(nowMs);
     if (this.#attempt !== undefined || nowMs < this.#nextMs) return [];
     return this.#begin(nowMs);
   }
 
   /**
-   * The peer has answered a probe. Whatever was not asked for is ignored.
+   * Processes a probe reply from the peer. Ignores replies that match no outstanding probe.
    *
-   * @param sizeBytes - UDP payload that the peer says to have received.
-   * @param rttUs - Microseconds from the probe to its answer.
+   * @param sizeBytes - UDP payload length that the peer reports having received.
+   * @param rttUs - Round-trip time in microseconds.
    */
   answered(nonce: bigint, sizeBytes: number, rttUs: number, nowMs: number): void {
     const pulse = this.#pulses.find((sent) => sent.nonce === nonce && !sent.isAnswered);
     if (pulse !== undefined) this.#pulseAnswered(pulse, rttUs, nowMs);
     const target = this.#attempt?.target;
     if (target?.nonce === nonce && target.sizeBytes === sizeBytes) target.isAnswered = true;
-    const { target: asked, pulse: called } = this.#attempt ?? {};
-    if (called?.isAnswered && (asked === undefined || asked.isAnswered)) this.#judge(nowMs);
+    const { target: targetProbe, pulse: pulseProbe } = this.#attempt ?? {};
+    if (pulseProbe?.isAnswered && (targetProbe === undefined || targetProbe.isAnswered))
+      this.#evaluate(nowMs);
   }
 
   /**
-   * The kernel has refused a packet as too large, or an ICMP error has said so (RFC 8899 section 4.6.2).
+   * Processes a "packet too big" signal from the kernel or from ICMP (RFC 8899 section 4.6.2).
    *
-   * @param limitBytes - The largest packet that is said to pass, if that was said.
+   * @param limitBytes - Reported MTU, if any.
    */
   tooBig(limitBytes: number | undefined, nowMs: number): void {
-    const isNews = limitBytes !== undefined && limitBytes < this.#mtuBytes;
-    if (isNews) {
+    const isLower = limitBytes !== undefined && limitBytes < this.#mtuBytes;
+    if (isLower) {
       this.#mtuBytes = Math.max(limitBytes, this.#floorBytes);
       this.#failsBytes = this.#mtuBytes + 1;
       this.#raiseMs = nowMs + RAISE_MS;
     }
     if (this.#state === 'unanswered') return;
-    if (isNews || this.#state !== 'confirming') this.#confirm(nowMs);
+    if (isLower || this.#state !== 'confirming') this.#confirm(nowMs);
   }
 
   #begin(nowMs: number): ProbeOrder[] {
@@ -198,27 +228,27 @@ export class PathMtu {
   #pulseAnswered(pulse: Sent, rttUs: number, nowMs: number): void {
     pulse.isAnswered = true;
     this.quality.measured(rttUs);
-    if (pulse.fate !== undefined) this.quality.arrivedLate(pulse.fate);
+    if (pulse.outcome !== undefined) this.quality.arrivedLate(pulse.outcome);
     const attempt = this.#attempt;
     if (attempt?.pulse === pulse) {
-      // The target left before the pulse: its answer has no reason to take much longer.
+      // The target probe was sent before the pulse, so its reply should not take much longer.
       const soon = attempt.startedMs + this.quality.timeoutMs;
       attempt.deadlineMs = Math.max(nowMs, Math.min(attempt.deadlineMs, soon));
     } else if (this.#state === 'unanswered') {
-      this.#confirm(nowMs); // late, but there
+      this.#confirm(nowMs); // A late reply still shows that the peer responds.
     }
   }
 
-  /** What an attempt has shown, all answered or its time over. */
-  #judge(nowMs: number): void {
+  /** Evaluates the current attempt after all replies have arrived or its deadline has passed. */
+  #evaluate(nowMs: number): void {
     const attempt = this.#attempt;
     if (attempt === undefined) return;
     this.#attempt = undefined;
     const { pulse, target } = attempt;
     const isNewPeer = this.quality.roundTrips === undefined && this.#silences < GRACE_PULSES;
-    if (!isNewPeer) pulse.fate = this.quality.decided(!pulse.isAnswered);
+    if (!isNewPeer) pulse.outcome = this.quality.decided(!pulse.isAnswered);
     if (target?.isAnswered) this.#passed(nowMs, attempt.startedMs);
-    else if (!pulse.isAnswered) this.#unheard(nowMs, attempt.startedMs);
+    else if (!pulse.isAnswered) this.#noReply(nowMs, attempt.startedMs);
     else if (target === undefined) this.#confirm(nowMs);
     else this.#failed(nowMs, attempt.startedMs);
   }
@@ -231,7 +261,7 @@ export class PathMtu {
     else this.#search(nowMs, startedMs);
   }
 
-  /** Goes on with the next size, or rests. */
+  /** Schedules the next size to probe, or completes the search. */
   #search(nowMs: number, startedMs: number): void {
     const bracket = { passes: this.#mtuBytes, fails: this.#failsBytes };
     const next = nextProbeBytes(bracket, this.#maxBytes);
@@ -247,7 +277,7 @@ export class PathMtu {
     this.#nextMs = startedMs + this.#jittered(CONFIRM_INTERVAL_MS);
   }
 
-  /** The peer is there, but a packet of this size did not reach it. */
+  /** Handles an attempt in which the peer answered the small probe but not the probe under test. */
   #failed(nowMs: number, startedMs: number): void {
     this.#silences = 0;
     this.#failures += 1;
@@ -266,7 +296,9 @@ export class PathMtu {
     this.#shrink(startedMs);
   }
 
-  /** What was in use does not pass any more: a black hole (RFC 8899 section 4.3). */
+  /**
+   * Lowers the PMTU after the current size stopped passing: a black hole (RFC 8899 section 4.3).
+   */
   #shrink(startedMs: number): void {
     this.#failsBytes = this.#mtuBytes;
     if (this.#mtuBytes > this.#baseBytes) {
@@ -280,8 +312,8 @@ export class PathMtu {
     this.#state = 'error';
   }
 
-  /** No answer to anything: says nothing about sizes. */
-  #unheard(nowMs: number, startedMs: number): void {
+  /** Handles an attempt without any reply, which proves nothing about the PMTU. */
+  #noReply(nowMs: number, startedMs: number): void {
     this.#silences += 1;
     const isSilent = this.#silences >= MAX_PROBES;
     if (isSilent) this.#state = 'unanswered';
@@ -292,7 +324,7 @@ export class PathMtu {
     }
   }
 
-  /** Tries the MTU in use, now. */
+  /** Schedules an immediate probe of the current PMTU. */
   #confirm(nowMs: number): void {
     this.#state = 'confirming';
     this.#attempt = undefined;
@@ -301,11 +333,11 @@ export class PathMtu {
     this.#nextMs = nowMs;
   }
 
-  /** Larger sizes may pass again: routes change. */
+  /** Allows larger sizes to be probed again, because routes change. */
   #raise(nowMs: number): void {
     this.#raiseMs = Number.POSITIVE_INFINITY;
     this.#failsBytes = this.#maxBytes + 1;
-    // Nobody answers probes there: only the link and ICMP say what passes.
+    // Without probe replies, only the link MTU and ICMP errors can limit the PMTU.
     if (this.#state === 'unanswered') this.#mtuBytes = this.#maxBytes;
     else if (this.#state === 'complete') this.#search(nowMs, nowMs);
   }
@@ -316,29 +348,35 @@ export class PathMtu {
 }
 
 /**
- * Sizes of IP packets that links of this world carry, ascending: of RFC 1191 section 7.1, and of today's
- * tunnels and clouds.
+ * Common link MTUs in ascending order, from RFC 1191 section 7.1 and from current tunnels and
+ * clouds.
  */
 const COMMON_MTUS: readonly number[] = [
   576, 1006, 1200, 1280, 1320, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1472, 1480, 1492, 1500,
   2002, 4352, 8166, 8500, 8896, 8950, 9000, 9216, 16_384, 32_000, 65_535,
 ];
-/** A gap this small between what passes and what does not is not worth more probes. */
+/**
+ * Search resolution. The search ends when the passing and failing sizes differ by at most this many
+ * bytes.
+ */
 const GAP_BYTES = 8;
 
-/** What is known of a path: `passes` gets through, `fails` does not (or is more than the link takes). */
+/**
+ * Known bounds of a PMTU. Size `passes` reaches the peer. Size `fails` does not, or exceeds the
+ * link MTU.
+ */
 export interface MtuBracket {
   readonly passes: number;
   readonly fails: number;
 }
 
 /**
- * Which size to probe next between what passes and what does not: the largest possible one first, then
- * the middle of the common sizes, then the middle (RFC 8899 section 5.3.1 leaves this to us).
+ * Returns the next size to probe; RFC 8899 section 5.3.1 leaves the algorithm open. Tries the link
+ * MTU first, then bisects the common MTUs, then bisects the remaining range.
  *
- * @param bracket - Outer IP packets, in bytes.
- * @param maxBytes - What the link carries.
- * @returns undefined if the search is over
+ * @param bracket - Known bounds, as outer IP packet sizes in bytes.
+ * @param maxBytes - Link MTU.
+ * @returns undefined if the search is complete
  */
 export function nextProbeBytes(bracket: MtuBracket, maxBytes: number): number | undefined {
   const { passes, fails } = bracket;

@@ -1,32 +1,36 @@
-// UDP payload on the VXLAN port, big-endian; the first byte tells it from VXLAN, whose first byte is 8:
-// | kind 8 | version 8 | size 16 | sequence 32 | nonce 64 | sent 64 | zeros up to `size`, in a probe only |
+// Wire format of a PMTU probe, sent to the VXLAN UDP port, big-endian. The first byte distinguishes
+// it from VXLAN, whose first byte is 8.
+//
+// | kind 8 | version 8 | size 16 | sequence 32 | nonce 64 | sent 64 |
+//
+// A probe is padded with zeros up to `size`. A reply has no padding.
 
 /** First byte of a path probe and of its reply. */
 export const PROBE_KIND = 5;
 export const PROBE_REPLY_KIND = 6;
-/** Version of the layout; a message of another one is ignored. */
+/** Version of the probe format. Messages with another version are ignored. */
 const PROBE_VERSION = 1;
-/** Size of a reply and of the smallest probe: an answer is never larger than its question. */
+/** Size of a reply and of the smallest probe. A reply is never larger than its probe. */
 export const PROBE_HEADER_BYTES = 24;
-/** The largest probe: what a 16-bit length of UDP over IPv4 leaves. */
+/** Maximum probe size: the largest UDP payload over IPv4. */
 export const PROBE_BYTES_MAX = 65_507;
 
-/** A probe or its reply, whichever its first byte says. */
+/** Fields of a PMTU probe or its reply. */
 export interface PathProbe {
-  /** UDP payload bytes: of a probe as sent, of a reply those that the other node received. */
+  /** UDP payload length of the probe. A reply echoes the length that the peer received. */
   readonly sizeBytes: number;
-  /** Counts the probes to one peer; 32 bits. */
+  /** 32-bit sequence number, counted per peer. */
   readonly sequence: number;
-  /** 64 random bits: whoever has not seen the probe cannot make its reply. */
+  /** Random 64-bit nonce, which prevents off-path attackers from forging the reply. */
   readonly nonce: bigint;
-  /** The sender's clock when the probe left, in microseconds; comes back unchanged. */
+  /** Send time on the sender's clock, in microseconds. The reply echoes it. */
   readonly sentUs: bigint;
 }
 
 /**
- * Writes a probe and its padding: `probe.sizeBytes` bytes.
+ * Writes a probe, padded to `probe.sizeBytes` bytes.
  *
- * @param offset - Where the UDP payload starts, in bytes.
+ * @param offset - Byte offset of the UDP payload.
  * @throws {RangeError} if the size is not in [PROBE_HEADER_BYTES, PROBE_BYTES_MAX]
  */
 export function writeProbe(target: DataView, offset: number, probe: PathProbe): void {
@@ -47,10 +51,10 @@ export function writeProbe(target: DataView, offset: number, probe: PathProbe): 
 }
 
 /**
- * Turns the probe in [offset, offset + length) into its reply, in place: the reply is its first
+ * Turns the probe in [offset, offset + length) into its reply, in place. The reply is the first
  * {@link PROBE_HEADER_BYTES} bytes.
  *
- * @returns bytes of the reply; 0 if this is no whole probe, which is not answered
+ * @returns the reply's length; 0 for an invalid or truncated probe, which gets no reply
  */
 export function answerProbe(view: DataView, offset: number, length: number): number {
   if (!isProbeMessage(view, offset, length, PROBE_KIND)) return 0;
@@ -60,9 +64,9 @@ export function answerProbe(view: DataView, offset: number, length: number): num
 }
 
 /**
- * Reads the reply in [offset, offset + length).
+ * Parses the probe reply in [offset, offset + length).
  *
- * @returns undefined if this is no reply
+ * @returns undefined if the datagram is not a valid reply
  */
 export function readProbeReply(
   view: DataView,

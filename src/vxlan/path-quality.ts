@@ -1,50 +1,58 @@
 /** Round-trip times to a peer, in microseconds. */
 export interface RoundTrips {
-  /** Smoothed as RFC 6298 section 2 does. */
+  /** Smoothed round-trip time (SRTT of RFC 6298 section 2). */
   readonly smoothedUs: number;
-  /** The shortest one seen. */
+  /** Minimum round-trip time observed. */
   readonly minUs: number;
   readonly lastUs: number;
 }
 
-/** How many probes the loss is told from: the bits of one integer. */
+/**
+ * Number of recent probes from which the loss ratio is computed. Each takes one bit of an integer.
+ */
 export const LOSS_WINDOW_PROBES = 32;
-/** Wait for an answer before the first round trip is known: RFC 6298 section 2.1. */
+/** Timeout of a probe before the first round trip is measured (RFC 6298 section 2.1). */
 const FIRST_TIMEOUT_MS = 1_000;
-/** Bounds of the wait: less would blame a busy peer, more would leave a black hole open. */
+/**
+ * Bounds of the probe timeout. A shorter timeout would misjudge a busy peer; a longer one would
+ * delay black hole detection.
+ */
 const TIMEOUT_MIN_MS = 200;
 const TIMEOUT_MAX_MS = 3_000;
-/** Gains of RFC 6298 section 2.3. */
+/** Smoothing gains alpha and beta of RFC 6298 section 2.3. */
 const SMOOTHING = 1 / 8;
 const VARIATION_SMOOTHING = 1 / 4;
 
-/** Round-trip time and loss of a path, learnt from small probes whose size every path carries. */
+/** Round-trip time and loss ratio of a path, measured with probes small enough for any path. */
 export class PathQuality {
   #smoothedUs = 0;
   #variationUs = 0;
   #minUs = Number.POSITIVE_INFINITY;
   #lastUs = 0;
-  /** One bit per probe whose fate is known, the latest lowest; 1 is lost. */
-  #fates = 0;
+  /** Bitmap of recent probe outcomes. Bit 0 is the newest probe, and a set bit means lost. */
+  #outcomes = 0;
   #decided = 0;
-  /** Number of the latest fate. */
+  /** Serial number of the newest probe outcome. */
   #serial = 0;
 
-  /** Undefined until a probe was answered. */
+  /** Round-trip statistics. Undefined until the first probe reply. */
   get roundTrips(): RoundTrips | undefined {
     if (this.#minUs === Number.POSITIVE_INFINITY) return undefined;
     return { smoothedUs: this.#smoothedUs, minUs: this.#minUs, lastUs: this.#lastUs };
   }
 
-  /** Share of the last {@link LOSS_WINDOW_PROBES} probes that were lost; undefined before the first. */
+  /**
+   * Fraction of the last {@link LOSS_WINDOW_PROBES} probes that were lost. Undefined until an
+   * outcome is recorded.
+   */
   get lossRatio(): number | undefined {
     if (this.#decided === 0) return undefined;
     let lost = 0;
-    for (let bits = this.#fates; bits !== 0; bits &= bits - 1) lost += 1;
+    for (let bits = this.#outcomes; bits !== 0; bits &= bits - 1) lost += 1;
     return lost / this.#decided;
   }
 
-  /** After how many milliseconds a probe counts as lost: RFC 6298's timeout within our bounds. */
+  /** Timeout after which a probe counts as lost, in milliseconds: the RTO of RFC 6298, clamped. */
   get timeoutMs(): number {
     if (this.#minUs === Number.POSITIVE_INFINITY) return FIRST_TIMEOUT_MS;
     const timeoutMs = (this.#smoothedUs + 4 * this.#variationUs) / 1000;
@@ -52,12 +60,12 @@ export class PathQuality {
   }
 
   /**
-   * Records an answer after `rttUs` microseconds, in time or not.
-   * The first answer clears the loss: a peer ignores probes until the peer knows this node.
+   * Records the round-trip time of a reply, even a late one. The first reply resets the loss
+   * history, because a peer ignores probes until it knows this node.
    */
   measured(rttUs: number): void {
     if (this.#minUs === Number.POSITIVE_INFINITY) {
-      this.#fates = 0;
+      this.#outcomes = 0;
       this.#decided = 0;
       this.#smoothedUs = rttUs;
       this.#variationUs = rttUs / 2;
@@ -71,20 +79,20 @@ export class PathQuality {
   }
 
   /**
-   * Records the fate of one probe.
+   * Records whether a probe was lost.
    *
-   * @returns the number of the fate, for {@link PathQuality.arrivedLate}
+   * @returns the outcome's serial number, for {@link PathQuality.arrivedLate}
    */
   decided(isLost: boolean): number {
-    this.#fates = (this.#fates << 1) | (isLost ? 1 : 0);
+    this.#outcomes = (this.#outcomes << 1) | (isLost ? 1 : 0);
     this.#decided = Math.min(LOSS_WINDOW_PROBES, this.#decided + 1);
     this.#serial += 1;
     return this.#serial;
   }
 
-  /** Takes back the loss of a probe whose answer came after the timeout. */
-  arrivedLate(fate: number): void {
-    const age = this.#serial - fate;
-    if (age < LOSS_WINDOW_PROBES) this.#fates &= ~(1 << age);
+  /** Clears the recorded loss of a probe whose reply arrived after the timeout. */
+  arrivedLate(outcome: number): void {
+    const age = this.#serial - outcome;
+    if (age < LOSS_WINDOW_PROBES) this.#outcomes &= ~(1 << age);
   }
 }

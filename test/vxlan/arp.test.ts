@@ -10,11 +10,11 @@ import {
 } from '../../src/vxlan/arp.ts';
 import { readMac, writeMac } from '../support/macs.ts';
 
-// 10.0.0.2 at 02:42:0a:00:00:02 asks everyone for 10.0.0.3 (RFC 826, byte by byte).
+// ARP request from 10.0.0.2 at 02:42:0a:00:00:02 for 10.0.0.3, in RFC 826's wire format.
 const REQUEST =
   'ffffffffffff 02420a000002 0806 0001 0800 06 04 0001 ' +
   '02420a000002 0a000002 000000000000 0a000003';
-// What 02:42:0a:00:00:03 says to that: sender and target have changed sides.
+// ARP reply from 02:42:0a:00:00:03, with sender and target swapped.
 const REPLY =
   '02420a000002 02420a000003 0806 0001 0800 06 04 0002 ' +
   '02420a000003 0a000003 02420a000002 0a000002';
@@ -24,7 +24,7 @@ function bytesOf(hex: string): Uint8Array {
   return Uint8Array.from(Buffer.from(hex.replaceAll(' ', ''), 'hex'));
 }
 
-/** `hex` at an odd place in a larger buffer. */
+/** Decodes `hex` at an unaligned offset of a larger buffer. */
 function placed(hex: string): { readonly bytes: Uint8Array; readonly view: DataView } {
   const frame = bytesOf(hex);
   const bytes = new Uint8Array(frame.length + 24).fill(0xee);
@@ -32,11 +32,11 @@ function placed(hex: string): { readonly bytes: Uint8Array; readonly view: DataV
   return { bytes, view: new DataView(bytes.buffer) };
 }
 
-test('a request is read', (t) => {
+test('parses the sender and target of an ARP request', (t) => {
   const { view } = placed(REQUEST);
   t.equal(ARP_FRAME_BYTES, bytesOf(REQUEST).length);
   t.ok(isArpRequest(view, START, ARP_FRAME_BYTES));
-  t.ok(isArpRequest(view, START, 60), 'padded to the least Ethernet frame');
+  t.ok(isArpRequest(view, START, 60), 'padded to the minimum Ethernet frame size');
   t.equal(view.getUint32(arpSenderAt(START)), parseIpv4('10.0.0.2'));
   t.equal(view.getUint32(arpTargetAt(START)), parseIpv4('10.0.0.3'));
   t.end();
@@ -66,7 +66,7 @@ test('isArpRequest() refuses every truncation', (t) => {
   t.end();
 });
 
-test('answerArp() makes the reply and touches nothing else', (t) => {
+test('answerArp() writes the reply and changes no other bytes', (t) => {
   const { bytes, view } = placed(REQUEST);
   answerArp(view, START, macWords(parseMac('02:42:0a:00:00:03')));
   const expected = placed(REPLY).bytes;
@@ -74,22 +74,25 @@ test('answerArp() makes the reply and touches nothing else', (t) => {
   t.end();
 });
 
-test('answering twice gives the asker back', (t) => {
+test('answerArp() addresses the reply to the requester for any MACs and addresses', (t) => {
   const mac = fc.nat({ max: 2 ** 48 - 1 });
   const address = fc.nat({ max: 0xffff_ffff });
   fc.assert(
-    fc.property(mac, address, mac, address, (asker, askerAddress, owner, target) => {
+    fc.property(mac, address, mac, address, (requester, senderAddress, owner, target) => {
       const { view } = placed(REQUEST);
-      writeMac(view, START + 6, asker);
-      writeMac(view, START + 22, asker);
-      view.setUint32(START + 28, askerAddress);
+      writeMac(view, START + 6, requester);
+      writeMac(view, START + 22, requester);
+      view.setUint32(START + 28, senderAddress);
       view.setUint32(START + 38, target);
       answerArp(view, START, macWords(owner));
       const isReply = view.getUint16(START + 20) === 2;
       const claims =
         readMac(view, START + 22) === owner && view.getUint32(arpSenderAt(START)) === target;
-      const isToAsker = readMac(view, START) === asker && readMac(view, START + 32) === asker;
-      return isReply && claims && isToAsker && view.getUint32(arpTargetAt(START)) === askerAddress;
+      const isToRequester =
+        readMac(view, START) === requester && readMac(view, START + 32) === requester;
+      return (
+        isReply && claims && isToRequester && view.getUint32(arpTargetAt(START)) === senderAddress
+      );
     }),
   );
   t.end();

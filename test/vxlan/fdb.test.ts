@@ -19,7 +19,7 @@ function makeNetwork(): Network<string, string> {
   });
 }
 
-/** The endpoint with `mac`, looked up as in a frame. */
+/** Looks up an endpoint by a MAC stored in a buffer, as the packet path does. */
 function byMac(
   network: Network<string, string>,
   mac: number,
@@ -29,7 +29,7 @@ function byMac(
   return network.byMacAt(view, 1);
 }
 
-test('an endpoint is here or behind a PEER', (t) => {
+test('an endpoint has either a local switch port or a peer', (t) => {
   const address = parseIpv4('240.0.0.2');
   const mac = macOfIpv4(address);
   const here = new Endpoint({ address, mac }, { port: 'tap' });
@@ -47,7 +47,7 @@ test('a MAC that shares only its low 32 bits with a known one is unknown', (t) =
   t.end();
 });
 
-/** The forwarding database as a list: what {@link Network} does by hashing. */
+/** Reference model of {@link Network}: the FDB as a plain list. */
 class SlowFdb {
   #endpoints: Endpoint<string, string>[] = [];
 
@@ -72,8 +72,8 @@ class SlowFdb {
   }
 }
 
-test('the forwarding database is like a list searched from end to end', (t) => {
-  // Few addresses and MACs, some of which differ above 32 bits only: they keep meeting.
+test('the FDB behaves like a linearly searched list', (t) => {
+  // Few addresses and MACs make collisions frequent. Some MACs differ only above the low 32 bits.
   const address = fc.nat({ max: 5 }).map((last) => SUBNET.address + last);
   const mac = fc
     .tuple(fc.constantFrom(0x0242, 0x0642, 0xfe42), fc.nat({ max: 5 }))
@@ -136,7 +136,7 @@ test('a network knows its gateway in either family', (t) => {
   t.end();
 });
 
-test('an endpoint is found by the link-local address that its MAC makes, and by no other', (t) => {
+test('finds an endpoint only by the link-local address derived from its MAC', (t) => {
   const mac = parseMac('02:42:f0:a1:b2:c3');
   t.equal(formatIp(linkLocalOf(mac).toIp()), 'fe80::42:f0ff:fea1:b2c3', 'RFC 4291 appendix A');
   t.equal(formatIp(linkLocalOf(parseMac('34:56:78:9a:bc:de')).toIp()), 'fe80::3656:78ff:fe9a:bcde');

@@ -14,7 +14,7 @@ function viewOf(hex: string): DataView {
   return new DataView(Uint8Array.from(Buffer.from(hex.replaceAll(' ', ''), 'hex')).buffer);
 }
 
-test('writeVxlanHeader() writes what RFC 7348 figure 1 shows', (t) => {
+test('writeVxlanHeader() writes the layout of RFC 7348 figure 1', (t) => {
   t.equal(VXLAN_PORT, 4789, 'the port that IANA assigned');
   for (const [vni, expected] of [
     [1, '08000000 00000100'],
@@ -37,21 +37,21 @@ for (const [name, hex, vni] of [
   ['no I flag', '00000000 12345600', NOT_VXLAN],
   ['every flag but I', 'f7ffffff 12345600', NOT_VXLAN],
   ['one byte too few', '08000000 123456', NOT_VXLAN],
-  ['nothing', '', NOT_VXLAN],
+  ['an empty datagram', '', NOT_VXLAN],
 ] as const) {
-  test(`readVxlanVni() of ${name}`, (t) => {
+  test(`readVxlanVni() handles ${name}`, (t) => {
     const view = viewOf(hex);
     t.equal(readVxlanVni(view, 0, view.byteLength), vni);
     t.end();
   });
 }
 
-test('readVxlanVni() believes the length, not the buffer', (t) => {
+test('readVxlanVni() respects the given length, not the buffer size', (t) => {
   t.equal(readVxlanVni(viewOf('08000000 00000100'), 0, 7), NOT_VXLAN);
   t.end();
 });
 
-test('every VNI comes back, whatever the buffer held', (t) => {
+test('every VNI survives a write and read, regardless of the buffer’s previous contents', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 0, max: VNI_MAX }),
@@ -71,7 +71,7 @@ test('every VNI comes back, whatever the buffer held', (t) => {
   t.end();
 });
 
-test('toVni() accepts 24 bits without the zero', (t) => {
+test('toVni() accepts only nonzero 24-bit integers', (t) => {
   for (const value of [1, 4096, VNI_MAX]) t.equal(toVni(value), value);
   for (const value of [0, -1, 1.5, VNI_MAX + 1, Number.NaN, Number.POSITIVE_INFINITY]) {
     t.throws(

@@ -17,12 +17,13 @@ import { type SolicitationSpec, solicitation } from './solicitation.ts';
 
 const ALICE = 'fd00::a00:2';
 const BOB = 'fd00::a00:3';
-// fd00::a00:2 at 02:42:0a:00:00:02 asks for fd00::a00:3, byte by byte. The checksum is left out: see wrongChecksums().
+// Neighbor Solicitation from fd00::a00:2 at 02:42:0a:00:00:02 for fd00::a00:3. The checksum is
+// zeroed; wrongChecksums() verifies it separately.
 const REQUEST =
   '3333ff000003 02420a000002 86dd 60123456 0020 3a ff ' +
   'fd00000000000000000000000a000002 ff0200000000000000000001ff000003 ' +
   '87 00 0000 00000000 fd00000000000000000000000a000003 01 01 02420a000002';
-// What 02:42:0a:00:00:03 says to that.
+// Neighbor Advertisement that 02:42:0a:00:00:03 sends in reply.
 const ANSWER =
   '02420a000002 02420a000003 86dd 60000000 0020 3a ff ' +
   'fd00000000000000000000000a000003 fd00000000000000000000000a000002 ' +
@@ -39,7 +40,10 @@ function read(bytes: Uint8Array): { readonly view: DataView; readonly packet: Pa
   return { view, packet };
 }
 
-/** Answers the solicitation in `bytes`, in memory that is garbage before. */
+/**
+ * Writes the advertisement for the solicitation in `bytes` into garbage-filled memory, and returns
+ * it.
+ */
 function answered(bytes: Uint8Array, mac: number, isRouter: boolean): DataView {
   const memory = new Uint8Array(bytes.length + NEIGHBOR_ADVERTISEMENT_FRAME_BYTES + 8).fill(0xa5);
   memory.set(bytes);
@@ -51,11 +55,11 @@ function answered(bytes: Uint8Array, mac: number, isRouter: boolean): DataView {
   return new DataView(memory.buffer.slice(bytes.length, end));
 }
 
-test('a solicitation is read', (t) => {
+test('parses the target of a Neighbor Solicitation', (t) => {
   const bytes = solicitation({ from: ALICE, target: BOB });
   const golden = bytesOf(REQUEST);
   new DataView(golden.buffer).setUint16(56, new DataView(bytes.buffer).getUint16(56));
-  t.same(bytes, golden, 'the test makes what the RFC shows');
+  t.same(bytes, golden, 'the test helper builds the RFC format');
   const { view, packet } = read(bytes);
   t.same(wrongChecksums(view), []);
   t.ok(isNeighborDiscovery(packet));
@@ -68,7 +72,7 @@ test('a solicitation is read', (t) => {
 });
 
 const PROBE: SolicitationSpec = { from: '::', target: BOB, fromMac: 0x0242_0a00_0002 };
-for (const [name, spec, isSound] of [
+for (const [name, spec, isValid] of [
   ['to one host', { from: ALICE, target: BOB, to: BOB }, true],
   ['without options', { from: ALICE, target: BOB, options: new Uint8Array(0) }, true],
   [
@@ -84,8 +88,8 @@ for (const [name, spec, isSound] of [
   ],
   ['that probes one host', { ...PROBE, to: BOB }, false],
   ['that probes and names its MAC', { ...PROBE, options: bytesOf('010102420a000002') }, false],
-  ['that a router passed on', { from: ALICE, target: BOB, hopLimit: 254 }, false],
-  ['for a group', { from: ALICE, target: 'ff02::1' }, false],
+  ['that a router forwarded', { from: ALICE, target: BOB, hopLimit: 254 }, false],
+  ['for a multicast target', { from: ALICE, target: 'ff02::1' }, false],
   [
     'with an option of no length',
     { from: ALICE, target: BOB, options: bytesOf('0100aabbccddeeff') },
@@ -98,25 +102,25 @@ for (const [name, spec, isSound] of [
   ],
   ['with half an option', { from: ALICE, target: BOB, options: bytesOf('01') }, false],
   ['in fragments', { from: ALICE, target: BOB, ip: { moreFragments: true } }, false],
-  ['behind options of the packet', { from: ALICE, target: BOB, ip: { ipOptions: 2 } }, true],
+  ['after an IPv6 options header', { from: ALICE, target: BOB, ip: { ipOptions: 2 } }, true],
   ['that is an advertisement', { from: ALICE, target: BOB, type: 136 }, false],
   ['that is a redirect', { from: ALICE, target: BOB, type: 137 }, false],
-  ['that is of a router', { from: ALICE, target: BOB, type: 134 }, false],
+  ['that is a Router Advertisement', { from: ALICE, target: BOB, type: 134 }, false],
 ] as const satisfies readonly (readonly [string, SolicitationSpec, boolean])[]) {
-  test(`isNeighborSolicitation() ${isSound ? 'accepts' : 'refuses'} one ${name}`, (t) => {
+  test(`isNeighborSolicitation() ${isValid ? 'accepts' : 'refuses'} a message ${name}`, (t) => {
     const { view, packet } = read(solicitation(spec));
     t.ok(isNeighborDiscovery(packet));
-    t.equal(isNeighborSolicitation(view, packet), isSound);
+    t.equal(isNeighborSolicitation(view, packet), isValid);
     t.end();
   });
 }
 
 for (const [name, at, value] of [
-  ['a code', 55, 1],
+  ['a nonzero code', 55, 1],
   ['a wrong checksum', 57, 0xee],
   ['a changed target', 77, 0xee],
 ] as const) {
-  test(`isNeighborSolicitation() refuses one with ${name}`, (t) => {
+  test(`isNeighborSolicitation() refuses a message with ${name}`, (t) => {
     const { view, packet } = read(solicitation({ from: ALICE, target: BOB }));
     view.setUint8(at, value);
     t.notOk(isNeighborSolicitation(view, packet));
@@ -135,7 +139,7 @@ test('isNeighborSolicitation() refuses every truncation', (t) => {
   t.end();
 });
 
-test('isNeighborDiscovery() knows four of its messages', (t) => {
+test('isNeighborDiscovery() matches ICMPv6 types 134 to 137', (t) => {
   for (const [type, expected] of [
     [133, false],
     [134, true],
@@ -150,7 +154,7 @@ test('isNeighborDiscovery() knows four of its messages', (t) => {
   t.end();
 });
 
-test('writeNeighborAdvertisement() answers who asked', (t) => {
+test('writeNeighborAdvertisement() replies to the soliciting node', (t) => {
   const request = solicitation({ from: ALICE, target: BOB });
   const answer = answered(request, parseMac('02:42:0a:00:00:03'), false);
   t.same(wrongChecksums(answer), []);
@@ -162,7 +166,7 @@ test('writeNeighborAdvertisement() answers who asked', (t) => {
   t.end();
 });
 
-test('writeNeighborAdvertisement() answers a probe to all', (t) => {
+test('writeNeighborAdvertisement() replies to a duplicate address probe by all-nodes multicast', (t) => {
   const answer = answered(solicitation(PROBE), parseMac('02:42:0a:00:00:03'), false);
   t.same(wrongChecksums(answer), []);
   const packet = parsed(answer);
@@ -171,6 +175,6 @@ test('writeNeighborAdvertisement() answers a probe to all', (t) => {
   const destination = new AddressWords();
   destination.read(answer, packet.destinationStart, 6);
   t.equal(formatIp(destination.toIp()), 'ff02::1');
-  t.equal(answer.getUint32(58), 0x2000_0000, 'override, and nobody in particular asked');
+  t.equal(answer.getUint32(58), 0x2000_0000, 'override, not solicited');
   t.end();
 });

@@ -7,7 +7,7 @@ const START_MS = 5_000;
 const OUTER_IPV4_BYTES = 28;
 const OUTER_IPV6_BYTES = 48;
 
-/** mulberry32: a seed replays a run. */
+/** Returns a seeded mulberry32 generator, so that runs are reproducible. */
 function seeded(seed: number): Random {
   let state = seed;
   const next = (): number => {
@@ -19,11 +19,11 @@ function seeded(seed: number): Random {
   return { next, bytes: (length) => Uint8Array.from({ length }, () => next() * 256) };
 }
 
-/** A path and its far end, as a test sets them up; may change while time passes. */
+/** Simulated path and peer. Tests may change the fields during a run. */
 interface Path {
   carriesBytes: number;
   rttMs: number;
-  /** Share of probes that vanish, whatever their size. */
+  /** Fraction of probes that are lost regardless of size. */
   loss: number;
   answers: boolean;
 }
@@ -39,7 +39,7 @@ class Simulation {
   readonly path: Path;
   readonly prober: PathMtu;
   nowMs = START_MS;
-  /** Sizes of all probes sent, as outer packets, with their times. */
+  /** Send time and outer packet size of every probe. */
   readonly sent: { readonly atMs: number; readonly bytes: number }[] = [];
   readonly #headerBytes: number;
   readonly #chance: Random;
@@ -65,7 +65,7 @@ class Simulation {
     return this.prober.state;
   }
 
-  /** Lets `ms` pass, event by event. */
+  /** Advances virtual time by `ms`, processing each event. */
   run(ms: number): this {
     const endMs = this.nowMs + ms;
     for (;;) {
@@ -82,7 +82,7 @@ class Simulation {
     return this;
   }
 
-  /** Lets time pass until `isDone`; returns how long that took. */
+  /** Advances virtual time until `isDone` holds, and returns the elapsed milliseconds. */
   until(isDone: () => boolean, maxMs = 120_000): number {
     const startMs = this.nowMs;
     while (!isDone() && this.nowMs - startMs < maxMs) this.run(10);
@@ -109,9 +109,9 @@ class Simulation {
   }
 }
 
-test('a path that carries what the link does is confirmed at once', (t) => {
+test('confirms a PMTU equal to the link MTU immediately', (t) => {
   const simulation = new Simulation();
-  t.equal(simulation.mtu, 1500, 'before any answer the link is believed');
+  t.equal(simulation.mtu, 1500, 'the initial PMTU is the link MTU');
   t.equal(simulation.state, 'unanswered');
   simulation.run(10);
   t.equal(simulation.state, 'complete');
@@ -129,11 +129,11 @@ for (const [carries, ipv6] of [
   [1492, false],
 ] as const) {
   const family = ipv6 ? 'IPv6' : 'IPv4';
-  test(`a path of ${carries} behind a link of 1500 is found without ICMP, over ${family}`, (t) => {
+  test(`finds a PMTU of ${carries} behind a link MTU of 1500 without ICMP, over ${family}`, (t) => {
     const simulation = new Simulation({ carriesBytes: carries, rttMs: 20 }, { ipv6 });
     const holeMs = simulation.until(() => simulation.mtu <= carries);
     t.ok(holeMs <= 1000, `nothing larger is sent after ${holeMs} ms`);
-    t.equal(simulation.mtu, 1280, 'the base is what every path carries');
+    t.equal(simulation.mtu, 1280, 'falls back to the base size');
     const searchMs = simulation.until(() => simulation.state === 'complete');
     t.ok(simulation.mtu <= carries && simulation.mtu > carries - 8, `found ${simulation.mtu}`);
     t.ok(searchMs < 40_000, `search took ${searchMs} ms`);
@@ -141,7 +141,7 @@ for (const [carries, ipv6] of [
   });
 }
 
-test('while a search runs, at most one attempt a second is made', (t) => {
+test('a PMTU search makes about one attempt per second at most', (t) => {
   const simulation = new Simulation({ carriesBytes: 1300 });
   simulation.until(() => simulation.state === 'searching');
   const before = simulation.sent.length;
@@ -151,7 +151,7 @@ test('while a search runs, at most one attempt a second is made', (t) => {
   t.end();
 });
 
-test('a complete path is confirmed every 5 to 10 seconds', (t) => {
+test('confirms the PMTU every 5 to 10 seconds after the search completes', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.sent.length = 0;
@@ -168,7 +168,7 @@ test('a complete path is confirmed every 5 to 10 seconds', (t) => {
   t.end();
 });
 
-test('a black hole that appears later is noticed, and its end too', (t) => {
+test('detects a black hole that appears later, and recovers after it disappears', (t) => {
   const simulation = new Simulation();
   simulation.run(30_000);
   t.equal(simulation.mtu, 1500);
@@ -186,7 +186,7 @@ test('a black hole that appears later is noticed, and its end too', (t) => {
   t.end();
 });
 
-test('a peer that answers no probe keeps the MTU of the link, and gets small probes only', (t) => {
+test('an unresponsive peer keeps the link MTU and gets only small probes', (t) => {
   const simulation = new Simulation({ answers: false }, { link: 9000 });
   simulation.run(1_000_000);
   t.equal(simulation.mtu, 9000);
@@ -198,7 +198,7 @@ test('a peer that answers no probe keeps the MTU of the link, and gets small pro
   t.end();
 });
 
-test('a peer that falls silent keeps what was found, and is confirmed when it is back', (t) => {
+test('keeps the PMTU while a peer is unresponsive, and probes it again when the peer returns', (t) => {
   const simulation = new Simulation({ carriesBytes: 1400 });
   simulation.until(() => simulation.state === 'complete');
   simulation.path.answers = false;
@@ -214,7 +214,7 @@ test('a peer that falls silent keeps what was found, and is confirmed when it is
   t.end();
 });
 
-test('an IPv4 path that does not carry the base goes down to 576 and up again', (t) => {
+test('an IPv4 PMTU below the base size falls back to 576 and is then searched upward', (t) => {
   const simulation = new Simulation({ carriesBytes: 1006 });
   simulation.until(() => simulation.mtu === 576);
   simulation.until(() => simulation.state === 'complete');
@@ -222,7 +222,7 @@ test('an IPv4 path that does not carry the base goes down to 576 and up again', 
   t.end();
 });
 
-test('an IPv4 path that carries nothing but pulses stays at 576 and is tried on', (t) => {
+test('an IPv4 path that carries only minimum-size probes stays at 576 until it recovers', (t) => {
   const simulation = new Simulation({ carriesBytes: 100 });
   simulation.run(60_000);
   t.equal(simulation.state, 'error');
@@ -232,28 +232,28 @@ test('an IPv4 path that carries nothing but pulses stays at 576 and is tried on'
   t.end();
 });
 
-test('an IPv6 path is never taken for less than 1280', (t) => {
+test('an IPv6 PMTU never falls below 1280', (t) => {
   const simulation = new Simulation({ carriesBytes: 1000 }, { ipv6: true });
   simulation.run(60_000);
   t.equal(simulation.mtu, 1280);
   t.end();
 });
 
-test('a jumbo link with a jumbo path is used whole', (t) => {
+test('uses the full MTU of a jumbo link and path', (t) => {
   const simulation = new Simulation({ carriesBytes: 9000 }, { link: 9000 }).run(10);
   t.equal(simulation.mtu, 9000);
   t.equal(simulation.state, 'complete');
   t.end();
 });
 
-test('no probe is larger than a datagram, whatever the link carries', (t) => {
+test('probes never exceed 65,535 bytes, even on a larger link', (t) => {
   const simulation = new Simulation({ carriesBytes: 70_000 }, { link: 65_536 }).run(1000);
   t.equal(Math.max(...simulation.sent.map(({ bytes }) => bytes)), 65_535);
   t.equal(simulation.mtu, 65_535);
   t.end();
 });
 
-test('tooBig() shrinks at once to what the kernel says, and larger sizes are tried after 10 minutes', (t) => {
+test('tooBig() lowers the PMTU at once, and larger sizes are probed after 10 minutes', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.path.carriesBytes = 1420;
@@ -269,7 +269,7 @@ test('tooBig() shrinks at once to what the kernel says, and larger sizes are tri
   t.end();
 });
 
-test('tooBig() without a size tries what is in use, at once', (t) => {
+test('tooBig() without a size probes the current PMTU at once', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.path.carriesBytes = 1300;
@@ -280,7 +280,7 @@ test('tooBig() without a size tries what is in use, at once', (t) => {
   t.end();
 });
 
-test('tooBig() again and again does not keep the prober from its work', (t) => {
+test('repeated tooBig() calls do not stall black hole detection', (t) => {
   const simulation = new Simulation({ carriesBytes: 1300 });
   simulation.run(5);
   for (let round = 0; round < 100 && simulation.mtu > 1280; round += 1) {
@@ -291,7 +291,7 @@ test('tooBig() again and again does not keep the prober from its work', (t) => {
   t.end();
 });
 
-test('tooBig() about a silent peer holds for 10 minutes', (t) => {
+test('tooBig() for an unresponsive peer lowers the PMTU for 10 minutes', (t) => {
   const simulation = new Simulation({ answers: false });
   simulation.run(20_000);
   simulation.prober.tooBig(1400, simulation.nowMs);
@@ -302,7 +302,7 @@ test('tooBig() about a silent peer holds for 10 minutes', (t) => {
   t.end();
 });
 
-test('tooBig() with a size out of this world is bounded', (t) => {
+test('tooBig() clamps or ignores implausible sizes', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.prober.tooBig(0, simulation.nowMs);
@@ -315,7 +315,7 @@ test('tooBig() with a size out of this world is bounded', (t) => {
   t.end();
 });
 
-test('answers that nobody asked for change nothing', (t) => {
+test('ignores probe replies with a wrong nonce or size', (t) => {
   const simulation = new Simulation({ answers: false });
   const [pulse] = simulation.prober.tick(simulation.nowMs);
   simulation.prober.answered((pulse?.nonce ?? 0n) ^ 1n, 24, 5, simulation.nowMs);
@@ -325,11 +325,11 @@ test('answers that nobody asked for change nothing', (t) => {
   t.equal(simulation.state, 'confirming');
   const [target] = simulation.prober.tick(simulation.nowMs);
   simulation.prober.answered(target?.nonce ?? 0n, 24, 5, simulation.nowMs);
-  t.equal(simulation.state, 'confirming', 'nor do those that arrived smaller than they were sent');
+  t.equal(simulation.state, 'confirming', 'a reply with a smaller size is ignored');
   t.end();
 });
 
-test('a path slower than the first timeout is measured all the same', (t) => {
+test('finds the PMTU of a path whose round trip exceeds the initial timeout', (t) => {
   const simulation = new Simulation({ rttMs: 1_700, carriesBytes: 1400 });
   simulation.until(() => simulation.state === 'complete', 300_000);
   t.equal(simulation.mtu, 1400);
@@ -337,7 +337,7 @@ test('a path slower than the first timeout is measured all the same', (t) => {
   t.end();
 });
 
-test('what is found is right on lossy paths of any size', (t) => {
+test('never overestimates the PMTU on lossy paths', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1280, max: 1500 }),
@@ -361,11 +361,15 @@ test('what is found is right on lossy paths of any size', (t) => {
   t.end();
 });
 
-test('probes that a new peer ignores are no loss', (t) => {
+test('probes that a new peer ignores do not count as loss', (t) => {
   for (const ignoredMs of [500, 5_000, 120_000]) {
     const simulation = new Simulation({ answers: false }).run(ignoredMs);
     const { quality } = simulation.prober;
-    t.equal(quality.lossRatio, ignoredMs > 60_000 ? 1 : undefined, 'a long silence shows');
+    t.equal(
+      quality.lossRatio,
+      ignoredMs > 60_000 ? 1 : undefined,
+      'only a long silence counts as loss',
+    );
     simulation.path.answers = true;
     simulation.until(() => simulation.state === 'complete');
     t.equal(quality.lossRatio, 0, `after ${ignoredMs} ms`);
@@ -373,7 +377,7 @@ test('probes that a new peer ignores are no loss', (t) => {
   t.end();
 });
 
-test('late answers are no loss, and missing answers are', (t) => {
+test('missing probe replies count as loss, but late replies do not', (t) => {
   for (const rttMs of [400, 5_000, 30_000]) {
     const simulation = new Simulation().run(20_000);
     const { path, prober } = simulation;

@@ -16,7 +16,7 @@ const PROBE = {
   sentUs: 0x0005_0006_0007_0008n,
 };
 
-test('writeProbe() writes the header that is documented, and zeros behind it', (t) => {
+test('writeProbe() writes the documented header followed by zero padding', (t) => {
   const bytes = new Uint8Array(40).fill(0xee);
   writeProbe(new DataView(bytes.buffer), 4, PROBE);
   t.equal(
@@ -26,12 +26,12 @@ test('writeProbe() writes the header that is documented, and zeros behind it', (
   t.equal(
     readVxlanVni(new DataView(bytes.buffer, 4), 0, 32),
     NOT_VXLAN,
-    'to others it is no VXLAN',
+    'a probe is not valid VXLAN',
   );
   t.end();
 });
 
-test('writeProbe() refuses a size that no probe has', (t) => {
+test('writeProbe() rejects an invalid size', (t) => {
   const view = new DataView(new ArrayBuffer(64));
   for (const sizeBytes of [0, PROBE_HEADER_BYTES - 1, PROBE_BYTES_MAX + 1, Number.NaN]) {
     t.throws(
@@ -42,7 +42,7 @@ test('writeProbe() refuses a size that no probe has', (t) => {
   t.end();
 });
 
-test('a reply carries back what the probe said, and the size that arrived', (t) => {
+test('a probe reply echoes all fields of the probe', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: PROBE_HEADER_BYTES, max: 2000 }),
@@ -64,7 +64,7 @@ test('a reply carries back what the probe said, and the size that arrived', (t) 
 
 for (const [name, edit, length] of [
   ['cut short', () => {}, 31],
-  ['longer than it says', () => {}, 33],
+  ['longer than its size field', () => {}, 33],
   ['shorter than a header', () => {}, 23],
   ['empty', () => {}, 0],
   ['of another version', (view: DataView) => view.setUint8(1, 2), 32],
@@ -77,12 +77,12 @@ for (const [name, edit, length] of [
     edit(view);
     const before = Buffer.from(view.buffer).toString('hex');
     t.equal(answerProbe(view, 0, length), 0);
-    t.equal(Buffer.from(view.buffer).toString('hex'), before, 'and leaves it alone');
+    t.equal(Buffer.from(view.buffer).toString('hex'), before, 'the datagram is unchanged');
     t.end();
   });
 }
 
-test('readProbeReply() takes nothing but a reply', (t) => {
+test('readProbeReply() accepts only valid replies', (t) => {
   const view = new DataView(new ArrayBuffer(40));
   writeProbe(view, 0, PROBE);
   t.equal(readProbeReply(view, 0, PROBE_HEADER_BYTES), undefined, 'a probe');
@@ -93,7 +93,7 @@ test('readProbeReply() takes nothing but a reply', (t) => {
   t.end();
 });
 
-test('whatever arrives is read without an exception or a look behind its end', (t) => {
+test('parsing arbitrary datagrams never throws or reads past their end', (t) => {
   const kinds = fc.constantFrom(0, 1, 4, 5, 6, 8, 255);
   fc.assert(
     fc.property(kinds, fc.uint8Array({ maxLength: 64 }), (kind, bytes) => {

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { LOSS_WINDOW_PROBES, PathQuality } from '../../src/vxlan/path-quality.ts';
 
-test('PathQuality knows nothing before the first probe', (t) => {
+test('PathQuality has no measurements before the first probe', (t) => {
   const quality = new PathQuality();
   t.equal(quality.roundTrips, undefined);
   t.equal(quality.lossRatio, undefined);
@@ -26,7 +26,7 @@ test('PathQuality smooths round trips as RFC 6298 does', (t) => {
   t.end();
 });
 
-test('PathQuality waits neither too briefly nor too long', (t) => {
+test('PathQuality clamps the timeout between 200 ms and 3 s', (t) => {
   const near = new PathQuality();
   near.measured(50);
   t.equal(near.timeoutMs, 200);
@@ -36,7 +36,7 @@ test('PathQuality waits neither too briefly nor too long', (t) => {
   t.end();
 });
 
-test('PathQuality tells the loss from the last 32 probes', (t) => {
+test('PathQuality computes the loss ratio from the last 32 probes', (t) => {
   const quality = new PathQuality();
   quality.decided(true);
   t.equal(quality.lossRatio, 1);
@@ -51,11 +51,11 @@ test('PathQuality tells the loss from the last 32 probes', (t) => {
   t.end();
 });
 
-test('a late answer takes back the loss of its own probe only', (t) => {
+test('a late reply clears only the loss of its own probe', (t) => {
   const quality = new PathQuality();
-  const fates = Array.from({ length: LOSS_WINDOW_PROBES + 1 }, () => quality.decided(true));
-  const ratios = fates.slice(0, 3).map((fate) => {
-    quality.arrivedLate(fate);
+  const outcomes = Array.from({ length: LOSS_WINDOW_PROBES + 1 }, () => quality.decided(true));
+  const ratios = outcomes.slice(0, 3).map((outcome) => {
+    quality.arrivedLate(outcome);
     return quality.lossRatio;
   });
   t.same(ratios, [1, 31 / 32, 30 / 32], 'the first probe has left the window');

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { nextProbeBytes } from '../../src/vxlan/path-mtu.ts';
 
-/** Runs the search on a path that carries `pathBytes`; returns what it found and the sizes it tried. */
+/** Runs the search on a path with the PMTU `pathBytes`. Returns the result and the probed sizes. */
 function search(pathBytes: number, maxBytes: number): { found: number; tried: number[] } {
   let bracket = { passes: Math.min(1280, maxBytes), fails: maxBytes + 1 };
   const tried: number[] = [];
@@ -23,7 +23,7 @@ for (const [pathBytes, maxBytes, found, tries] of [
   [1280, 1500, 1280, 8],
   [1280, 1280, 1280, 0],
 ] as const) {
-  test(`a path of ${pathBytes} behind a link of ${maxBytes} is found in ${tries} sizes`, (t) => {
+  test(`finds a PMTU of ${pathBytes} behind a link MTU of ${maxBytes} by probing ${tries} sizes`, (t) => {
     const result = search(pathBytes, maxBytes);
     t.equal(result.found, found);
     t.equal(result.tried.length, tries, result.tried.join(' '));
@@ -31,7 +31,7 @@ for (const [pathBytes, maxBytes, found, tries] of [
   });
 }
 
-test('the search ends for every path, at most 8 bytes below what it carries', (t) => {
+test('the search always ends at most 8 bytes below the real PMTU', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1280, max: 65_535 }),

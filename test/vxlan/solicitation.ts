@@ -4,23 +4,26 @@ import { PROTO_ICMPV6 } from '../../src/core/packet.ts';
 import { endpoint, frame, type PacketSpec } from '../routing-mesh/packets.ts';
 import { writeMac } from '../support/macs.ts';
 
-/** What a test says of a Neighbor Solicitation; everything else has a plain default. */
+/** Description of a test Neighbor Solicitation. Omitted fields get simple defaults. */
 export interface SolicitationSpec {
-  /** `::` for a probe. */
+  /** Source address; `::` for a duplicate address probe. */
   readonly from: string;
   readonly target: string;
-  /** That of the source address when absent. */
+  /** Source MAC. Default: derived from the source address. */
   readonly fromMac?: number;
-  /** To whom it goes: to the target's solicited-node address when absent. */
+  /** Destination address. Default: the target's solicited-node address. */
   readonly to?: string;
-  /** A source link-layer option when absent; none for a probe. */
+  /** Raw options. Default: a source link-layer address option, or none for a probe. */
   readonly options?: Uint8Array;
   readonly type?: number;
   readonly hopLimit?: number;
   readonly ip?: Partial<PacketSpec>;
 }
 
-/** `ff02::1:ffXX:XXXX` of an address (RFC 4291 section 2.7.1). */
+/**
+ * Returns the solicited-node multicast address `ff02::1:ffXX:XXXX` of `target` (RFC 4291 section
+ * 2.7.1).
+ */
 export function solicitedNode(target: string): string {
   const low = ipWords(parseIp(target))[3];
   return formatIp(ipFromWords(0xff02_0000 | 0, 0, 1, 0xff00_0000 | (low & 0xff_ffff)));
@@ -33,7 +36,7 @@ function linkLayerOption(mac: number): Uint8Array {
   return option;
 }
 
-/** A frame with right checksums that asks who has the target (RFC 4861 section 4.3). */
+/** Builds a Neighbor Solicitation frame with correct checksums (RFC 4861 section 4.3). */
 export function solicitation(spec: SolicitationSpec): Uint8Array<ArrayBuffer> {
   const { from, target, type = 135, hopLimit = 255 } = spec;
   const mac = spec.fromMac ?? macOfIpv4(ipWords(endpoint(from).address)[3] >>> 0);
