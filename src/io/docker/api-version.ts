@@ -1,7 +1,7 @@
-/** Newest version of the Docker Engine API that weft is tested with: that of Docker 28.5. */
+/** Newest Docker Engine API version that weft is tested with (Docker 28.5). */
 export const TESTED_API_VERSION = '1.51';
 
-/** Reports whether a version of the API is `least` or newer. */
+/** Checks whether an API version is `least` or newer. */
 export function isApiVersion(version: string, least: string): boolean {
   return minorOf(version) >= minorOf(least);
 }

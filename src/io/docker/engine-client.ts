@@ -25,12 +25,17 @@ import {
 
 export { EngineRefusal };
 
-/** How long the engine may take for an answer: it stops and starts nothing for these questions. */
+/**
+ * Timeout for the start of a response. None of this client's requests waits for a container to
+ * start or stop.
+ */
 const RESPONSE_TIMEOUT_MS = 10_000;
-/** A line of events beyond that is none: attributes are labels, of which people write kilobytes. */
+/**
+ * Maximum length of one event. Event attributes include labels, which can have several kilobytes.
+ */
 const EVENT_CHARS_MAX = 4 * 1024 * 1024;
 
-/** How a network of the engine is to be made. */
+/** Settings for a new engine network. */
 export interface EngineNetworkRequest {
   readonly name: string;
   readonly driver: string;
@@ -49,12 +54,16 @@ export interface EngineNetworkRequest {
 const createdSchema = z.object({ id: z.string() });
 
 /**
- * The Docker engine's API, as far as the agent itself uses it. All methods throw {@link EngineError} if
- * there is no engine or it does not answer, and {@link EngineRefusal} if it refuses.
+ * Client for inspecting the engine, managing its networks and following its events. Methods throw
+ * {@link EngineError} if the engine is missing or unresponsive, and {@link EngineRefusal} for an
+ * error response.
  */
 export class EngineClient {
   readonly #engine: EngineConnection;
-  /** Undefined until the engine is asked, and after it was away: another version may be installed meanwhile. */
+  /**
+   * Negotiated API version. Reset after a failed negotiation and for each event stream, because the
+   * engine may have been upgraded.
+   */
   #negotiated: Promise<string> | undefined;
   #apiVersion: string | undefined;
 
@@ -62,12 +71,15 @@ export class EngineClient {
     this.#engine = engine;
   }
 
-  /** The version of the API that was used last, such as `1.51`; undefined if the engine has never answered. */
+  /**
+   * Most recently negotiated API version, such as `1.51`. Undefined if the engine has never
+   * responded.
+   */
   get lastApiVersion(): string | undefined {
     return this.#apiVersion;
   }
 
-  /** Returns the version of the API that all requests use. */
+  /** Returns the API version for all requests, negotiating the version if necessary. */
   async apiVersion(): Promise<string> {
     this.#negotiated ??= negotiateApiVersion(this.#engine);
     try {
@@ -79,15 +91,17 @@ export class EngineClient {
     }
   }
 
-  /** Undefined if the agent is to use no engine. */
+  /** Path of the engine's socket. Undefined if the agent is configured without an engine. */
   get socketPath(): string | undefined {
     return this.#engine.socketPath;
   }
 
   /**
-   * Returns the whole API, by dockerode. It takes some 36 MB: use it to run containers, not to look at them.
+   * Returns a dockerode instance for the negotiated API version. The caller applies its own
+   * timeouts.
    *
-   * @throws {EngineError} if the agent is to use no engine, or the engine does not answer
+   * @throws {EngineError} if the agent is configured without an engine, or the engine does not
+   *   respond
    */
   async docker(): Promise<Docker> {
     const { socketPath } = this.#engine;
@@ -98,18 +112,18 @@ export class EngineClient {
     return await createDocker(socketPath, await this.apiVersion());
   }
 
-  /** What the engine is. */
+  /** Returns the engine's version, labels and plugins. */
   async info(): Promise<EngineInfo> {
     return infoSchema.parse(await this.#call((docker) => docker.info()));
   }
 
-  /** @param all - Those that do not run, too. */
+  /** Lists the running containers, or all containers if `all` is true. */
   async containers(all = false): Promise<readonly ListedContainer[]> {
     const list = await this.#call((docker) => docker.listContainers(all ? { all } : {}));
     return z.array(listedContainerSchema).parse(list);
   }
 
-  /** @returns undefined if there is no such container */
+  /** Inspects a container. Returns undefined if the container does not exist. */
   async container(id: string): Promise<EngineContainer | undefined> {
     const found = await this.#call((docker) =>
       docker.getContainer(encodeURIComponent(id)).inspect(),
@@ -117,13 +131,13 @@ export class EngineClient {
     return found === undefined ? undefined : containerSchema.parse(found);
   }
 
-  /** @param matchesDriver - Chooses by a network's driver. */
+  /** Lists the networks whose driver satisfies `matchesDriver`. */
   async networks(matchesDriver: (driver: string) => boolean): Promise<readonly EngineNetwork[]> {
     const list = z.array(networkSchema).parse(await this.#call((docker) => docker.listNetworks()));
     return list.filter(({ driver }) => matchesDriver(driver));
   }
 
-  /** @returns undefined if there is no such network */
+  /** Inspects a network. Returns undefined if the network does not exist. */
   async network(id: string): Promise<EngineNetwork | undefined> {
     const found = await this.#call((docker) =>
       docker.getNetwork(encodeURIComponent(id)).inspect(),
@@ -131,7 +145,7 @@ export class EngineClient {
     return found === undefined ? undefined : networkSchema.parse(found);
   }
 
-  /** @returns its id */
+  /** Creates a network and returns its ID. */
   async createNetwork(request: EngineNetworkRequest): Promise<string> {
     const { ipam } = request;
     const body = {
@@ -154,7 +168,7 @@ export class EngineClient {
     return createdSchema.parse(await this.#call((docker) => docker.createNetwork(options))).id;
   }
 
-  /** Does nothing if there is no such network. */
+  /** Removes a network. Does nothing if the network does not exist. */
   async removeNetwork(id: string): Promise<void> {
     await this.#call((docker) => docker.getNetwork(encodeURIComponent(id)).remove()).catch(
       ignoreStatus(404),
@@ -162,10 +176,10 @@ export class EngineClient {
   }
 
   /**
-   * What happens to containers and networks. Ends with an error when the connection does.
+   * Yields the engine's container and network events. Throws when the connection breaks.
    *
    * @param sinceMs - Wall-clock time of the first event, in milliseconds.
-   * @param connected - Called when the engine has taken the request.
+   * @param connected - Called when the engine has accepted the request.
    */
   async *events(
     sinceMs: number,
@@ -176,7 +190,7 @@ export class EngineClient {
       filters: { type: ['container', 'network'] },
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
-    this.#negotiated = undefined; // it may be another engine than before
+    this.#negotiated = undefined; // The engine may have been upgraded.
     const call = { apiVersion: await this.apiVersion(), timeoutMs: RESPONSE_TIMEOUT_MS, signal };
     const stream = await callEngine(this.#engine, call, (docker) => docker.getEvents(query));
     connected();

@@ -1,58 +1,77 @@
 import { constants } from 'node:os';
 import { z } from 'zod';
 
-/** A container's end on a network, as the engine tells of it (Docker `EndpointSettings`). */
+/** A container's endpoint on a network, as the engine reports it (Docker `EndpointSettings`). */
 export interface EngineEndpoint {
-  /** What the engine calls the network. */
+  /** Name of the network in the engine. */
   readonly networkName: string;
-  /** Empty before the container's first start. */
+  /** ID of the network. Empty before the container's first start. */
   readonly networkId: string;
-  /** Empty while the container does not run. */
+  /** ID of the endpoint. Empty while the container is not running. */
   readonly endpointId: string;
-  /** Empty if there is none, as all texts here. */
+  /** IPv4 address. Like the other address fields, this field is empty if there is no address. */
   readonly address: string;
   readonly address6: string;
   readonly mac: string;
-  /** The engine adds the container's short id. Not told in lists. */
+  /**
+   * Network aliases, to which the engine adds the container's short ID. Container lists omit the
+   * aliases.
+   */
   readonly aliases: readonly string[];
 }
 
-/** A container in a list. */
+/** Entry of the engine's container list. */
 export interface ListedContainer {
   readonly id: string;
-  /** Without its slash. */
+  /** Container name without the leading slash. */
   readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
-  /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
+  /**
+   * State of the container: `created`, `running`, `paused`, `restarting`, `removing`, `exited` or
+   * `dead`.
+   */
   readonly state: string;
   readonly endpoints: readonly EngineEndpoint[];
 }
 
-/** A container with all that weft looks at. */
+/** Fields of an inspected container that weft uses. */
 export interface EngineContainer extends ListedContainer {
   readonly hostname: string;
   readonly isRunning: boolean;
   readonly isPaused: boolean;
-  /** Of its first process, in the engine's pid namespace; 0 if it does not run. */
+  /**
+   * PID of the container's first process, in the engine's PID namespace. The PID is 0 if the
+   * container is not running.
+   */
   readonly pid: number;
-  /** `starting`, `healthy` or `unhealthy`; undefined if it has no check. */
+  /** Health status: `starting`, `healthy` or `unhealthy`. Undefined without a health check. */
   readonly health: string | undefined;
-  /** `bridge`, `host`, `none`, `container:<id>`, or the first network's name or id. */
+  /**
+   * Network mode: `bridge`, `host`, `none`, `container:<id>`, or the first network's name or ID.
+   */
   readonly networkMode: string;
-  /** The signal that `docker stop` sends, by its number. */
+  /** Number of the signal that `docker stop` sends. */
   readonly stopSignal: number;
-  /** Its network namespace, as a path of the engine's mount namespace; empty if it does not run. */
+  /**
+   * Path of the container's network namespace, within the engine's mount namespace. Empty if the
+   * container is not running.
+   */
   readonly sandboxKey: string;
-  /** Name servers that it was made with; empty for the engine's own. */
+  /**
+   * DNS servers configured for the container. Empty if the container uses the engine's defaults.
+   */
   readonly dns: readonly string[];
 }
 
-/** An endpoint of a network, in the network's own list: of containers that start, run, or stop. */
+/**
+ * Endpoint in an inspected network. The engine lists endpoints of starting, running and stopping
+ * containers.
+ */
 export interface NetworkEndpoint {
   readonly id: string;
-  /** Undefined before it has joined its container. */
+  /** ID of the container. Undefined until the endpoint has joined its container. */
   readonly containerId: string | undefined;
-  /** The container's. */
+  /** Name of the container. */
   readonly name: string;
 }
 
@@ -71,33 +90,39 @@ export interface EngineNetwork {
     readonly options: Readonly<Record<string, string>>;
     readonly subnets: readonly string[];
   };
-  /** Told of one network alone, and not in lists. */
+  /**
+   * Endpoints on the network. Only an inspection returns endpoints, and network lists omit them.
+   */
   readonly endpoints: readonly NetworkEndpoint[];
 }
 
-/** What an engine is (Docker `SystemInfo`). */
+/** Version, labels and plugins of an engine (Docker `SystemInfo`). */
 export interface EngineInfo {
   readonly version: string;
   readonly labels: Readonly<Record<string, string>>;
-  /** Of networks, volumes and logs: its own and added ones. */
+  /** Built-in and installed network, volume and log plugins. */
   readonly plugins: readonly { readonly type: string; readonly name: string }[];
 }
 
-/** What happened in the engine. */
+/** Container or network event from the engine. */
 export interface EngineEvent {
   readonly type: 'container' | 'network';
-  /** Such as `start`, `die`, `rename`, `connect`, `health_status: healthy`. */
+  /** Event action, such as `start`, `die`, `rename`, `connect` or `health_status: healthy`. */
   readonly action: string;
-  /** Of the container, or of the network. */
+  /** ID of the container or the network. */
   readonly id: string;
-  /** A network's have `container` for `connect` and `disconnect`, `name` and `type`. */
+  /**
+   * Event attributes. Network events have `name` and `type`, plus `container` for `connect` and
+   * `disconnect`.
+   */
   readonly attributes: Readonly<Record<string, string>>;
 }
 
-/** As glibc has them for programs (signal(7)). */
+/** Numbers of the first and last real-time signal under glibc (signal(7)). */
 const SIGNALS_REAL_TIME = { RTMIN: 34, RTMAX: 64 } as const;
 
-// The engine writes null where a list or map is empty, and leaves fields out from version to version.
+// Schemas that accept missing values. The engine sends null for empty lists and maps, and some
+// versions omit fields.
 const text = z
   .string()
   .nullish()
@@ -144,7 +169,7 @@ const endpointSchema = z
     ),
   );
 
-/** Of `GET /containers/json`. */
+/** Schema of one entry of `GET /containers/json`. */
 export const listedContainerSchema: z.ZodType<ListedContainer> = z
   .object({
     Id: z.string(),
@@ -155,14 +180,14 @@ export const listedContainerSchema: z.ZodType<ListedContainer> = z
   })
   .transform(({ Id, Names, Labels, State, NetworkSettings }) => ({
     id: Id,
-    // Names with a second slash are links of other containers to this one.
+    // A name with a second slash is another container's link to this container.
     name: bare(Names.find((name) => name.lastIndexOf('/') === 0) ?? ''),
     labels: Labels,
     state: State,
     endpoints: NetworkSettings?.Networks ?? [],
   }));
 
-/** Of `GET /containers/{id}/json`. */
+/** Schema of the response to `GET /containers/{id}/json`. */
 export const containerSchema: z.ZodType<EngineContainer> = z
   .object({
     Id: z.string(),
@@ -195,7 +220,7 @@ export const containerSchema: z.ZodType<EngineContainer> = z
     dns: HostConfig?.Dns ?? [],
   }));
 
-/** Of `GET /networks/{id}`, and of each in `GET /networks`. */
+/** Schema of the response to `GET /networks/{id}`, and of each entry of `GET /networks`. */
 export const networkSchema: z.ZodType<EngineNetwork> = z
   .object({
     Id: z.string(),
@@ -231,13 +256,16 @@ export const networkSchema: z.ZodType<EngineNetwork> = z
     },
     endpoints: Object.entries(one.Containers ?? {}).map(([key, { EndpointID, Name }]) => ({
       id: EndpointID,
-      // Without a container the key is made of the endpoint's id (moby `daemon/network.go`).
+      // An endpoint without a container has the key `ep-<endpoint ID>` (moby `daemon/network.go`).
       containerId: key.startsWith('ep-') ? undefined : key,
       name: Name,
     })),
   }));
 
-/** One line of `GET /events`; undefined for what is of no interest here. */
+/**
+ * Schema of one line of `GET /events`. Events about other objects than containers and networks
+ * parse to undefined.
+ */
 export const eventSchema: z.ZodType<EngineEvent | undefined> = z
   .object({
     Type: z.string(),
@@ -249,7 +277,7 @@ export const eventSchema: z.ZodType<EngineEvent | undefined> = z
     return { type: Type, action: Action, id: Actor.ID, attributes: Actor.Attributes };
   });
 
-/** Of `GET /info`. Labels are `name=value` lines. */
+/** Schema of the response to `GET /info`. The engine sends labels as `name=value` strings. */
 export const infoSchema: z.ZodType<EngineInfo> = z
   .object({
     ServerVersion: text,
@@ -275,7 +303,10 @@ function bare(name: string): string {
   return name.startsWith('/') ? name.slice(1) : name;
 }
 
-/** @param name - As images and people give it: `SIGQUIT`, `quit`, `3`, `RTMIN+3`; SIGTERM if it is empty. */
+/**
+ * Converts a signal such as `SIGQUIT`, `quit`, `3` or `RTMIN+3` to its number. An empty or unknown
+ * name means SIGTERM.
+ */
 function signalNumber(name: string): number {
   if (/^[0-9]+$/.test(name)) return Number(name);
   const bare = name.toUpperCase().replace(/^SIG/, '');

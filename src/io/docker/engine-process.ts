@@ -6,13 +6,13 @@ const SOCK_STREAM = 1;
 const SOCK_CLOEXEC = 0x8_0000;
 const SOL_SOCKET = 1;
 const SO_PEERCRED = 17;
-/** `struct ucred` of unix(7): pid, uid, gid. */
+/** Size of `struct ucred`, which holds pid, uid and gid (unix(7)). */
 const UCRED_BYTES = 12;
 
 /**
- * The process that listens on a unix socket, as this process sees it.
+ * Returns the PID of the process that listens on a unix socket, in this process's PID namespace.
  *
- * @throws {SyscallError} if nobody does
+ * @throws {SyscallError} if no process listens on the socket
  */
 export function listenerPid(socketPath: string): number {
   const fd = check(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0), 'socket', 'ask for a process');
@@ -34,10 +34,10 @@ export function listenerPid(socketPath: string): number {
 }
 
 /**
- * The engine's process, looked for anew each time: it may have been restarted.
+ * Returns the engine's PID. The result is not cached, because the engine may restart.
  *
- * @param socketPath - Of its API; undefined if the agent is to use no engine.
- * @throws {EngineError} if nobody serves it
+ * @param socketPath - Path of the engine's API socket, or undefined if the agent uses no engine.
+ * @throws {EngineError} if no process listens on the socket
  */
 export function enginePid(socketPath: string | undefined): number {
   try {
@@ -52,11 +52,13 @@ function away(socketPath: string | undefined, cause: unknown): EngineError {
 }
 
 /**
- * A path of the engine as one of this process: the engine may have mounts of its own, as in a snap.
+ * Translates a path in the engine's mount namespace to a path that this process can open. The
+ * engine may have its own mounts, for example in a snap.
  *
- * @param pid - {@link enginePid}
+ * @param pid - PID from {@link enginePid}.
  */
 export function pathInEngine(pid: number, path: string): string {
-  // An absolute link below /proc/PID/root would lead to this process's own root, and /var/run is one.
+  // /var/run is an absolute symlink, which would resolve against this process's root instead of
+  // /proc/PID/root.
   return `/proc/${pid}/root${path.replace(/^\/var\/run\//, '/run/')}`;
 }

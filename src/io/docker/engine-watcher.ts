@@ -2,40 +2,49 @@ import type { Clock, Log } from '../../core/capabilities.ts';
 import type { EngineClient } from './engine-client.ts';
 import type { EngineEvent } from './engine-objects.ts';
 
-/** Whoever wants to know what happens in the engine. */
+/** Receiver of the engine's events and connection changes. */
 export interface EngineListener {
   /**
-   * The engine answers, for the first time or again: all of it is to be looked at anew. What happens
-   * meanwhile is told afterwards, and may be known by then. Called again if it throws.
+   * Called after each connection to the engine, so that the listener reloads the engine's complete
+   * state. Events that occur meanwhile arrive afterwards and may repeat known changes. The call is
+   * retried if it throws.
    */
   readonly connected: () => Promise<void>;
-  /** The engine does not answer any more. */
+  /** Called when the connection to the engine is lost. */
   readonly disconnected?: () => void;
-  /** Told one after the other, in the engine's order. An error is logged, and nothing else. */
+  /**
+   * Called for one event at a time, in the engine's order. An error is logged, and the call is not
+   * retried.
+   */
   readonly event: (event: EngineEvent) => Promise<void> | void;
 }
 
-/** What {@link EngineWatcher} works with. */
 export interface EngineWatcherDeps {
   readonly client: Pick<EngineClient, 'events' | 'socketPath'>;
   readonly clock: Clock;
   readonly log: Log;
 }
 
-/** Between attempts to reach the engine: it is often away for a moment only. */
+/** Minimum and maximum delay between attempts to reach the engine. Most outages are brief. */
 const RETRY_MS_MIN = 50;
 const RETRY_MS_MAX = 2_000;
-/** Events that wait for one listener; with more it had better look at everything anew. */
+/**
+ * Maximum number of queued events per listener. On overflow, the listener reloads the complete
+ * state instead.
+ */
 const QUEUE_MAX = 10_000;
 
 /**
- * Follows the engine's events, through its restarts: at each new connection listeners look at everything
- * anew, so that nothing is missed. While there is no engine it is looked for every two seconds.
+ * Follows the engine's event stream across engine restarts. After each reconnect, listeners reload
+ * the complete state, so they miss no change. Retries every two seconds while there is no engine.
  */
 export class EngineWatcher {
   readonly #deps: EngineWatcherDeps;
   readonly #stop = new AbortController();
-  /** BOUNDED by the callers: one for each part of the agent that has to do with containers. */
+  /**
+   * Registered listeners. BOUNDED by the callers: one per agent component that deals with
+   * containers.
+   */
   readonly #followers = new Set<Follower>();
   #isConnected = false;
   #loop: Promise<void> = Promise.resolve();
@@ -44,15 +53,16 @@ export class EngineWatcher {
     this.#deps = deps;
   }
 
-  /** Whether the engine answers. */
+  /** True while the event stream is connected. */
   get isConnected(): boolean {
     return this.#isConnected;
   }
 
   /**
-   * Begins to tell a listener; at once if the engine answers already.
+   * Registers a listener. Calls its `connected` at once if the engine is already connected.
    *
-   * @returns a function that ends it, and resolves when nothing is told any more
+   * @returns a function that unregisters the listener and resolves after its last callback has
+   *   finished
    */
   follow(listener: EngineListener): () => Promise<void> {
     const follower = new Follower(listener, this.#deps.log);
@@ -64,12 +74,12 @@ export class EngineWatcher {
     };
   }
 
-  /** Starts to look for the engine. Does nothing if none is to be used. */
+  /** Starts connecting to the engine. Does nothing if the agent is configured without an engine. */
   start(): void {
     if (this.#deps.client.socketPath !== undefined) this.#loop = this.#run();
   }
 
-  /** Ends it. Resolves when no listener is told anything any more. */
+  /** Stops watching the engine. Resolves after the last listener callback has finished. */
   async close(): Promise<void> {
     this.#stop.abort();
     await this.#loop;
@@ -86,7 +96,8 @@ export class EngineWatcher {
           retryMs = RETRY_MS_MIN;
         });
       } catch (error) {
-        if (this.#isConnected) this.#deps.log.warn({ error: String(error) }, 'engine is away');
+        if (this.#isConnected)
+          this.#deps.log.warn({ error: String(error) }, 'lost the connection to the engine');
       }
       this.#disconnected();
       await pause(retryMs, signal);
@@ -99,10 +110,10 @@ export class EngineWatcher {
     const connected = (): void => {
       onConnected();
       this.#isConnected = true;
-      log.info({ socket: client.socketPath }, 'engine answers');
+      log.info({ socket: client.socketPath }, 'connected to the engine');
       for (const follower of this.#followers) follower.connected();
     };
-    // From now on: what happens before the engine has the request is not lost.
+    // Request events from the current time, so that events during connection setup are not lost.
     for await (const event of client.events(clock.epochMs(), connected, this.#stop.signal)) {
       for (const follower of this.#followers) follower.event(event);
     }
@@ -115,14 +126,14 @@ export class EngineWatcher {
   }
 }
 
-/** One listener, told one thing after the other at its own pace. */
+/** Queue that delivers events to one listener, one at a time and at the listener's pace. */
 class Follower {
   readonly #listener: EngineListener;
   readonly #log: Log;
   readonly #stop = new AbortController();
-  /** What happened since the listener looked at everything. BOUNDED by QUEUE_MAX. */
+  /** Undelivered events since the listener's last reload. BOUNDED by QUEUE_MAX. */
   #events: EngineEvent[] = [];
-  #mustLook = false;
+  #mustReload = false;
   #isWorking = false;
   #work: Promise<void> = Promise.resolve();
 
@@ -133,13 +144,13 @@ class Follower {
 
   connected(): void {
     this.#events = [];
-    this.#mustLook = true;
-    this.#go();
+    this.#mustReload = true;
+    this.#wake();
   }
 
   disconnected(): void {
     this.#events = [];
-    this.#mustLook = false;
+    this.#mustReload = false;
     this.#listener.disconnected?.();
   }
 
@@ -147,7 +158,7 @@ class Follower {
     if (this.#events.length >= QUEUE_MAX) this.connected();
     else {
       this.#events.push(event);
-      this.#go();
+      this.#wake();
     }
   }
 
@@ -156,7 +167,7 @@ class Follower {
     await this.#work;
   }
 
-  #go(): void {
+  #wake(): void {
     if (this.#isWorking) return;
     this.#isWorking = true;
     this.#work = this.#drain();
@@ -165,28 +176,28 @@ class Follower {
   async #drain(): Promise<void> {
     let retryMs = RETRY_MS_MIN;
     while (!this.#stop.signal.aborted) {
-      if (this.#mustLook) {
-        this.#mustLook = false;
-        const isDone = await this.#tell('connected', () => this.#listener.connected());
+      if (this.#mustReload) {
+        this.#mustReload = false;
+        const isDone = await this.#notify('connected', () => this.#listener.connected());
         if (isDone) continue;
-        this.#mustLook = true;
+        this.#mustReload = true;
         await pause(retryMs, this.#stop.signal);
         retryMs = Math.min(RETRY_MS_MAX, retryMs * 2);
         continue;
       }
       const event = this.#events.shift();
       if (event === undefined) break;
-      await this.#tell(event.action, () => this.#listener.event(event));
+      await this.#notify(event.action, () => this.#listener.event(event));
     }
     this.#isWorking = false;
   }
 
-  async #tell(what: string, tell: () => Promise<void> | void): Promise<boolean> {
+  async #notify(what: string, callback: () => Promise<void> | void): Promise<boolean> {
     try {
-      await tell();
+      await callback();
       return true;
     } catch (error) {
-      this.#log.warn({ what, error: String(error) }, 'what the engine told could not be followed');
+      this.#log.warn({ what, error: String(error) }, 'cannot handle an engine event');
       return false;
     }
   }

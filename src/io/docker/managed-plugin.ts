@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import { copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
 import { Engine, EngineError } from '../engine.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
@@ -10,16 +11,19 @@ import { callEngine, dial, EngineRefusal, negotiateApiVersion } from './dockerod
 
 const run = promisify(execFile);
 
-/** The socket that an engine expects in the plugin's directory. */
+/** Name of the socket that the engine expects in the plugin's socket directory. */
 const SOCKET_NAME = 'weft.sock';
-/** Where a plugin finds that directory. */
+/** Path of the socket directory inside the plugin. */
 const PLUGIN_DIRECTORY = '/run/docker/plugins';
-/** What the plugin is made of: a shell that makes a link and waits. */
+/**
+ * Programs in the plugin's root file system. The plugin is a shell script that creates a symlink
+ * and waits.
+ */
 const PROGRAMS = ['sh', 'ln', 'sleep'];
-/** They and their libraries have some 5 MB. */
+/** Maximum size of the plugin's tar archive. The programs and their libraries take about 5 MB. */
 const ARCHIVE_BYTES_MAX = 256 * 1024 * 1024;
 
-/** `config.json` of a plugin (Docker plugin specification v1), as far as weft says something. */
+/** Fields of a plugin's `config.json` that weft sets (Docker plugin specification v1). */
 export interface PluginConfig {
   readonly description: string;
   readonly documentation: string;
@@ -31,14 +35,15 @@ export interface PluginConfig {
 }
 
 /**
- * The plugin that stands for the agent where an engine takes no other: in Docker's Swarm mode. It does nothing but
- * to put a link to the agent's socket where the engine looks for its own, so that they speak directly.
+ * Returns the configuration of weft's managed plugin. Docker's Swarm mode accepts only managed
+ * plugins. The plugin just links the expected socket path to the agent's socket, so the engine
+ * connects to the agent directly.
  *
- * @param socketPath - The agent's, as the engine sees it.
+ * @param socketPath - Path of the agent's plugin socket, as the engine sees the path.
  */
 export function pluginConfig(socketPath: string): PluginConfig {
   const link = `ln -sfn '${socketPath.replaceAll("'", "'\\''")}' ${PLUGIN_DIRECTORY}/${SOCKET_NAME}`;
-  // A shell as first process would ignore the signal by which the engine ends it.
+  // Without the trap, a shell that runs as PID 1 would ignore the engine's SIGTERM.
   const script = `trap 'exit 0' TERM; ${link}; sleep infinity & wait`;
   return {
     description: 'Networks of a weft cluster, by the agent of this host',
@@ -55,10 +60,12 @@ export function pluginConfig(socketPath: string): PluginConfig {
 }
 
 /**
- * Makes the plugin in an engine, from programs of this host. It is not enabled.
+ * Builds the plugin from this host's programs and creates it in an engine. Does not enable the
+ * plugin.
  *
- * @param name - Of the plugin, which is the driver's name for the engine.
- * @throws {HttpError} if the engine does not answer, or refuses
+ * @param name - Name of the plugin, which the engine also uses as the driver name.
+ * @throws {EngineError} if the engine does not respond to the ping
+ * @throws {HttpError} if the upload fails or the engine refuses the plugin
  * @throws {Error} if a program is missing
  */
 export async function createPlugin(
@@ -90,7 +97,9 @@ async function uploadPlugin(engine: Engine, name: string, archive: Buffer): Prom
         path: '/plugins/create?',
         options: { name },
         headers: { 'Content-Type': 'application/x-tar' },
-        file: archive,
+        // A stream makes the upload chunked. With a Content-Length, the engine closes the connection
+        // right after a refusal. The write would then fail before the refusal is read.
+        file: Readable.from([archive]),
         statusCodes: { 200: true, 201: true, 204: true },
       }),
     );
@@ -110,13 +119,16 @@ function toHttpError(error: unknown, { socketPath }: Engine): unknown {
   return new HttpError({ code: 'UNREACHABLE', systemCode }, message, { cause: error });
 }
 
-/** Copies the programs with their libraries, each to where it is on this host. */
+/**
+ * Copies the plugin's programs to `/bin` below `root`, and their libraries to the same paths as on
+ * this host.
+ */
 async function fillRoot(root: string): Promise<void> {
   await mkdir(join(root, PLUGIN_DIRECTORY), { recursive: true });
   for (const program of PROGRAMS) {
     const found = await findExecutable(program, SYSTEM_PATH, '/');
     if (!found.found) {
-      throw new Error(`Cannot make the plugin: ${program} is not in ${SYSTEM_PATH}`);
+      throw new Error(`Cannot create the plugin: ${program} is not in ${SYSTEM_PATH}`);
     }
     await copyInto(root, found.path, `/bin/${program}`);
     const libraries = await runCommand(['ldd', found.path]);
@@ -127,5 +139,5 @@ async function fillRoot(root: string): Promise<void> {
 async function copyInto(root: string, from: string, to: string): Promise<void> {
   const target = join(root, to);
   await mkdir(dirname(target), { recursive: true });
-  await copyFile(from, target); // follows links, and keeps the mode
+  await copyFile(from, target); // copyFile follows symlinks and keeps the mode.
 }

@@ -3,27 +3,34 @@ import { isApiVersion } from './api-version.ts';
 
 /** File in which systemd-resolved lists its own upstream servers. */
 const SYSTEMD_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
-/** First version of the API whose engines ask the host's servers from the host's network namespace: Docker 28.0. */
+/**
+ * First API version whose engine queries the host's DNS servers from the host's network namespace
+ * (Docker 28.0).
+ */
 const HOST_NAMESPACE_API_VERSION = '1.48';
-/** Servers that the engine takes where its host names none (libnetwork `resolvconf`). */
+/** DNS servers that the engine uses if the host has no usable servers (libnetwork `resolvconf`). */
 const FALLBACK = ['8.8.8.8', '8.8.4.4', '2001:4860:4860::8888', '2001:4860:4860::8844'];
 
-/** Servers for names that the engine does not know. Containers can name others themselves. */
+/**
+ * Upstream resolvers for names that the engine does not know. A container can configure different
+ * resolvers.
+ */
 export interface EngineUpstreams {
-  /** Servers that are asked from the container's network namespace. */
+  /** Resolvers that get queries from the container's network namespace. */
   readonly servers: readonly Ip[];
   /**
-   * True if Docker's embedded DNS server, which containers on user-defined networks have, asks from the engine's own
-   * network namespace instead: rules in the container's do not see its queries.
+   * True if Docker's embedded DNS server sends its upstream queries from the engine's network
+   * namespace. Firewall rules in the container then miss those queries. Only containers on
+   * user-defined networks use the embedded server.
    */
   readonly isHostAsked: boolean;
 }
 
 /**
- * Finds the upstream servers of an engine (libnetwork `resolvconf` and `sandbox_dns_unix.go`).
+ * Determines an engine's upstream resolvers (libnetwork `resolvconf` and `sandbox_dns_unix.go`).
  *
- * @param apiVersion - The engine's.
- * @param read - Reads a file of the engine; undefined if there is none.
+ * @param apiVersion - API version of the engine.
+ * @param read - Reads a file in the engine's file system, and returns undefined for a missing file.
  */
 export function engineUpstreams(
   apiVersion: string,
@@ -32,7 +39,7 @@ export function engineUpstreams(
   const configured = daemonServers(read('/etc/docker/daemon.json'));
   if (configured.length > 0) return { servers: configured, isHostAsked: false };
   const own = listedServers(read('/etc/resolv.conf'));
-  // The engine reads the stub's own configuration for its default bridge alone.
+  // The engine reads systemd-resolved's own server list only for its default bridge.
   const isStub = own.length > 0 && own.every((server) => server === '127.0.0.53');
   const listed = isStub ? listedServers(read(SYSTEMD_RESOLV_CONF)) : own;
   const reachable = addresses(listed).filter((server) => !isLoopback(server));
@@ -48,7 +55,7 @@ function daemonServers(text: string | undefined): readonly Ip[] {
     const { dns }: { dns?: unknown } = JSON.parse(text ?? '{}');
     return Array.isArray(dns) ? addresses(dns.map(String)) : [];
   } catch {
-    return []; // the engine would not run by it
+    return []; // The engine would not start with an invalid file.
   }
 }
 
@@ -66,7 +73,7 @@ function addresses(texts: readonly string[]): readonly Ip[] {
   });
 }
 
-/** 127.0.0.0/8, or ::1. */
+/** Checks whether an address is in 127.0.0.0/8 or is ::1. */
 function isLoopback(ip: Ip): boolean {
   return isIpv6(ip) ? ip === '::1' : ip >>> 24 === 127;
 }

@@ -11,34 +11,40 @@ import {
   runStateSchema,
 } from './run-objects.ts';
 
-/** How long the engine may take for what it need not wait for. */
+/** Timeout for requests that the engine can complete without waiting. */
 const RESPONSE_TIMEOUT_MS = 30_000;
-/** For a start: drivers of networks, volumes and logs have their say. */
+/**
+ * Timeout for starting a container or creating a volume. These requests wait for network, volume or
+ * log drivers.
+ */
 const START_TIMEOUT_MS = 120_000;
-/** For a kill after the grace period. */
+/**
+ * Timeout for killing or removing a container. A stop gets this timeout in addition to its grace
+ * period.
+ */
 const KILL_TIMEOUT_MS = 60_000;
-/** A pull that says nothing for so long goes nowhere. */
+/** Timeout for an image pull that reports no progress. */
 const PULL_IDLE_TIMEOUT_MS = 300_000;
-/** A line of a pull's progress. The API deprecates `error` in favour of `errorDetail`. */
+/** Maximum length of one progress line of an image pull. */
 const PROGRESS_CHARS_MAX = 1_048_576;
 
-/** First version of the API that takes several networks in `POST /containers/create`. */
+/** First API version that accepts several networks in `POST /containers/create`. */
 const ALL_NETWORKS_API_VERSION = '1.44';
 
-/** A container in a list. */
+/** ID and labels of a listed container. */
 export interface ListedRun {
   readonly id: string;
   readonly labels: Readonly<Record<string, string>>;
 }
 
-/** Which records of a log to read. */
+/** Selection of the log records to read. */
 export interface LogQuery {
   readonly follow: boolean;
-  /** All if absent. */
+  /** Number of most recent records to read. The default is all records. */
   readonly tail?: number;
 }
 
-/** How a volume is made that a container names. */
+/** Settings for creating a volume that a container mounts. */
 export interface VolumeRequest {
   readonly Name: string;
   readonly Driver?: string;
@@ -46,7 +52,7 @@ export interface VolumeRequest {
   readonly Labels?: Readonly<Record<string, string>>;
 }
 
-/** Of an image: its name, and its tag or digest. */
+/** Image reference, split into the name and the tag or digest. */
 export interface ImageName {
   readonly name: string;
   readonly tag: string;
@@ -55,16 +61,19 @@ export interface ImageName {
 const listSchema = z.array(
   z.object({ Id: z.string(), Labels: z.record(z.string(), z.string()).nullish() }),
 );
-/** A line of a pull's progress. The API deprecates `error` in favour of `errorDetail`. */
+/**
+ * Schema of one progress line of an image pull. The API deprecates `error` in favor of
+ * `errorDetail`.
+ */
 const progressSchema = z.object({
   error: z.string().nullish(),
   errorDetail: z.object({ message: z.string().nullish() }).nullish(),
 });
 
 /**
- * The engine's API for containers that the agent itself runs, by dockerode. All methods throw
- * {@link EngineError} if there is no engine, or it does not answer in time, and {@link EngineRefusal} if it
- * refuses. A call that timed out may have had its effect: look before it is repeated.
+ * Client for the containers that the agent itself runs. Methods throw {@link EngineError} if the
+ * engine is missing or too slow, and {@link EngineRefusal} for an error response. A call that timed
+ * out may still have taken effect, so check the state before a retry.
  */
 export class RunClient {
   readonly #client: Pick<EngineClient, 'docker' | 'apiVersion'>;
@@ -73,12 +82,15 @@ export class RunClient {
     this.#client = client;
   }
 
-  /** Reports whether {@link RunClient.create} takes all networks of a container, each with its MAC address. */
+  /**
+   * Checks whether {@link RunClient.create} accepts all networks of a container, each with its own
+   * MAC address.
+   */
   async takesAllNetworks(): Promise<boolean> {
     return isApiVersion(await this.#client.apiVersion(), ALL_NETWORKS_API_VERSION);
   }
 
-  /** @returns its id */
+  /** Creates a container and returns its ID. */
   async create(name: string, request: ContainerRequest): Promise<string> {
     return await this.#call(RESPONSE_TIMEOUT_MS, async (docker, abortSignal) => {
       const { id } = await docker.createContainer(callOptions(abortSignal, request, { name }));
@@ -86,7 +98,7 @@ export class RunClient {
     });
   }
 
-  /** Puts a container that does not run yet on one more network. */
+  /** Connects a container to another network before the container starts. */
   async connect(containerId: string, network: string, endpoint: EndpointRequest): Promise<void> {
     const request = { Container: containerId, EndpointConfig: endpoint };
     await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
@@ -94,14 +106,14 @@ export class RunClient {
     );
   }
 
-  /** Does nothing if it runs. */
+  /** Starts a container. Does nothing if the container is already running. */
   async start(id: string): Promise<void> {
     await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getContainer(id).start(callOptions(abortSignal)),
     ).catch(ignoreStatus(304));
   }
 
-  /** @returns undefined if there is no such container */
+  /** Inspects a container. Returns undefined if the container does not exist. */
   async inspect(nameOrId: string): Promise<RunState | undefined> {
     const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getContainer(nameOrId).inspect(callOptions(abortSignal)),
@@ -110,9 +122,10 @@ export class RunClient {
   }
 
   /**
-   * Sends its stop signal and, after the grace period, SIGKILL. Resolves when it does not run, or is gone.
+   * Sends a container its stop signal, then SIGKILL after the grace period. Resolves when the
+   * container has stopped or does not exist.
    *
-   * @param graceS - Whole seconds.
+   * @param graceS - Grace period in whole seconds.
    */
   async stop(id: string, graceS: number): Promise<void> {
     const timeoutMs = graceS * 1_000 + KILL_TIMEOUT_MS;
@@ -121,21 +134,24 @@ export class RunClient {
     ).catch(ignoreStatus(304, 404));
   }
 
-  /** Sends SIGKILL. Does nothing if it does not run, or is gone. */
+  /** Sends SIGKILL to a container. Does nothing if the container is stopped or does not exist. */
   async kill(id: string): Promise<void> {
     await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getContainer(id).kill(callOptions(abortSignal, {}, { signal: 'KILL' })),
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** Kills and removes it, with its unnamed volumes. Does nothing if it is gone, or is being removed. */
+  /**
+   * Kills and removes a container with its anonymous volumes. Does nothing if the container is gone
+   * or already being removed.
+   */
   async remove(id: string): Promise<void> {
     await this.#call(KILL_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getContainer(id).remove(callOptions(abortSignal, {}, { force: true, v: true })),
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** Containers in any state that have these labels. */
+  /** Lists the containers that have all the given labels, in any state. */
   async list(labels: Readonly<Record<string, string>>): Promise<readonly ListedRun[]> {
     const label = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
     const query = { all: true, filters: JSON.stringify({ label }) };
@@ -145,14 +161,14 @@ export class RunClient {
     return listSchema.parse(list).map(({ Id, Labels }) => ({ id: Id, labels: Labels ?? {} }));
   }
 
-  /** Makes a volume. One that is there already is left as it is. */
+  /** Creates a volume. An existing volume stays unchanged. */
   async createVolume(request: VolumeRequest): Promise<void> {
     await this.#call(START_TIMEOUT_MS, (docker, abortSignal) =>
       docker.createVolume(callOptions(abortSignal, request)),
     );
   }
 
-  /** Whether the engine has an image. */
+  /** Checks whether the engine has an image. */
   async hasImage(reference: string): Promise<boolean> {
     const found = await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getImage(reference).inspect(callOptions(abortSignal)),
@@ -163,8 +179,8 @@ export class RunClient {
   /**
    * Pulls an image.
    *
-   * @param auth - A value of `X-Registry-Auth`.
-   * @throws {Error} with the registry's words if it refuses
+   * @param auth - Value of the `X-Registry-Auth` header.
+   * @throws {Error} with the registry's message if the registry refuses the pull
    */
   async pull({ name, tag }: ImageName, auth: string | undefined): Promise<void> {
     const idle = new IdleTimeout(PULL_IDLE_TIMEOUT_MS);
@@ -190,9 +206,9 @@ export class RunClient {
   }
 
   /**
-   * A container's log as the engine sends it, with timestamps: see docs of `ContainerLogs`.
+   * Streams a container's log with timestamps, in the engine's format (Docker `ContainerLogs`).
    *
-   * @param signal - Ends it.
+   * @param signal - Ends the stream.
    */
   async logs(
     id: string,
@@ -208,7 +224,7 @@ export class RunClient {
     };
     try {
       const docker = await this.#client.docker();
-      // Always a stream: what is at hand alone may be gigabytes.
+      // `follow` makes dockerode return a stream. Buffering the existing log could take gigabytes.
       const options = { ...callOptions(signal, {}, query), follow: true as const };
       return toBytes(await docker.getContainer(id).logs(options), signal);
     } catch (error) {
@@ -224,7 +240,7 @@ export class RunClient {
     const signal = AbortSignal.timeout(timeoutMs);
     try {
       const docker = await this.#client.docker();
-      // Not every method of dockerode minds the signal.
+      // Some dockerode methods ignore the signal.
       return await abortable(call(docker, signal), signal);
     } catch (error) {
       throw toEngineError(error, timeoutMs);
@@ -233,14 +249,14 @@ export class RunClient {
 }
 
 /**
- * Options of a call of dockerode. What stands in `_body` is sent, and in `_query` appended to the path:
- * otherwise the signal would be sent, too.
+ * Builds the options of a dockerode call. Explicit `_body` and `_query` fields keep dockerode from
+ * sending the signal to the engine.
  */
 function callOptions(abortSignal: AbortSignal, _body: object = {}, _query: object = {}): object {
   return { abortSignal, _body, _query };
 }
 
-/** Aborts when nothing was heard for a while. */
+/** Abort signal that fires unless it is refreshed within a timeout. */
 class IdleTimeout {
   readonly #controller = new AbortController();
   readonly #timer: NodeJS.Timeout;

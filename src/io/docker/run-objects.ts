@@ -1,14 +1,20 @@
 import { z } from 'zod';
 import type { HealthConfig, Mount } from '../../core/container-spec.ts';
 
-/** A container's end on a network, as it is asked for (Docker `EndpointSettings`). */
+/** Requested endpoint of a container on a network (Docker `EndpointSettings`). */
 export interface EndpointRequest {
   readonly IPAMConfig: { readonly IPv4Address: string; readonly IPv6Address?: string };
-  /** Older engines than those of API 1.44 ignore it, and take the container's `MacAddress` for its first network. */
+  /**
+   * MAC address of the endpoint. Engines before API 1.44 ignore this field and use the container's
+   * `MacAddress` for the first network.
+   */
   readonly MacAddress: string;
 }
 
-/** A container as it is asked for (Docker `ContainerConfig` with its `HostConfig`): what tasks use of it. */
+/**
+ * Fields of a container creation request that tasks use (Docker `ContainerConfig` with its
+ * `HostConfig`).
+ */
 export interface ContainerRequest {
   readonly Image: string;
   readonly Entrypoint?: readonly string[];
@@ -20,9 +26,9 @@ export interface ContainerRequest {
   readonly WorkingDir?: string;
   readonly Tty: boolean;
   readonly OpenStdin: boolean;
-  /** The image's if absent. */
+  /** Stop signal. The default is the image's stop signal. */
   readonly StopSignal?: string;
-  /** Seconds. */
+  /** Grace period of a stop, in seconds. */
   readonly StopTimeout: number;
   readonly Healthcheck?: HealthConfig;
   readonly MacAddress?: string;
@@ -32,7 +38,7 @@ export interface ContainerRequest {
   };
 }
 
-/** How the host is to treat a container (Docker `HostConfig`): what tasks use of it. */
+/** Fields of Docker's `HostConfig` that tasks use. */
 export interface HostConfigRequest {
   readonly NetworkMode: string;
   readonly RestartPolicy: { readonly Name: 'no' };
@@ -59,47 +65,59 @@ export interface HostConfigRequest {
     readonly Type: string;
     readonly Config: Readonly<Record<string, string>>;
   };
-  /** 10^9 is one processor. */
+  /** CPU limit. The value 10^9 equals one CPU. */
   readonly NanoCpus?: number;
-  /** Bytes, as all below but for `MemorySwappiness` and `PidsLimit`. */
+  /** Memory limit in bytes. `MemorySwap` and `MemoryReservation` are also in bytes. */
   readonly Memory?: number;
-  /** Of memory and swap together; -1 for no limit. */
+  /** Combined limit of memory and swap, or -1 for no limit. */
   readonly MemorySwap?: number;
   readonly MemoryReservation?: number;
   readonly MemorySwappiness?: number;
   readonly PidsLimit?: number;
 }
 
-/** One run of a container's health check. */
+/** Result of one run of a container's health check. */
 export interface HealthResult {
   readonly exitCode: number;
   readonly output: string;
 }
 
-/** A container that was made for a task, as the engine sees it. */
+/** State of a task's container, as the engine reports it. */
 export interface RunState {
   readonly id: string;
-  /** Without its slash. */
+  /** Container name without the leading slash. */
   readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
-  /** `created`, `running`, `paused`, `restarting`, `removing`, `exited` or `dead`. */
+  /**
+   * State of the container: `created`, `running`, `paused`, `restarting`, `removing`, `exited` or
+   * `dead`.
+   */
   readonly status: string;
-  /** Of its first process, in the engine's pid namespace; 0 if it does not run. */
+  /**
+   * PID of the container's first process, in the engine's PID namespace. The PID is 0 if the
+   * container is not running.
+   */
   readonly pid: number;
-  /** Of the last run; 0 while there was none. */
+  /** Exit code of the last run, or 0 if the container has never exited. */
   readonly exitCode: number;
   readonly outOfMemory: boolean;
-  /** Of the last run, milliseconds since the Unix epoch; undefined while there was none. */
+  /**
+   * End of the last run, in milliseconds since the Unix epoch. Undefined if the container has never
+   * exited.
+   */
   readonly endedAtMs: number | undefined;
-  /** Undefined if nothing checks it. */
+  /** Health of the container. Undefined without a health check. */
   readonly health:
     | {
         readonly status: 'starting' | 'healthy' | 'unhealthy';
-        /** The last ones, oldest first: five at most. */
+        /** Results of up to five recent checks, oldest first. */
         readonly results: readonly HealthResult[];
       }
     | undefined;
-  /** Whether it has a terminal: its log has no streams then. */
+  /**
+   * True if the container has a terminal. Its log then does not separate standard output from
+   * standard error.
+   */
   readonly tty: boolean;
 }
 
@@ -126,7 +144,7 @@ const runStateShape = z.object({
   }),
 });
 
-/** Of `GET /containers/{id}/json`. */
+/** Schema of the response to `GET /containers/{id}/json`. */
 export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
   ({ Id, Name, State, Config }) => ({
     id: Id,
@@ -144,7 +162,10 @@ export const runStateSchema: z.ZodType<RunState> = runStateShape.transform(
 
 type Shape = z.output<typeof runStateShape>;
 
-/** Before its first start a container has a check and no `Health`. */
+/**
+ * Returns a container's health. Before its first start, a container with a health check has no
+ * `Health` field.
+ */
 function healthOf(
   { Health }: Shape['State'],
   { Healthcheck }: Shape['Config'],
@@ -159,7 +180,10 @@ function healthOf(
   return kind === 'NONE' ? undefined : { status: 'starting', results };
 }
 
-/** The engine writes the year 1 for a time that never was. */
+/**
+ * Parses an engine timestamp. Returns undefined for the year 1, which the engine uses for an unset
+ * time.
+ */
 function timeOf(text: string): number | undefined {
   const timeMs = Date.parse(text);
   return timeMs > 0 ? timeMs : undefined;

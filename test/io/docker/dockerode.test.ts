@@ -9,6 +9,7 @@ import { text } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
 import { callEngine, EngineRefusal } from '../../../src/io/docker/dockerode.ts';
 import { EngineClient } from '../../../src/io/docker/engine-client.ts';
+import { createPlugin, pluginConfig } from '../../../src/io/docker/managed-plugin.ts';
 import { Engine } from '../../../src/io/engine.ts';
 
 function socketPath(t: Test): string {
@@ -116,4 +117,16 @@ test('aborting the event stream closes its connection', async (t) => {
   );
   await t.rejects(events.next());
   await closed.promise;
+});
+
+test('a plugin is uploaded in chunks, and an early refusal is reported', async (t) => {
+  const engine = await startEngine(t, ({ url, headers, socket }) => {
+    t.equal(url, '/v1.44/plugins/create?name=weft');
+    t.match(headers, { 'transfer-encoding': 'chunked', 'content-type': 'application/x-tar' });
+    socket.end('HTTP/1.1 409 Conflict\r\nContent-Length: 14\r\n\r\nalready exists');
+  });
+  await t.rejects(createPlugin(engine.socketPath ?? '', 'weft', pluginConfig('/run/weft.sock')), {
+    name: 'HttpError',
+    message: 'already exists',
+  });
 });

@@ -37,53 +37,54 @@ function world(t: Test): World {
   return { engine, client, watcher };
 }
 
-/** A listener that notes what it is told, and whom one can wait for. */
-class Notes implements EngineListener {
-  readonly told: string[] = [];
+/** Listener that records its callbacks and lets a test wait for them. */
+class Recorder implements EngineListener {
+  readonly calls: string[] = [];
   #wake = (): void => {};
   onConnected: () => Promise<void> = async () => {};
 
   connected = async (): Promise<void> => {
     await this.onConnected();
-    this.#note('connected');
+    this.#record('connected');
   };
 
-  disconnected = (): void => this.#note('disconnected');
+  disconnected = (): void => this.#record('disconnected');
 
-  event: EngineListener['event'] = ({ type, action, id }) => this.#note(`${type} ${action} ${id}`);
+  event: EngineListener['event'] = ({ type, action, id }) =>
+    this.#record(`${type} ${action} ${id}`);
 
-  #note(line: string): void {
-    this.told.push(line);
+  #record(line: string): void {
+    this.calls.push(line);
     this.#wake();
   }
 
   async until(lines: number): Promise<readonly string[]> {
-    while (this.told.length < lines) {
+    while (this.calls.length < lines) {
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
       });
     }
-    return this.told;
+    return this.calls;
   }
 }
 
-test('a listener looks at everything, then hears events in order, again after a restart', async (t) => {
+test('a listener gets connected, then events in order, and connected again after an engine restart', async (t) => {
   const { engine, watcher } = world(t);
-  const notes = new Notes();
-  watcher.follow(notes);
+  const recorder = new Recorder();
+  watcher.follow(recorder);
   watcher.start();
   await engine.start();
-  await notes.until(1);
+  await recorder.until(1);
   engine.tell('container', 'start', 'c1');
   engine.tell('image', 'pull', 'i1');
   engine.tell('container', 'exec_start: sh', 'c1');
   engine.tell('network', 'connect', 'n1', { container: 'c1' });
-  await notes.until(3);
+  await recorder.until(3);
   await engine.stop();
-  await notes.until(4);
+  await recorder.until(4);
   await engine.start();
-  await notes.until(5);
-  t.same(notes.told, [
+  await recorder.until(5);
+  t.same(recorder.calls, [
     'connected',
     'container start c1',
     'network connect n1',
@@ -92,39 +93,39 @@ test('a listener looks at everything, then hears events in order, again after a 
   ]);
 });
 
-test('events wait while a listener looks, and one that comes late looks at once', async (t) => {
+test('queues events while a listener reloads, and connects a late listener at once', async (t) => {
   const { engine, watcher } = world(t);
   await engine.start();
-  const first = new Notes();
+  const first = new Recorder();
   const held = Promise.withResolvers<void>();
   first.onConnected = () => held.promise;
   watcher.follow(first);
   watcher.start();
-  const other = new Notes();
+  const other = new Recorder();
   while (!watcher.isConnected) await new Promise((resolve) => setImmediate(resolve));
   const end = watcher.follow(other);
   await other.until(1);
   engine.tell('container', 'start', 'c1');
   await other.until(2);
-  t.same(first.told, [], 'it is still looking');
+  t.same(first.calls, [], 'the first listener is still reloading');
   held.resolve();
   t.same(await first.until(2), ['connected', 'container start c1']);
   await end();
   engine.tell('container', 'die', 'c1');
   await first.until(3);
-  t.equal(other.told.length, 2, 'one that went hears no more');
+  t.equal(other.calls.length, 2, 'a removed listener gets no more events');
 });
 
-test('a look that fails is repeated, an event that fails is not', async (t) => {
+test('retries a failed connected callback, but not a failed event callback', async (t) => {
   const { engine, watcher } = world(t);
   await engine.start();
-  let looks = 0;
+  let reloads = 0;
   const events: string[] = [];
   const done = Promise.withResolvers<void>();
   watcher.follow({
     connected: async () => {
-      looks += 1;
-      if (looks < 3) throw new Error('not yet');
+      reloads += 1;
+      if (reloads < 3) throw new Error('not yet');
       engine.tell('container', 'start', 'bad');
       engine.tell('container', 'start', 'good');
     },
@@ -136,11 +137,11 @@ test('a look that fails is repeated, an event that fails is not', async (t) => {
   });
   watcher.start();
   await done.promise;
-  t.equal(looks, 3);
+  t.equal(reloads, 3);
   t.same(events, ['bad', 'good']);
 });
 
-test('answers are read as they come from engines of all ages', async (t) => {
+test('parses engine responses with null or missing fields', async (t) => {
   const { engine, client } = world(t);
   await engine.start();
   engine.route = ({ path, method }) => {
@@ -206,7 +207,7 @@ test('answers are read as they come from engines of all ages', async (t) => {
   );
 });
 
-test('every path has a version that engine and weft know', async (t) => {
+test('every request uses an API version that both the engine and weft support', async (t) => {
   const { engine, client, watcher } = world(t);
   const run = new RunClient(client);
   const ask = async (): Promise<void> => {
@@ -215,10 +216,10 @@ test('every path has a version that engine and weft know', async (t) => {
   };
   engine.apiVersion = '1.41';
   await engine.start();
-  const notes = new Notes();
-  watcher.follow(notes);
+  const recorder = new Recorder();
+  watcher.follow(recorder);
   watcher.start();
-  await notes.until(1);
+  await recorder.until(1);
   await ask();
   t.same([...engine.versions], ['1.41']);
 
@@ -226,21 +227,25 @@ test('every path has a version that engine and weft know', async (t) => {
   engine.versions.clear();
   engine.apiVersion = '1.99';
   await engine.start();
-  await notes.until(3);
+  await recorder.until(3);
   await ask();
   t.same([...engine.versions], [TESTED_API_VERSION], 'after an upgrade of the engine, too');
 });
 
-test('an engine that names no version of its API is refused', async (t) => {
+test('rejects an engine that reports no valid API version', async (t) => {
   const { engine, client } = world(t);
   engine.apiVersion = 'newest';
   await engine.start();
   await t.rejects(client.containers(), /expected an Api-Version such as 1\.51 .* got "newest"/);
   engine.apiVersion = '1.44';
-  await t.rejects(client.containers(), { name: 'EngineRefusal' }, 'and asked again');
+  await t.rejects(
+    client.containers(),
+    { name: 'EngineRefusal' },
+    'the next request negotiates again',
+  );
 });
 
-test('environment variables of Docker lead to no other engine', async (t) => {
+test('DOCKER_* environment variables do not redirect requests to another engine', async (t) => {
   const { engine, client } = world(t);
   const other = new FakeEngine(`${engine.socketPath}.other`);
   t.teardown(() => other.stop());
@@ -269,17 +274,17 @@ test('environment variables of Docker lead to no other engine', async (t) => {
     Object.assign(process.env, variables, { DOCKER_HOST });
     try {
       t.ok(await new RunClient(new EngineClient(connectionTo(engine))).hasImage('busybox'));
-      t.match(process.env, { ...variables, DOCKER_HOST }, 'others still see them');
+      t.match(process.env, { ...variables, DOCKER_HOST }, 'the variables are restored');
     } finally {
       for (const name of Object.keys({ ...variables, DOCKER_HOST })) delete process.env[name];
       Object.assign(process.env, before);
     }
   }
-  t.same([...other.asked, connections], [0], 'nobody else is asked');
+  t.same([...other.asked, connections], [0], 'no other server gets a request');
   t.equal(await client.apiVersion(), TESTED_API_VERSION);
 });
 
-test('the process behind a socket is found, and its paths', async (t) => {
+test("finds the PID of a socket's listener and translates paths into its mount namespace", async (t) => {
   const { engine } = world(t);
   await engine.start();
   t.equal(listenerPid(engine.socketPath), process.pid);
