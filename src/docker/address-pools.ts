@@ -8,33 +8,39 @@ import type { GivenPool } from './plugin-api.ts';
 import { type IpamData, type RequestPoolRequest, textsOf } from './plugin-requests.ts';
 import { conflictOf } from './requested-network.ts';
 
-/** Option of a network of the engine, and of its addresses: the cluster's network that it stands for. */
+/**
+ * Driver and IPAM option of an engine network. The value names the cluster network that backs the
+ * engine network.
+ */
 export const NETWORK_OPTION = 'weft.network';
 
 /**
- * Answered where the subnet is not known yet: libnetwork neither checks nor routes it (libnetwork
- * `types.IsIPNetValid`).
+ * Placeholder subnet for a pool whose real subnet is still unknown. libnetwork neither checks nor
+ * routes this subnet (libnetwork `types.IsIPNetValid`).
  */
 const ANY_IPV4 = '0.0.0.0/0';
 const ANY_IPV6 = '::/0';
-/** Gateways that stand for none, of each family: far more than {@link POOLS_MAX}. */
+/** Number of placeholder gateways in each address family, far more than {@link POOLS_MAX}. */
 const PLACEHOLDERS = 2 ** 24 - 2;
 
-/** What {@link AddressPools} works with. */
 export interface AddressPoolsDeps {
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   readonly chance: () => number;
 }
 
 /**
- * The pools that the engine has been given. It asks for them before it says for which network, and
- * never says its name: unless an option does, a pool is a placeholder until its network is made.
+ * Address pools allocated to the engine. The engine requests a pool before it creates the network,
+ * and never sends the network's name. Unless an option names the network, a pool is a placeholder
+ * until the network exists.
  */
 export class AddressPools {
   readonly #deps: AddressPoolsDeps;
-  /** By id. BOUNDED by POOLS_MAX. */
+  /** Pools by ID. BOUNDED by POOLS_MAX. */
   readonly #pools: Map<string, PoolRecord>;
-  /** The last one that was given without being asked for, until an address of it is. */
+  /**
+   * ID of the latest pool if its request named no subnet. Cleared once the pool gets a gateway or a
+   * network.
+   */
   #unconfirmed: string | undefined;
 
   constructor(deps: AddressPoolsDeps, records: readonly PoolRecord[]) {
@@ -46,7 +52,11 @@ export class AddressPools {
     return [...this.#pools.values()];
   }
 
-  /** @throws {DriverError} if the agent has not given it */
+  /**
+   * Returns the pool with the given ID.
+   *
+   * @throws {DriverError} if the agent has not allocated the pool
+   */
   get(poolId: string): PoolRecord {
     const pool = this.#pools.get(poolId);
     if (pool !== undefined) return pool;
@@ -56,8 +66,11 @@ export class AddressPools {
   }
 
   /**
-   * @param network - The cluster's network of the name that {@link nameIn} finds, if there is one.
-   * @throws {DriverError} if what is asked is not what that has
+   * Allocates a pool for a `RequestPool` call.
+   *
+   * @param network - Cluster network with the name that {@link nameIn} returns, if that network
+   *   exists.
+   * @throws {DriverError} if the requested subnet differs from the cluster network's subnet
    */
   request(
     { Pool, SubPool, Options, V6 }: RequestPoolRequest,
@@ -70,7 +83,7 @@ export class AddressPools {
       ...(Pool === '' ? {} : { subnet: Pool }),
       ...(SubPool === '' ? {} : { ipRange: SubPool }),
     };
-    const given = this.#answer(network, asked.subnet, ipv6);
+    const given = this.#choosePool(network, asked.subnet, ipv6);
     const token = Math.floor(this.#deps.chance() * 2 ** 48).toString(16);
     const id = `weft/${name ?? ''}/${ipv6 ? 6 : 4}/${token}`;
     const record = { id, ipv6, ...given, ...(name === undefined ? {} : { name }), asked };
@@ -80,7 +93,7 @@ export class AddressPools {
     return { poolId: id, pool, ...(gateway === undefined ? {} : { gateway }) };
   }
 
-  #answer(
+  #choosePool(
     network: NetworkAssignment | undefined,
     subnet: string | undefined,
     ipv6: boolean,
@@ -95,7 +108,7 @@ export class AddressPools {
     if (refusal) throw new DriverError(refusal);
     const known = ipv6 ? network?.subnet6 : network?.subnet;
     const pool = subnet ?? known;
-    if (pool === undefined || (subnet === undefined && this.#isAskedAgain(pool))) {
+    if (pool === undefined || (subnet === undefined && this.#isRepeatedRequest(pool))) {
       return { pool: ipv6 ? ANY_IPV6 : ANY_IPV4, gateway: this.#placeholder(ipv6) };
     }
     const gateway = ipv6 ? network?.gateway6 : network?.gateway;
@@ -103,17 +116,18 @@ export class AddressPools {
   }
 
   /**
-   * libnetwork does not take a subnet that overlaps a route of the host, and asks for another one, without
-   * end (libnetwork `network.requestPoolHelper`). A route into the cluster's network is one.
+   * Checks whether libnetwork is repeating its request after rejecting this subnet. libnetwork
+   * rejects a subnet that overlaps a host route, such as a route into the cluster network.
+   * libnetwork then retries forever (libnetwork `network.requestPoolHelper`).
    */
-  #isAskedAgain(pool: string): boolean {
+  #isRepeatedRequest(pool: string): boolean {
     const last = this.#unconfirmed === undefined ? undefined : this.#pools.get(this.#unconfirmed);
     return last?.pool === pool && last.networkId === undefined;
   }
 
   /**
-   * No address of any network, and by this the pool is found when its network is made: the first that no
-   * pool has, from a random one on.
+   * Returns an unused placeholder gateway, searching from a random start. The gateway is outside
+   * all real networks and identifies the pool in `CreateNetwork`.
    */
   #placeholder(ipv6: boolean): string {
     const like = parseIp(ipv6 ? '::' : '0.0.0.0');
@@ -122,11 +136,15 @@ export class AddressPools {
     for (let tried = 0; ; tried += 1) {
       const number = 1 + ((first + tried) % PLACEHOLDERS);
       const gateway = `${formatIp(ipOfBits(BigInt(number), like))}/0`;
-      if (!taken.has(gateway)) return gateway; // by POOLS_MAX at the latest
+      if (!taken.has(gateway)) return gateway; // At most POOLS_MAX gateways are taken.
     }
   }
 
-  /** Notes that the gateway of a pool was given by its user, or is to be chosen. @returns it, with its prefix */
+  /**
+   * Sets a pool's gateway to the user's address, or to the default if `address` is empty.
+   *
+   * @returns the gateway with its prefix length
+   */
   setGateway(poolId: string, address: string): string {
     const record = this.get(poolId);
     const { pool } = record;
@@ -141,10 +159,10 @@ export class AddressPools {
   }
 
   /**
-   * Notes that nobody is to be given an address of a pool, as its user says (`--aux-address`).
+   * Reserves an auxiliary address (`--aux-address`) so that no endpoint gets that address.
    *
-   * @returns it, with its prefix
-   * @throws {DriverError} if there are too many, or the agent has not given the pool
+   * @returns the address with its prefix length
+   * @throws {DriverError} if the pool is unknown or has too many auxiliary addresses
    */
   setApart(poolId: string, address: string): string {
     const record = this.get(poolId);
@@ -157,9 +175,9 @@ export class AddressPools {
   }
 
   /**
-   * The pool that a network is made with, which is of that network from now on.
+   * Finds the pool that a `CreateNetwork` request names, and binds the pool to that network.
    *
-   * @throws {DriverError} if the agent has not given it
+   * @throws {DriverError} if the agent has not allocated such a pool
    */
   bind(networkId: string, { Pool, Gateway }: IpamData): PoolRecord {
     const found = this.records.findLast(
@@ -169,7 +187,7 @@ export class AddressPools {
         (record.gateway === undefined || Gateway === '' || isSame(record.gateway, Gateway)),
     );
     if (found === undefined) {
-      throw new DriverError(`this agent has not given the pool ${Pool}: try again`);
+      throw new DriverError(`this agent has not allocated the pool ${Pool}: try again`);
     }
     const bound = { ...found, networkId };
     this.#pools.set(found.id, bound);
@@ -177,7 +195,7 @@ export class AddressPools {
     return bound;
   }
 
-  /** Takes pools away from a network: it was not made, or it is gone. */
+  /** Detaches all pools from a network that was deleted or could not be created. */
   unbind(networkId: string): void {
     for (const { networkId: of, ...record } of this.records) {
       if (of === networkId) this.#pools.set(record.id, record);
@@ -188,7 +206,7 @@ export class AddressPools {
     this.#pools.delete(poolId);
   }
 
-  /** Forgets pools whose network is none of these, and those that never got one. */
+  /** Deletes every pool that is not bound to one of the given networks. */
   keepOnly(networkIds: ReadonlySet<string>): void {
     for (const { id, networkId } of this.records) {
       if (networkId === undefined || !networkIds.has(networkId)) this.#pools.delete(id);
@@ -196,7 +214,7 @@ export class AddressPools {
   }
 }
 
-/** The name of the cluster's network, if options of a pool say it. */
+/** Returns the name of the cluster network from a pool's options, if present. */
 export function nameIn(options: RequestPoolRequest['Options']): string | undefined {
   return textsOf(options)[NETWORK_OPTION];
 }

@@ -1,18 +1,23 @@
 import { ipBits, ipOfBits, parseIpCidr } from '../core/cidr.ts';
 import { formatIp, parseIp } from '../core/ip.ts';
 
-/** The address in front of a prefix, if there is one. */
+/** Returns an address without its optional prefix length. */
 export function addressOf(text: string): string {
   return text.split('/')[0] ?? '';
 }
 
-/** A prefix with its slash; empty if there is none. */
+/**
+ * Returns the prefix length with its slash, such as `/24`, or an empty string if there is no
+ * prefix.
+ */
 export function prefixOf(text: string): string {
   const slash = text.indexOf('/');
   return slash < 0 ? '' : text.slice(slash);
 }
 
-/** Whether two texts, with or without prefixes, mean the same: those of IPv6 addresses may differ. */
+/**
+ * Checks whether two addresses or CIDR strings are equal, ignoring differences in IPv6 notation.
+ */
 export function isSame(a: string, b: string): boolean {
   return a === b || canonical(a) === canonical(b);
 }
@@ -21,13 +26,16 @@ function canonical(text: string): string {
   return formatIp(parseIp(addressOf(text))) + prefixOf(text);
 }
 
-/** The first address of a subnet: what a gateway has, where nobody says otherwise. */
+/** Returns the first host address of a subnet, which is the default gateway address. */
 export function firstAddressOf(subnet: string): string {
   const { address } = parseIpCidr(subnet);
   return formatIp(ipOfBits(ipBits(address) + 1n, address));
 }
 
-/** The address that has the host number of `address` in another subnet: addresses of a dual-stack network. */
+/**
+ * Returns the address in subnet `other` with the same host number as `address` has in `subnet`.
+ * Dual-stack networks pair their addresses this way.
+ */
 export function pairedAddress(address: string, subnet: string, other: string): string {
   const host = ipBits(parseIp(address)) - ipBits(parseIpCidr(subnet).address);
   const base = parseIpCidr(other).address;

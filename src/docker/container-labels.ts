@@ -1,43 +1,48 @@
 import type { PortAssignment } from '../manager/protocol/session-protocol.ts';
 
-/** What labels of a container say about the service that it is part of. */
+/** Service membership that a container declares with its `weft.*` labels. */
 export interface DiscoveredMembership {
-  /** Of `weft.service`. */
+  /** Service name from the label `weft.service`. */
   readonly service: string;
-  /** Of `weft.network`: the name of a network of the cluster; absent: it follows from the rest. */
+  /**
+   * Name of the cluster network from the label `weft.network`. Without the label, the agent infers
+   * the network.
+   */
   readonly network?: string;
-  /** Of `weft.port`; `publishedPort` is 0 where a port is not published. */
+  /** Ports from the label `weft.port`. An unpublished port has a `publishedPort` of 0. */
   readonly ports: readonly PortAssignment[];
-  /** Of `weft.weight`. */
+  /** Load-balancing weight from the label `weft.weight`. */
   readonly weight?: number;
 }
 
-/** The labels as they were read: what they say, or why they cannot be followed. */
+/** Result of parsing a container's labels: a membership or an error message. */
 export type ReadLabels =
   | { readonly membership: DiscoveredMembership }
-  /** A sentence that names the label, what it says and what was expected. */
+  /** Error message with the label, its value and the expected format. */
   | { readonly problem: string };
 
-/** The label that joins a container to a service; the others mean nothing without it. */
+/**
+ * Label that joins a container to a service. The other labels have no effect without this label.
+ */
 export const SERVICE_LABEL = 'weft.service';
 const NETWORK_LABEL = 'weft.network';
 const PORT_LABEL = 'weft.port';
 const WEIGHT_LABEL = 'weft.weight';
 
-/** As the manager has it for names of services and networks: a DNS label. */
+/** Pattern of service and network names: a DNS label, as the manager requires. */
 const NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?$/;
 const PORT = /^(?:([0-9]{1,5}):)?([0-9]{1,5})(?:\/(tcp|udp))?$/;
 const WEIGHT = /^[0-9]{1,5}$/;
 const PORT_MAX = 65_535;
 const WEIGHT_MAX = 65_535;
-/** Ports of one container. */
+/** Maximum number of ports per container. */
 const PORTS_MAX = 64;
-/** Of a value that is shown in a message. */
+/** Maximum length of a label value in an error message. */
 const SHOWN_CHARS_MAX = 80;
 
 /**
- * Reads the labels of a container. Labels of weft that have no meaning are left alone: other parts may
- * have one for them.
+ * Parses the `weft.*` labels of a container. Ignores unknown labels, because other components may
+ * use them.
  *
  * @returns undefined if no label names a service
  */
@@ -81,7 +86,11 @@ function labelOf(labels: Readonly<Record<string, string>>, label: string): strin
   return Object.hasOwn(labels, label) ? labels[label]?.trim() : undefined;
 }
 
-/** @returns undefined if one of them is none, or a port is published twice */
+/**
+ * Parses the comma-separated ports of the label `weft.port`.
+ *
+ * @returns undefined if a port is invalid or published twice, or if there are too many ports
+ */
 function readPorts(text: string): readonly PortAssignment[] | undefined {
   const ports: PortAssignment[] = [];
   const published = new Set<string>();

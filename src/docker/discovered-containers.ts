@@ -7,56 +7,68 @@ import { SERVICE_LABEL } from './container-labels.ts';
 import type { SeenContainer } from './label-placement.ts';
 
 /**
- * How long a container that was sent a signal which ends most programs counts as one that is to end. One
- * that still runs then does not heed the signal, and is a part of its service again.
+ * Timeout for a container to exit after a terminating signal. A container that still runs
+ * afterwards has ignored the signal and rejoins its service.
  */
 export const LEAVING_MS = 120_000;
-/** Containers of one engine that are followed; a manager does not hear of more. */
+/**
+ * Maximum number of discovered containers per engine. Further containers are not reported to the
+ * manager.
+ */
 const CONTAINERS_MAX = 4_096;
-/** Signals that end a program unless it does something about them (signal(7)). */
-const ENDING_SIGNALS: ReadonlySet<number> = new Set([
+/** Signals that terminate a process by default (signal(7)). */
+const TERMINATING_SIGNALS: ReadonlySet<number> = new Set([
   constants.signals.SIGTERM,
   constants.signals.SIGKILL,
   constants.signals.SIGINT,
   constants.signals.SIGQUIT,
 ]);
 
-/** After these a container does not run, whatever it was. */
+/** Event actions after which a container is not running. */
 const ENDED: ReadonlySet<string> = new Set(['die', 'destroy']);
-/** After these it is looked at. */
+/** Event actions after which the agent inspects the container again. */
 const CHANGED: ReadonlySet<string> = new Set(['start', 'pause', 'unpause', 'rename', 'update']);
 
-/** What {@link DiscoveredContainers} works with. */
 export interface DiscoveredContainersDeps {
   readonly client: Pick<EngineClient, 'containers' | 'container'>;
   readonly clock: Clock;
   readonly log: Log;
-  /** Calls `task` at a time of the clock. @returns a function that makes it not be called */
+  /**
+   * Schedules `task` for the clock time `atMs`.
+   *
+   * @returns a function that cancels the task
+   */
   readonly schedule: (atMs: number, task: () => void) => () => void;
-  /** Told that {@link DiscoveredContainers.all} is another. */
+  /** Called when {@link DiscoveredContainers.all} has changed. */
   readonly changed: () => void;
 }
 
 /**
- * The containers of the engine whose labels name a service, as they are: by its events, and by a look at
- * all of them when it answers again. While it does not they count as unchanged.
+ * Tracks the engine's containers whose labels name a service. Follows the engine's events and lists
+ * all containers after each reconnect. Keeps the last known state while the engine is unreachable.
  */
 export class DiscoveredContainers implements EngineListener {
   readonly #deps: DiscoveredContainersDeps;
-  /** By id. BOUNDED by CONTAINERS_MAX. */
+  /** Discovered containers by ID. BOUNDED by CONTAINERS_MAX. */
   readonly #seen = new Map<string, EngineContainer>();
-  /** Those that are to end, with what takes that back. BOUNDED by the containers. */
+  /**
+   * Containers that received a terminating signal, each with the function that cancels its timeout.
+   * BOUNDED by the containers.
+   */
   readonly #leaving = new Map<string, () => void>();
-  /** The latest look at each that is under way: what earlier ones find is of no use. BOUNDED by the containers. */
-  readonly #looks = new Map<string, symbol>();
-  /** Whether all have been looked at since the agent started. */
+  /**
+   * Token of each container's latest pending inspection. Results of earlier inspections are
+   * discarded. BOUNDED by the containers.
+   */
+  readonly #inspections = new Map<string, symbol>();
+  /** True once the agent has listed all containers since its start. */
   #isKnown = false;
 
   constructor(deps: DiscoveredContainersDeps) {
     this.#deps = deps;
   }
 
-  /** Undefined until the engine has told of them. */
+  /** All discovered containers. Undefined until the engine has listed its containers. */
   get all(): readonly SeenContainer[] | undefined {
     if (!this.#isKnown) return undefined;
     return [...this.#seen.values()].map((container) => ({
@@ -65,10 +77,10 @@ export class DiscoveredContainers implements EngineListener {
     }));
   }
 
-  /** The engine answers: looks at all. */
+  /** Lists and inspects all containers with a service label after the engine connects. */
   async connected(): Promise<void> {
     const { client } = this.#deps;
-    const listed = (await client.containers()).filter(({ labels }) => isLabelled(labels));
+    const listed = (await client.containers()).filter(({ labels }) => hasServiceLabel(labels));
     const found: EngineContainer[] = [];
     for (const { id } of listed.slice(0, CONTAINERS_MAX)) {
       const container = await client.container(id);
@@ -76,57 +88,60 @@ export class DiscoveredContainers implements EngineListener {
     }
     if (listed.length > CONTAINERS_MAX) {
       const { length: containers } = listed;
-      this.#deps.log.warn({ containers, max: CONTAINERS_MAX }, 'too many labelled containers');
+      this.#deps.log.warn({ containers, max: CONTAINERS_MAX }, 'too many discovered containers');
     }
     this.#seen.clear();
-    this.#looks.clear();
+    this.#inspections.clear();
     for (const container of found) this.#seen.set(container.id, container);
-    for (const id of [...this.#leaving.keys()]) if (!this.#seen.has(id)) this.#stays(id);
+    for (const id of [...this.#leaving.keys()]) if (!this.#seen.has(id)) this.#cancelLeaving(id);
     this.#isKnown = true;
     this.#deps.changed();
   }
 
-  /** @param event - Of containers the attributes are their labels, among others. */
+  /**
+   * Applies an engine event. The attributes of a container event include the container's labels.
+   */
   event({ type, action, id, attributes }: EngineEvent): void {
     if (type === 'network') {
       const containerId = attributes.container ?? '';
-      if (this.#seen.has(containerId)) this.#lookAt(containerId);
+      if (this.#seen.has(containerId)) this.#inspectInBackground(containerId);
       return;
     }
-    if (!isLabelled(attributes) && !this.#seen.has(id)) return;
+    if (!hasServiceLabel(attributes) && !this.#seen.has(id)) return;
     if (action === 'kill') this.#killed(id, Number(attributes.signal));
     else if (ENDED.has(action)) this.#ended(id);
-    else if (CHANGED.has(action) || action.startsWith('health_status')) this.#lookAt(id);
+    else if (CHANGED.has(action) || action.startsWith('health_status'))
+      this.#inspectInBackground(id);
   }
 
-  /** Forgets what is planned. */
+  /** Cancels all pending timeouts. */
   close(): void {
-    for (const id of [...this.#leaving.keys()]) this.#stays(id);
+    for (const id of [...this.#leaving.keys()]) this.#cancelLeaving(id);
   }
 
   /**
-   * The engine tells nothing of a container while it starts or stops that (moby locks it): what happens to others
-   * does not wait for its answer.
+   * Inspects a container in the background, so that events of other containers are not delayed. The
+   * engine locks a container during a start or stop, which blocks the inspection.
    */
-  #lookAt(id: string): void {
-    this.#look(id).catch((error: unknown) => {
-      this.#deps.log.warn({ id, error: String(error) }, 'a container could not be looked at');
+  #inspectInBackground(id: string): void {
+    this.#inspect(id).catch((error: unknown) => {
+      this.#deps.log.warn({ id, error: String(error) }, 'cannot inspect a discovered container');
     });
   }
 
-  async #look(id: string): Promise<void> {
-    const look = Symbol();
-    this.#looks.set(id, look);
+  async #inspect(id: string): Promise<void> {
+    const token = Symbol();
+    this.#inspections.set(id, token);
     const container = await this.#deps.client.container(id);
-    if (this.#looks.get(id) !== look) return;
-    this.#looks.delete(id);
+    if (this.#inspections.get(id) !== token) return;
+    this.#inspections.delete(id);
     if (container === undefined) {
       this.#ended(id);
       return;
     }
     if (!this.#seen.has(id) && this.#seen.size >= CONTAINERS_MAX) return;
-    // Another process than before has not been sent the signal.
-    if (this.#seen.get(id)?.pid !== container.pid) this.#stays(id);
+    // A restarted container has a new process, which did not receive the signal.
+    if (this.#seen.get(id)?.pid !== container.pid) this.#cancelLeaving(id);
     this.#seen.set(id, container);
     this.#deps.changed();
   }
@@ -134,7 +149,7 @@ export class DiscoveredContainers implements EngineListener {
   #killed(id: string, signal: number): void {
     const container = this.#seen.get(id);
     if (container === undefined || this.#leaving.has(id)) return;
-    if (!ENDING_SIGNALS.has(signal) && signal !== container.stopSignal) return;
+    if (!TERMINATING_SIGNALS.has(signal) && signal !== container.stopSignal) return;
     const { clock, schedule, changed } = this.#deps;
     const cancel = schedule(clock.nowMs() + LEAVING_MS, () => {
       this.#leaving.delete(id);
@@ -145,17 +160,17 @@ export class DiscoveredContainers implements EngineListener {
   }
 
   #ended(id: string): void {
-    this.#looks.delete(id);
-    this.#stays(id);
+    this.#inspections.delete(id);
+    this.#cancelLeaving(id);
     if (this.#seen.delete(id)) this.#deps.changed();
   }
 
-  #stays(id: string): void {
+  #cancelLeaving(id: string): void {
     this.#leaving.get(id)?.();
     this.#leaving.delete(id);
   }
 }
 
-function isLabelled(labels: Readonly<Record<string, string>>): boolean {
+function hasServiceLabel(labels: Readonly<Record<string, string>>): boolean {
   return Object.hasOwn(labels, SERVICE_LABEL);
 }

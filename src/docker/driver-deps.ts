@@ -1,91 +1,104 @@
 import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
 import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';
 
-/** The cluster's networks, as this node knows them. */
+/** This node's view of the cluster networks. */
 export interface ClusterNetworks {
   find(id: string): NetworkAssignment | undefined;
   named(name: string): NetworkAssignment | undefined;
   /**
-   * Asks a manager for a network by its name; it is made if there is none. Resolves when this node knows it.
+   * Requests a network by name from a manager, which creates a missing network if the request has
+   * `create`. Resolves when this node knows the network.
    *
-   * @throws {Error} with a sentence, if no manager answers or it refuses
+   * @throws {Error} with a message for the user if no manager responds or the manager refuses
    */
   request(request: NetworkRequest): Promise<NetworkAssignment>;
 }
 
-/** An address that this node holds, or a pair on a dual-stack network. */
+/** Address that this node has leased, with its IPv6 partner on a dual-stack network. */
 export interface LeasedAddress {
   readonly address: string;
   readonly address6?: string;
 }
 
-/** Addresses of the cluster's networks for containers of the engine's networks. */
+/** Address leases on cluster networks, for containers on the engine's `weft` networks. */
 export interface Leases {
   /**
-   * Takes an address.
+   * Leases an address.
    *
-   * @param certain - This one, or the one that belongs to this one of IPv6; any if absent.
-   * @throws {Error} with a sentence, if there is none to be had
+   * @param certain - Required IPv4 address, or the IPv6 partner of that address. If absent, any
+   *   free address is leased.
+   * @throws {Error} with a message for the user if no address is available
    */
   take(network: NetworkAssignment, certain?: Partial<LeasedAddress>): Promise<LeasedAddress>;
-  /** What is held under an IPv4 address. */
+  /** Returns this node's lease of an IPv4 address. */
   find(networkId: string, address: string): LeasedAddress | undefined;
-  /** Does nothing for an address that is not held. */
+  /** Releases a leased address. Does nothing if this node does not hold the address. */
   giveBack(networkId: string, address: string): Promise<void>;
-  /** Gives all back but these, by network and address. */
+  /** Releases every leased address for which `isUsed` returns false. */
   keepOnly(isUsed: (networkId: string, address: string) => boolean): Promise<void>;
-  /** Networks that containers of this host come to: of these a few addresses are held in advance. */
+  /**
+   * Sets the networks that this host's containers use. The node leases a few addresses of each
+   * network in advance.
+   */
   use(networkIds: ReadonlySet<string>): void;
 }
 
-/** An endpoint that a task of this node is to have, at an address that the scheduler gave it. */
+/** Endpoint that a task of this node is about to create, with the address from the scheduler. */
 export interface ExpectedEndpoint extends LeasedAddress {
   readonly owner: OwnerRecord;
 }
 
-/** The host's side of endpoints: TAPs, switch ports, and what is said of them. */
+/** Host side of the endpoints: their TAPs, switch ports and announcements. */
 export interface EndpointDevices {
   /**
-   * Makes the TAP of an endpoint in the host's namespace, serves and announces it. When the engine has moved it to
-   * its container, the rest is set up there.
+   * Creates an endpoint's TAP in the host's namespace, attaches the TAP to the data plane and
+   * announces the endpoint. The setup completes after the engine has moved the TAP into the
+   * container.
    *
-   * @throws {Error} if it cannot be made; nothing stays then
+   * @throws {Error} if the TAP cannot be created, in which case nothing is left behind
    */
   open(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<void>;
   /**
-   * Serves the TAP of an endpoint that an earlier agent has made, wherever it is now.
+   * Attaches to a TAP that an earlier agent created, in whichever namespace the TAP is now.
    *
-   * @returns whether it was found
+   * @returns true if the TAP was found
    */
   reopen(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<boolean>;
   isOpen(endpointId: string): boolean;
-  /** Says whose endpoint it is from now on. */
+  /** Updates the owner and the names of an endpoint. */
   describe(endpoint: EngineEndpointRecord): void;
-  /** Makes sure that its container's namespace is set up: its engine says that it has started. */
+  /**
+   * Ensures that the container's namespace is configured, after the engine has reported the
+   * container's start.
+   */
   settle(endpointId: string, dnsServers: readonly string[]): void;
   /**
-   * Takes it off its network. Does nothing for one that is not open.
+   * Detaches an endpoint from its network. Does nothing if the endpoint is not open.
    *
-   * @param isForGood - The TAP goes, too, even if it is in its container. Else the engine takes it out of there.
+   * @param isForGood - True to delete the TAP even inside its container. Otherwise the engine moves
+   *   the TAP out.
    */
   close(endpointId: string, isForGood?: boolean): Promise<void>;
-  /** Removes a TAP from the host's namespace, if it is there. */
+  /** Removes a TAP from the host's namespace, if the TAP is there. */
   remove(device: string): Promise<void>;
-  /** TAPs of endpoints that are in the host's namespace. */
+  /** Lists the endpoint TAPs in the host's namespace. */
   devices(): Promise<readonly string[]>;
 }
 
-/** What TAPs of endpoints are called in the host's namespace: 15 bytes at most (IFNAMSIZ). */
+/**
+ * Returns the name of an endpoint's TAP in the host's namespace. Linux allows at most 15 bytes
+ * (IFNAMSIZ).
+ */
 export function deviceOf(endpointId: string): string {
   return `wt${endpointId.slice(0, 12)}`;
 }
 
-/** Whether a device's name is one of {@link deviceOf}. */
+/** Checks whether a device name has the format of {@link deviceOf}. */
 export function isEndpointDevice(name: string): boolean {
   return /^wt[0-9a-f]{12}$/.test(name);
 }
 
-/** Why the engine's request cannot be granted: it shows the message to whoever asked. */
+/** Refusal of a request from the engine. The engine shows the message to its user. */
 export class DriverError extends Error {
   override readonly name = 'DriverError';
 }

@@ -1,93 +1,108 @@
 import { z } from 'zod';
 import type { NetworkChoice } from '../manager/protocol/session-protocol.ts';
 
-/** What a network of the engine asks of the network of the cluster behind it; what is absent may be anything. */
+/**
+ * Requirements of an engine network for the cluster network that backs it. An absent field accepts
+ * any value.
+ */
 export type RequestedNetwork = Omit<NetworkChoice, 'labels'>;
 
-/** A pool that the engine has been given: one family of one of its networks. */
+/** Address pool allocated to the engine, for one address family of one engine network. */
 export interface PoolRecord {
   readonly id: string;
   readonly ipv6: boolean;
-  /** As it was answered, and what it is found by when its network is made. */
+  /**
+   * Subnet that the driver returned to the engine. The subnet identifies the pool in
+   * `CreateNetwork`.
+   */
   readonly pool: string;
   readonly gateway: string | undefined;
-  /** The network's name, if an option says it. */
+  /** Name of the cluster network, if an option specifies the name. */
   readonly name?: string;
-  /** What its user gave. */
+  /** Settings that the user specified for the pool. */
   readonly asked: Pick<RequestedNetwork, 'subnet' | 'gateway' | 'ipRange' | 'apart'>;
-  /** The engine's network that it is of; absent until that is made. */
+  /** ID of the engine network that uses the pool. Absent until that network is created. */
   readonly networkId?: string;
 }
 
-/** A network of the engine, of driver weft. */
+/** Engine network that uses the driver `weft`. */
 export interface EngineNetworkRecord {
   readonly id: string;
-  /** Of the cluster's network; absent until the engine has told it. */
+  /** Name of the cluster network. Absent until the engine has reported the name. */
   readonly name?: string;
-  /** Id of the cluster's network; absent until there is one. */
+  /** ID of the cluster network. Absent until the driver has found or created that network. */
   readonly clusterId?: string;
   readonly asked: RequestedNetwork;
 }
 
-/** Of an owner, what other nodes are told, and operators shown. */
+/** Container or task that owns an endpoint, as announced to other nodes and shown to operators. */
 export interface OwnerRecord {
   readonly id: string;
   readonly name: string;
   readonly aliases: readonly string[];
   readonly serviceId: string;
-  /** What it is found by on all its networks. */
+  /** DNS names of the owner on all its networks. */
   readonly names: readonly string[];
 }
 
-/** An endpoint of the engine on one of these networks. */
+/** Endpoint on an engine network that uses the driver `weft`. */
 export interface EngineEndpointRecord {
   readonly id: string;
-  /** The engine's network. */
+  /** ID of the engine network. */
   readonly networkId: string;
-  /** The cluster's. */
+  /** ID of the cluster network. */
   readonly clusterId: string;
   readonly address: string;
   readonly address6?: string;
   readonly mac: string;
-  /** Its TAP, as it is called in the host's namespace. */
+  /** Name of the endpoint's TAP in the host's namespace. */
   readonly device: string;
-  /** The container's namespace, as a path of the engine; present from its join to its leave. */
+  /**
+   * Path of the container's network namespace, as the engine sees the path. Present between `Join`
+   * and `Leave`.
+   */
   readonly sandboxKey?: string;
-  /** The container that has it, or the task if weft started it; absent until that is known. */
+  /**
+   * Container that owns the endpoint, or the task if weft started the container. Absent until the
+   * owner is known.
+   */
   readonly owner?: OwnerRecord;
-  /** What it is found by on this network besides. */
+  /** Additional DNS names of the endpoint on this network. */
   readonly names: readonly string[];
-  /** Whether it is of a task of this node. */
+  /** True if the endpoint belongs to a task of this node. */
   readonly isTask: boolean;
 }
 
-/** State of an engine's DNS servers, for an agent that starts before the engine answers. */
+/** Saved DNS state, for an agent that starts before the engine responds. */
 export interface ResolverRecords {
-  /** The engine's version of the Docker API; absent until the engine has told it. */
+  /** Docker API version of the engine. Absent until the engine has reported its version. */
   readonly apiVersion?: string | undefined;
-  /** Names on the engine's own networks that containers find, by the container's id. */
+  /** Names that each container can resolve on the engine's own networks, by container ID. */
   readonly engineNames?: Readonly<Record<string, readonly string[]>> | undefined;
 }
 
-/** All that the driver keeps on disk. */
+/** Complete state that the driver saves on disk. */
 export interface DriverRecords extends ResolverRecords {
-  /** BOUNDED by {@link POOLS_MAX}. */
+  /** Allocated address pools. BOUNDED by {@link POOLS_MAX}. */
   readonly pools: readonly PoolRecord[];
-  /** BOUNDED by {@link NETWORKS_MAX}. */
+  /** Engine networks of the driver. BOUNDED by {@link NETWORKS_MAX}. */
   readonly networks: readonly EngineNetworkRecord[];
-  /** BOUNDED by {@link ENDPOINTS_MAX}. */
+  /** Endpoints on the driver's networks. BOUNDED by {@link ENDPOINTS_MAX}. */
   readonly endpoints: readonly EngineEndpointRecord[];
 }
 
-/** Networks of one engine. */
+/** Maximum number of `weft` networks per engine. */
 export const NETWORKS_MAX = 1_024;
 export const POOLS_MAX: number = 4 * NETWORKS_MAX;
-/** Addresses of a subnet that are given to nobody (`--aux-address`). */
+/** Maximum number of auxiliary addresses (`--aux-address`) per subnet. */
 export const APART_MAX = 256;
-/** Endpoints of one engine: a Linux host runs out of processes before. */
+/**
+ * Maximum number of endpoints per engine. A Linux host runs out of processes before reaching this
+ * limit.
+ */
 export const ENDPOINTS_MAX = 16_384;
 
-const words = z.record(z.string(), z.string());
+const optionsSchema = z.record(z.string(), z.string());
 const apartSchema = z.array(z.string()).max(APART_MAX).exactOptional();
 const askedSchema = z.object({
   apart: apartSchema,
@@ -103,7 +118,7 @@ const ownerSchema = z.object({
   names: z.array(z.string()),
 });
 
-/** Reads what an earlier agent has written. */
+/** Schema of the driver state that an earlier agent saved. */
 export const driverRecordsSchema: z.ZodType<DriverRecords> = z.object({
   apiVersion: z.string().optional(),
   engineNames: z.record(z.string(), z.array(z.string())).optional(),
@@ -132,7 +147,7 @@ export const driverRecordsSchema: z.ZodType<DriverRecords> = z.object({
           gateway6: z.string().exactOptional(),
           apart6: apartSchema,
           internal: z.boolean(),
-          options: words,
+          options: optionsSchema,
         }),
       }),
     )

@@ -1,12 +1,15 @@
 import type { EngineEndpointRecord, EngineNetworkRecord } from './driver-records.ts';
 
-/** What the driver knows of the engine's networks and their endpoints. */
+/** The driver's in-memory records of engine networks and their endpoints. */
 export class DriverState {
-  /** By the engine's id. BOUNDED by NETWORKS_MAX. */
+  /** Networks by their ID in the engine. BOUNDED by NETWORKS_MAX. */
   readonly networks: Map<string, EngineNetworkRecord>;
-  /** By the engine's id. BOUNDED by ENDPOINTS_MAX. */
+  /** Endpoints by their ID in the engine. BOUNDED by ENDPOINTS_MAX. */
   readonly #endpoints: Map<string, EngineEndpointRecord>;
-  /** Endpoints that this agent has seen made by the engine as it runs now. BOUNDED by ENDPOINTS_MAX. */
+  /**
+   * IDs of the endpoints that the running engine process has created through this agent. BOUNDED by
+   * ENDPOINTS_MAX.
+   */
   readonly #fresh = new Set<string>();
 
   constructor(
@@ -21,7 +24,7 @@ export class DriverState {
     return this.#endpoints;
   }
 
-  /** Of one network of the engine. */
+  /** Returns the endpoints of one engine network. */
   endpointsOf(networkId: string): readonly EngineEndpointRecord[] {
     return [...this.#endpoints.values()].filter((one) => one.networkId === networkId);
   }
@@ -31,7 +34,7 @@ export class DriverState {
     this.#fresh.add(endpoint.id);
   }
 
-  /** Does nothing for one that is gone. */
+  /** Replaces an endpoint's record. Does nothing if the endpoint has been removed. */
   updateEndpoint(endpoint: EngineEndpointRecord): void {
     if (this.#endpoints.has(endpoint.id)) this.#endpoints.set(endpoint.id, endpoint);
   }
@@ -42,24 +45,25 @@ export class DriverState {
   }
 
   /**
-   * Whether the engine may not tell of an endpoint yet: it does so only some time after it has asked for it.
+   * Checks whether an endpoint may still be missing from the engine's API. The engine lists an
+   * endpoint only some time after creating it.
    */
   isFresh(id: string): boolean {
     return this.#fresh.has(id);
   }
 
-  /** The engine as it ran is gone. */
+  /** Clears the set of newly created endpoints after the engine has disconnected. */
   forgetFresh(): void {
     this.#fresh.clear();
   }
 
-  /** The cluster's networks that this engine has networks for. */
+  /** Returns the IDs of the cluster networks that back this engine's networks. */
   clusterIds(): ReadonlySet<string> {
     const ids = [...this.networks.values()].map(({ clusterId }) => clusterId);
     return new Set(ids.filter((id) => id !== undefined));
   }
 
-  /** Whether an endpoint has an address of a network of the cluster. */
+  /** Checks whether any endpoint uses the given address of a cluster network. */
   isUsed(clusterId: string, address: string): boolean {
     for (const one of this.#endpoints.values()) {
       if (one.clusterId === clusterId && one.address === address) return true;

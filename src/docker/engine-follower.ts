@@ -10,7 +10,6 @@ import type { DriverState } from './driver-state.ts';
 import type { NetworkDriver } from './network-driver.ts';
 import { type NetworkResolver, nameOf } from './network-resolver.ts';
 
-/** What {@link EngineFollower} works with. */
 export interface EngineFollowerDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'network' | 'container'>;
@@ -19,32 +18,35 @@ export interface EngineFollowerDeps {
   readonly resolver: NetworkResolver;
   readonly driver: Pick<NetworkDriver, 'removeEndpoint' | 'isGiven' | 'engineGone'>;
   readonly leases: Leases & {
-    /** Says which container has an address. */
+    /** Records the name of the container that uses an address. */
     name(networkId: string, address: string, container: string): void;
   };
   readonly ends: EndpointDevices;
   readonly saved: Pick<SavedValue<unknown>, 'save'>;
 }
 
-/** The engine's name for networks of this driver. */
+/** Name of this network driver in the engine. */
 export const DRIVER_NAME = 'weft';
 
-/** Whether a driver is this one: as a managed plugin it has a tag. */
+/** Checks whether a driver name refers to weft. The name of a managed plugin includes a tag. */
 export function isOurDriver(name: string): boolean {
   return name === DRIVER_NAME || name.startsWith(`${DRIVER_NAME}:`);
 }
 
-/** The engine's short form of a container's id, which it adds to the container's aliases. */
+/** Length of a short container ID. The engine adds the short ID to the container's aliases. */
 const SHORT_ID_CHARS = 12;
 
 /**
- * Keeps what the driver knows in step with what the engine says: which container an endpoint is of and what that
- * is called, and, whenever the engine answers anew, what is left of networks and containers that are gone.
+ * Keeps the driver's state consistent with the engine. Tracks the container and the names of each
+ * endpoint. After each reconnect, removes the leftovers of deleted networks and containers.
  */
 export class EngineFollower implements EngineListener {
   readonly #deps: EngineFollowerDeps;
-  /** Containers that are being asked about; true if to be asked again. BOUNDED by the engine's containers. */
-  readonly #asking = new Map<string, boolean>();
+  /**
+   * Containers with a pending inspection. A value of true requests another inspection. BOUNDED by
+   * the engine's containers.
+   */
+  readonly #inspecting = new Map<string, boolean>();
 
   constructor(deps: EngineFollowerDeps) {
     this.#deps = deps;
@@ -61,7 +63,7 @@ export class EngineFollower implements EngineListener {
     const networks = await client.networks(isOurDriver);
     const ids = new Set(networks.map(({ id }) => id));
     for (const id of known) if (!ids.has(id)) await this.#forgetNetwork(id);
-    for (const { id } of networks) await this.#lookAtNetwork(id);
+    for (const { id } of networks) await this.#reconcileNetwork(id);
     pools.keepOnly(new Set(book.networks.keys()));
     await this.#sweepDevices();
     leases.use(book.clusterIds());
@@ -80,7 +82,7 @@ export class EngineFollower implements EngineListener {
       return;
     }
     const isOurs = [...book.endpoints.values()].some(({ owner }) => owner?.id === id);
-    if (isOurs && (action === 'rename' || action === 'start')) this.#ask(id);
+    if (isOurs && (action === 'rename' || action === 'start')) this.#inspect(id);
   }
 
   async #forgetNetwork(id: string): Promise<void> {
@@ -90,8 +92,11 @@ export class EngineFollower implements EngineListener {
     resolver.forget(id);
   }
 
-  /** Compares the endpoints of a network, and opens those that are not. */
-  async #lookAtNetwork(id: string): Promise<void> {
+  /**
+   * Reconciles a network's endpoints with the engine: removes stale endpoints and reopens closed
+   * endpoints.
+   */
+  async #reconcileNetwork(id: string): Promise<void> {
     const { client, book, driver, resolver, log } = this.#deps;
     const before = book.endpointsOf(id);
     const network = await client.network(id);
@@ -103,15 +108,15 @@ export class EngineFollower implements EngineListener {
     }
     const found = new Map(network.endpoints.map((one) => [one.id, one]));
     for (const endpoint of before) {
-      const told = found.get(endpoint.id);
-      if (told === undefined && !book.isFresh(endpoint.id)) {
-        log.info({ endpoint: endpoint.id, network: network.name }, 'an endpoint is left, and goes');
+      const reported = found.get(endpoint.id);
+      if (reported === undefined && !book.isFresh(endpoint.id)) {
+        log.info({ endpoint: endpoint.id, network: network.name }, 'removing a stale endpoint');
         await driver.removeEndpoint(endpoint);
       }
     }
     await resolver.settle(id);
     for (const endpoint of book.endpointsOf(id)) await this.#reopen(endpoint);
-    for (const told of network.endpoints) this.#own(told);
+    for (const reported of network.endpoints) this.#setOwner(reported);
   }
 
   async #reopen(endpoint: EngineEndpointRecord): Promise<void> {
@@ -126,57 +131,64 @@ export class EngineFollower implements EngineListener {
     }
   }
 
-  /** TAPs in the host's namespace that no endpoint has. */
+  /** Removes TAPs in the host's namespace that belong to no endpoint. */
   async #sweepDevices(): Promise<void> {
     const { book, ends, log } = this.#deps;
     const devices = await ends.devices();
     const known = new Set([...book.endpoints.values()].map(({ device }) => device));
     for (const device of devices) {
       if (known.has(device)) continue;
-      log.info({ device }, 'a TAP is left, and goes');
+      log.info({ device }, 'removing a stale TAP');
       await ends.remove(device);
     }
   }
 
-  /** The engine does not say which endpoint a container has got, so its network is looked at. */
+  /**
+   * Inspects a network after a `connect` event, because the event does not name the new endpoint.
+   */
   async #connected(networkId: string): Promise<void> {
     const network = await this.#deps.client.network(networkId);
-    for (const endpoint of network?.endpoints ?? []) this.#own(endpoint);
+    for (const endpoint of network?.endpoints ?? []) this.#setOwner(endpoint);
   }
 
-  /** Notes whose endpoint it is, and asks what else that is called. */
-  #own({ id, containerId, name }: NetworkEndpoint): void {
+  /**
+   * Records the container that owns an endpoint, then inspects the container for its other names.
+   */
+  #setOwner({ id, containerId, name }: NetworkEndpoint): void {
     const endpoint = this.#deps.book.endpoints.get(id);
     if (endpoint === undefined || containerId === undefined) return;
     if (!endpoint.isTask && endpoint.owner?.id !== containerId) {
       this.#describe(endpoint, { id: containerId, name, hostname: '', aliases: [] });
     }
-    this.#ask(containerId);
+    this.#inspect(containerId);
   }
 
-  /** Not awaited: the engine tells nothing of a container before it has started it. */
-  #ask(containerId: string): void {
-    const isAsked = this.#asking.has(containerId);
-    this.#asking.set(containerId, isAsked);
-    if (!isAsked) void this.#askUntilSame(containerId);
+  /**
+   * Inspects a container in the background, because the engine blocks the inspection until the
+   * container has started.
+   */
+  #inspect(containerId: string): void {
+    const isPending = this.#inspecting.has(containerId);
+    this.#inspecting.set(containerId, isPending);
+    if (!isPending) void this.#inspectUntilCurrent(containerId);
   }
 
-  async #askUntilSame(containerId: string): Promise<void> {
+  async #inspectUntilCurrent(containerId: string): Promise<void> {
     try {
       do {
-        this.#asking.set(containerId, false);
+        this.#inspecting.set(containerId, false);
         const container = await this.#deps.client.container(containerId);
-        if (container !== undefined) await this.#learn(container);
-      } while (this.#asking.get(containerId) === true);
+        if (container !== undefined) await this.#applyInspection(container);
+      } while (this.#inspecting.get(containerId) === true);
     } catch (error) {
       const fields = { containerId, error: String(error) };
-      this.#deps.log.debug(fields, 'the engine does not tell of a container');
+      this.#deps.log.debug(fields, 'cannot inspect a container');
     } finally {
-      this.#asking.delete(containerId);
+      this.#inspecting.delete(containerId);
     }
   }
 
-  async #learn(container: EngineContainer): Promise<void> {
+  async #applyInspection(container: EngineContainer): Promise<void> {
     const { book, ends, saved } = this.#deps;
     for (const { endpointId, aliases } of container.endpoints) {
       const endpoint = book.endpoints.get(endpointId);

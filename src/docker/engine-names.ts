@@ -4,7 +4,10 @@ import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.t
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
 import { isOurDriver } from './engine-follower.ts';
 
-/** Networks that every engine has. Docker's embedded DNS server knows no names on them. */
+/**
+ * Built-in networks of every engine. Docker's embedded DNS server resolves no names on these
+ * networks.
+ */
 const UNNAMED_NETWORKS: ReadonlySet<string> = new Set([
   'bridge',
   'host',
@@ -13,25 +16,33 @@ const UNNAMED_NETWORKS: ReadonlySet<string> = new Set([
 ]);
 const SHORT_ID_CHARS = 12;
 
-/** Dependencies of {@link EngineNames}. */
 export interface EngineNamesDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'containers' | 'container'>;
-  /** Returns the ids of the containers whose names matter. */
+  /** Returns the IDs of the containers whose resolvable names are needed. */
   readonly wanted: () => ReadonlySet<string>;
-  /** Takes the names that each of these containers can find, by its id; containers without any are left out. */
+  /**
+   * Receives the names that each container can resolve, by container ID. Containers without names
+   * are omitted.
+   */
   readonly changed: (names: ReadonlyMap<string, readonly string[]>) => void;
 }
 
 /**
- * Follows the names on the engine's own networks, such as those of a Compose project, for containers that are on
- * networks of the cluster as well.
+ * Tracks the DNS names on the engine's own networks, such as a Compose project's network. Serves
+ * containers that are also attached to cluster networks.
  */
 export class EngineNames implements EngineListener {
   readonly #deps: EngineNamesDeps;
-  /** Ids of running containers, by the id of the network. BOUNDED by the engine's endpoints. */
+  /**
+   * IDs of the running containers on each network, by network ID. BOUNDED by the engine's
+   * endpoints.
+   */
   readonly #members = new Map<string, Set<string>>();
-  /** Containers on such networks, by id, as they were last seen. BOUNDED by the engine's containers. */
+  /**
+   * Cached inspections of the containers on the engine's own networks, by ID. BOUNDED by the
+   * engine's containers.
+   */
   readonly #seen = new Map<string, EngineContainer>();
   /** True once the engine has listed its networks. */
   #isKnown = false;
@@ -50,7 +61,9 @@ export class EngineNames implements EngineListener {
     this.#members.clear();
     this.#seen.clear();
     for (const { id } of named) {
-      const members = containers.filter((one) => one.endpoints.some((end) => end.networkId === id));
+      const members = containers.filter((one) =>
+        one.endpoints.some((endpoint) => endpoint.networkId === id),
+      );
       if (members.length > 0) this.#members.set(id, new Set(members.map((one) => one.id)));
     }
     this.#isKnown = true;
@@ -72,13 +85,13 @@ export class EngineNames implements EngineListener {
     this.update();
   }
 
-  /** Finds the names anew, because other containers are wanted. */
+  /** Recomputes the names, for example after the set of relevant containers has changed. */
   update(): void {
     this.#isOutdated = true;
     if (this.#isKnown && !this.#isWorking) void this.#work();
   }
 
-  /** Ends it: no change is told any more. */
+  /** Stops reporting changes. */
   close(): void {
     this.#isKnown = false;
   }
@@ -105,16 +118,16 @@ export class EngineNames implements EngineListener {
 
   async #namesOn(networkId: string): Promise<readonly string[]> {
     const members = [...(this.#members.get(networkId) ?? [])];
-    const containers = await Promise.all(members.map((id) => this.#look(id)));
+    const containers = await Promise.all(members.map((id) => this.#inspect(id)));
     return containers.flatMap((container) => {
       if (container === undefined) return [];
       const { id, name, hostname, endpoints } = container;
-      const end = endpoints.find((one) => one.networkId === networkId);
-      return [name, id.slice(0, SHORT_ID_CHARS), hostname, ...(end?.aliases ?? [])];
+      const endpoint = endpoints.find((one) => one.networkId === networkId);
+      return [name, id.slice(0, SHORT_ID_CHARS), hostname, ...(endpoint?.aliases ?? [])];
     });
   }
 
-  async #look(id: string): Promise<EngineContainer | undefined> {
+  async #inspect(id: string): Promise<EngineContainer | undefined> {
     const seen = this.#seen.get(id);
     if (seen !== undefined) return seen;
     try {

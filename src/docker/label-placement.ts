@@ -6,51 +6,63 @@ import type {
 } from '../manager/protocol/session-protocol.ts';
 import { type DiscoveredMembership, readContainerLabels } from './container-labels.ts';
 
-/** Whether a container takes flows: as other nodes are told of its endpoint. */
+/**
+ * Load-balancing state of a container's endpoint, as announced to other nodes. Only `active`
+ * endpoints get new flows.
+ */
 export type ServingState = 'warm' | 'active' | 'draining';
 
-/** What the place of a container follows from, besides itself. */
+/** Cluster state that determines the service and the network of a discovered container. */
 export interface LabelSurroundings {
   readonly services: readonly ServiceAssignment[];
   readonly networks: readonly NetworkAssignment[];
-  /** Id of the cluster's network that one of the engine stands for; undefined if it stands for none. */
+  /**
+   * Returns the ID of the cluster network that backs an engine network, or undefined if no cluster
+   * network does.
+   */
   readonly clusterNetworkOf: (engineNetworkId: string) => string | undefined;
 }
 
-/** A container as it was seen last. */
+/** Last observed state of a container. */
 export interface SeenContainer {
   readonly container: EngineContainer;
-  /** It was sent a signal that ends it. */
+  /** True if the container has received a terminating signal. */
   readonly isLeaving: boolean;
 }
 
-/** What is to become of a container whose labels name a service. */
+/** Decision about a container whose labels name a service. */
 export type LabelPlacement =
-  /** Nothing, as long as it is like this. */
+  /** The container cannot join its service in its current configuration. */
   | { readonly kind: 'refused'; readonly reason: string }
-  /** The manager is told of it; what is missing may come. */
+  /** The container is reported to the manager, but waits for a missing service or network. */
   | { readonly kind: 'waiting'; readonly reason: string; readonly report: DiscoveredContainer }
   | ({ readonly kind: 'member'; readonly report: DiscoveredContainer } & DiscoveredPlace);
 
-/** Where a container is part of its service. */
+/** Service and network that a discovered container has joined. */
 export interface DiscoveredPlace {
   readonly serviceId: string;
   readonly networkId: string;
   readonly weight?: number;
   readonly state: ServingState;
-  /** Whether the engine has put it on that network; if not, the agent does. */
+  /**
+   * True if the engine has attached the container to the network. Otherwise the agent attaches the
+   * container.
+   */
   readonly isOnNetwork: boolean;
-  /** Whether it is on any network of the cluster by its engine: then it asks there for names. */
+  /**
+   * True if the engine has attached the container to any cluster network. The container then
+   * resolves names on that network.
+   */
   readonly hasNames: boolean;
 }
 
-/** The label of containers that weft starts: their tasks say what they are part of. */
+/** Label of the containers that weft starts. The task of such a container defines its service. */
 const TASK_LABEL = 'weft.task';
 
 /**
- * Decides what becomes of a container.
+ * Decides which service and network a container joins.
  *
- * @returns undefined if it is none of the labels' business: it names no service, or does not run
+ * @returns undefined if the container names no service, belongs to a task, or is not running
  */
 export function placeContainer(
   seen: SeenContainer,
@@ -97,12 +109,15 @@ export function placeContainer(
   };
 }
 
-/** Whether it has a network namespace that is its own for as long as it runs. */
+/** Checks whether a container has a running process, and therefore a network namespace. */
 function runs({ isRunning, pid }: EngineContainer): boolean {
   return isRunning && pid > 0;
 }
 
-/** A container that is healthy, or has no check, and neither rests nor ends takes flows. */
+/**
+ * Returns a container's load-balancing state. An active container is neither paused nor stopping,
+ * and is healthy or has no health check.
+ */
 function servingState({ container, isLeaving }: SeenContainer): ServingState {
   if (isLeaving || container.isPaused) return 'draining';
   if (container.health === 'starting') return 'warm';
@@ -114,8 +129,11 @@ type NetworkChoice =
   | { readonly reason: string };
 
 /**
- * The network by which a container is part of its service: the one that its label says, the only one of
- * weft that it is on, or of those of the service one that it is on, or the first.
+ * Chooses the network on which a container joins its service. The order of preference is:
+ * 1. the network in the container's label;
+ * 2. the container's only weft network;
+ * 3. a network of the service that the container is attached to;
+ * 4. the service's first network.
  */
 function chooseNetwork(
   container: EngineContainer,
@@ -146,11 +164,11 @@ function chooseNetwork(
       ? `there is no service ${serviceName} yet`
       : `service ${serviceName} is on no network of its own`;
   return {
-    reason: `Cannot tell the network of container ${container.name}: ${why}, and it is on ${own.length} networks of weft, expected the label weft.network`,
+    reason: `Cannot determine the network of container ${container.name}: ${why}, and it is on ${own.length} networks of weft, expected the label weft.network`,
   };
 }
 
-/** The networks of a service, in its order. */
+/** Returns the IDs of a service's networks, in the service's order. */
 function networkIdsOf({ names, vips }: ServiceAssignment): readonly string[] {
   return (names ?? vips).map(({ networkId }) => networkId);
 }
@@ -163,7 +181,10 @@ function isOn(
   return endpoints.some((endpoint) => clusterNetworkOf(endpoint.networkId) === networkId);
 }
 
-/** Why the agent cannot add an interface to a container; undefined if it can. */
+/**
+ * Returns the reason why the agent cannot add an interface to a container, or undefined if the
+ * agent can.
+ */
 function interfaceObstacle({ name, networkMode, sandboxKey }: EngineContainer): string | undefined {
   const what = `Cannot give container ${name} an interface`;
   if (networkMode === 'host') {
@@ -172,10 +193,13 @@ function interfaceObstacle({ name, networkMode, sandboxKey }: EngineContainer): 
   if (networkMode.startsWith('container:')) {
     return `${what}: it shares the network of another container, expected the labels on that one`;
   }
-  return sandboxKey === '' ? `${what}: the engine tells of no network namespace` : undefined;
+  return sandboxKey === '' ? `${what}: the engine reports no network namespace` : undefined;
 }
 
-/** What a container waits for; undefined if for nothing. */
+/**
+ * Describes the missing service or network that a container waits for. Returns undefined if nothing
+ * is missing.
+ */
 function missing(
   serviceName: string,
   service: ServiceAssignment | undefined,

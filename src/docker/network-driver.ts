@@ -45,7 +45,6 @@ import {
   textsOf,
 } from './plugin-requests.ts';
 
-/** What {@link NetworkDriver} works with. */
 export interface NetworkDriverDeps {
   readonly log: Log;
   readonly book: DriverState;
@@ -54,22 +53,25 @@ export interface NetworkDriverDeps {
   readonly leases: Leases;
   readonly ends: EndpointDevices;
   readonly saved: Pick<SavedValue<unknown>, 'save'>;
-  /** What a task of this node is to have at an address. */
+  /** Returns the endpoint that a task of this node is about to create at an address. */
   readonly expected: (networkId: string, address: string) => ExpectedEndpoint | undefined;
-  /** Whether interfaces on a network can have IPv6 on this host. */
+  /** Checks whether this host supports IPv6 on the interfaces of a network. */
   readonly canHaveIpv6: (network: NetworkAssignment) => Promise<boolean>;
 }
 
 /**
- * What the engine is answered about its networks of driver weft: each stands for a network of the cluster,
- * from which its addresses come, and each endpoint is a TAP that the engine moves to its container.
- * Requests that are repeated have the same answer: the engine repeats those that an agent did not live to
- * answer.
+ * Network and IPAM driver for the engine's `weft` networks. A cluster network backs each engine
+ * network and supplies its addresses. Each endpoint is a TAP that the engine moves into the
+ * container. Requests are idempotent, because the engine retries them if the agent exits before
+ * responding.
  */
 export class NetworkDriver implements EngineNetworkDriver {
   readonly #deps: NetworkDriverDeps;
-  /** The IPv4 address that a MAC has been given on a network, until there is an endpoint of it. BOUNDED by ENDPOINTS_MAX. */
-  readonly #given = new Map<string, string>();
+  /**
+   * IPv4 addresses that are allocated but have no endpoint yet, by network and MAC address. BOUNDED
+   * by ENDPOINTS_MAX.
+   */
+  readonly #pending = new Map<string, string>();
 
   constructor(deps: NetworkDriverDeps) {
     this.#deps = deps;
@@ -100,7 +102,7 @@ export class NetworkDriver implements EngineNetworkDriver {
       const bound = [...IPv4Data, ...IPv6Data].map((one) => pools.bind(id, one));
       const options = textsOf(Options[DRIVER_OPTIONS]);
       const name = options[NETWORK_OPTION] ?? bound.find((pool) => pool.name !== undefined)?.name;
-      const asked = askedNetwork(bound, Options, options);
+      const asked = requestedNetwork(bound, Options, options);
       book.networks.set(id, { id, asked, ...(name === undefined ? {} : { name }) });
       if (name !== undefined) await resolver.resolve(id);
       await saved.save();
@@ -138,47 +140,56 @@ export class NetworkDriver implements EngineNetworkDriver {
       return apart;
     }
     if (pool.networkId === undefined || book.networks.get(pool.networkId) === undefined) {
-      throw new DriverError(`the pool ${PoolID} is of no network of this host`);
+      throw new DriverError(`the pool ${PoolID} belongs to no network on this host`);
     }
     const network = await resolver.resolve(pool.networkId);
     if (!pool.ipv6) return await this.#address4(network, mac, Address);
     try {
       return this.#address6(network, mac, Address);
     } catch (error) {
-      // The engine does not: it forgets the first address if the second one is refused.
-      const first = this.#given.get(`${network.id} ${mac}`);
+      // The engine does not release the IPv4 address when the IPv6 address is refused.
+      const first = this.#pending.get(`${network.id} ${mac}`);
       if (first !== undefined) await this.releaseAddress(PoolID, first);
       throw error;
     }
   }
 
-  async #address4(network: NetworkAssignment, mac: string, wanted: string): Promise<string> {
+  async #address4(network: NetworkAssignment, mac: string, requested: string): Promise<string> {
     const { leases, expected } = this.#deps;
-    if (this.#given.size >= ENDPOINTS_MAX)
-      throw new DriverError('too many endpoints are being made');
+    if (this.#pending.size >= ENDPOINTS_MAX)
+      throw new DriverError('too many endpoints are being created');
     const key = `${network.id} ${mac}`;
-    const given = this.#given.get(key);
-    let address = given !== undefined && (wanted === '' || wanted === given) ? given : undefined;
-    if (address === undefined && wanted !== '' && expected(network.id, wanted) !== undefined) {
-      address = wanted;
+    const given = this.#pending.get(key);
+    let address =
+      given !== undefined && (requested === '' || requested === given) ? given : undefined;
+    if (
+      address === undefined &&
+      requested !== '' &&
+      expected(network.id, requested) !== undefined
+    ) {
+      address = requested;
     }
-    address ??= (await leases.take(network, wanted === '' ? {} : { address: wanted })).address;
-    this.#given.set(key, address);
+    address ??= (await leases.take(network, requested === '' ? {} : { address: requested }))
+      .address;
+    this.#pending.set(key, address);
     return address + prefixOf(network.subnet);
   }
 
-  /** It belongs to the IPv4 address, which the engine asks for first. */
-  #address6(network: NetworkAssignment, mac: string, wanted: string): string {
+  /**
+   * Returns the IPv6 partner of an endpoint's IPv4 address. The engine requests the IPv4 address
+   * first.
+   */
+  #address6(network: NetworkAssignment, mac: string, requested: string): string {
     const { subnet, subnet6, name } = network;
     if (subnet6 === undefined) throw new DriverError(`network ${name} of the cluster has no IPv6`);
-    const address = this.#given.get(`${network.id} ${mac}`);
+    const address = this.#pending.get(`${network.id} ${mac}`);
     const paired = address === undefined ? undefined : this.#paired(network, address);
     if (paired === undefined)
-      throw new DriverError(`there is no IPv4 address to go with ${wanted}`);
-    if (wanted !== '' && !isSame(wanted, paired)) {
-      const fitting = pairedAddress(wanted, subnet6, subnet);
+      throw new DriverError(`there is no IPv4 address to go with ${requested}`);
+    if (requested !== '' && !isSame(requested, paired)) {
+      const fitting = pairedAddress(requested, subnet6, subnet);
       throw new DriverError(
-        `addresses of network ${name} come in pairs: with --ip6 ${wanted} give --ip ${fitting}`,
+        `addresses of network ${name} come in pairs: with --ip6 ${requested} give --ip ${fitting}`,
       );
     }
     return paired + prefixOf(subnet6);
@@ -194,7 +205,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     const pool = pools.records.find(({ id }) => id === poolId);
     const clusterId = book.networks.get(pool?.networkId ?? '')?.clusterId;
     if (clusterId === undefined || address.includes(':')) return;
-    this.#forgetGiven(clusterId, address);
+    this.#dropPending(clusterId, address);
     await leases.giveBack(clusterId, address);
   }
 
@@ -226,7 +237,7 @@ export class NetworkDriver implements EngineNetworkDriver {
       names: [],
       isTask: expected !== undefined,
     });
-    this.#forgetGiven(network.id, address);
+    this.#dropPending(network.id, address);
     await saved.save();
     return {
       ...(Interface.MacAddress === '' ? { MacAddress: mac } : {}),
@@ -236,7 +247,10 @@ export class NetworkDriver implements EngineNetworkDriver {
     };
   }
 
-  /** The address is this node's to give: it may have been taken back while no agent was here. */
+  /**
+   * Ensures that this node holds an address. The lease may have been reclaimed while the agent was
+   * down.
+   */
   async #ensure(network: NetworkAssignment, address: string): Promise<LeasedAddress> {
     const { leases, expected } = this.#deps;
     const held = expected(network.id, address) ?? leases.find(network.id, address);
@@ -284,7 +298,10 @@ export class NetworkDriver implements EngineNetworkDriver {
     await this.#deps.saved.save();
   }
 
-  /** Takes all of an endpoint away but its address, which the engine gives back by itself. */
+  /**
+   * Removes an endpoint and its TAP. The engine releases the endpoint's address in a separate
+   * request.
+   */
   async removeEndpoint({ id, device }: EngineEndpointRecord): Promise<void> {
     const { book, ends } = this.#deps;
     await ends.close(id, true);
@@ -297,22 +314,25 @@ export class NetworkDriver implements EngineNetworkDriver {
     return endpoint === undefined ? {} : { 'weft.network': endpoint.clusterId };
   }
 
-  /** Whether an address has been given to the engine, which has made no endpoint of it yet. */
+  /** Checks whether an address is allocated to the engine but has no endpoint yet. */
   isGiven(networkId: string, address: string): boolean {
-    for (const [key, given] of this.#given) {
+    for (const [key, given] of this.#pending) {
       if (given === address && key.startsWith(`${networkId} `)) return true;
     }
     return false;
   }
 
-  /** The engine as it ran is gone: it makes no endpoint of what it had been given. */
+  /**
+   * Discards the pending allocations after the engine has disconnected. A restarted engine creates
+   * no endpoints for those addresses.
+   */
   engineGone(): void {
-    this.#given.clear();
+    this.#pending.clear();
   }
 
-  #forgetGiven(networkId: string, address: string): void {
-    for (const [key, given] of this.#given) {
-      if (given === address && key.startsWith(`${networkId} `)) this.#given.delete(key);
+  #dropPending(networkId: string, address: string): void {
+    for (const [key, given] of this.#pending) {
+      if (given === address && key.startsWith(`${networkId} `)) this.#pending.delete(key);
     }
   }
 
@@ -335,7 +355,7 @@ function requirePools(data: IpamData | undefined, more: readonly IpamData[]): vo
   }
 }
 
-function askedNetwork(
+function requestedNetwork(
   pools: readonly PoolRecord[],
   all: CreateNetworkRequest['Options'],
   options: Readonly<Record<string, string>>,

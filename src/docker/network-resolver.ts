@@ -6,23 +6,28 @@ import { type ClusterNetworks, DriverError } from './driver-deps.ts';
 import type { EngineNetworkRecord } from './driver-records.ts';
 import { conflictOf, networkRequest } from './requested-network.ts';
 
-/** What {@link NetworkResolver} works with. */
 export interface NetworkResolverDeps {
   readonly log: Log;
   readonly cluster: ClusterNetworks;
-  /** Asks the engine about one of its networks; undefined if it has none of that id. */
+  /** Inspects an engine network. Returns undefined if the engine has no network with that ID. */
   readonly engineNetwork: (id: string) => Promise<EngineNetwork | undefined>;
   readonly record: (id: string) => EngineNetworkRecord | undefined;
-  /** Keeps what has been found out. */
+  /** Saves the record of a resolved network. */
   readonly save: (record: EngineNetworkRecord) => Promise<void>;
 }
 
-/** Finds the cluster's network behind a network of the engine, or has it made. */
+/**
+ * Finds the cluster network that backs an engine network. Asks a manager to create a missing
+ * cluster network.
+ */
 export class NetworkResolver {
   readonly #deps: NetworkResolverDeps;
-  /** Under way, by the engine's network. BOUNDED by the engine's networks. */
+  /** Pending resolutions by engine network ID. BOUNDED by the engine's networks. */
   readonly #pending = new Map<string, Promise<NetworkAssignment>>();
-  /** The last refusal of each, which is logged once. BOUNDED by the engine's networks. */
+  /**
+   * Last error message of each network, so that each error is logged once. BOUNDED by the engine's
+   * networks.
+   */
   readonly #refused = new Map<string, string>();
 
   constructor(deps: NetworkResolverDeps) {
@@ -30,7 +35,10 @@ export class NetworkResolver {
   }
 
   /**
-   * @throws {DriverError} with a sentence, if there is none, or it is not as the engine's network is
+   * Returns the cluster network that backs an engine network.
+   *
+   * @throws {DriverError} if the cluster network is unavailable or conflicts with the engine
+   *   network
    */
   resolve(id: string): Promise<NetworkAssignment> {
     const known = this.#known(id);
@@ -42,7 +50,10 @@ export class NetworkResolver {
     return found;
   }
 
-  /** The cluster's network of a name; undefined if there is none, or no manager answers who would know. */
+  /**
+   * Returns the cluster network with the given name, or undefined if the network is missing or no
+   * manager responds.
+   */
   async named(name: string): Promise<NetworkAssignment | undefined> {
     const { cluster, log } = this.#deps;
     const known = cluster.named(name);
@@ -55,12 +66,12 @@ export class NetworkResolver {
     }
   }
 
-  /** As {@link resolve}, where nobody waits for the answer: a refusal is logged. */
+  /** Resolves a network like {@link resolve}, but only logs a failure. */
   async settle(id: string): Promise<void> {
     await this.resolve(id).catch(() => undefined);
   }
 
-  /** Forgets what has been said of a network that is gone. */
+  /** Discards the last error message of a deleted network. */
   forget(id: string): void {
     this.#refused.delete(id);
   }
@@ -73,7 +84,7 @@ export class NetworkResolver {
 
   async #find(id: string): Promise<NetworkAssignment> {
     try {
-      const network = await this.#ask(id);
+      const network = await this.#findOrCreate(id);
       this.#refused.delete(id);
       return network;
     } catch (error) {
@@ -87,7 +98,7 @@ export class NetworkResolver {
     }
   }
 
-  async #ask(id: string): Promise<NetworkAssignment> {
+  async #findOrCreate(id: string): Promise<NetworkAssignment> {
     const { cluster, save } = this.#deps;
     const record = this.#deps.record(id);
     if (record === undefined) {
@@ -111,13 +122,16 @@ export class NetworkResolver {
   async #nameOf(id: string): Promise<string> {
     const network = await this.#deps.engineNetwork(id);
     if (network === undefined) {
-      throw new DriverError(`the engine does not tell the name of the network ${id}: try again`);
+      throw new DriverError(`the engine does not report the name of the network ${id}: try again`);
     }
     return nameOf(network);
   }
 }
 
-/** The name of the cluster's network behind one of the engine: its own, unless an option says otherwise. */
+/**
+ * Returns the name of the cluster network that backs an engine network. The names are equal unless
+ * the option `weft.network` is set.
+ */
 export function nameOf({ name, options, ipam }: EngineNetwork): string {
   return options[NETWORK_OPTION] ?? ipam.options[NETWORK_OPTION] ?? name;
 }

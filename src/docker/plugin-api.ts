@@ -19,30 +19,36 @@ import {
   requestPoolSchema,
 } from './plugin-requests.ts';
 
-/** Answer to `CreateEndpoint`: what the request left open. */
+/** Response to `CreateEndpoint`, with the fields that the request left empty. */
 export interface CreatedInterface {
   readonly AddressIPv6?: string;
   readonly MacAddress?: string;
 }
 
-/** Answer to `Join`. */
+/** Response to `Join`. */
 export interface JoinedEndpoint {
-  /** In the engine's own namespace, from where it moves it. */
+  /** Name of the TAP in the engine's namespace. The engine moves the TAP into the container. */
   readonly device: string;
-  /** Whether the engine is to give the container no way out of its own. */
+  /** True if the engine must not connect the container to its own default gateway. */
   readonly isInternal: boolean;
 }
 
-/** Answer to `RequestPool`. */
+/** Response to `RequestPool`. */
 export interface GivenPool {
   readonly poolId: string;
-  /** `a.b.c.d/n`, as is {@link gateway}. */
+  /** Subnet in CIDR notation. {@link gateway} uses the same notation. */
   readonly pool: string;
-  /** Undefined: the engine asks for one that its user gave. */
+  /**
+   * Gateway address. If undefined, the engine requests the gateway separately, with the user's
+   * address if there is one.
+   */
   readonly gateway?: string;
 }
 
-/** What a host in a cluster does for its engine. Methods throw {@link DriverError} with a refusal. */
+/**
+ * Driver operations that a cluster node provides to its engine. Methods throw {@link DriverError}
+ * to refuse a request.
+ */
 export interface EngineNetworkDriver {
   createNetwork(request: CreateNetworkRequest): Promise<void>;
   deleteNetwork(networkId: string): Promise<void>;
@@ -53,61 +59,64 @@ export interface EngineNetworkDriver {
   leave(request: EndpointRequest): Promise<void>;
   requestPool(request: RequestPoolRequest): Promise<GivenPool>;
   releasePool(poolId: string): Promise<void>;
-  /** @returns with the length of its prefix */
+  /** Allocates an address and returns the address with its prefix length. */
   requestAddress(request: RequestAddressRequest): Promise<string>;
   releaseAddress(poolId: string, address: string): Promise<void>;
 }
 
-/** What {@link pluginApi} works with. */
 export interface PluginApiDeps {
   readonly log: Log;
-  /** Undefined while this host is in no cluster. */
+  /** Returns the driver, or undefined while this host is in no cluster. */
   readonly driver: () => EngineNetworkDriver | undefined;
 }
 
-/** The one address space: addresses of all networks are the cluster's to give. */
+/** Name of the only IPAM address space. The cluster allocates the addresses of all networks. */
 export const ADDRESS_SPACE = 'weft';
 
-/** docker `pkg/plugins/transport`. */
+/** Media type of the plugin protocol (docker `pkg/plugins/transport`). */
 const CONTENT_TYPE = 'application/vnd.docker.plugins.v1.2+json';
-/** Far beyond what libnetwork writes: options of a network are a few texts. */
+/** Maximum length of a request body. libnetwork's requests hold only a few short options. */
 const BODY_CHARS_MAX = 1024 * 1024;
 const NO_CLUSTER =
   'this host is in no weft cluster: make one with weft init, or take it into one with weft join';
 
-/** The agent was restarted meanwhile, say. */
+/**
+ * Message for a request that the engine retried without its body, for example after an agent
+ * restart.
+ */
 const REPEATED =
   'the connection to weft broke off, and the engine repeats its request without content: try again';
 
 type Handle = (body: unknown) => Promise<object> | object;
 
 /**
- * libnetwork's remote drivers for networks and for addresses (libnetwork `docs/remote.md`, `docs/ipam.md`), as
- * a fetch handler. What is refused is answered with a sentence that the engine shows.
+ * Returns a fetch handler for libnetwork's remote network and IPAM driver APIs (libnetwork
+ * `docs/remote.md`, `docs/ipam.md`). A refusal carries a message that the engine shows to its user.
  */
 export function pluginApi(deps: PluginApiDeps): (request: Request) => Promise<Response> {
   const handles = handlesOf(deps);
   return async (request) => {
     const name = new URL(request.url).pathname.slice(1);
     const handle = handles.get(name);
-    if (handle === undefined) return answer(refusal(`weft has no ${name}`), 404);
+    if (handle === undefined) return jsonResponse(refusal(`weft has no ${name}`), 404);
     const body = await request.text();
-    if (body.length > BODY_CHARS_MAX) return answer(refusal('the request is too long'), 413);
+    if (body.length > BODY_CHARS_MAX) return jsonResponse(refusal('the request is too long'), 413);
     try {
-      return answer(await handle(body.trim() === '' ? {} : JSON.parse(body)));
+      return jsonResponse(await handle(body.trim() === '' ? {} : JSON.parse(body)));
     } catch (error) {
-      if (error instanceof SyntaxError) return answer(refusal('the request holds no JSON'), 400);
-      const Err = wordsOf(error, body);
+      if (error instanceof SyntaxError)
+        return jsonResponse(refusal('the request holds no JSON'), 400);
+      const Err = errorMessage(error, body);
       if (error instanceof DriverError || error instanceof RangeError)
-        deps.log.info({ request: name, Err }, 'engine was refused');
+        deps.log.info({ request: name, Err }, 'refused a request of the engine');
       else deps.log.error({ request: name, error: Err }, 'request of the engine failed');
-      return answer(refusal(Err));
+      return jsonResponse(refusal(Err));
     }
   };
 }
 
 function handlesOf({ driver }: PluginApiDeps): ReadonlyMap<string, Handle> {
-  const must = (): EngineNetworkDriver => {
+  const requireDriver = (): EngineNetworkDriver => {
     const found = driver();
     if (found === undefined) throw new DriverError(NO_CLUSTER);
     return found;
@@ -115,7 +124,7 @@ function handlesOf({ driver }: PluginApiDeps): ReadonlyMap<string, Handle> {
   const nothing = (): object => ({});
   return new Map<string, Handle>([
     ['Plugin.Activate', () => ({ Implements: ['NetworkDriver', 'IpamDriver'] })],
-    // Networks are of one engine each: what is the same everywhere is the cluster's network behind them.
+    // Each engine network is local to its engine. Only the cluster network behind it spans hosts.
     ['NetworkDriver.GetCapabilities', () => ({ Scope: 'local', ConnectivityScope: 'global' })],
     ['NetworkDriver.AllocateNetwork', () => ({ Options: {} })],
     ['NetworkDriver.FreeNetwork', nothing],
@@ -123,21 +132,24 @@ function handlesOf({ driver }: PluginApiDeps): ReadonlyMap<string, Handle> {
     ['NetworkDriver.DiscoverDelete', nothing],
     ['NetworkDriver.ProgramExternalConnectivity', nothing],
     ['NetworkDriver.RevokeExternalConnectivity', nothing],
-    ...networkHandles(must, driver),
-    ...addressHandles(must, driver),
+    ...networkHandles(requireDriver, driver),
+    ...addressHandles(requireDriver, driver),
   ]);
 }
 
-/** What removes something succeeds in no cluster, too: there is nothing, and the engine can go on. */
+/**
+ * Returns the handlers of the network driver API. Removals succeed even outside a cluster, so that
+ * the engine can finish its cleanup.
+ */
 function networkHandles(
-  must: () => EngineNetworkDriver,
+  requireDriver: () => EngineNetworkDriver,
   driver: PluginApiDeps['driver'],
 ): readonly [string, Handle][] {
   return [
     [
       'NetworkDriver.CreateNetwork',
       on(createNetworkSchema, async (request) => {
-        await must().createNetwork(request);
+        await requireDriver().createNetwork(request);
         return {};
       }),
     ],
@@ -151,7 +163,7 @@ function networkHandles(
     [
       'NetworkDriver.CreateEndpoint',
       on(createEndpointSchema, async (request) => ({
-        Interface: await must().createEndpoint(request),
+        Interface: await requireDriver().createEndpoint(request),
       })),
     ],
     [
@@ -168,7 +180,7 @@ function networkHandles(
     [
       'NetworkDriver.Join',
       on(joinSchema, async (request) => {
-        const { device, isInternal } = await must().join(request);
+        const { device, isInternal } = await requireDriver().join(request);
         return {
           InterfaceName: { SrcName: device, DstPrefix: 'eth' },
           DisableGatewayService: isInternal,
@@ -186,11 +198,11 @@ function networkHandles(
 }
 
 function addressHandles(
-  must: () => EngineNetworkDriver,
+  requireDriver: () => EngineNetworkDriver,
   driver: PluginApiDeps['driver'],
 ): readonly [string, Handle][] {
   return [
-    // By the MAC that comes with each request an endpoint's two addresses are known to belong together.
+    // The MAC address in each request links the IPv4 and IPv6 addresses of an endpoint.
     ['IpamDriver.GetCapabilities', () => ({ RequiresMACAddress: true })],
     [
       'IpamDriver.GetDefaultAddressSpaces',
@@ -199,7 +211,7 @@ function addressHandles(
     [
       'IpamDriver.RequestPool',
       on(requestPoolSchema, async (request) => {
-        const { poolId, pool, gateway } = await must().requestPool(request);
+        const { poolId, pool, gateway } = await requireDriver().requestPool(request);
         const Data = gateway === undefined ? {} : { 'com.docker.network.gateway': gateway };
         return { PoolID: poolId, Pool: pool, Data };
       }),
@@ -214,7 +226,7 @@ function addressHandles(
     [
       'IpamDriver.RequestAddress',
       on(requestAddressSchema, async (request) => ({
-        Address: await must().requestAddress(request),
+        Address: await requireDriver().requestAddress(request),
         Data: {},
       })),
     ],
@@ -238,22 +250,29 @@ function on<Body>(schema: ZodType<Body>, handle: (body: Body) => Promise<object>
   };
 }
 
-/** A request that needs content and has none was repeated by the engine: see {@link answer}. */
-function wordsOf(error: unknown, body: string): string {
+/**
+ * Returns the error message for the engine. An empty body indicates a retry by the engine: see
+ * {@link jsonResponse}.
+ */
+function errorMessage(error: unknown, body: string): string {
   if (error instanceof DriverError && body === '') return `${REPEATED} (${error.message})`;
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Network drivers say `Err`, those for addresses `Error` (libnetwork `drivers/remote/api`, `ipams/remote/api`). */
-function refusal(words: string): object {
-  return { Err: words, Error: words };
+/**
+ * Builds an error body. Network drivers use the field `Err`, and IPAM drivers use `Error`
+ * (libnetwork `drivers/remote/api`, `ipams/remote/api`).
+ */
+function refusal(message: string): object {
+  return { Err: message, Error: message };
 }
 
 /**
- * Each request has a connection of its own. The engine uses open ones again, and where such a one is closed just
- * then, as by a server that has waited long enough, it repeats the request without its content (moby issue 39331).
+ * Builds a JSON response that closes the connection, so that the engine cannot reuse the
+ * connection. If a reused connection closes during a request, the engine retries without the body
+ * (moby issue 39331).
  */
-function answer(body: object, status = 200): Response {
+function jsonResponse(body: object, status = 200): Response {
   const headers = { 'content-type': CONTENT_TYPE, connection: 'close' };
   return new Response(JSON.stringify(body), { status, headers });
 }

@@ -1,21 +1,27 @@
 import { z } from 'zod';
 
-/** Go writes null where a map, list or pointer is nil, and empty texts where a value is absent. */
+/**
+ * Schema of an optional string. Go encodes nil maps, slices and pointers as null, and absent
+ * strings as empty strings.
+ */
 const text = z
   .string()
   .max(4_096)
   .nullish()
   .transform((value) => value ?? '');
 const id = z.string().min(1).max(256);
-const words = z
+const optionsSchema = z
   .record(z.string(), z.unknown())
   .nullish()
   .transform((value) => value ?? {});
 
-/** What libnetwork has got of an IPAM driver for a network (libnetwork `driverapi/ipamdata.go`). */
+/**
+ * Pool that libnetwork obtained from an IPAM driver for a network (libnetwork
+ * `driverapi/ipamdata.go`).
+ */
 export interface IpamData {
   readonly AddressSpace: string;
-  /** `a.b.c.d/n`, as is {@link Gateway}. */
+  /** Subnet in CIDR notation. {@link Gateway} uses the same notation. */
   readonly Pool: string;
   readonly Gateway: string;
 }
@@ -25,7 +31,10 @@ const ipamData = z
   .nullish()
   .transform((value): readonly IpamData[] => value ?? []);
 
-/** Bodies of libnetwork's requests (libnetwork `drivers/remote/api`, `ipams/remote/api`); texts are empty if absent. */
+/**
+ * Base type of libnetwork's request bodies (libnetwork `drivers/remote/api`, `ipams/remote/api`).
+ * Absent strings are empty.
+ */
 export interface NetworkRequestBody {
   readonly NetworkID: string;
 }
@@ -39,14 +48,17 @@ export interface EndpointRequest extends NetworkRequestBody {
 }
 export interface CreateEndpointRequest extends EndpointRequest {
   readonly Interface: {
-    /** With prefixes. */
+    /** IPv4 address with its prefix length. `AddressIPv6` also has a prefix length. */
     readonly Address: string;
     readonly AddressIPv6: string;
     readonly MacAddress: string;
   };
 }
 export interface JoinRequest extends EndpointRequest {
-  /** The container's namespace, as a path of the engine, which may not be there yet. */
+  /**
+   * Path of the container's network namespace, as the engine sees the path. The namespace may not
+   * exist yet.
+   */
   readonly SandboxKey: string;
 }
 export interface RequestPoolRequest {
@@ -67,7 +79,7 @@ export interface RequestAddressRequest extends ReleaseAddressRequest {
 
 export const createNetworkSchema: z.ZodType<CreateNetworkRequest> = z.object({
   NetworkID: id,
-  Options: words,
+  Options: optionsSchema,
   IPv4Data: ipamData,
   IPv6Data: ipamData,
 });
@@ -92,7 +104,7 @@ export const joinSchema: z.ZodType<JoinRequest> = z.object({
 export const requestPoolSchema: z.ZodType<RequestPoolRequest> = z.object({
   Pool: text,
   SubPool: text,
-  Options: words,
+  Options: optionsSchema,
   V6: z
     .boolean()
     .nullish()
@@ -102,7 +114,7 @@ export const poolIdSchema: z.ZodType<PoolRequest> = z.object({ PoolID: id });
 export const requestAddressSchema: z.ZodType<RequestAddressRequest> = z.object({
   PoolID: id,
   Address: text,
-  Options: words,
+  Options: optionsSchema,
 });
 export const releaseAddressSchema: z.ZodType<ReleaseAddressRequest> = z.object({
   PoolID: id,
@@ -117,7 +129,7 @@ export const MAC_OPTION = 'com.docker.network.endpoint.macaddress';
 export const ADDRESS_TYPE_OPTION = 'RequestAddressType';
 export const GATEWAY_OPTION = 'com.docker.network.gateway';
 
-/** The texts of a map that may hold other things. */
+/** Returns the entries of an object that have string values. */
 export function textsOf(value: unknown): Readonly<Record<string, string>> {
   if (typeof value !== 'object' || value === null) return {};
   return Object.fromEntries(

@@ -3,8 +3,8 @@ import { isSame } from './cidr-text.ts';
 import type { RequestedNetwork } from './driver-records.ts';
 
 /**
- * Why a network of the cluster is not what a network of the engine asks for; undefined if it is. What the
- * engine's network leaves open may be anything.
+ * Describes how a cluster network conflicts with an engine network's settings, or returns undefined
+ * if there is no conflict. Unspecified settings match any value.
  */
 export function conflictOf(
   asked: RequestedNetwork,
@@ -22,18 +22,18 @@ export function conflictOf(
     return `network ${network.name} of the cluster has ${given}, and not ${wanted}: leave it out, or give the same`;
   }
   if (asked.ipv6 && network.subnet6 === undefined) {
-    return `network ${network.name} of the cluster has no IPv6: leave --ipv6 out, or make another one`;
+    return `network ${network.name} of the cluster has no IPv6: leave --ipv6 out, or create another network`;
   }
   if (asked.internal && network.internal !== true) {
-    return `network ${network.name} of the cluster is not internal: leave --internal out, or make another one`;
+    return `network ${network.name} of the cluster is not internal: leave --internal out, or create another network`;
   }
   if (asked.options.encrypted !== undefined && network.encrypted !== true) {
-    return `network ${network.name} of the cluster is not encrypted: leave the option out, or make another one`;
+    return `network ${network.name} of the cluster is not encrypted: leave the option out, or create another network`;
   }
   return undefined;
 }
 
-/** What a manager is asked, to make the network if there is none. */
+/** Builds the request that asks a manager for a network and creates the network if missing. */
 export function networkRequest(name: string, asked: RequestedNetwork): NetworkRequest {
   return { name, create: { ...asked, labels: {} } };
 }

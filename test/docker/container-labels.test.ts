@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { readContainerLabels } from '../../src/docker/container-labels.ts';
 import { nameSchema } from '../../src/manager/spec/common-spec.ts';
 
-test('labels say service, network, ports and weight', (t) => {
+test('parses service, network, ports and weight from container labels', (t) => {
   t.equal(readContainerLabels({}), undefined);
   t.equal(readContainerLabels({ 'weft.port': '80', 'weft.weight': 'x' }), undefined, 'no service');
   t.same(readContainerLabels({ 'weft.service': 'web' }), {
@@ -31,7 +31,7 @@ test('labels say service, network, ports and weight', (t) => {
   t.end();
 });
 
-test('what cannot be followed is refused by the name of its label', (t) => {
+test('rejects an invalid label value with a message that names the label', (t) => {
   const many = Array.from({ length: 65 }, (_, index) => index + 1).join(',');
   for (const [labels, message] of [
     [{ 'weft.service': '' }, 'Cannot use "" as the label weft.service: expected a name of 1 to 63'],
@@ -72,7 +72,7 @@ const ports = fc.uniqueArray(
 );
 const name = fc.stringMatching(/^[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?$/);
 
-test('what is written as labels is read as it was', (t) => {
+test('a membership survives the round trip through container labels', (t) => {
   fc.assert(
     fc.property(
       fc.record({ service: name, network: name, ports, weight: fc.nat({ max: 65_535 }) }),
@@ -94,7 +94,7 @@ test('what is written as labels is read as it was', (t) => {
   t.end();
 });
 
-test('whatever labels say, nothing is thrown, and a name that passes is one for the manager', (t) => {
+test('arbitrary labels never throw, and accepted names are valid for the manager', (t) => {
   const value = fc.oneof(fc.string(), fc.string({ unit: 'binary', maxLength: 100 }), name);
   fc.assert(
     fc.property(value, value, value, value, (service, network, text, weight) => {

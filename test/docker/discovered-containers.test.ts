@@ -11,10 +11,10 @@ import { FakeTime } from '../support/manager-lab.ts';
 const LABELS = { 'weft.service': 'web' };
 const { SIGTERM, SIGHUP, SIGWINCH } = constants.signals;
 
-/** An engine that only exists in memory, and who follows it. */
+/** In-memory engine with a {@link DiscoveredContainers} that follows the engine. */
 class World {
   readonly time = new FakeTime();
-  /** What the engine has. */
+  /** Containers of the fake engine, by ID. */
   readonly containers = new Map<string, EngineContainer>();
   changes = 0;
   readonly followed = new DiscoveredContainers({
@@ -30,16 +30,16 @@ class World {
     },
   });
 
-  /** Changes a container as the engine does: first it is so, then it is told. */
+  /** Changes a container and then sends the event, in the same order as the engine. */
   async tell(action: string, container: EngineContainer, more: object = {}): Promise<void> {
     if (action === 'destroy') this.containers.delete(container.id);
     else this.containers.set(container.id, container);
     const { id, labels } = container;
     this.followed.event({ type: 'container', action, id, attributes: { ...labels, ...more } });
-    await setImmediate(); // it has been looked at
+    await setImmediate(); // Let the inspection finish.
   }
 
-  /** `id pid leaving?` of each that runs. */
+  /** ID, PID and leaving state of each running discovered container. */
   get seen(): string[] {
     return (this.followed.all ?? [])
       .filter(({ container }) => container.isRunning)
@@ -48,16 +48,16 @@ class World {
   }
 }
 
-test('those that run are found, and followed from then on', async (t) => {
+test('discovers running containers with a service label and follows their events', async (t) => {
   const world = new World();
   world.containers.set('old', engineContainer({ id: 'old', labels: LABELS }));
   world.containers.set('plain', engineContainer({ id: 'plain' }));
-  t.equal(world.followed.all, undefined, 'nobody knows yet');
+  t.equal(world.followed.all, undefined, 'the engine has not connected yet');
   await world.followed.connected();
   t.same(world.seen, ['old 7']);
   await world.tell('start', engineContainer({ id: 'new', labels: LABELS, pid: 8 }));
   await world.tell('start', engineContainer({ id: 'other', pid: 9 }));
-  t.same(world.seen, ['new 8', 'old 7'], 'and no others');
+  t.same(world.seen, ['new 8', 'old 7'], 'containers without the label are ignored');
   await world.tell('die', engineContainer({ id: 'old', labels: LABELS, isRunning: false, pid: 0 }));
   t.same(world.seen, ['new 8']);
   const sick = engineContainer({ id: 'new', labels: LABELS, pid: 8, health: 'unhealthy' });
@@ -67,7 +67,7 @@ test('those that run are found, and followed from then on', async (t) => {
   t.equal(world.followed.all?.[0]?.container.name, 'renamed');
 });
 
-test('a signal that ends a container takes flows from it at once', async (t) => {
+test('a terminating signal marks a container as leaving at once', async (t) => {
   const world = new World();
   const one = engineContainer({ id: 'one', labels: LABELS });
   const web = engineContainer({ id: 'web', labels: LABELS, stopSignal: SIGWINCH });
@@ -76,20 +76,20 @@ test('a signal that ends a container takes flows from it at once', async (t) => 
   await world.followed.connected();
   await world.tell('kill', one, { signal: String(SIGHUP) });
   await world.tell('kill', one, { signal: String(SIGWINCH) });
-  t.same(world.seen, ['one 7', 'web 7'], 'programs that read their settings anew go on');
+  t.same(world.seen, ['one 7', 'web 7'], 'reload signals have no effect');
   const { changes } = world;
   await world.tell('kill', one, { signal: String(SIGTERM) });
   await world.tell('kill', web, { signal: String(SIGWINCH) });
-  t.same(world.seen, ['one 7 leaves', 'web 7 leaves'], 'also by the signal of its own');
+  t.same(world.seen, ['one 7 leaves', 'web 7 leaves'], 'a custom stop signal counts too');
   t.equal(world.changes, changes + 2);
   await world.tell('start', { ...one, pid: 9 });
-  t.same(world.seen, ['one 9', 'web 7 leaves'], 'what is started anew takes them again');
+  t.same(world.seen, ['one 9', 'web 7 leaves'], 'a restart clears the mark');
   await world.time.advance(LEAVING_MS);
-  t.same(world.seen, ['one 9', 'web 7'], 'and who does not heed the signal');
+  t.same(world.seen, ['one 9', 'web 7'], 'the mark expires if the signal is ignored');
   world.followed.close();
 });
 
-test('networks that a container is connected to are looked at', async (t) => {
+test('a network event refreshes the endpoints of a discovered container', async (t) => {
   const world = new World();
   world.containers.set('one', engineContainer({ id: 'one', labels: LABELS }));
   await world.followed.connected();
@@ -110,7 +110,7 @@ const steps = fc.array(
   { maxLength: 30 },
 );
 
-test('whatever happens, also while nobody follows, it is known what runs', async (t) => {
+test('tracks the running containers through any sequence of events and disconnects', async (t) => {
   await fc.assert(
     fc.asyncProperty(steps, async (all) => {
       const world = new World();
@@ -160,7 +160,7 @@ test('whatever happens, also while nobody follows, it is known what runs', async
   );
 });
 
-test('the end of a container does not wait for a look at another one, and outlives its own', async (t) => {
+test("a container's exit takes effect at once and overrides pending inspections", async (t) => {
   const waiting = new Map<string, (container: EngineContainer | undefined) => void>();
   const running = (id: string) => engineContainer({ id, labels: LABELS });
   const followed = new DiscoveredContainers({
@@ -180,12 +180,12 @@ test('the end of a container does not wait for a look at another one, and outliv
   const tell = (action: string, id: string) =>
     followed.event({ type: 'container', action, id, attributes: LABELS });
   await followed.connected();
-  tell('rename', 'a'); // the engine does not answer
+  tell('rename', 'a'); // The inspection stays pending.
   tell('rename', 'b');
   tell('die', 'b');
   t.same(ids(), ['a']);
   waiting.get('b')?.(running('b'));
   waiting.get('a')?.(running('a'));
   await setImmediate();
-  t.same(ids(), ['a'], 'what was seen before the end is of no use');
+  t.same(ids(), ['a'], 'an inspection from before the exit is discarded');
 });

@@ -59,7 +59,7 @@ function container(
   };
 }
 
-test('names on the engine’s own networks are those of their containers, as these come and go', async (t) => {
+test('tracks container names on the engine’s own networks through connects, renames and disconnects', async (t) => {
   const containers = new Map(
     [
       container('web', 'shop-web-1', { n0: [], n1: ['web'], n3: [] }),

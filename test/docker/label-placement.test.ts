@@ -29,7 +29,7 @@ function service(name: string, networks: readonly string[]): ServiceAssignment {
   return { id: `id-${name}`, name, vips: [], ports: [], names };
 }
 
-/** `weft-a` of the engine stands for network `a` of the cluster. */
+/** Test cluster in which the engine network `weft-X` is backed by the cluster network `X`. */
 const AROUND: LabelSurroundings = {
   services: [service('web', ['b', 'a']), service('api', ['a']), service('edge', ['ingress'])],
   networks: [
@@ -56,7 +56,7 @@ function reasonOf(placement: LabelPlacement | undefined): string {
     : String(placement?.kind);
 }
 
-test('a container with a service and a network is a member by them', (t) => {
+test('a container joins the service and the network that its labels name', (t) => {
   const labels = { 'weft.service': 'web', 'weft.network': 'a', 'weft.port': '8080:80' };
   t.same(place(labels), {
     kind: 'member',
@@ -82,7 +82,7 @@ test('a container with a service and a network is a member by them', (t) => {
   t.end();
 });
 
-test('without a label the network follows from what is there', (t) => {
+test('infers the network from the container and its service when the label is missing', (t) => {
   const on = (...networks: string[]) => ({ endpoints: networks.map(engineEndpoint) });
   const web = { 'weft.service': 'web' };
   t.match(place(web), { networkId: 'id-b', isOnNetwork: false }, 'the first of the service');
@@ -101,13 +101,13 @@ test('without a label the network follows from what is there', (t) => {
   ] as const) {
     t.equal(
       reasonOf(place({ 'weft.service': name }, fields)),
-      `refused: Cannot tell the network of container name-c0ffee: ${reason}, expected the label weft.network`,
+      `refused: Cannot determine the network of container name-c0ffee: ${reason}, expected the label weft.network`,
     );
   }
   t.end();
 });
 
-test('what is missing is waited for, and what cannot be is refused', (t) => {
+test('waits for a missing service or network, and refuses an impossible placement', (t) => {
   for (const [labels, fields, reason] of [
     [{ 'weft.network': 'a', 'weft.service': 'new' }, {}, 'waiting: service new does not exist yet'],
     [{ 'weft.network': 'x' }, {}, 'waiting: network x does not exist'],
@@ -135,7 +135,7 @@ test('what is missing is waited for, and what cannot be is refused', (t) => {
     [
       {},
       { sandboxKey: '' },
-      'refused: Cannot give container name-c0ffee an interface: the engine tells of no network namespace',
+      'refused: Cannot give container name-c0ffee an interface: the engine reports no network namespace',
     ],
     [
       { 'weft.weight': 'heavy' },
@@ -151,7 +151,7 @@ test('what is missing is waited for, and what cannot be is refused', (t) => {
   t.end();
 });
 
-test('health, pauses and signals say whether it takes flows', (t) => {
+test('health, pauses and signals determine whether a container is an eligible backend', (t) => {
   const state = (fields: Partial<EngineContainer>, isLeaving = false): string => {
     const placement = place({ 'weft.service': 'web' }, fields, isLeaving);
     return placement?.kind === 'member'

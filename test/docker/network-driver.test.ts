@@ -32,7 +32,7 @@ const NET: NetworkAssignment = {
   gateway6: 'fd00:1::1',
 };
 
-/** A driver whose cluster, engine and host are lists. */
+/** Network driver with in-memory fakes for the cluster, the engine and the host. */
 class World {
   readonly networks = new Map<string, NetworkAssignment>();
   readonly engineNetworks = new Map<string, EngineNetwork>();
@@ -42,7 +42,7 @@ class World {
   readonly devices = new Set<string>();
   readonly names: string[] = [];
   readonly requested: string[] = [];
-  /** How they are to be. */
+  /** Settings of the networks that the driver asked the cluster to create. */
   readonly made: unknown[] = [];
   readonly book = new DriverState([], []);
   readonly pools: AddressPools;
@@ -143,14 +143,14 @@ class World {
     };
   }
 
-  /** Asks as the engine does. */
+  /** Sends a plugin API request, as the engine does. */
   async ask(name: string, body: object): Promise<Record<string, unknown>> {
     const init = { method: 'POST', body: JSON.stringify(body) };
     const answer = await this.#handle(new Request(`http://plugin/${name}`, init));
     return (await answer.json()) as Record<string, unknown>;
   }
 
-  /** What libnetwork asks to make a network. */
+  /** Sends libnetwork's requests for creating a network. */
   async create(
     id: string,
     options: object = {},
@@ -179,7 +179,7 @@ class World {
     return made.Err === undefined ? PoolID : String(made.Err);
   }
 
-  /** What libnetwork asks to start a container. */
+  /** Sends libnetwork's requests for starting a container. */
   async run(networkId: string, poolId: string, endpointId: string): Promise<string> {
     const mac = `02:42:00:00:00:${String(this.#next).padStart(2, '0')}`;
     const Options = { 'com.docker.network.endpoint.macaddress': mac };
@@ -211,12 +211,12 @@ function engineNetwork(id: string, name: string, more: Partial<EngineNetwork> = 
 
 const EID = 'e'.repeat(64).replace(/^e/, 'a');
 
-test('a network without a name is a placeholder, and the engine tells its name later', async (t) => {
+test('a network uses a placeholder pool and is resolved once the engine reports its name', async (t) => {
   const world = new World();
   const pool = await world.create('n1');
   t.match(world.book.networks.get('n1'), { id: 'n1', asked: { ipv6: false, internal: false } });
   t.match(world.pools.get(pool), { pool: '0.0.0.0/0', networkId: 'n1' });
-  t.match(await world.run('n1', pool, EID), 'the engine does not tell the name', 'not yet');
+  t.match(await world.run('n1', pool, EID), 'the engine does not report the name', 'not yet');
   world.engineNetworks.set('n1', engineNetwork('n1', 'fresh'));
   await world.follower.event({
     type: 'network',
@@ -229,7 +229,7 @@ test('a network without a name is a placeholder, and the engine tells its name l
   t.equal(world.book.endpoints.get(EID)?.address6, 'fd00:1::2', 'IPv6 comes with it');
 });
 
-test('a network that an option names has its subnet at once, or is refused', async (t) => {
+test('a network named by an option gets its subnet at once, and conflicting settings are refused', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const Options = { 'weft.network': 'net' };
@@ -252,17 +252,17 @@ test('a network that an option names has its subnet at once, or is refused', asy
   t.ok(world.pools.records.every(({ networkId }) => [undefined, 'n1'].includes(networkId)));
 });
 
-test('a subnet that overlaps a route of the host does not make the engine ask for ever', async (t) => {
+test('returns a placeholder when libnetwork rejects a subnet that overlaps a host route', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const request = { Pool: '', Options: { 'weft.network': 'net' } };
   const first = await world.ask('IpamDriver.RequestPool', request);
   t.equal(first.Pool, '10.0.1.0/24');
   const second = await world.ask('IpamDriver.RequestPool', request);
-  t.equal(second.Pool, '0.0.0.0/0', 'which libnetwork takes without a look');
+  t.equal(second.Pool, '0.0.0.0/0', 'libnetwork accepts the placeholder unchecked');
 });
 
-test('addresses that are set apart are told to the manager', async (t) => {
+test('sends auxiliary addresses to the manager when creating a network', async (t) => {
   const world = new World();
   const pool = { Pool: '10.0.1.0/24', Options: {} };
   const { PoolID } = await world.ask('IpamDriver.RequestPool', pool);
@@ -278,7 +278,7 @@ test('addresses that are set apart are told to the manager', async (t) => {
   t.match(world.made, [{ subnet: '10.0.1.0/24', apart: ['10.0.1.70', '10.0.1.71'] }]);
 });
 
-test('networks are refused that would have addresses of the engine', async (t) => {
+test("refuses a network that uses the engine's own IPAM driver", async (t) => {
   const world = new World();
   const answer = await world.ask('NetworkDriver.CreateNetwork', {
     NetworkID: 'n1',
@@ -287,7 +287,7 @@ test('networks are refused that would have addresses of the engine', async (t) =
   t.match(answer.Err, 'add --ipam-driver weft');
 });
 
-test('addresses of tasks are theirs, and all others are leased', async (t) => {
+test('a task keeps its assigned address, and other containers lease an address', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -305,7 +305,7 @@ test('addresses of tasks are theirs, and all others are leased', async (t) => {
   t.ok(world.leased.has(`k1 ${other.slice(0, -3)}`));
 });
 
-test('all of an endpoint goes with it, and repeated requests change nothing', async (t) => {
+test('deleting an endpoint releases all its resources and is idempotent', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -321,7 +321,7 @@ test('all of an endpoint goes with it, and repeated requests change nothing', as
   t.same([world.open.size, world.devices.size, world.leased.size], [0, 0, 0]);
 });
 
-test('what the engine knows no more is swept, and what it is about to make stays', async (t) => {
+test('removes stale endpoints, TAPs and networks, but keeps a newly created endpoint', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -330,7 +330,7 @@ test('what the engine knows no more is swept, and what it is about to make stays
   world.engineNetworks.set('n1', engineNetwork('n1', 'net'));
   await world.follower.connected();
   t.equal(world.book.endpoints.size, 1, 'it was made a moment ago');
-  t.same([...world.devices], [`wt${EID.slice(0, 12)}`], 'a TAP of nobody is gone');
+  t.same([...world.devices], [`wt${EID.slice(0, 12)}`], 'the stale TAP is removed');
   world.follower.disconnected();
   await world.follower.connected();
   t.same([world.book.endpoints.size, world.devices.size, world.leased.size], [0, 0, 0]);
@@ -339,7 +339,7 @@ test('what the engine knows no more is swept, and what it is about to make stays
   t.same([world.book.networks.size, world.pools.records.length], [0, 0]);
 });
 
-test('an endpoint is called what its container is called', async (t) => {
+test('an endpoint gets the names of its container', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -350,10 +350,10 @@ test('an endpoint is called what its container is called', async (t) => {
   const attributes = { name: 'net', type: 'weft', container: id };
   await world.follower.event({ type: 'network', action: 'connect', id: 'n1', attributes });
   t.match(world.book.endpoints.get(EID)?.owner, { id, name: 'db', names: ['db', 'cccccccccccc'] });
-  t.same(world.names, ['10.0.1.2 db'], 'the manager hears it');
+  t.same(world.names, ['10.0.1.2 db'], 'the lease gets the container name');
 });
 
-test('requests that are none are refused, whatever they are', async (t) => {
+test('refuses malformed plugin requests without throwing', async (t) => {
   const world = new World();
   const methods = ['CreateNetwork', 'CreateEndpoint', 'Join', 'Leave', 'EndpointOperInfo'];
   const names = [
@@ -372,10 +372,10 @@ test('requests that are none are refused, whatever they are', async (t) => {
   t.match(await world.ask('IpamDriver.Nothing', {}), { Err: 'weft has no IpamDriver.Nothing' });
 });
 
-test('pools of any networks are found again, and no two have the same placeholder', (t) => {
+test('placeholder gateways are unique and identify their pools', (t) => {
   fc.assert(
     fc.property(fc.array(fc.boolean(), { maxLength: 20 }), fc.nat(), (families, seed) => {
-      // Neither 0 nor the modulus, which this generator never leaves.
+      // The generator would be stuck at 0 or at the modulus, so the seed avoids both.
       let state = 1 + (seed % 0x7fff_fffe);
       const chance = () => {
         state = (state * 48_271) % 0x7fff_ffff;
@@ -397,11 +397,12 @@ test('pools of any networks are found again, and no two have the same placeholde
     const asked = { Pool: '', SubPool: '', Options: {}, V6 };
     return [pools.request(asked, undefined).gateway, pools.request(asked, undefined).gateway];
   });
-  for (const [one, other] of gateways) t.not(one, other, 'chance may say the same twice');
+  for (const [one, other] of gateways)
+    t.not(one, other, 'equal random numbers give different gateways');
   t.end();
 });
 
-test('addresses in texts', (t) => {
+test('computes and compares addresses in CIDR notation', (t) => {
   t.equal(firstAddressOf('10.0.1.0/24'), '10.0.1.1');
   t.equal(firstAddressOf('fd00:1::/64'), 'fd00:1::1');
   t.equal(pairedAddress('10.0.1.7', '10.0.1.0/24', 'fd00:1::/64'), 'fd00:1::7');
@@ -413,7 +414,7 @@ test('addresses in texts', (t) => {
   t.end();
 });
 
-test('the servers of an engine are those that it would ask', (t) => {
+test("determines an engine's upstream resolvers as the engine does", (t) => {
   const files = (all: Record<string, string>) => (path: string) => all[path];
   const configured = files({ '/etc/docker/daemon.json': '{"dns":["::1","bad"]}' });
   for (const version of ['1.41', '1.51']) {
@@ -434,7 +435,7 @@ test('the servers of an engine are those that it would ask', (t) => {
   t.end();
 });
 
-test('names are asked of the gateway in place of servers of the same family', (t) => {
+test('redirects DNS queries to the gateway only for resolvers of the same address family', (t) => {
   const link = { device: 'eth0', gateway: 0x0a00_0101, address: 0x0a00_0102 };
   const { servers } = engineUpstreams('1.41', () => '');
   const rules = renderRedirect({ queries: [0xc000_0201, ...servers], ...link });
@@ -448,7 +449,7 @@ test('names are asked of the gateway in place of servers of the same family', (t
   t.end();
 });
 
-test('what the driver knows survives it', async (t: Test) => {
+test("the driver's state survives saving and loading", async (t: Test) => {
   const folder = mkdtempSync(join(tmpdir(), 'weft-driver-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const world = new World();

@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { type EngineNetworkDriver, pluginApi } from '../../src/docker/plugin-api.ts';
 
-test('no request of the engine waits for a connection that is closed just then', async (t) => {
+test('closes the connection after each plugin request, and explains a retry without a body', async (t) => {
   const released: string[] = [];
   const driver = { releasePool: async (id: string) => void released.push(id) };
   const api = pluginApi({
