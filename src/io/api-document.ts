@@ -3,10 +3,11 @@ import type { Json } from '../core/store.ts';
 import { findApiFile } from './api-file.ts';
 
 /**
- * The OpenAPI document of the agent's API: the engine's swarm family as moby has it, with what weft
- * adds and refuses. It is read anew each time: an agent at rest does not keep it.
+ * Builds the OpenAPI document of the agent's API: moby's swarm endpoints, patched with weft's
+ * additions and restrictions. Reads the files on every call, so that an idle agent does not keep
+ * the document in memory.
  *
- * @throws {Error} if the files are missing: the installation is damaged
+ * @throws {Error} if the files are missing from the installation
  */
 export async function readApiDocument(): Promise<Json> {
   const [engine, additions] = await Promise.all([
@@ -20,7 +21,10 @@ async function readJson(name: string): Promise<Json> {
   return JSON.parse(await readFile(await findApiFile(name), 'utf8'));
 }
 
-/** RFC 7396: objects are merged field by field, null removes one, all else replaces. */
+/**
+ * Applies a JSON merge patch (RFC 7396). Objects merge field by field, null removes a field, and
+ * other values replace the target.
+ */
 function mergePatch(target: Json | undefined, patch: Json): Json {
   if (!isObject(patch)) return patch;
   const merged = new Map(Object.entries(isObject(target) ? target : {}));

@@ -1,12 +1,12 @@
 import { access } from 'node:fs/promises';
 
-/** From `src/io/` and from the compiled `dist/src/io/`. */
+/** Paths of the `api/` folder, relative to `src/io/` and to the compiled `dist/src/io/`. */
 const FOLDERS = ['../../api/', '../../../api/'];
 
 /**
- * Where a file of `api/` is, in a checkout and in an installed package.
+ * Locates a file of the `api/` folder, in a checkout or in an installed package.
  *
- * @throws {Error} if it is missing: the installation is damaged
+ * @throws {Error} if the file is missing from the installation
  */
 export async function findApiFile(name: string): Promise<URL> {
   for (const folder of FOLDERS) {

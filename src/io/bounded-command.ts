@@ -1,42 +1,48 @@
 import { spawn } from 'node:child_process';
 
-/** How to run a command that is not to be trusted to end. */
+/** Environment and limits for a command that might never exit. */
 export interface BoundedCommandOptions {
   readonly directory: string;
-  /** The whole environment: nothing is inherited. */
+  /** Complete environment of the command. No variables are inherited. */
   readonly env: Readonly<Record<string, string>>;
-  /** It is killed when it takes longer. At most 2^31 - 1. */
+  /** Timeout after which the command is killed. The maximum is 2^31 - 1. */
   readonly timeoutMs: number;
-  /** What it writes beyond that is dropped. */
+  /** Maximum size of the captured output. Further output is dropped. */
   readonly outputBytesMax: number;
 }
 
-/** How it ended. */
+/** Exit status and output of a command. */
 export interface BoundedResult {
-  /** Undefined if a signal ended it. */
+  /** Exit code, or undefined if a signal terminated the command. */
   readonly exitCode: number | undefined;
-  /** Standard output and error, as they came. */
+  /** Standard output and standard error, interleaved in order of arrival. */
   readonly output: string;
   readonly timedOut: boolean;
 }
 
-/** A command that runs. */
+/** Handle of a running command. */
 export interface CommandRun {
-  /** Resolves when it has ended, and all of its session that did not leave it; never rejects. */
+  /**
+   * Promise that resolves after the command has exited and its process group has been killed. The
+   * promise never rejects.
+   */
   readonly ended: Promise<BoundedResult>;
-  /** Kills it. */
+  /** Kills the command's process group. */
   readonly kill: () => void;
 }
 
-/** Output may still be in the pipe when its writer is gone; a child that fled may hold it open for good. */
+/**
+ * Timeout for reading the remaining output after the command exits. A child outside the process
+ * group could keep the pipe open forever.
+ */
 const DRAIN_MS = 100;
 
 /**
- * Runs a command in a session of its own, with an end to its time and its output. What it leaves behind
- * in its process group is killed.
+ * Runs a command in a new session, with limits on its run time and output. Kills any processes that
+ * remain in its process group afterwards.
  *
- * @param argv - The program as an absolute path, and its arguments.
- * @throws {Error} the operating system's error if the process cannot be made
+ * @param argv - Absolute path of the program, followed by its arguments.
+ * @throws {Error} the operating system's error if the process cannot be created
  */
 export function runBounded(
   argv: readonly string[],
@@ -85,11 +91,11 @@ function killGroup(pid: number | undefined): void {
   try {
     if (pid !== undefined) process.kill(-pid, 'SIGKILL');
   } catch {
-    // ESRCH: nobody is left.
+    // ESRCH means that the process group is already empty.
   }
 }
 
-/** The beginning of what was written. */
+/** Buffer that keeps the first bytes of a command's output, up to a maximum. */
 class Output {
   readonly #bytesMax: number;
   readonly #chunks: Buffer[] = [];

@@ -1,10 +1,16 @@
 import { createReadStream } from 'node:fs';
 
+const REASONS: Readonly<Record<string, string>> = {
+  EACCES: 'permission denied',
+  EISDIR: 'it is a directory',
+  ELOOP: 'too many symbolic links',
+};
+
 /**
- * Reads a file, or what a pipe gives until it ends.
+ * Reads a file or a pipe to its end.
  *
- * @returns undefined if there is no such file
- * @throws {Error} if it cannot be read, or has more than `bytesMax`, with a message that names it
+ * @returns undefined if the file does not exist
+ * @throws {Error} with the path in its message if the file is unreadable or larger than `bytesMax`
  */
 export async function readBoundedFile(
   path: string,
@@ -21,17 +27,11 @@ export async function readBoundedFile(
   }
 }
 
-const REASONS: Readonly<Record<string, string>> = {
-  EACCES: 'permission denied',
-  EISDIR: 'it is a directory',
-  ELOOP: 'too many symbolic links',
-};
-
 /**
  * Reads a stream to its end.
  *
- * @param what - It is read, for the message.
- * @throws {Error} if it has more than `bytesMax`
+ * @param what - Name of the stream, for the error message.
+ * @throws {Error} if the stream is longer than `bytesMax`
  */
 export async function readBounded(
   stream: AsyncIterable<Uint8Array>,

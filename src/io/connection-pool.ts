@@ -14,7 +14,10 @@ export class ConnectionPool {
   #current: { readonly agent: Agent; readonly options: ConnectionOptions } | undefined;
   #isClosed = false;
 
-  /** Returns the `agent` option of a request. Another certificate or root closes the present connections. */
+  /**
+   * Returns the `agent` option for a request. A changed certificate or CA closes the existing
+   * connections.
+   */
   agentFor(options: ConnectionOptions): Agent | false {
     if (this.#isClosed) return false;
     const { cert, ca } = this.#current?.options ?? {};
@@ -23,7 +26,10 @@ export class ConnectionPool {
     return this.#current.agent;
   }
 
-  /** Closes idle connections now, and the others after their answers. Later requests keep no connection. */
+  /**
+   * Closes idle connections now, and busy connections after their responses. Later requests use
+   * non-persistent connections.
+   */
   close(): void {
     this.#isClosed = true;
     this.#retire();
@@ -39,13 +45,13 @@ export class ConnectionPool {
 }
 
 function newAgent(): Agent {
-  // An import would load TLS for every command.
+  // A static import would load TLS for every CLI command.
   const https = process.getBuiltinModule('node:https');
   return new https.Agent({
     keepAlive: true,
-    keepAliveMsecs: IDLE_TIMEOUT_MS, // no TCP probes between requests
+    keepAliveMsecs: IDLE_TIMEOUT_MS, // This avoids TCP probes between requests.
     timeout: IDLE_TIMEOUT_MS,
     maxFreeSockets: IDLE_CONNECTIONS_MAX,
-    maxCachedSessions: 0, // a resumed session skips the check of certificates
+    maxCachedSessions: 0, // A resumed session would skip certificate verification.
   });
 }

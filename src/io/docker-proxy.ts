@@ -1,41 +1,79 @@
 import type { Socket } from 'node:net';
 import { type Engine, EngineError } from './engine.ts';
 
-/** Where the requests that are not the agent's go. */
+/** Engine and routing rule for the requests that the agent does not handle itself. */
 export interface DockerProxy {
   readonly engine: Engine;
-  /** Whether a request is for the engine; the path is without its query. */
+  /** Checks whether a request is for the engine. `path` excludes the query. */
   readonly isForEngine: (method: string, path: string) => boolean;
 }
 
-/** The beginning of a connection. */
+/** Request line and header fields of an HTTP/1 request (RFC 9112 sections 3 and 5). */
+export interface RequestHead {
+  readonly method: string;
+  /**
+   * Request target as the client sent it, such as `/v1.41/containers/json?all=1` or an absolute
+   * URL.
+   */
+  readonly target: string;
+  readonly version: string;
+  /** Header fields in their original order and capitalization. */
+  readonly fields: readonly (readonly [name: string, value: string])[];
+}
+
+/** First bytes received on a connection. */
 interface Opening {
-  /** All that has been read. */
+  /** All bytes read so far. */
   readonly bytes: Buffer;
-  /** Of `bytes`; 0 if they do not begin with a head. */
+  /**
+   * Length of the request head within `bytes`, or 0 if the bytes do not begin with a complete head.
+   */
   readonly headBytes: number;
 }
 
-/** Four times what Node's server takes, which refuses what is no head here. */
+/**
+ * Maximum size of a request head, four times Node's own limit. Larger heads go to Node's server,
+ * which rejects them.
+ */
 const HEAD_BYTES_MAX = 64 * 1024;
 const LINE_FEED = 10;
 const CARRIAGE_RETURN = 13;
 
 /**
- * Looks at the request with which a connection begins, and joins the connection with one to the engine
- * if the request is for that. Nothing but the head is read or changed: bodies of any length and
- * framing, `100 Continue`, trailers, upgrades, and streams that a client hijacks without an upgrade
- * pass as they are. A connection carries one request, since the next might be for the other side.
+ * Pattern of the paths that `docker inspect` tries before it looks for services, networks and
+ * nodes.
+ */
+const INSPECTION = /^(?:\/v\d+\.\d+)?\/(?:(?:containers|images|plugins)\/.+\/json|volumes\/[^/]+)$/;
+
+/** Byte sequence that ends a request head. */
+const HEAD_END = '\r\n\r\n';
+/**
+ * Pattern of a request line (RFC 9112 section 3). The method is a token, and the target contains no
+ * whitespace.
+ */
+const REQUEST_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+) (\S+) (HTTP\/1\.[01])$/;
+/**
+ * Pattern of a field line (RFC 9112 section 5). Whitespace before the colon and folded lines are
+ * invalid.
+ */
+const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
+
+/**
+ * Splices a connection to the engine if its first request is for the engine. Only the request head
+ * is parsed and changed. Bodies, `100 Continue`, trailers, upgrades and hijacked streams pass
+ * through unchanged. Each connection carries one request, because the next request might have a
+ * different destination.
  *
- * @param socket - With `allowHalfOpen`, unread.
- * @param serve - Takes a connection whose request is not the engine's, from its first byte on.
+ * @param socket - Unread socket with `allowHalfOpen`.
+ * @param serve - Receives the connection, with all its bytes unread, if the request is not for the
+ *   engine.
  */
 export async function passThrough(
   socket: Socket,
   { engine, isForEngine }: DockerProxy,
   serve: (socket: Socket) => void,
 ): Promise<void> {
-  socket.on('error', () => undefined); // 'close' follows, and whoever has the socket then sees that
+  socket.on('error', () => undefined); // The socket's owner handles the 'close' that follows.
   const opening = await readOpening(socket);
   if (opening === undefined) {
     socket.destroySoon();
@@ -65,9 +103,10 @@ export async function passThrough(
 }
 
 /**
- * Reads until the head of a request is there, or it is clear that none will be.
+ * Reads until a request head is complete, or until the bytes cannot form a valid head. Leaves the
+ * socket paused.
  *
- * @returns undefined if the connection ends before; the socket is paused otherwise
+ * @returns undefined if the connection ends first
  */
 async function readOpening(socket: Socket): Promise<Opening | undefined> {
   const { promise, resolve } = Promise.withResolvers<Opening | undefined>();
@@ -86,45 +125,44 @@ async function readOpening(socket: Socket): Promise<Opening | undefined> {
   return opening;
 }
 
-/** Whether the first line, as far as it is there, ends as those of HTTP do. */
+/** Checks whether the first line is still incomplete or ends with CRLF, as HTTP requires. */
 function mayBecomeHead(bytes: Buffer): boolean {
   const end = bytes.indexOf(LINE_FEED);
   return end < 0 || (end > 1 && bytes[end - 1] === CARRIAGE_RETURN);
 }
 
-/** The path of a target, which may be a whole URL (RFC 9112 section 3.2.2). */
+/** Returns the path of a request target, which may be an absolute URL (RFC 9112 section 3.2.2). */
 function pathOf({ target }: RequestHead): string {
   return target.replace(/^https?:\/\/[^/?]*/i, '').replace(/\?.*$/s, '');
 }
 
 /**
- * Makes one connection of two: what comes in on either goes out on the other, no faster than it is
- * read there. The end of a direction ends that direction alone (CloseWrite, of which hijacked streams
- * make use). When one socket is gone the other goes, too, as soon as it has what was written to it.
+ * Pipes two sockets into each other, with backpressure. Each direction ends independently, because
+ * hijacked streams use half-close (CloseWrite). When one socket closes, the other socket closes
+ * after flushing its data. Memory is BOUNDED by the high-water marks of the two sockets.
  *
- * Memory is BOUNDED by the high-water marks of the two.
- *
- * @param onSilence - The engine's side has ended before it said anything; the client's is still open.
+ * @param onNoResponse - Called if the engine closes before sending a byte. The client's socket is
+ *   still open.
  */
-function join(client: Socket, upstream: Socket, onSilence: (cause?: unknown) => void): void {
+function join(client: Socket, upstream: Socket, onNoResponse: (cause?: unknown) => void): void {
   let cause: unknown;
-  const hasSpoken = (): boolean => upstream.bytesRead > 0;
+  const hasResponded = (): boolean => upstream.bytesRead > 0;
   const onEnd = (): void => {
     upstream.off('end', onEnd).off('close', onEnd);
-    if (hasSpoken()) {
+    if (hasResponded()) {
       client.end();
     } else {
       client.unpipe(upstream);
-      onSilence(cause);
+      onNoResponse(cause);
     }
   };
   upstream.on('error', (error) => {
     cause = error;
   });
   upstream.once('end', onEnd).once('close', onEnd);
-  upstream.once('close', () => hasSpoken() && client.destroySoon());
+  upstream.once('close', () => hasResponded() && client.destroySoon());
   client.once('close', () => {
-    // One that broke off does not wait until the engine has read what came before.
+    // If the client aborted, discard the data that the engine has not read yet.
     if (client.readableEnded) upstream.destroySoon();
     else upstream.destroy();
   });
@@ -133,21 +171,24 @@ function join(client: Socket, upstream: Socket, onSilence: (cause?: unknown) => 
   upstream.pipe(client, { end: false });
 }
 
-/** Where `docker inspect` looks for a name before it asks for services, networks and nodes. */
-const INSPECTION = /^(?:\/v\d+\.\d+)?\/(?:(?:containers|images|plugins)\/.+\/json|volumes\/[^/]+)$/;
-
-/** Without an engine there is none of its objects: who asks for one goes on to look elsewhere. */
+/**
+ * Returns the status line for an unavailable engine. Without an engine, inspections get 404 so that
+ * `docker inspect` tries the next object type.
+ */
 function statusLineOf(method: string, path: string, { status }: EngineError): string {
   if (status === 503) return '503 Service Unavailable';
   const isInspection = method === 'GET' && INSPECTION.test(path);
   return isInspection ? '404 Not Found' : '501 Not Implemented';
 }
 
-/** Answers in the engine's place, and takes what the client still sends until it has seen the answer. */
+/**
+ * Sends an error response in place of the engine. Discards further input until the client closes
+ * the connection.
+ */
 function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
   const { method, target } = head;
-  const asked = `${method} ${target.replace(/\?.*$/s, '')}`;
-  const message = `${asked} is for the Docker engine, and ${error.message}`;
+  const request = `${method} ${target.replace(/\?.*$/s, '')}`;
+  const message = `${request} is for the Docker engine, and ${error.message}`;
   const body = Buffer.from(JSON.stringify({ message }));
   const lines = [
     `HTTP/1.1 ${statusLineOf(method, pathOf(head), error)}`,
@@ -160,27 +201,10 @@ function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
   socket.resume();
 }
 
-/** The head of an HTTP/1 request as it stands on a connection (RFC 9112 sections 3 and 5). */
-export interface RequestHead {
-  readonly method: string;
-  /** As the client wrote it: `/v1.41/containers/json?all=1`, or a whole URL. */
-  readonly target: string;
-  readonly version: string;
-  /** Field lines in their order, names as they were written. */
-  readonly fields: readonly (readonly [name: string, value: string])[];
-}
-
-/** The end of a head. */
-const HEAD_END = '\r\n\r\n';
-/** RFC 9112 section 3; a method is a token, a target has no white space. */
-const REQUEST_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+) (\S+) (HTTP\/1\.[01])$/;
-/** RFC 9112 section 5: no white space before the colon, and no folded lines. */
-const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
-
 /**
- * Length of the head at the start of `bytes`, its empty line included.
+ * Returns the length of the request head at the start of `bytes`, including the final empty line.
  *
- * @returns 0 while its end is not there
+ * @returns 0 if the head is incomplete
  */
 export function headLength(bytes: Buffer): number {
   const end = bytes.indexOf(HEAD_END, 0, 'latin1');
@@ -188,10 +212,10 @@ export function headLength(bytes: Buffer): number {
 }
 
 /**
- * Reads a head.
+ * Parses a request head.
  *
- * @param bytes - As many as {@link headLength} says.
- * @returns undefined if it is none of HTTP/1
+ * @param bytes - Exactly the number of bytes that {@link headLength} returned.
+ * @returns undefined if the head is not valid HTTP/1
  */
 export function parseRequestHead(bytes: Buffer): RequestHead | undefined {
   const [requestLine = '', ...lines] = bytes.toString('latin1').split('\r\n').slice(0, -2);
@@ -206,13 +230,16 @@ export function parseRequestHead(bytes: Buffer): RequestHead | undefined {
   return { method, target, version, fields };
 }
 
-/** Writes a head down. */
+/** Serializes a request head. */
 export function formatRequestHead({ method, target, version, fields }: RequestHead): Buffer {
   const lines = fields.map(([name, value]) => `${name}: ${value}\r\n`);
   return Buffer.from(`${method} ${target} ${version}\r\n${lines.join('')}\r\n`, 'latin1');
 }
 
-/** The members of a list field, such as `Connection`, from all its lines (RFC 9110 section 5.6.1). */
+/**
+ * Returns the members of a list-valued header such as `Connection`, from all its lines (RFC 9110
+ * section 5.6.1).
+ */
 export function listField(head: RequestHead, name: string): readonly string[] {
   return head.fields
     .filter(([field]) => field.toLowerCase() === name)
@@ -222,21 +249,21 @@ export function listField(head: RequestHead, name: string): readonly string[] {
 }
 
 /**
- * The head for a connection that carries this request alone: it says `close`, and what else the client
- * asked of its connection, an upgrade above all, stays.
+ * Rewrites a request head so that the connection closes after this request. Keeps the client's
+ * other connection options, such as `Upgrade`.
  *
- * @param via - Names who passes it on (RFC 9110 section 7.6.3).
+ * @param via - Name of this proxy for the `Via` header (RFC 9110 section 7.6.3).
  */
 export function forOneConnection(head: RequestHead, via: string): RequestHead {
   const dropped = ['connection', 'keep-alive', 'proxy-connection'];
-  const wishes = listField(head, 'connection').filter(
-    (wish) => !['close', 'keep-alive'].includes(wish.toLowerCase()),
+  const options = listField(head, 'connection').filter(
+    (option) => !['close', 'keep-alive'].includes(option.toLowerCase()),
   );
   return {
     ...head,
     fields: [
       ...head.fields.filter(([name]) => !dropped.includes(name.toLowerCase())),
-      ['Connection', [...wishes, 'close'].join(', ')],
+      ['Connection', [...options, 'close'].join(', ')],
       ['Via', `1.1 ${via}`],
     ],
   };

@@ -6,14 +6,17 @@ import { createConnection, type Socket } from 'node:net';
 import { Readable } from 'node:stream';
 import { jsonHeaders, sendRequest } from './http-request.ts';
 
-/** Why the engine cannot be asked. */
+/** Reason why the engine is unavailable. */
 export type EngineErrorDetail =
-  /** None serves the socket, or none is to be used. */
+  /** The socket does not exist, or the agent is configured without an engine. */
   | { readonly code: 'NO_ENGINE' }
-  /** It does not take the connection, or broke it before it answered. */
+  /** The engine refused the connection, closed it before responding, or timed out. */
   | { readonly code: 'ENGINE_AWAY' };
 
-/** That the engine cannot be asked; the message completes a sentence: "…, and no engine serves …". */
+/**
+ * Error for an unavailable engine. The message is a clause that callers embed in a sentence: "…,
+ * and no engine serves …".
+ */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
   readonly detail: EngineErrorDetail;
@@ -23,56 +26,62 @@ export class EngineError extends Error {
     this.detail = detail;
   }
 
-  /** The HTTP status that says the same. */
+  /** HTTP status that corresponds to the error code. */
   get status(): 501 | 503 {
     return this.detail.code === 'NO_ENGINE' ? 501 : 503;
   }
 }
 
-/** A request that the agent makes by itself, or hands on after it has looked at it. */
+/** Request that the agent sends to the engine on behalf of an API client. */
 export interface EngineRequest {
   readonly method: string;
-  /** Path and query, as the client wrote them. */
+  /** Path and query, as the client sent them. */
   readonly target: string;
   readonly body?: string;
-  /** Longest wait for the head of the answer; as long as it takes if absent. */
+  /** Timeout for the response headers. The default is no limit. */
   readonly timeoutMs?: number;
-  /** Aborting it breaks the request, and the body of the answer, off. */
+  /** Signal that aborts the request and the response body. */
   readonly signal?: AbortSignal;
 }
 
-/** Statuses whose answers have no body (RFC 9110 section 6.4.1). */
+/** Statuses whose responses have no body (RFC 9110 section 6.4.1). */
 const STATUS_WITHOUT_BODY = [204, 205, 304];
-/** Fields that are about one connection (RFC 9110 section 7.6.1), which the next one has of its own. */
+/** Hop-by-hop headers, which a proxy must not forward (RFC 9110 section 7.6.1). */
 const HOP_BY_HOP = ['connection', 'keep-alive', 'transfer-encoding', 'trailer', 'upgrade'];
 
 /**
- * The Docker engine of this host, on its unix socket. Whether there is one is asked with every
- * request: it may be installed, stopped and started while the agent runs.
+ * Unix socket of this host's Docker engine. Every request connects again, because the engine may be
+ * installed, stopped or started while the agent runs.
  */
 export class Engine {
-  /** Undefined if the agent is to use none. */
+  /** Path of the engine's socket. Undefined if the agent is configured without an engine. */
   readonly socketPath: string | undefined;
-  /** Names this agent in the `Via` field of all it sends there: whatever comes back with it went in a circle. */
+  /**
+   * Name of this agent in the `Via` header of its requests to the engine. An incoming request with
+   * this name has looped.
+   */
   readonly via: string = `weft-${randomUUID()}`;
   readonly #ownSocketPath: string;
 
-  /** @param ownSocketPath - The agent's own socket, which is never taken for an engine's. */
+  /**
+   * @param ownSocketPath - Path of the agent's own socket, which is never used as an engine socket.
+   */
   constructor(socketPath: string | undefined, ownSocketPath: string) {
     this.socketPath = socketPath;
     this.#ownSocketPath = ownSocketPath;
   }
 
   /**
-   * Whether a request has gone through this agent before: what is taken for an engine leads back to it.
+   * Checks whether a request has already passed through this agent, which means that the engine
+   * socket leads back here.
    *
-   * @param via - The members of its `Via` field.
+   * @param via - Members of the request's `Via` header.
    */
   hasSent(via: readonly string[]): boolean {
     return via.some((hop) => hop.trim().endsWith(` ${this.via}`));
   }
 
-  /** Where this agent looks for an engine, or why it does not, for a sentence. */
+  /** Clause for error messages that explains why there is no engine. */
   get absence(): string {
     return this.socketPath === undefined
       ? 'this agent uses none (--engine-socket none)'
@@ -82,7 +91,7 @@ export class Engine {
   /**
    * Opens a connection to the engine.
    *
-   * @throws {EngineError} if there is none, or it does not take it
+   * @throws {EngineError} if there is no engine, or the engine refuses the connection
    */
   async connect(): Promise<Socket> {
     const path = this.socketPath;
@@ -97,10 +106,11 @@ export class Engine {
   }
 
   /**
-   * Sends one request and hands out the answer, whatever it says, with its body as it comes.
+   * Forwards a client's request and returns the response, whatever its status, with a streamed
+   * body. The agent's own requests use dockerode instead.
    *
-   * @throws {EngineError} if there is no engine, or it gives no answer
-   * @throws the signal's reason if that is aborted
+   * @throws {EngineError} if there is no engine, or the engine does not respond
+   * @throws the signal's reason if the signal is aborted
    */
   async fetch({ method, target, body, timeoutMs, signal }: EngineRequest): Promise<Response> {
     const response = await sendRequest({
@@ -125,7 +135,7 @@ export class Engine {
     }
   }
 
-  /** What is said of an engine that broke the connection off before its answer. */
+  /** Returns the error for an engine whose connection failed before the response. */
   away(cause?: unknown): EngineError {
     const reason = cause instanceof Error ? reasonOf(cause) : 'it closed the connection';
     return new EngineError(
@@ -144,7 +154,7 @@ export class Engine {
     return new EngineError({ code: 'NO_ENGINE' }, this.absence);
   }
 
-  /** Whether a path leads to the agent's own socket, by links or under another name. */
+  /** Checks whether a path refers to the agent's own socket, including through links or mounts. */
   async #isOwnSocket(path: string): Promise<boolean> {
     if (path === this.#ownSocketPath) return true;
     const [theirs, own] = await Promise.all(
@@ -163,7 +173,7 @@ function reasonOf(error: Error): string {
   return code ?? error.message;
 }
 
-/** The answer as `fetch` gives it; leaving its body closes the connection. */
+/** Converts a Node response to a fetch `Response`. Canceling the body closes the connection. */
 function toResponse(response: IncomingMessage): Response {
   const status = response.statusCode ?? 502;
   const headers = new Headers();

@@ -2,19 +2,21 @@ import { newerFormat } from '../core/migration.ts';
 
 /** Reason why a file of weft cannot be read or written. */
 export type FileErrorDetail =
-  /** The file is damaged. It was not changed. */
+  /** The file is damaged. weft has left the file unchanged. */
   | { readonly code: 'FILE_DAMAGED'; readonly path: string; readonly reason: string }
-  /** A newer weft wrote the file. It was not changed. */
+  /** A newer version of weft wrote the file. This version has left the file unchanged. */
   | {
       readonly code: 'FILE_NEWER';
       readonly path: string;
       readonly found: number;
       readonly supported: number;
     }
-  /** The disk takes no data: it is full, read-only or broken. */
+  /** The disk is full, read-only or broken. */
   | { readonly code: 'DISK_REFUSES'; readonly path: string; readonly reason: string };
 
-/** Errors of the system that concern a disk, not the file that is written. */
+/**
+ * Descriptions of the error codes that indicate a disk problem rather than a problem with one file.
+ */
 const DISK_FAULTS: Readonly<Record<string, string>> = {
   ENOSPC: 'no space is left on its disk',
   EDQUOT: 'the disk quota is used up',
@@ -22,13 +24,12 @@ const DISK_FAULTS: Readonly<Record<string, string>> = {
   EIO: 'its disk fails',
 };
 
-/** Further parts of a {@link FileError}. */
 export interface FileErrorOptions extends ErrorOptions {
-  /** Command or step that helps. */
+  /** Command or step that fixes the problem. The advice is appended to the message. */
   readonly advice?: string | undefined;
 }
 
-/** A file that cannot be read or written. Match on `detail.code`, never on `message`. */
+/** Error for a file that cannot be read or written. Match on `detail.code`, never on `message`. */
 export class FileError extends Error {
   override readonly name = 'FileError';
   readonly detail: FileErrorDetail;
@@ -40,7 +41,7 @@ export class FileError extends Error {
   }
 }
 
-/** Returns the fault of a disk that `error` reports; undefined if it reports something else. */
+/** Describes the disk problem that `error` reports. Returns undefined for other errors. */
 export function diskFault(error: unknown): string | undefined {
   if (error instanceof FileError && error.detail.code === 'DISK_REFUSES') {
     return error.detail.reason;
@@ -50,7 +51,9 @@ export function diskFault(error: unknown): string | undefined {
   return fault && `${fault} (${code})`;
 }
 
-/** Names the file and the fault in an error that a disk causes. Other errors stay as they are. */
+/**
+ * Wraps a disk error in a {@link FileError} that names the file. Returns other errors unchanged.
+ */
 export function toFileError(path: string, error: unknown): unknown {
   const reason = error instanceof FileError ? undefined : diskFault(error);
   if (reason === undefined) return error;

@@ -5,9 +5,12 @@ const TAG_BYTES = 16;
 
 type GcmName = 'aes-128-gcm' | 'aes-192-gcm' | 'aes-256-gcm';
 
-/** AES-GCM for gossip, by Node's OpenSSL. Keys are prepared once, for as long as they live. */
+/** AES-GCM for gossip messages, using Node's OpenSSL. Each key is imported once and then cached. */
 export class NodeGossipCipher implements GossipCipher {
-  /** By the array that a {@link Keyring} holds: a key is the same one while it is installed. */
+  /**
+   * Imported keys, by the key's array. A {@link Keyring} keeps the same array while the key is
+   * installed.
+   */
   readonly #keys = new WeakMap<Uint8Array, { readonly name: GcmName; readonly key: KeyObject }>();
 
   seal(key: Uint8Array, nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Uint8Array {
@@ -37,7 +40,7 @@ export class NodeGossipCipher implements GossipCipher {
     try {
       cipher.final();
     } catch {
-      return undefined; // the tag does not match
+      return undefined; // The tag does not match.
     }
     return new Uint8Array(plaintext.buffer, plaintext.byteOffset, plaintext.length);
   }

@@ -14,31 +14,50 @@ import { formatPeer, type PeerAddress } from '../gossip/peer-address.ts';
 import type { StreamDrop, StreamMessage, StreamReader } from '../gossip/push-pull.ts';
 import { REFUSALS } from '../gossip/stream-envelope.ts';
 
-/** Streams that others may have open here (memberlist `maxPushPullRequests`). */
+/** Maximum number of inbound TCP streams (memberlist `maxPushPullRequests`). */
 const STREAMS_IN_MAX = 128;
-/** Streams that this node has open to others. Our own bound. */
+/** Maximum number of outbound TCP streams. This limit is specific to weft. */
 const STREAMS_OUT_MAX = 64;
 /** Maximum time by which Node fires a timer early. An early tick has no work, and costs a second wake-up. */
 const TIMER_SLACK_MS = 1;
 
-/** What {@link GossipTransport} needs. */
+/** Maximum number of unparsed bytes across all gossip streams of one transport. */
+const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
+
 export interface GossipTransportDeps {
   readonly gossip: Gossip;
   readonly clock: Clock;
   readonly log: Log;
 }
 
-/** Where a {@link GossipTransport} listens, and whom it tells. */
+/** Bind address and event callback of a {@link GossipTransport}. */
 export interface GossipTransportOptions {
-  /** Local address of the sockets; the gossip's own address by default. */
+  /** Local address of the sockets. The default is the advertised gossip address. */
   readonly bindAddress?: string;
   /** Called for each event, in order, after the state has changed. Must not throw. */
   readonly onEvent: (event: GossipEvent) => void;
 }
 
+/** Reason why a stream delivered no message. Each value has its own counter. */
+type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory';
+
+/** Parser and limits for {@link readStream}. */
+interface StreamReading {
+  /** Unused reader. Each reader parses exactly one message. */
+  readonly reader: StreamReader;
+  /** Timeout for the complete message, however slowly its bytes arrive. */
+  readonly timeoutMs: number;
+  readonly budget: StreamBudget;
+  /**
+   * Checks whether the socket should stay open after a failure, so that the caller can send a
+   * refusal.
+   */
+  readonly keepRefused?: (reason: StreamFault) => boolean;
+}
+
 /**
- * The sockets and the timer of one {@link Gossip}: UDP and TCP on its port. Makes no decisions.
- * Whatever comes in, nothing is thrown: what cannot be used is counted and not answered.
+ * UDP socket, TCP server and timer of one {@link Gossip} state machine. The transport makes no
+ * protocol decisions. Invalid input never throws: the transport counts and drops it.
  */
 export class GossipTransport {
   readonly #gossip: Gossip;
@@ -46,17 +65,23 @@ export class GossipTransport {
   readonly #log: Log;
   readonly #options: GossipTransportOptions;
   readonly #budget = new StreamBudget();
-  /** BOUNDED: one entry per fault in the source. */
+  /** Error counters by reason. BOUNDED by the fixed set of reasons in the code. */
   readonly #counters = new Map<string, number>();
-  /** BOUNDED by {@link STREAMS_IN_MAX}. */
+  /** Open inbound streams. BOUNDED by {@link STREAMS_IN_MAX}. */
   readonly #streamsIn = new Set<Socket>();
-  /** By purpose and peer: one that hangs is not asked twice. BOUNDED by {@link STREAMS_OUT_MAX}. */
+  /**
+   * Open outbound streams by purpose and peer, so that a hung peer gets no second request. BOUNDED
+   * by {@link STREAMS_OUT_MAX}.
+   */
   readonly #streamsOut = new Map<string, Socket>();
   #udp: UdpSocket | undefined;
   #server: Server | undefined;
   #timer: NodeJS.Timeout | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
-  /** By the id of a question. BOUNDED by the questions that the protocol has under way. */
+  /**
+   * Callbacks of pending confirmation requests, by request ID. BOUNDED by the protocol's pending
+   * requests.
+   */
   readonly #settling = new Map<number, (missing: readonly string[]) => void>();
   #left: Promise<void> | undefined;
   #onLeft: (() => void) | undefined;
@@ -71,7 +96,7 @@ export class GossipTransport {
   /**
    * Binds both sockets and starts the protocol.
    *
-   * @throws {Error} if the address or port cannot be bound; then nothing stays open
+   * @throws {Error} if the address or port cannot be bound, in which case no socket stays open
    */
   async start(): Promise<void> {
     const { address, port } = this.#gossip.config;
@@ -98,25 +123,29 @@ export class GossipTransport {
     this.#arm();
   }
 
-  /** Once started: joins by `seeds`, and goes on trying while no other member is known. */
+  /**
+   * Joins the cluster through `seeds`, and retries while no other member is known. Call
+   * {@link start} first.
+   */
   join(seeds: readonly PeerAddress[]): void {
     this.#perform(this.#gossip.join(seeds, this.#clock.nowMs()));
   }
 
-  /** Joins by `seeds` at once, also by those that did not answer before. */
+  /** Contacts `seeds` immediately to join them, including seeds that did not respond before. */
   seek(seeds: readonly PeerAddress[]): void {
     this.#perform(this.#gossip.seek(seeds, this.#clock.nowMs()));
   }
 
-  /** Tells the others of changes of this node's own record, a little later at the latest. */
+  /** Announces changes of this node's record to the other members, now or after a short delay. */
   announce(): void {
     this.#perform(this.#gossip.announce(this.#clock.nowMs()));
   }
 
   /**
-   * Resolves when all live nodes act by what this one and `nodes` announce, or have had their time.
+   * Waits until all live nodes have applied the announcements of this node and of `nodes`, or until
+   * a timeout.
    *
-   * @returns names of those that have not confirmed it
+   * @returns the names of the nodes that have not confirmed
    */
   askConfirmation(nodes: readonly string[]): Promise<readonly string[]> {
     const { effects, id } = this.#gossip.askConfirmation(nodes, this.#clock.nowMs());
@@ -126,12 +155,12 @@ export class GossipTransport {
     });
   }
 
-  /** Answers a 'confirm' event: this node acts by what it says. */
+  /** Responds to a 'confirm' event, after this node has applied the announcements in question. */
   confirm(asked: Parameters<Gossip['confirm']>[0]): void {
     this.#perform(this.#gossip.confirm(asked));
   }
 
-  /** Tells the others that this node leaves; resolves when it has been said often enough. */
+  /** Broadcasts that this node is leaving. Resolves after enough retransmissions. */
   leave(): Promise<void> {
     if (this.#left === undefined) {
       this.#left = new Promise((resolve) => {
@@ -142,7 +171,7 @@ export class GossipTransport {
     return this.#left;
   }
 
-  /** Ends all exchanges and frees the port. May be called at any time, also twice. */
+  /** Closes all streams and releases the port. Safe to call at any time, and more than once. */
   async close(): Promise<void> {
     clearTimeout(this.#timer);
     const { udp, server } = { udp: this.#udp, server: this.#server };
@@ -160,7 +189,7 @@ export class GossipTransport {
     ]);
   }
 
-  /** What was dropped or failed, by reason: the protocol's counters and the sockets'. */
+  /** Returns the drop and failure counters of the protocol and the sockets, by reason. */
   counters(): Record<string, number> {
     return { ...this.#gossip.counters(), ...Object.fromEntries(this.#counters) };
   }
@@ -190,18 +219,18 @@ export class GossipTransport {
   }
 
   #send(to: PeerAddress, bytes: Uint8Array): void {
-    // A send that fails is a lost packet, which the protocol expects.
+    // The protocol treats a failed send like any other lost packet.
     this.#udp?.send(bytes, to.port, to.address, (error) => {
       if (error !== null) this.#count('udp_send');
     });
   }
 
-  /** Keeps the one timer at the machine's next deadline. */
+  /** Sets the timer to the state machine's next deadline. */
   #arm(): void {
     if (this.#udp === undefined) return;
     const atMs = this.#gossip.nextDeadlineMs();
     if (Math.abs(atMs - this.#timerAtMs) < TIMER_SLACK_MS) return;
-    // A steady stream of packets must not put off a tick that is due.
+    // A steady stream of packets must not postpone a tick that is due.
     if (this.#timerAtMs <= this.#clock.nowMs()) return;
     clearTimeout(this.#timer);
     this.#timerAtMs = atMs;
@@ -241,10 +270,10 @@ export class GossipTransport {
   }
 
   /**
-   * Writes a message to another node, and reads the answer.
+   * Sends a message to a peer over TCP and reads the response.
    *
-   * @param kind - One exchange of a kind is under way with a peer at a time.
-   * @returns undefined if there is none of use; then that is counted
+   * @param kind - Kind of exchange. Only one exchange of each kind runs per peer at a time.
+   * @returns undefined if there is no usable response, in which case a counter is incremented
    */
   async #exchange(
     kind: string,
@@ -277,11 +306,11 @@ export class GossipTransport {
     const socket = connect({ host: to.address, port: to.port });
     this.#streamsOut.set(key, socket);
     socket.on('close', () => this.#end(socket, key));
-    socket.on('error', () => {}); // 'close' follows, and ends the exchange
+    socket.on('error', () => {}); // The 'close' event follows and ends the exchange.
     return socket;
   }
 
-  /** Ends an exchange: the next one of its kind may start at once. */
+  /** Ends an exchange, so that the next exchange of the same kind can start at once. */
   #end(socket: Socket, key: string): void {
     if (this.#streamsOut.get(key) === socket) this.#streamsOut.delete(key);
     socket.destroy();
@@ -295,7 +324,7 @@ export class GossipTransport {
     }
     this.#streamsIn.add(socket);
     socket.on('close', () => this.#streamsIn.delete(socket));
-    socket.on('error', () => {}); // 'close' follows
+    socket.on('error', () => {}); // The 'close' event follows and cleans up.
     void this.#serve(socket);
   }
 
@@ -315,21 +344,25 @@ export class GossipTransport {
       socket.destroy();
       return;
     }
-    // The peer may take as long to read as it had to write.
+    // The peer gets the same timeout for reading the response as for sending the request.
     const timer = setTimeout(() => socket.destroy(), timeoutMs);
     socket.on('close', () => clearTimeout(timer));
     socket.resume();
     socket.end(reply);
   }
 
-  /** What to write back, layers on; undefined if it is nothing. */
+  /**
+   * Handles a stream request and returns the response in wire format, or undefined if there is no
+   * response.
+   */
   #replyTo(request: StreamMessage, { address }: PeerAddress): Uint8Array | undefined {
     const gossip = this.#gossip;
     const nowMs = this.#clock.nowMs();
     let reply: Uint8Array | undefined;
     if (request.kind === 'ping') reply = gossip.streamPong(request);
     else if (request.kind === 'user') {
-      // Who sent it is not said: the nodes of a cluster mostly have the same port.
+      // The message does not name the sender's gossip port. Most clusters use the same port on
+      // every node.
       const from = { address, port: gossip.config.port };
       const taken = gossip.streamUser(request.payload, from, nowMs);
       this.#perform(taken.effects);
@@ -346,7 +379,7 @@ export class GossipTransport {
 
   #streamFault(reason: string, to: PeerAddress): void {
     this.#count(`stream_${reason.replaceAll('-', '_')}`);
-    this.#log.debug({ peer: formatPeer(to), reason }, 'gossip stream gave no message');
+    this.#log.debug({ peer: formatPeer(to), reason }, 'cannot read a message from a gossip stream');
   }
 
   #fault(name: string, error: Error): void {
@@ -359,46 +392,32 @@ export class GossipTransport {
   }
 }
 
-/** Unparsed bytes of all gossip streams of one transport together. */
-const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
-
-/** Why no message came: the reader's reasons, or the connection's. One counter per value. */
-export type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory';
-
-/** Memory that the streams of one transport share. */
-export class StreamBudget {
+/** Memory budget that the streams of one transport share. */
+class StreamBudget {
   #bytes = 0;
 
-  /** @returns false, and takes nothing, if `bytes` more would be too many */
+  /**
+   * Reserves `bytes` of the budget. Returns false and reserves nothing if the budget would be
+   * exceeded.
+   */
   take(bytes: number): boolean {
     if (this.#bytes + bytes > STREAMS_BYTES_MAX) return false;
     this.#bytes += bytes;
     return true;
   }
 
-  giveBack(bytes: number): void {
+  release(bytes: number): void {
     this.#bytes -= bytes;
   }
 }
 
-/** How {@link readStream} reads. */
-export interface StreamReading {
-  /** Fresh: it reads one message. */
-  readonly reader: StreamReader;
-  /** Bound on the whole, however the bytes drip. */
-  readonly timeoutMs: number;
-  readonly budget: StreamBudget;
-  /** Whether the socket stays open after a drop, for an answer. */
-  readonly keepRefused?: (reason: StreamFault) => boolean;
-}
-
 /**
- * Reads the one message that a peer sends on `socket`. The socket stays open if there is one, and
- * is destroyed if not.
+ * Reads one message from a peer's stream. Leaves the socket open on success. Destroys the socket on
+ * failure, unless `keepRefused` returns true.
  *
- * @returns the message, or why there is none; never rejects
+ * @returns the message or the reason for the failure. The promise never rejects.
  */
-export function readStream(
+function readStream(
   socket: Socket,
   { reader, timeoutMs, budget, keepRefused }: StreamReading,
 ): Promise<StreamMessage | StreamFault> {
@@ -419,7 +438,7 @@ export function readStream(
     const finish = (outcome: StreamMessage | StreamFault): void => {
       clearTimeout(timer);
       socket.off('data', onData).off('end', onClose).off('close', onClose);
-      budget.giveBack(taken);
+      budget.release(taken);
       if (typeof outcome === 'string' && keepRefused?.(outcome) !== true) socket.destroy();
       resolve(outcome);
     };

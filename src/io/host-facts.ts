@@ -3,42 +3,51 @@ import { arch, availableParallelism, cpus, platform, release, totalmem } from 'n
 import { parseIpv6 } from '../core/ip.ts';
 import type { InterfaceState, IpCommand } from './linux/ip-command.ts';
 
-/** The interface by which other nodes reach this host. */
+/** Interface through which other nodes reach this host. */
 export interface Underlay {
   readonly device: string;
   readonly address: string;
-  /** Of the interface, or of its route with the smallest MTU. */
+  /** MTU of the interface, or the smallest MTU of its routes if that is lower. */
   readonly mtuBytes: number;
-  /** No interface has the address now. `device` and `mtuBytes` are those of the last time. */
+  /**
+   * True if no interface has the address any more. `device` and `mtuBytes` then hold the last known
+   * values.
+   */
   readonly isMissing?: true;
 }
 
-/** An address that this host has lost, and where to look for another one. */
+/** Underlay address that this host has lost, with the rules for choosing a replacement. */
 export interface LostUnderlay {
   readonly address: string;
-  /** The interface to take an address of; empty if it is not known. */
+  /** Preferred interface for the new address. Empty if the interface is unknown. */
   readonly device: string;
-  /** Allows the interface of the default route, too, and the only one that has an address. */
+  /**
+   * True to also allow the default route's interface. If `device` is empty, the only interface with
+   * an address is allowed too.
+   */
   readonly anyDevice: boolean;
-  /** The agent's own interface. */
+  /** Name of the agent's host interface, which is never chosen. */
   readonly ignoredDevice: string;
-  /** Addresses that are not to be chosen. */
+  /** Addresses that must not be chosen. */
   readonly ignoredAddresses: ReadonlySet<string>;
 }
 
-/** Addresses that a host gives itself when no DHCP server answers (RFC 3927). */
+/**
+ * Prefix of the link-local addresses that a host assigns itself when no DHCP server responds (RFC
+ * 3927).
+ */
 const LINK_LOCAL_PREFIX = '169.254.';
 
-/** Interfaces that lead to this host itself. An agent that was killed has left its `weft0`. */
+/** Interfaces that cannot be the underlay. A killed agent leaves its `weft0` behind. */
 const OWN_DEVICES: readonly string[] = ['lo', 'weft0'];
 
 /**
- * Finds the interface that other nodes reach this host by.
+ * Finds the interface through which other nodes reach this host. Prefers an interface's IPv4
+ * address to its IPv6 address.
  *
- * @param wanted - An address of this host, or an interface's name; undefined for the interface of the
- *   default route, or else the only one that has an address. Of an interface with addresses of both
- *   families it is the IPv4 one.
- * @throws {Error} if there is none, saying what to give
+ * @param wanted - Address or interface name. The default is the default route's interface, or else
+ *   the only interface with an address.
+ * @throws {Error} with the possible choices if no interface matches
  */
 export async function findUnderlay(ip: IpCommand, wanted: string | undefined): Promise<Underlay> {
   const interfaces = (await ip.interfaces()).filter(({ name }) => !OWN_DEVICES.includes(name));
@@ -58,7 +67,7 @@ export async function findUnderlay(ip: IpCommand, wanted: string | undefined): P
 }
 
 /**
- * Finds the interface that has an address.
+ * Finds the interface that has the given address.
  *
  * @returns `undefined` if this host does not have the address
  */
@@ -75,9 +84,9 @@ export async function hostAddresses(ip: IpCommand): Promise<ReadonlySet<string>>
 }
 
 /**
- * Chooses an address in place of one that this host has lost. The new address is of the same family.
+ * Chooses a replacement for a lost underlay address, from the same address family.
  *
- * @returns `undefined` if there is no such address yet
+ * @returns `undefined` if there is no suitable address yet
  */
 export async function replaceUnderlay(
   ip: IpCommand,
@@ -120,7 +129,10 @@ async function chooseWanted(
   );
 }
 
-/** The form in which the kernel shows an IPv6 address; what is none stays, to be found nowhere. */
+/**
+ * Normalizes an IPv6 address to the kernel's notation. Returns invalid input unchanged, so that no
+ * interface matches.
+ */
 function canonical(text: string): string {
   try {
     return parseIpv6(text);
@@ -151,10 +163,10 @@ async function underlayOf(ip: IpCommand, link: InterfaceState, address: string):
 }
 
 /**
- * Networks that this host has routes to, which an overlay must not overlap. Link-local ones are on
- * every interface, and on no overlay.
+ * Lists the destinations of this host's routes, which an overlay must not overlap. Skips default
+ * routes and IPv6 link-local routes, which no overlay uses.
  *
- * @param ignoredDevice - The agent's own interface, whose routes lead into the overlay.
+ * @param ignoredDevice - The agent's host interface, whose routes lead into the overlay.
  */
 export async function hostRoutes(
   ip: IpCommand,
@@ -173,18 +185,18 @@ export async function hostRoutes(
     }));
 }
 
-/** The fields that {@link hostRoutes} reads of `ip -j route`. */
+/** Fields of the output of `ip -j route` that {@link hostRoutes} reads. */
 interface IpRouteJson {
   readonly dst: string;
   readonly dev?: string;
 }
 
-/** Cores that this process may use: the machine's, less what affinity or a control group withholds. */
+/** Returns the number of cores that this process may use, after CPU affinity and cgroup limits. */
 export function usableCores(): number {
   return availableParallelism();
 }
 
-/** What this machine is and has. */
+/** Returns this host's platform, CPU count and memory size. */
 export function machineFacts(): {
   readonly platform: { readonly architecture: string; readonly os: string };
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
@@ -196,10 +208,10 @@ export function machineFacts(): {
   };
 }
 
-/** Where a distribution says what it is (os-release(5)). */
+/** File that identifies the Linux distribution (os-release(5)). */
 const OS_RELEASE = '/etc/os-release';
 
-/** What runs this machine: the kernel's release, and the distribution's name for people. */
+/** Returns the kernel release and the distribution's display name. */
 export function systemFacts(): {
   readonly kernelVersion: string;
   readonly operatingSystem: string;
@@ -211,6 +223,6 @@ function distribution(): string | undefined {
   try {
     return /^PRETTY_NAME="?([^"\n]*)"?$/m.exec(readFileSync(OS_RELEASE, 'utf8'))?.[1];
   } catch {
-    return undefined; // a distribution may do without
+    return undefined; // The file is optional.
   }
 }

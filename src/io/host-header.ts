@@ -1,19 +1,23 @@
 import { isIpAddress } from '../core/ip.ts';
 
-/** A name that no public DNS server answers for: one without a dot, or below `localhost`. */
+/**
+ * Pattern of names that public DNS cannot resolve: names without a dot, and subdomains of
+ * `localhost`.
+ */
 const LOCAL_NAME = /^(?:[a-z\d_-]+|(?:[a-z\d_-]+\.)+localhost)$/i;
 
-/** Tells whether `host` is an address or name of the loopback interface. */
+/** Checks whether `host` is an address or name of the loopback interface. */
 export function isLoopbackHost(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127\.\d+\.\d+\.\d+$/.test(host);
 }
 
 /**
- * Tells whether a request to a loopback address is for this host. The name of a web page can resolve to 127.0.0.1
- * (DNS rebinding), and its scripts could then read the answers. Such a name has a dot.
+ * Checks whether a request's `Host` header names this host, to prevent DNS rebinding. A website's
+ * domain can resolve to 127.0.0.1, which would let its scripts read the responses. Such a domain
+ * always contains a dot.
  *
- * @param header - The request's `Host`; browsers never leave it out.
- * @param hostname - This machine's name, which may have dots.
+ * @param header - The request's `Host` header, which browsers always send.
+ * @param hostname - Name of this host, which may contain dots.
  */
 export function isForThisHost(header: string | null, hostname: string): boolean {
   const name = (header ?? '').replace(/:\d*$/, '').replace(/\.$/, '');

@@ -6,26 +6,29 @@ import { type HttpAddress, IdleTimeoutError, jsonHeaders, sendRequest } from './
 
 export type { HttpAddress };
 
-/** Why a request got no usable answer. */
+/** Reason why a request got no usable response. */
 export type HttpErrorDetail =
-  /** No connection, or it broke. `systemCode` is the operating system's word, such as ENOENT. */
+  /**
+   * The connection failed or broke. `systemCode` is the operating system's error code, such as
+   * ENOENT.
+   */
   | { readonly code: 'UNREACHABLE'; readonly systemCode: string }
-  /** Connected, and silent for `timeoutMs`. */
+  /** The connection had no traffic for `timeoutMs`. */
   | { readonly code: 'TIMED_OUT'; readonly timeoutMs: number }
-  /** The server answered, and refused. */
+  /** The server responded with a status outside 2xx. */
   | {
       readonly code: 'STATUS';
       readonly status: number;
-      /** The server asks to send the request again, in so many milliseconds. */
+      /** Delay after which the server asks for a retry (`Retry-After`). */
       readonly retryAfterMs?: number;
     }
-  /** The answer is not what this protocol allows. */
+  /** The response violates the protocol. */
   | { readonly code: 'BAD_REPLY' };
 
-/** Status of who has not proven who he is (RFC 9110 15.5.2). */
+/** HTTP status for an unauthenticated client (RFC 9110 15.5.2). */
 export const UNAUTHORIZED = 401;
 
-/** A request that failed. Match on `detail.code`, never on `message`. */
+/** Error of a failed HTTP request. Match on `detail.code`, never on `message`. */
 export class HttpError extends Error {
   override readonly name = 'HttpError';
   readonly detail: HttpErrorDetail;
@@ -37,54 +40,68 @@ export class HttpError extends Error {
 }
 
 export interface HttpClientOptions {
-  /** What listens there, as messages should call it: `the weft agent`. */
+  /** Name of the server in error messages, such as `the weft agent`. */
   readonly peerName: string;
-  /** Sent with every request. */
+  /** Headers for every request. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** Time to go on sending a request that the server wants to have again later; 0 by default. */
+  /**
+   * Maximum time to keep retrying while the server is starting or asks for a retry. The default is
+   * 0.
+   */
   readonly patienceMs?: number;
-  /** Says if a server that does not listen yet is starting. Requests wait for such a server, too. */
+  /**
+   * Checks whether a server that is not listening yet is starting. Requests to a starting server
+   * are retried.
+   */
   readonly isStarting?: () => Promise<boolean>;
-  /** Called before each pause of a request that waits. */
+  /** Called before each delay between retries. */
   readonly onWait?: () => void;
-  /** Longest silence of a connection, in milliseconds. Streams have no limit. */
+  /** Idle timeout of a connection, in milliseconds. Streamed bodies have no timeout. */
   readonly timeoutMs?: number;
 }
 
 export interface HttpRequestOptions {
-  /** Appended to the path; undefined values are left out. */
+  /** Query parameters. Undefined values are omitted. */
   readonly query?: Readonly<Record<string, string | number | undefined>>;
-  /** Sent as JSON. */
+  /** Request body, which is sent as JSON. */
   readonly body?: unknown;
   /**
-   * Sent in place of `body` as it comes, however long that takes and no faster than the server reads.
-   * If it throws, the request breaks off, so that the server does not take it for complete, and the
-   * call rejects with that error. An answer that comes before its end ends the call, too.
+   * Streamed request body that replaces `body`, sent with backpressure and without a timeout. If
+   * the stream throws, the request is aborted so that the server sees an incomplete body. The call
+   * then rejects with the stream's error. An early response also ends the call.
    */
   readonly bodyStream?: AsyncIterable<Uint8Array>;
   readonly headers?: Readonly<Record<string, string>>;
-  /** Longest silence of this request's connection, instead of {@link HttpClientOptions.timeoutMs}. */
+  /** Idle timeout of this request's connection. Overrides {@link HttpClientOptions.timeoutMs}. */
   readonly timeoutMs?: number;
-  /** Timeout of the TLS handshake, for a server that may be busy. By default the timeout of connecting includes the handshake. */
+  /**
+   * Separate timeout for the TLS handshake with a busy server. By default, the connect timeout
+   * includes the handshake.
+   */
   readonly handshakeTimeoutMs?: number;
-  /** Aborting rejects the call (or ends the stream) with the signal's reason. */
+  /** Signal that makes the call or its response stream throw the signal's reason. */
   readonly signal?: AbortSignal;
   /** Persistent connections to a TLS server, for an idempotent request without `bodyStream`. */
   readonly pool?: ConnectionPool | undefined;
 }
 
-/** Long enough for a join that waits for a manager, short enough to notice one that hangs. */
+/**
+ * Default idle timeout. The value lets a join wait for a manager, but still detects a hung server.
+ */
 const TIMEOUT_MS_DEFAULT = 60_000;
-/** A host that has lost its power answers nothing: whoever has others to ask goes on to them. */
+/**
+ * Timeout for opening a TLS connection. A powered-off host never responds, and the caller may have
+ * other servers to try.
+ */
 const CONNECT_TIMEOUT_MS = 3_000;
 /** Interval between two attempts to reach a server that is starting. */
 const START_RETRY_MS = 250;
-/** A list of 10 000 tasks is about 20 MB; more than this is not an answer to our questions. */
+/** Maximum size of a JSON response. A list of 10,000 tasks has about 20 MB. */
 const REPLY_BYTES_MAX = 256 * 1024 * 1024;
-/** A refusal is a sentence: what comes after this is not read. */
+/** Maximum size of an error response. A larger response causes a BAD_REPLY error. */
 const REFUSAL_BYTES_MAX = 64 * 1024;
 
-/** Errors of connect(2) in words. Others are shown by their code. */
+/** Descriptions of connection errors. Messages show other errors by their code. */
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such socket',
   ECONNREFUSED: 'the connection was refused',
@@ -100,8 +117,8 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * JSON over HTTP/1.1 to one server, on a unix socket or on TCP. Every request without a pool has its own
- * connection: a server that restarts between two requests is never met on a dead one.
+ * JSON client for one HTTP/1.1 server on a unix socket, TCP or TLS. Without a pool, each request
+ * opens a new connection, so a server restart leaves no stale connection.
  */
 export class HttpClient {
   readonly #address: HttpAddress;
@@ -113,11 +130,12 @@ export class HttpClient {
   }
 
   /**
-   * Sends one request and reads the whole answer.
+   * Sends a request and reads the complete response.
    *
-   * @param path - Absolute, without query.
-   * @returns the JSON of the answer; undefined if it has no body
-   * @throws {HttpError} if the server is unreachable, refuses, or answers with something else
+   * @param path - Absolute path without a query.
+   * @returns the parsed JSON, or undefined if the response has no body
+   * @throws {HttpError} if the server is unreachable, returns an error status, or sends invalid
+   *   JSON
    */
   async json(method: string, path: string, options: HttpRequestOptions = {}): Promise<unknown> {
     const response = await this.#sendWithRetries(method, path, options, false);
@@ -131,10 +149,10 @@ export class HttpClient {
   }
 
   /**
-   * Sends one request and hands out the answer's body as it comes, however long that takes. Leaving
-   * the loop closes the connection; the peer closing it early is an error.
+   * Sends a request and streams the response body without a timeout. Leaving the iteration closes
+   * the connection. An early close by the server is an error.
    *
-   * @throws {HttpError} as {@link json} does, from the call or from the loop
+   * @throws {HttpError} like {@link json}, from the call or from the iteration
    */
   async stream(
     method: string,
@@ -157,7 +175,7 @@ export class HttpClient {
     }
   }
 
-  /** Repeats a request while the server says that it cannot do it yet. */
+  /** Sends a request, and retries while the server is starting or responds with `Retry-After`. */
   async #sendWithRetries(
     method: string,
     path: string,
@@ -214,7 +232,10 @@ export class HttpClient {
     return response;
   }
 
-  /** Reads what the server says about its refusal: Docker's `{"message"}`, or plain text. */
+  /**
+   * Converts an error response to an {@link HttpError}. The body is Docker's `{"message"}` or plain
+   * text.
+   */
   async #refusal(response: IncomingMessage, signal: AbortSignal | undefined): Promise<HttpError> {
     const status = response.statusCode ?? 0;
     const text = await this.#readText(response, REFUSAL_BYTES_MAX, signal);
@@ -274,21 +295,21 @@ export class HttpClient {
   }
 }
 
-/** Why there is no connection, in words. `systemCode` is the operating system's, such as ENOENT. */
+/** Describes a connection error, given the operating system's code such as ENOENT. */
 export function reasonOf(systemCode: string): string {
   return REASONS[systemCode] ?? systemCode;
 }
 
-/** The address as people write it: a path, or `host:port`. */
+/** Formats an address for messages, as a socket path or `host:port`. */
 export function formatHttpAddress(address: HttpAddress): string {
   if (address.kind === 'unix') return address.path;
   return formatHostPort(address.host, address.port);
 }
 
 /**
- * Sends a body as it comes. Failures of the connection are the request's own events.
+ * Streams a request body. Connection failures surface as events of the request.
  *
- * @param onFailure - Told what `chunks` threw, before the request breaks off.
+ * @param onFailure - Receives the error that `chunks` threw, before the request is aborted.
  */
 async function sendStream(
   request: ClientRequest,
@@ -303,10 +324,10 @@ async function sendStream(
       throw error;
     }
   }
-  // Once it is connected: until then silence means that nobody is there.
+  // Keep the idle timeout until the socket connects, to detect an unreachable server.
   request.once('socket', (socket) => socket.once('connect', () => request.setTimeout(0)));
-  request.flushHeaders(); // the server is to see the request before there is anything to say
-  await pipeline(watched(), request).catch(() => {}); // whoever cares has been told
+  request.flushHeaders(); // The server must see the request before the first chunk exists.
+  await pipeline(watched(), request).catch(() => {}); // The caller has already received the error.
 }
 
 function isSuccess(status: number | undefined): boolean {
@@ -326,7 +347,7 @@ function messageOf(text: string): string | undefined {
     const message: unknown = JSON.parse(text)?.message;
     return typeof message === 'string' && message !== '' ? message : undefined;
   } catch {
-    return undefined; // not JSON: the caller shows the text itself
+    return undefined; // The caller shows a non-JSON body as plain text.
   }
 }
 

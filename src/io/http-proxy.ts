@@ -4,7 +4,10 @@ import type { ConnectionOptions } from 'node:tls';
 import type { ConnectionPool } from './connection-pool.ts';
 import { sendRequest } from './http-request.ts';
 
-/** Headers that are of one connection and not of the request (RFC 9110 7.6.1), and those that are made anew. */
+/**
+ * Headers that a proxy does not forward: the hop-by-hop headers (RFC 9110 7.6.1), and `Host`, which
+ * is regenerated.
+ */
 const HOP_BY_HOP: ReadonlySet<string> = new Set([
   'connection',
   'keep-alive',
@@ -15,39 +18,44 @@ const HOP_BY_HOP: ReadonlySet<string> = new Set([
   'upgrade',
   'host',
 ]);
-/** Statuses whose answers have no body (Fetch standard, null body status). */
+/** Statuses whose responses have no body (Fetch standard, null body status). */
 const WITHOUT_BODY: ReadonlySet<number> = new Set([204, 205, 304]);
 
-/** To whom a request is handed on. */
+/** Server that a request is forwarded to, with the options for forwarding. */
 export interface ForwardTarget {
   readonly host: string;
   readonly port: number;
   readonly options: ConnectionOptions;
-  /** With its query. */
+  /** Path of the forwarded request, including the query. */
   readonly path: string;
-  /** In addition to the request's own. */
+  /** Headers to add to the original request's headers. */
   readonly headers: Readonly<Record<string, string>>;
-  /** How long the connection may take, in milliseconds. The answer may take as long as it likes. */
+  /** Timeout for opening the connection, in milliseconds. The response has no timeout. */
   readonly connectTimeoutMs: number;
   /**
-   * Resolves when somebody else is to be asked: a connection that is not there by then is given up, and an answer that
-   * does not begin soon after. A server that was cut off says nothing, and breaks nothing off either.
+   * Promise that resolves when another server takes over. A pending connection then fails at once,
+   * and a pending response shortly after. A partitioned server would otherwise neither respond nor
+   * close the connection.
    */
   readonly futile: Promise<void>;
   /** Persistent connections, for an idempotent request. A request with a streamed body does not use them. */
   readonly pool?: ConnectionPool | undefined;
 }
 
-/** There was no connection, or not to whom it was to be: the request can be sent again, to anybody. */
+/**
+ * Error for a connection or TLS handshake that failed. The request was not sent, so a retry on any
+ * server is safe.
+ */
 export class NotSentError extends Error {
   override readonly name = 'NotSentError';
 }
 
 /**
- * Hands a request on to another server, and its answer back, both as they come.
+ * Forwards a request to another server and returns the response. Both bodies are streamed.
  *
- * @param body - In place of the request's own, for one that may be sent again.
- * @throws {NotSentError} if nothing of it has left this host; {Error} of the system if there is no answer
+ * @param body - Replacement for the request's body. A buffered body allows the caller to retry.
+ * @throws {NotSentError} if no part of the request has left this host
+ * @throws {Error} the system's error if the request was sent but got no response
  */
 export async function forward(
   request: Request,
@@ -85,12 +93,15 @@ function toResponse(response: IncomingMessage): Response {
   return new Response(ReadableStream.from(untilDisconnect(response)), { status, headers });
 }
 
-/** The other server is lost sooner or later: for whoever listens to what has no end, that is its end. */
+/**
+ * Yields a response body, and ends normally if the connection breaks. Endless streams, such as
+ * events, always end that way.
+ */
 async function* untilDisconnect(response: IncomingMessage): AsyncGenerator<Uint8Array> {
   try {
     yield* response;
   } catch {
-    // What is whole says so itself: by its length, or by its last line.
+    // The client detects truncation from the content length or the last line.
   }
 }
 

@@ -19,47 +19,48 @@ import { tlsServerOptions } from './pki/tls-options.ts';
 import { ConnectionPeers } from './pki/tls-peer.ts';
 import { HANDSHAKE_TIMEOUT_MS, UnauthenticatedClients } from './unauthenticated-clients.ts';
 
-/** Timeout of the headers of a request, and interval between two looks for such requests. */
+/** Timeout for a request's headers, and the interval between checks of that timeout. */
 const HEADERS_TIMEOUT_MS = 10_000;
 const HEADERS_CHECK_MS = 2_000;
 const UPGRADE_REFUSAL = 'HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n';
 
-/** Handles one request; what hono's `app.fetch` is. */
+/** Request handler with the signature of hono's `app.fetch`. */
 export type FetchHandler = (request: Request) => Response | Promise<Response>;
 
-/** The same of requests whose connections prove whose they are. */
+/** Request handler that also receives the client's TLS identity. */
 export type PeerHandler = (
   request: Request,
   bindings: { readonly peer: Peer },
 ) => Response | Promise<Response>;
 
-/** Where to serve. */
+/** Address that a server listens on. */
 export type ListenAddress =
   | { readonly kind: 'unix'; readonly path: string }
   | { readonly kind: 'tcp'; readonly host: string; readonly port: number };
 
 /** A listening HTTP server. */
 export interface HttpServer {
-  /** The port in use; 0 for a unix socket. */
+  /** TCP port of the server, or 0 for a unix socket. */
   readonly port: number;
-  /** Tells whether the file of a unix socket was deleted, so that no client finds the server. */
+  /** Checks whether the unix socket's file was deleted, which makes the server unreachable. */
   isFileMissing(): Promise<boolean>;
   /**
-   * Makes the file of a unix socket again. Open connections stay.
+   * Recreates the unix socket's file. Existing connections stay open.
    *
-   * @throws {Error} if the address may not be used
+   * @throws {Error} if the server cannot listen on the address
    */
   restoreFile(): Promise<void>;
-  /** Stops listening and ends all connections, streams included. */
+  /** Stops listening and closes all connections, including streams. */
   close(): Promise<void>;
 }
 
 /**
- * Serves a handler. A unix socket is made for root only (0600); one that a dead process left behind is
- * replaced, one that somebody serves is not.
+ * Starts an HTTP server. A unix socket gets mode 0600, so only root can connect. Replaces a stale
+ * socket file, but not a socket that another process serves.
  *
- * @param others - Where requests go that the handler is not to see; every connection then carries one.
- * @throws {Error} if the address is in use, or may not be used
+ * @param others - Proxy for the requests that bypass the handler. With a proxy, each connection
+ *   carries one request.
+ * @throws {Error} if the address is in use or not permitted
  */
 export async function serveHttp(
   handler: FetchHandler,
@@ -69,11 +70,12 @@ export async function serveHttp(
   const answer = getRequestListener(handler);
   const http = createServer((request, response) => {
     if (others !== undefined) response.setHeader('Connection', 'close');
-    // It means nothing there: Docker's plugin client writes the path of the socket, which is no host.
+    // The Host header is meaningless on a unix socket. Docker's plugin client sends the socket
+    // path, which is an invalid host.
     if (address.kind === 'unix') request.headers.host = 'localhost';
     return answer(request, response);
   });
-  http.requestTimeout = 0; // sessions and followed logs last as long as they like
+  http.requestTimeout = 0; // Sessions and followed logs have no time limit.
   http.keepAliveTimeout = 5_000;
   let server: Server = http;
   if (others !== undefined) {
@@ -82,7 +84,7 @@ export async function serveHttp(
     });
   }
   const connections = trackConnections(server);
-  if (address.kind === 'unix') await makeRoom(address.path);
+  if (address.kind === 'unix') await removeStaleSocket(address.path);
   const open = async (): Promise<void> => {
     await listen(server, address);
     if (address.kind === 'unix') await chmod(address.path, 0o600);
@@ -93,7 +95,7 @@ export async function serveHttp(
     isFileMissing: async () => address.kind === 'unix' && (await isMissing(address.path)),
     restoreFile: async () => {
       if (address.kind !== 'unix') return;
-      server.close(); // stops listening at once; its connections go on
+      server.close(); // This stops listening at once but keeps open connections.
       await mkdir(dirname(address.path), { recursive: true, mode: 0o755 });
       await open();
     },
@@ -101,18 +103,21 @@ export async function serveHttp(
   };
 }
 
-/** A server that speaks TLS, with a certificate that can be replaced. */
+/** HTTPS server whose certificate can be replaced while the server runs. */
 export interface TlsServer extends Pick<HttpServer, 'port' | 'close'> {
-  /** Takes effect for new connections. With other roots, a persistent connection ends at its next request. */
+  /**
+   * Replaces the certificate and the trusted roots for new connections. If the roots change,
+   * persistent connections close at their next request.
+   */
   setIdentity(identity: TlsIdentity): void;
 }
 
 /**
- * Serves managers' TCP address: connections speak TLS, and may show a certificate. See {@link UnauthenticatedClients}
- * for those that show none.
+ * Starts a manager's HTTPS server. Client certificates are optional, and
+ * {@link UnauthenticatedClients} limits the clients without a valid certificate.
  *
- * @param onUpgrade - Takes over connections that ask for another protocol than HTTP.
- * @throws {Error} if the address is in use, or may not be used
+ * @param onUpgrade - Takes over a node's connection that requests a protocol upgrade.
+ * @throws {Error} if the address is in use or not permitted
  */
 export async function serveTls(
   handler: PeerHandler,
@@ -123,7 +128,7 @@ export async function serveTls(
   const peers = new ConnectionPeers(identity.trust);
   const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
   const answer = getRequestListener((request, bindings) => {
-    const { incoming } = bindings as HttpBindings; // this server speaks no HTTP/2
+    const { incoming } = bindings as HttpBindings; // This server does not use HTTP/2.
     return handler(request, { peer: peerBehind(incoming.socket) });
   });
   const options = {
@@ -139,11 +144,11 @@ export async function serveTls(
     server,
     (socket) => peerBehind(socket).kind === 'node',
   );
-  server.requestTimeout = 0; // sessions and followed logs last as long as they like
+  server.requestTimeout = 0; // Sessions and followed logs have no time limit.
   server.keepAliveTimeout = IDLE_TIMEOUT_MS;
   server.headersTimeout = HEADERS_TIMEOUT_MS;
   server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
-    socket.on('error', () => {}); // it closes then, which is what its owner heeds
+    socket.on('error', () => {}); // The socket's owner handles the 'close' that follows.
     const peer = peerBehind(socket);
     if (peer.kind === 'node') onUpgrade(request, socket, peer);
     else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
@@ -194,7 +199,7 @@ async function isMissing(path: string): Promise<boolean> {
   );
 }
 
-async function makeRoom(path: string): Promise<void> {
+async function removeStaleSocket(path: string): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o755 });
   const isServed = await new Promise<boolean>((resolve) => {
     const probe = createConnection(path);

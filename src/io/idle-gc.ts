@@ -5,85 +5,95 @@ import { runInNewContext } from 'node:vm';
 import { mallocTrim, mallopt } from './linux/ffi.ts';
 import { releaseProgramPages } from './linux/program-pages.ts';
 
-/** How often the control thread is looked at. */
-const LOOK_MS = 2_000;
-/** A thread is at rest when it worked for less than this share of the time since the last look. */
+/** Interval between checks of a thread's utilization and heap size. */
+const CHECK_INTERVAL_MS = 2_000;
+/** Maximum event loop utilization, since the last check, at which a thread counts as idle. */
 const BUSY_SHARE_MAX = 0.1;
-/** A collection must be worth its pause, about 1 ms per MB: the heap has grown by so much, … */
+/**
+ * Minimum heap growth that justifies a collection. A collection pauses the thread for about 1 ms
+ * per MB.
+ */
 const GROWTH_BYTES_MIN = 3_000_000;
-/** … and by this share of what the last collection left. */
+/**
+ * Minimum heap growth that justifies a collection, as a share of the heap size after the last
+ * collection.
+ */
 const GROWTH_SHARE_MIN = 0.1;
-/** Looks at rest after a collection, until the next one. */
-const LOOKS_BETWEEN = 3;
-/** Minimum number of looks at rest in a row before a grown heap is collected again: work comes in bursts. */
-const REST_LOOKS_MIN = 10;
-/** Parameter of mallopt(3). */
+/** Number of idle checks between the first collection and the second collection. */
+const CHECKS_BETWEEN = 3;
+/**
+ * Minimum number of consecutive idle checks before a grown heap is collected again, because work
+ * comes in bursts.
+ */
+const IDLE_CHECKS_MIN = 10;
+/** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
-/** Maximum free memory at the end of an arena: the initial value of glibc. */
+/** Maximum free memory at the end of a malloc arena. This is glibc's initial value. */
 const TRIM_THRESHOLD_BYTES = 128 * 1024;
 
 /**
- * When to collect a heap's garbage. V8 collects when a heap wants to grow, so the garbage of a start, or
- * of a burst of work, stays resident for as long as the thread has nothing more to do. A second
- * collection follows the first one: threads that have ended by then leave memory that V8 keeps for others.
- * Later collections wait for a longer rest, because each one costs as much CPU time as many idle seconds.
+ * Policy that decides when an idle thread collects its garbage. V8 collects only when the heap must
+ * grow, so garbage from startup or a burst stays resident while idle. A second collection follows
+ * the first, to free memory that V8 keeps from exited threads. Later collections require a longer
+ * idle period, because each costs as much CPU time as many idle seconds.
  */
 export class IdleGc {
-  /** What the last collection left, in bytes. */
+  /** Heap size after the last collection, in bytes. */
   #leftBytes = 0;
-  /** Looks until the second collection; 0 if none is due. */
-  #looksLeft = 0;
-  /** Looks in a row at which the thread was at rest and the heap had grown. */
-  #restLooks = 0;
+  /** Number of idle checks until the second collection, or 0 if no second collection is due. */
+  #checksLeft = 0;
+  /** Number of consecutive checks at which the thread was idle and the heap had grown. */
+  #idleChecks = 0;
   #wasCollected: boolean;
 
-  /** @param wasCollected - The thread has collected the garbage of its start by itself. */
+  /** @param wasCollected - True if the thread has already collected its startup garbage. */
   constructor(wasCollected = false) {
     this.#wasCollected = wasCollected;
   }
 
   /**
-   * Whether to collect now.
+   * Records one check and returns true if the thread should collect now.
    *
-   * @param busyShare - Of the time since the last look, from 0 to 1.
-   * @param heapBytes - What the heap takes of memory, garbage and unused pages included.
+   * @param busyShare - Share of the time since the last check that the thread was busy, from 0 to
+   *   1.
+   * @param heapBytes - Memory that the heap occupies, including garbage and unused pages.
    */
   look(busyShare: number, heapBytes: number): boolean {
-    const isAtRest = busyShare < BUSY_SHARE_MAX;
+    const isIdle = busyShare < BUSY_SHARE_MAX;
     const growth = heapBytes - this.#leftBytes;
     const hasGrown = growth >= Math.max(GROWTH_BYTES_MIN, this.#leftBytes * GROWTH_SHARE_MIN);
-    this.#restLooks = isAtRest && hasGrown ? this.#restLooks + 1 : 0;
-    if (!isAtRest) return false;
+    this.#idleChecks = isIdle && hasGrown ? this.#idleChecks + 1 : 0;
+    if (!isIdle) return false;
     if (hasGrown && !this.#wasCollected) {
-      this.#looksLeft = LOOKS_BETWEEN;
+      this.#checksLeft = CHECKS_BETWEEN;
       return true;
     }
-    if (hasGrown) return this.#restLooks >= REST_LOOKS_MIN;
-    if (this.#looksLeft === 0) return false;
-    this.#looksLeft -= 1;
-    return this.#looksLeft === 0;
+    if (hasGrown) return this.#idleChecks >= IDLE_CHECKS_MIN;
+    if (this.#checksLeft === 0) return false;
+    this.#checksLeft -= 1;
+    return this.#checksLeft === 0;
   }
 
-  /** @param heapBytes - What the heap takes of memory after a collection. */
+  /** Records a finished collection and the heap size that remained. */
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
     this.#wasCollected = true;
-    this.#restLooks = 0;
+    this.#idleChecks = 0;
   }
 }
 
 /**
- * Limits the free memory that glibc keeps for each thread. Without this call, glibc raises the limit with each
- * large block, and `malloc_trim` shortens only the arena of the main thread.
+ * Limits the free memory that glibc keeps for each thread. By default, glibc raises the limit with
+ * each large block, and `malloc_trim` shrinks only the main thread's arena.
  */
 export function limitFreeMemory(): void {
   mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
 }
 
 /**
- * Collects the control thread's garbage as {@link collectGarbageWhenIdle} does. What was compiled is written to the
- * compile cache then, too: an agent that gets a SIGKILL writes nothing, and the next one must be quick. Last, the
- * pages of the binary that all of this and the start have read are let go.
+ * Starts {@link collectGarbageWhenIdle} for the control thread. Each collection also flushes the
+ * compile cache, so that a restart is fast even after SIGKILL. Finally, each collection releases
+ * the resident pages of the Node binary.
  */
 export function collectWhenIdle(): void {
   collectGarbageWhenIdle(() => {
@@ -93,10 +103,10 @@ export function collectWhenIdle(): void {
 }
 
 /**
- * Collects the calling thread's garbage whenever it has come to rest and its heap has grown, for as long as the
- * thread lives.
+ * Collects the calling thread's garbage whenever the thread is idle and its heap has grown. Runs
+ * until the thread exits.
  *
- * @param onCollected - Called after each time.
+ * @param onCollected - Called after each collection.
  */
 export function collectGarbageWhenIdle(onCollected: () => void): void {
   const heap = new IdleGc();
@@ -107,14 +117,14 @@ export function collectGarbageWhenIdle(onCollected: () => void): void {
     before = now;
     if (collectIfDue(heap, utilization)) onCollected();
   };
-  setInterval(look, LOOK_MS).unref();
+  setInterval(look, CHECK_INTERVAL_MS).unref();
 }
 
 /**
- * Looks at the calling thread's heap, and collects its garbage if that is due.
+ * Checks the calling thread's heap and collects its garbage if a collection is due.
  *
- * @param busyShare - As for {@link IdleGc.look}.
- * @returns whether it collected
+ * @param busyShare - Busy share of the thread, as for {@link IdleGc.look}.
+ * @returns true if a collection ran
  */
 export function collectIfDue(heap: IdleGc, busyShare: number): boolean {
   if (!heap.look(busyShare, heapBytes())) return false;
@@ -123,9 +133,12 @@ export function collectIfDue(heap: IdleGc, busyShare: number): boolean {
   return true;
 }
 
-/** Collects all garbage of the calling thread and gives the memory back. It stands still for that long. */
+/**
+ * Collects all garbage of the calling thread and returns the memory to the kernel. Blocks the
+ * thread meanwhile.
+ */
 export function collectGarbage(): void {
-  // V8 offers its collector to contexts that are made after the flag is set, and to no other code.
+  // V8 exposes `gc` only to contexts that are created after the flag is set.
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as NodeJS.GCFunction;
   collect({ type: 'major', execution: 'sync', flavor: 'last-resort' });

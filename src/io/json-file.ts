@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import { FileError, toFileError } from './file-error.ts';
 import { makeDirectory, unfinishedPath } from './replace-file.ts';
 
-/** Flags of a new file whose writes return once the data is on the disk (open(2)). */
+/** Flags that create a file whose writes return only after the data is on the disk (open(2)). */
 const DURABLE = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | constants.O_SYNC;
 
 const open = promisify(openCallback);
@@ -14,9 +14,9 @@ const write = promisify(writeFile);
 /**
  * Reads a JSON file.
  *
- * @param advice - Step that helps if the file is damaged.
- * @returns `undefined` if there is no such file
- * @throws {FileError} FILE_DAMAGED if it holds no JSON
+ * @param advice - Recovery step for the error message if the file is damaged.
+ * @returns `undefined` if the file does not exist
+ * @throws {FileError} FILE_DAMAGED if the file contains no valid JSON
  */
 export async function readJsonFile(path: string, advice?: string): Promise<unknown> {
   const text = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
@@ -33,10 +33,11 @@ export async function readJsonFile(path: string, advice?: string): Promise<unkno
 }
 
 /**
- * Writes a JSON file so that after a crash it holds either the old or the new value, whole. Only
- * the owner may read it. Calls for one path must not overlap: `SavedValue` and `VersionedFile` see to that.
+ * Writes a JSON file atomically, so that a crash leaves either the old or the new value. Only the
+ * owner can read the file. Calls for one path must not overlap, which `SavedValue` and
+ * `VersionedFile` ensure.
  *
- * @throws {FileError} DISK_REFUSES if the disk is full or read-only; the old value stays then
+ * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old value then remains.
  */
 export async function writeJsonFile(path: string, value: unknown): Promise<void> {
   const temporary = unfinishedPath(path);
@@ -48,17 +49,17 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
     try {
       await write(fd, `${JSON.stringify(value, null, 2)}\n`);
     } finally {
-      closeSync(fd); // no data is left to write, so the call needs no turn of the thread pool
+      closeSync(fd); // All data is written, so closing needs no thread pool.
     }
     await rename(temporary, path);
   } catch (error) {
-    // Half a file takes room that a full disk does not have.
+    // Remove the partial file, because the disk may be full.
     await rm(temporary, { force: true }).catch(() => {});
     throw toFileError(path, error);
   }
 }
 
-/** Removes a file, if it is there. */
+/** Removes a file if the file exists. */
 export async function removeFile(path: string): Promise<void> {
   await rm(path, { force: true });
 }

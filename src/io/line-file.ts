@@ -2,13 +2,14 @@ import { closeSync, constants, openSync, writeFileSync } from 'node:fs';
 import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/** Lines are gathered to about so many characters for one write: between two writes others have their turn. */
+/** Approximate number of characters per write. Other work can run between two writes. */
 const CHUNK_CHARS = 65_536;
 
 /**
- * Reads a file of lines. A last line without an end is one whose writer was interrupted, and left out.
+ * Reads the lines of a file. Omits an unterminated last line, which comes from an interrupted
+ * write.
  *
- * @throws {Error} if there is no such file, or it cannot be read
+ * @throws {Error} if the file is missing or unreadable
  */
 export async function readLines(path: string): Promise<string[]> {
   const lines = (await readFile(path, 'utf8')).split('\n');
@@ -16,10 +17,11 @@ export async function readLines(path: string): Promise<string[]> {
 }
 
 /**
- * Adds lines to a file, which must be there. Whoever is interrupted leaves some of them, the last one cut.
- * The file belongs on a tmpfs, where a write costs less than a turn of the thread pool.
+ * Appends lines to an existing file synchronously. An interrupted call may leave a truncated last
+ * line. The file should be on a tmpfs, where a write costs less than a trip through the thread
+ * pool.
  *
- * @returns how many characters were added
+ * @returns the number of characters appended
  */
 export function appendLines(path: string, lines: readonly string[]): number {
   const text = lines.map((line) => `${line}\n`).join('');
@@ -33,11 +35,12 @@ export function appendLines(path: string, lines: readonly string[]): number {
 }
 
 /**
- * Writes a file of lines in place of what is there: after a crash it holds either the old or the new lines.
- * Only the owner may read it.
+ * Replaces a file of lines atomically, so that a crash leaves either the old or the new lines. Only
+ * the owner can read the file.
  *
- * @param lines - Taken a part at a time: other work goes on in between, and may change what comes.
- * @returns how many characters it has
+ * @param lines - Lines to write, consumed in chunks. Other work runs between chunks and may change
+ *   the remaining lines.
+ * @returns the number of characters written
  */
 export async function replaceLines(path: string, lines: Iterable<string>): Promise<number> {
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });

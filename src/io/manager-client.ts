@@ -18,31 +18,40 @@ import { HttpClient } from './http-client.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsClientOptions } from './pki/tls-options.ts';
 
-/** Swarm's port for managers. */
+/** Default TCP port of managers, as in Docker Swarm. */
 export const MANAGER_PORT = 2377;
-/** How long a manager may take for an answer. */
-const ANSWER_TIMEOUT_MS = 10_000;
-/** Timeout of the answer to a join. The manager may be slow to make a certificate, and a second join adds a node. */
+/** Timeout for a manager's response. */
+const RESPONSE_TIMEOUT_MS = 10_000;
+/**
+ * Timeout for the response to a join. Issuing the certificate can be slow, and a retried join would
+ * add a second node.
+ */
 const JOIN_TIMEOUT_MS = 60_000;
-/** A session line longer than this is not ours: 10,000 tasks with their specs stay below it. */
+/**
+ * Maximum length of one session message. A message with 10,000 tasks and their specs stays below
+ * this limit.
+ */
 const LINE_CHARS_MAX = 64 * 1024 * 1024;
 
-/** What a host shows a manager, and by what it knows one; who has no certificate yet shows none. */
+/**
+ * TLS credentials for connecting to a manager. A host without a certificate has only the trusted
+ * roots.
+ */
 export type ManagerTrust = TlsIdentity | Pick<TlsIdentity, 'trust'>;
 
 /**
- * The agent's side of the session protocol, towards one manager. All methods throw
- * {@link file://./http-client.ts HttpError} when the manager refuses or cannot be reached.
+ * Client for the session protocol with one manager. All methods throw
+ * {@link file://./http-client.ts HttpError} if the manager refuses the request or is unreachable.
  */
 export class ManagerClient {
   readonly manager: string;
   readonly #http: HttpClient;
-  /** Connections for reports, which last as long as the session. */
+  /** Persistent connections for status reports. The connections close when the session ends. */
   #pool: ConnectionPool | undefined;
 
   /**
-   * @param manager - `HOST[:PORT]`; 2377 by default.
-   * @param trust - Read for each request.
+   * @param manager - Address as `HOST[:PORT]`. The default port is 2377.
+   * @param trust - Returns the current credentials. Each request calls this function.
    * @throws {RangeError} if `manager` is malformed
    */
   constructor(manager: string, trust: () => ManagerTrust) {
@@ -53,13 +62,14 @@ export class ManagerClient {
         ...splitHostPort(manager, MANAGER_PORT),
         options: () => tlsClientOptions(trust()),
       },
-      { peerName: 'the manager', timeoutMs: ANSWER_TIMEOUT_MS },
+      { peerName: 'the manager', timeoutMs: RESPONSE_TIMEOUT_MS },
     );
   }
 
-  /** Makes this machine a node of the manager's cluster. */
+  /** Joins this host to the manager's cluster. */
   async join(request: JoinRequest): Promise<JoinResponse> {
-    // The manager has just shown its root certificate, so a slow handshake means a busy manager.
+    // The manager has just presented its root certificate, so a slow handshake means a busy
+    // manager.
     const options = {
       body: request,
       timeoutMs: JOIN_TIMEOUT_MS,
@@ -68,47 +78,50 @@ export class ManagerClient {
     return (await this.#http.json('POST', '/weft/v1/join', options)) as JoinResponse;
   }
 
-  /** Gets the node a certificate in place of its present one. */
+  /** Requests a new certificate to replace the node's current certificate. */
   async renewCertificate(request: CertificateRequest): Promise<CertificateResponse> {
     return (await this.#http.json('POST', '/weft/v1/certificate', {
       body: request,
     })) as CertificateResponse;
   }
 
-  /** Gets what a node that has become a manager needs for that. */
+  /** Fetches the data that a promoted node needs to run as a manager. */
   async invitation(): Promise<unknown> {
     return await this.#http.json('POST', '/weft/v1/invitation');
   }
 
-  /** Tells statuses; it is the node's heartbeat, too. */
+  /** Sends a status report, which also serves as the node's heartbeat. */
   async report(report: StatusReport): Promise<StatusResponse> {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
       pool: this.#pool,
-      handshakeTimeoutMs: ANSWER_TIMEOUT_MS, // no other manager takes this session's reports
+      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // No other manager accepts this session's reports.
     })) as StatusResponse;
   }
 
-  /** Asks for addresses for containers that weft did not start, and gives others back. */
+  /** Leases and releases addresses for containers that weft did not start. */
   async addresses(request: AddressRequest): Promise<AddressResponse> {
     return (await this.#http.json('POST', '/weft/v1/addresses', {
       body: request,
     })) as AddressResponse;
   }
 
-  /** Finds a network by its name, or has it made. */
+  /** Looks up a network by name, or asks the manager to create the network. */
   async network(request: NetworkRequest): Promise<NetworkAssignment> {
     return (await this.#http.json('POST', '/weft/v1/networks', {
       body: request,
     })) as NetworkAssignment;
   }
 
-  /** Reads the last recovery of the manager's cluster: clusters before and after a recovery have the same id. */
+  /**
+   * Fetches the last recovery of the manager's cluster. The cluster ID alone does not reveal a
+   * recovery, because the ID stays the same.
+   */
   async recovery(): Promise<unknown> {
     return await this.#http.json('GET', '/weft/v1/recovery');
   }
 
-  /** Tells a manager of an earlier cluster about the recovered one. */
+  /** Notifies a manager of the pre-recovery cluster about the recovered cluster. */
   async announceRecovery(side: object, signal: AbortSignal): Promise<void> {
     await this.#http.json('POST', '/weft/v1/recovery', { body: side, signal });
   }
@@ -118,17 +131,18 @@ export class ManagerClient {
     return await this.#http.json('GET', '/weft/v1/recovery/inventory');
   }
 
-  /** Says that the node is gone for good. */
+  /** Notifies the manager that this node is leaving the cluster permanently. */
   async leave(): Promise<void> {
     await this.#http.json('POST', '/weft/v1/leave');
   }
 
   /**
-   * Answers the manager's request for a log. Resolves when all of it has been read, or when the
-   * manager wants no more.
+   * Streams a log that the manager has requested. Resolves when the manager has read the whole log
+   * or stops reading.
    *
-   * @param lines - Read at the manager's pace; an error that they throw breaks the answer off.
-   * @param signal - Breaks the answer off, with its reason as the error.
+   * @param lines - Log records, consumed at the manager's pace. An error from the iterator aborts
+   *   the upload.
+   * @param signal - Aborts the upload. The call then throws the signal's reason.
    */
   async sendLog(
     requestId: string,
@@ -142,7 +156,7 @@ export class ManagerClient {
     });
   }
 
-  /** Answers the manager's request for a log that cannot be read. */
+  /** Reports to the manager that a requested log cannot be read. */
   async refuseLog(requestId: string, refusal: LogRefusal): Promise<void> {
     await this.#http.json('POST', `/weft/v1/logs/${requestId}/refusal`, {
       body: refusal,
@@ -150,14 +164,15 @@ export class ManagerClient {
   }
 
   /**
-   * Opens the session and yields its messages until it ends. Meanwhile reports share a persistent connection.
+   * Opens the session and yields its messages until the session ends. During the session, reports
+   * share a persistent connection.
    *
-   * @param signal - Ends it, with its reason as the error.
+   * @param signal - Ends the session. The generator then throws the signal's reason.
    */
   async *session(signal: AbortSignal): AsyncGenerator<SessionMessage> {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
-      handshakeTimeoutMs: ANSWER_TIMEOUT_MS, // abandoned handshakes make a busy manager busier
+      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Retried handshakes would add load to a busy manager.
     });
     const pool = new ConnectionPool();
     this.#pool = pool;
@@ -187,10 +202,10 @@ async function* encodeLines(lines: AsyncIterable<object>): AsyncGenerator<Uint8A
 }
 
 /**
- * Splits `host:port`, with an IPv6 address in brackets if it has a port.
+ * Splits `host:port`. An IPv6 address needs brackets if a port follows.
  *
- * @param defaultPort - Used when `text` has none.
- * @throws {RangeError} if the port is not one
+ * @param defaultPort - Port to use if `text` has no port.
+ * @throws {RangeError} if the host is empty or the port is invalid
  */
 export function splitHostPort(text: string, defaultPort: number): { host: string; port: number } {
   const bracketed = /^\[([^\]]*)\](?::([^:]*))?$/.exec(text);

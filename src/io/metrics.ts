@@ -2,23 +2,29 @@ import { createHistogram } from 'node:perf_hooks';
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { HistogramCounts } from '../core/histogram.ts';
 
-/** One metric's current samples; read when somebody scrapes. */
+/** Counter or gauge whose samples are read at each scrape. */
 export interface MetricSource {
-  /** Prometheus name: `weft_…`, base units, `_total` for counters. */
+  /**
+   * Prometheus metric name. Names begin with `weft_` and use base units, and counter names end in
+   * `_total`.
+   */
   readonly name: string;
   readonly kind: 'counter' | 'gauge';
   readonly help: string;
   readonly labels: readonly string[];
-  /** Values by their labels. Labels never name connections or containers: series stay few. */
+  /**
+   * Returns the current samples. Labels must not name connections or containers, to keep the number
+   * of series low.
+   */
   readonly read: () => Promise<readonly Sample[]> | readonly Sample[];
 }
 
-/** A histogram without labels; read when somebody scrapes. */
+/** Histogram without labels whose counts are read at each scrape. */
 export interface HistogramSource {
-  /** As for {@link MetricSource}. */
+  /** Prometheus metric name, with the same rules as in {@link MetricSource}. */
   readonly name: string;
   readonly help: string;
-  /** Undefined while there is nothing that counts. */
+  /** Returns the current counts, or undefined while the measured component does not exist. */
   readonly read: () => HistogramCounts | undefined;
 }
 
@@ -28,6 +34,11 @@ export interface Sample {
   readonly value: number;
 }
 
+/** Statistics of the event loop's delays, in seconds. */
+export type LagSummary = Readonly<
+  Record<'min' | 'max' | 'mean' | 'stddev' | 'p50' | 'p90' | 'p99', number>
+>;
+
 /** Gauges of prom-client that break Prometheus' naming rules (`promtool check metrics`). */
 const MISNAMED_DEFAULTS = [
   'nodejs_active_handles_total',
@@ -35,10 +46,21 @@ const MISNAMED_DEFAULTS = [
   'nodejs_active_resources_total',
 ];
 
-/** Interval of prom-client's event loop monitor, which has no switch: 24 days. {@link EventLoopLag} replaces the monitor. */
+/**
+ * Sampling interval of 24 days for prom-client's event loop monitor, which cannot be disabled.
+ * {@link EventLoopLag} replaces that monitor.
+ */
 const UNUSED_MONITOR_INTERVAL_MS = 0x7fff_ffff;
 
-/** The agent's metrics in Prometheus' text format; nothing is computed until somebody asks. */
+/** Interval between samples. Each sample wakes the thread. */
+const SAMPLE_INTERVAL_MS = 500;
+/** Maximum delay that the histogram holds: one hour. */
+const DELAY_US_MAX = 3_600_000_000;
+
+/**
+ * Registry of the agent's metrics in Prometheus' text format. Values are computed only during a
+ * scrape.
+ */
 export class Metrics {
   readonly #registry = new Registry();
   readonly #histograms: HistogramSource[] = [];
@@ -59,7 +81,7 @@ export class Metrics {
     return this.#registry.contentType;
   }
 
-  /** Adds a metric. */
+  /** Registers a counter or a gauge. */
   add(source: MetricSource): void {
     const configuration = {
       name: source.name,
@@ -72,7 +94,7 @@ export class Metrics {
         ...configuration,
         async collect() {
           this.reset();
-          if (source.labels.length === 0) this.remove(); // reset makes it 0, which may mean something
+          if (source.labels.length === 0) this.remove(); // reset() would report a misleading 0.
           for (const { labels, value } of await source.read()) this.set(labels, value);
         },
       });
@@ -81,18 +103,18 @@ export class Metrics {
     new Counter({
       ...configuration,
       async collect() {
-        this.reset(); // the source keeps the total
+        this.reset(); // The source reports the total, not an increment.
         for (const { labels, value } of await source.read()) this.inc(labels, value);
       },
     });
   }
 
-  /** Adds a histogram. */
+  /** Registers a histogram. */
   addHistogram(source: HistogramSource): void {
     this.#histograms.push(source);
   }
 
-  /** All metrics as text. */
+  /** Renders all metrics in Prometheus' text format. */
   async text(): Promise<string> {
     this.#lagSummary = this.#lag.take();
     return [await this.#registry.metrics(), ...this.#histograms.map(histogramText)].join('\n');
@@ -114,8 +136,8 @@ export class Metrics {
 }
 
 /**
- * A histogram in the text format: each bucket with all below it, sum and count. prom-client's own histograms
- * count values as they come; here the source has counted them.
+ * Renders a histogram's cumulative buckets, sum and count. prom-client's histograms cannot be used,
+ * because they accept only single observations and not finished counts.
  */
 function histogramText({ name, help, read }: HistogramSource): string {
   const lines = [`# HELP ${name} ${help}`, `# TYPE ${name} histogram`];
@@ -131,25 +153,15 @@ function histogramText({ name, help, read }: HistogramSource): string {
   return `${lines.join('\n')}\n`;
 }
 
-/** Interval between samples. Each sample wakes the thread. */
-const SAMPLE_INTERVAL_MS = 500;
-/** Maximum delay that the histogram holds: one hour. */
-const DELAY_US_MAX = 3_600_000_000;
-
-/** Statistics of the event loop's delays, in seconds. */
-export type LagSummary = Readonly<
-  Record<'min' | 'max' | 'mean' | 'stddev' | 'p50' | 'p90' | 'p99', number>
->;
-
 /**
- * A sampler of the time by which the calling thread runs a timer late.
- * Node's `monitorEventLoopDelay` adds its interval to each delay, so that monitor needs a very short interval.
+ * Sampler of the calling thread's timer delay. Node's `monitorEventLoopDelay` adds its interval to
+ * each delay, so that monitor would need a very short interval.
  */
 export class EventLoopLag {
   readonly #delaysUs = createHistogram({ highest: DELAY_US_MAX, figures: 2 });
   #summary: LagSummary = { min: 0, max: 0, mean: 0, stddev: 0, p50: 0, p90: 0, p99: 0 };
 
-  /** Takes samples for as long as the thread lives. */
+  /** Starts sampling. Sampling continues until the thread exits. */
   start(): void {
     let lastMs = performance.now();
     setInterval(() => {

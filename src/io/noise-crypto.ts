@@ -12,7 +12,7 @@ import {
 import { KEY_BYTES, type KeyPair, type NoiseCrypto, TAG_BYTES } from '../noise/crypto.ts';
 
 const CIPHER = 'aes-256-gcm';
-/** What comes before the 32 raw bytes of an X25519 key in DER: PKCS #8 and SubjectPublicKeyInfo (RFC 8410). */
+/** DER prefixes of a raw 32-byte X25519 key in PKCS #8 and in SubjectPublicKeyInfo (RFC 8410). */
 const PRIVATE_PREFIX = Buffer.from('302e020100300506032b656e04220420', 'hex');
 const PUBLIC_PREFIX = Buffer.from('302a300506032b656e032100', 'hex');
 
@@ -43,7 +43,7 @@ function dh(privateKey: Uint8Array, publicKey: Uint8Array): Uint8Array | undefin
       }),
     );
   } catch {
-    return undefined; // OpenSSL refuses the points that give all zeros.
+    return undefined; // OpenSSL rejects points that yield an all-zero secret.
   }
 }
 
@@ -78,7 +78,10 @@ function open(
   return new Uint8Array(plaintext);
 }
 
-/** Node's own primitives for handshakes: some hundred microseconds each, on the control thread. */
+/**
+ * Noise handshake primitives from Node's crypto module. Each call takes a few hundred microseconds
+ * on the control thread.
+ */
 export const NODE_NOISE_CRYPTO: NoiseCrypto = {
   generateKeyPair: (): KeyPair => {
     const { privateKey, publicKey } = generateKeyPairSync('x25519');

@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs';
 
-/** From `src/io/` and from the compiled `dist/src/io/`. */
+/** Paths of `package.json`, relative to `src/io/` and to the compiled `dist/src/io/`. */
 const MANIFESTS = ['../../package.json', '../../../package.json'];
 
 /**
- * The version of this installation of weft.
+ * Returns the version of this weft installation.
  *
- * @throws {Error} if the package has no manifest: it is damaged
+ * @throws {Error} if `package.json` is missing from the installation
  */
 export function packageVersion(): string {
   for (const manifest of MANIFESTS) {

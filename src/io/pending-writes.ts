@@ -1,15 +1,15 @@
 import type { Log } from '../core/capabilities.ts';
 import { diskFault } from './file-error.ts';
 
-/** Interval between attempts to write files that a disk has refused. */
+/** Interval between retries of the writes that failed with a disk error. */
 const RETRY_MS = 10_000;
 
-/** Files of one directory that a full or read-only disk has refused. They are written when it takes data again. */
+/** Retry queue for one directory's writes that failed on a full or read-only disk. */
 export class PendingWrites {
   readonly #log: Log;
   readonly #directory: string;
   readonly #retryMs: number;
-  /** Last attempt of each file, by path. BOUNDED by the files of the directory. */
+  /** Latest pending write of each file, by path. BOUNDED by the files of the directory. */
   readonly #attempts = new Map<string, () => Promise<void>>();
   #fault = '';
   #timer: NodeJS.Timeout | undefined;
@@ -20,37 +20,39 @@ export class PendingWrites {
     this.#retryMs = retryMs;
   }
 
-  /** Says which disk refuses data and why; undefined while all files are written. */
+  /**
+   * Message that names the unwritable directory and the cause. Undefined while no write is pending.
+   */
   get problem(): string | undefined {
     if (this.#attempts.size === 0) return undefined;
     return `Cannot write to ${this.#directory}: ${this.#fault}. weft tries again every ${this.#retryMs / 1000} s`;
   }
 
   /**
-   * Tries a write again until it succeeds, or until {@link settle} is called for its file.
+   * Retries a write until the write succeeds or {@link settle} is called for its file.
    *
-   * @param error - Of the attempt that failed.
-   * @throws `error` if no disk has caused it
+   * @param error - Error of the failed attempt.
+   * @throws `error` if the error is not a disk error
    */
   add(path: string, error: unknown, attempt: () => Promise<void>): void {
     const fault = diskFault(error);
     if (fault === undefined) throw error;
     if (this.#attempts.size === 0) {
       const fields = { directory: this.#directory, error: fault };
-      this.#log.warn(fields, 'the state directory cannot be written, and is tried again');
+      this.#log.warn(fields, 'cannot write to the state directory, retrying');
     }
     this.#fault = fault;
     this.#attempts.set(path, attempt);
     this.#timer ??= setTimeout(() => void this.#retry(), this.#retryMs);
   }
 
-  /** Forgets what was to be written to a file: it is there, or not needed any more. */
+  /** Cancels a file's pending write, because the file has been written or is no longer needed. */
   settle(path: string): void {
     if (!this.#attempts.delete(path) || this.#attempts.size > 0) return;
-    this.#log.info({ directory: this.#directory }, 'the state directory is written again');
+    this.#log.info({ directory: this.#directory }, 'the state directory is writable again');
   }
 
-  /** Tries no more. */
+  /** Cancels all pending writes. */
   close(): void {
     clearTimeout(this.#timer);
     this.#attempts.clear();
@@ -58,7 +60,7 @@ export class PendingWrites {
 
   async #retry(): Promise<void> {
     for (const [path, attempt] of [...this.#attempts]) {
-      if (this.#attempts.get(path) !== attempt) continue; // something newer was written
+      if (this.#attempts.get(path) !== attempt) continue; // A newer write has replaced this attempt.
       try {
         await attempt();
         if (this.#attempts.get(path) === attempt) this.settle(path);

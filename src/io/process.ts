@@ -4,22 +4,25 @@ import { access, readFile, stat } from 'node:fs/promises';
 import { constants as osConstants } from 'node:os';
 import { resolve } from 'node:path';
 
-/** Where system programs are looked for: Debian's root PATH, whatever the agent was started with. */
+/**
+ * Search path for system programs. This is Debian's PATH for root, regardless of the agent's
+ * environment.
+ */
 export const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
-/** A program of the system that takes longer hangs: `ip` and `nft` need milliseconds. */
+/** Timeout for a system program. `ip` and `nft` normally finish in milliseconds. */
 const RUN_TIMEOUT_MS = 10_000;
-/** More output than this is a mistake of ours: `ip -j` prints about 500 bytes per interface. */
+/** Maximum output of a system program. `ip -j` prints about 500 bytes per interface. */
 const RUN_OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Why a program did not do its work. */
+/** Reason why a program failed. */
 export type CommandErrorDetail =
   | { readonly code: 'COMMAND_NOT_FOUND' }
   | { readonly code: 'COMMAND_TIMED_OUT'; readonly timeoutMs: number }
-  /** `exitCode` is null when a signal ended the program. */
+  /** `exitCode` is null if a signal terminated the program. */
   | { readonly code: 'COMMAND_FAILED'; readonly exitCode: number | null; readonly stderr: string };
 
-/** A program of the system that did not do what it was asked for. Match on `detail.code`. */
+/** Error of a system program that is missing, failed or timed out. Match on `detail.code`. */
 export class CommandError extends Error {
   override readonly name = 'CommandError';
   /** The argument vector as one line. */
@@ -40,29 +43,29 @@ function describeDetail(detail: CommandErrorDetail): string {
   return detail.stderr === '' ? status : `${detail.stderr} (${status})`;
 }
 
-/** How to run a program. */
 export interface RunOptions {
-  /** Written to standard input, which is empty otherwise. */
+  /** Text for standard input. The default is empty input. */
   readonly input?: string;
 }
 
 /**
- * Runs a program to its end and returns what it printed. {@link runCommand} is the real one;
- * {@link withPrefix} makes one that works in another namespace.
+ * Function that runs a program and returns its standard output. {@link runCommand} is the basic
+ * implementation, and {@link withPrefix} adapts it to another namespace.
  */
 export type RunCommand = (argv: readonly string[], options?: RunOptions) => Promise<string>;
 
 /**
  * Runs a program without a shell, in the C locale, for at most 10 s.
  *
- * @param argv - The program, looked up in {@link SYSTEM_PATH}, and its arguments.
- * @returns its standard output
- * @throws {CommandError} if it is missing, fails or hangs; `stderr` holds what it said
+ * @param argv - Program name, looked up in {@link SYSTEM_PATH}, followed by its arguments.
+ * @returns the program's standard output
+ * @throws {CommandError} if the program is missing, fails or times out. A failure includes
+ *   `stderr`.
  */
 export function runCommand(argv: readonly string[], options: RunOptions = {}): Promise<string> {
   const [program = '', ...args] = argv;
   const command = argv.join(' ');
-  return new Promise((fulfil, reject) => {
+  return new Promise((fulfill, reject) => {
     const child = execFile(
       program,
       args,
@@ -73,11 +76,12 @@ export function runCommand(argv: readonly string[], options: RunOptions = {}): P
         maxBuffer: RUN_OUTPUT_BYTES_MAX,
       },
       (error, stdout, stderr) => {
-        if (error === null) fulfil(stdout);
+        if (error === null) fulfill(stdout);
         else reject(new CommandError(command, commandErrorDetail(error, stderr), error));
       },
     );
-    // A program that ends without reading its input is judged by its exit code, not by EPIPE.
+    // Ignore EPIPE from a program that exits without reading its input. The exit code decides the
+    // result.
     child.stdin?.on('error', () => {});
     child.stdin?.end(options.input ?? '');
   });
@@ -92,14 +96,14 @@ function commandErrorDetail(
     return { code: 'COMMAND_TIMED_OUT', timeoutMs: RUN_TIMEOUT_MS };
   }
   const exitCode = typeof error.code === 'number' ? error.code : null;
-  const said = stderr.trim() || (typeof error.code === 'string' ? error.code : '');
-  return { code: 'COMMAND_FAILED', exitCode, stderr: said };
+  const details = stderr.trim() || (typeof error.code === 'string' ? error.code : '');
+  return { code: 'COMMAND_FAILED', exitCode, stderr: details };
 }
 
 /**
- * Puts `prefix` in front of every command.
+ * Returns a {@link RunCommand} that prepends `prefix` to every command.
  *
- * @param prefix - For instance `nsenter --net=/run/netns/x`.
+ * @param prefix - Wrapper command, such as `nsenter --net=/run/netns/x`.
  */
 export function withPrefix(run: RunCommand, prefix: readonly string[]): RunCommand {
   return (argv, options) => run([...prefix, ...argv], options);
@@ -108,10 +112,10 @@ export function withPrefix(run: RunCommand, prefix: readonly string[]): RunComma
 /**
  * Finds `program` as execvp(3) does.
  *
- * @param program - A name to look for in `path`, or a path when it holds a slash.
+ * @param program - Name to search for in `path`, or a path if the name contains a slash.
  * @param path - Directories separated by colons, as in PATH.
- * @param directory - What relative paths are relative to.
- * @returns its path, or why it cannot be run
+ * @param directory - Base directory for relative paths.
+ * @returns the program's path, or the reason why the program cannot run
  */
 export async function findExecutable(
   program: string,
@@ -141,33 +145,36 @@ export async function findExecutable(
   return { found: false, reason };
 }
 
-/** How to start a process that outlives this one. */
+/** Environment and descriptors of a process that outlives the agent. */
 export interface DetachedOptions {
   readonly directory: string;
-  /** The whole environment: nothing is inherited. */
+  /** Complete environment of the process. No variables are inherited. */
   readonly env: Readonly<Record<string, string>>;
-  /** Descriptors that become standard output and error; the caller closes its own copies. */
+  /** Descriptors for standard output and standard error. The caller closes its own copies. */
   readonly stdout: number;
   readonly stderr: number;
-  /** Standard input in place of /dev/null. */
+  /** Descriptor for standard input. The default is /dev/null. */
   readonly stdin?: number;
-  /** What it has as descriptors 3, 4 and so on. */
+  /** Further descriptors, which the process receives as 3, 4 and so on. */
   readonly more?: readonly number[];
 }
 
-/** A process in a session of its own. */
+/** Handle of a process that runs in its own session. */
 export interface DetachedProcess {
   readonly pid: number;
-  /** Resolves when it has ended; never rejects, and never if this process ends first. */
+  /**
+   * Promise that resolves when the process exits. The promise never rejects, and does not keep the
+   * agent alive.
+   */
   readonly ended: Promise<void>;
 }
 
 /**
- * Starts a process in a session of its own, with nothing that ties it to this one but the descriptors
- * it is given: no terminal, standard input from /dev/null. It goes on when this process is killed.
+ * Starts a process in a new session without a terminal. The process shares only the given
+ * descriptors with the agent, and survives if the agent is killed.
  *
- * @param argv - The program as an absolute path, and its arguments.
- * @throws {Error} the operating system's error if the process cannot be made
+ * @param argv - Absolute path of the program, followed by its arguments.
+ * @throws {Error} the operating system's error if the process cannot be created
  */
 export function spawnDetached(
   argv: readonly string[],
@@ -180,57 +187,57 @@ export function spawnDetached(
     detached: true,
     stdio: [options.stdin ?? 'ignore', options.stdout, options.stderr, ...(options.more ?? [])],
   });
-  const ended = new Promise<void>((fulfil) => {
-    child.once('exit', () => fulfil());
+  const ended = new Promise<void>((fulfill) => {
+    child.once('exit', () => fulfill());
   });
-  return new Promise((fulfil, reject) => {
+  return new Promise((fulfill, reject) => {
     child.once('error', reject);
     child.once('spawn', () => {
       child.unref();
-      fulfil({ pid: child.pid ?? 0, ended });
+      fulfill({ pid: child.pid ?? 0, ended });
     });
   });
 }
 
 /**
- * A process beyond doubt: a process id is reused, but not together with its start time within one
- * boot of the machine.
+ * Unambiguous identity of a process. Linux reuses PIDs, but the combination of PID, start time and
+ * boot ID is unique.
  */
 export interface ProcessIdentity {
   readonly pid: number;
-  /** Clock ticks from boot to its start: field 22 of /proc/PID/stat (proc(5)). */
+  /** Start time in clock ticks since boot: field 22 of /proc/PID/stat (proc(5)). */
   readonly startTicks: number;
-  /** /proc/sys/kernel/random/boot_id. */
+  /** Boot ID from /proc/sys/kernel/random/boot_id. */
   readonly bootId: string;
 }
 
-/** What {@link parseProcessStat} reads. */
+/** Fields of /proc/PID/stat that weft uses. */
 export interface ProcessStat {
-  /** One letter: R, S, D, Z (zombie) and so on. */
+  /** Process state as one letter, such as R, S, D or Z (zombie). */
   readonly state: string;
   readonly startTicks: number;
 }
 
 /**
- * Reads a line of /proc/PID/stat. The name in it may hold spaces and parentheses, so fields count
- * from the last closing one.
+ * Parses the contents of /proc/PID/stat. Counts fields from the last closing parenthesis, because
+ * the process name may contain spaces and parentheses.
  */
 export function parseProcessStat(line: string): ProcessStat | undefined {
   const fields = line.slice(line.lastIndexOf(')') + 2).split(' ');
-  const [state = ''] = fields; // field 3; so field 22 has index 19
+  const [state = ''] = fields; // Index 0 is field 3, so index 19 is field 22.
   const startTicks = Number(fields[19]);
   return state === '' || !Number.isInteger(startTicks) ? undefined : { state, startTicks };
 }
 
 let bootId: Promise<string> | undefined;
 
-/** The identifier of this boot of the machine, which no process outlives. */
+/** Returns the kernel's boot ID, which changes with every reboot. */
 export function readBootId(): Promise<string> {
   bootId ??= readFile('/proc/sys/kernel/random/boot_id', 'utf8').then((text) => text.trim());
   return bootId;
 }
 
-/** Whether that very process still runs. A zombie has ended. */
+/** Checks whether the identified process is still running. A zombie counts as exited. */
 export async function isRunning(identity: ProcessIdentity): Promise<boolean> {
   if (identity.bootId !== (await readBootId())) return false;
   const line = await readFile(`/proc/${identity.pid}/stat`, 'utf8').catch(() => '');
@@ -239,18 +246,18 @@ export async function isRunning(identity: ProcessIdentity): Promise<boolean> {
 }
 
 /**
- * Sends a signal to that very process, if it still runs.
+ * Sends a signal to the identified process if the process is still running.
  *
- * @param signal - Such as SIGTERM.
- * @returns false if the process has ended
- * @throws {RangeError} if this system has no such signal
+ * @param signal - Signal name, such as SIGTERM.
+ * @returns false if the process has exited
+ * @throws {RangeError} if the signal name is unknown
  */
 export async function signalProcess(identity: ProcessIdentity, signal: string): Promise<boolean> {
   const name = toSignal(signal);
   return (await isRunning(identity)) && sendSignal(identity.pid, name);
 }
 
-/** Kills (SIGKILL) a process by its number. @returns false if there is no such process */
+/** Sends SIGKILL to a PID. Returns false if the process does not exist. */
 export function killProcess(pid: number): boolean {
   return sendSignal(pid, 'SIGKILL');
 }
@@ -265,9 +272,9 @@ function sendSignal(pid: number, signal: NodeJS.Signals): boolean {
 }
 
 /**
- * Checks a signal's name.
+ * Validates a signal name.
  *
- * @throws {RangeError} if this system has no such signal
+ * @throws {RangeError} if the signal name is unknown
  */
 export function toSignal(name: string): NodeJS.Signals {
   if (!Object.hasOwn(osConstants.signals, name)) {

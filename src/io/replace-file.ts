@@ -2,16 +2,16 @@ import { mkdir, open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { toFileError } from './file-error.ts';
 
-/** What a file is made of: text, or parts that are written as they come. */
+/** File content, as a string or as a stream of chunks. */
 export type FileContent = string | AsyncIterable<string | Uint8Array>;
 
 /**
- * Writes a file for its owner alone so that, whenever the machine stops, there is either the old or the new
- * one, whole. The new one is durable when it resolves. Missing directories are made. Calls for one path must
- * not overlap.
+ * Replaces a file atomically, so that a power failure leaves either the old or the new file. The
+ * new file is durable when the call resolves, and only its owner can read it. Creates missing
+ * directories. Calls for one path must not overlap.
  *
- * @throws {FileError} DISK_REFUSES if the disk is full or read-only; the old file stays then
- * @throws {Error} of the system or of `content`; the same
+ * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old file then remains.
+ * @throws {Error} from the system or from `content`. The old file then remains too.
  */
 export async function replaceFile(path: string, content: FileContent): Promise<void> {
   const directory = dirname(path);
@@ -35,10 +35,10 @@ export async function replaceFile(path: string, content: FileContent): Promise<v
 }
 
 /**
- * Makes a directory for its owner alone, and missing directories above. Node's recursive mkdir reports ENOENT on a
- * read-only file system; this function reports EROFS.
+ * Creates a directory and its missing parents with mode 0700. On a read-only file system, reports
+ * EROFS where Node's recursive mkdir reports ENOENT.
  *
- * @throws {Error} of the system
+ * @throws {Error} the system's error
  */
 export async function makeDirectory(path: string): Promise<void> {
   try {
@@ -51,17 +51,17 @@ export async function makeDirectory(path: string): Promise<void> {
   }
 }
 
-/** Removes what a {@link replaceFile} of `path` left that did not come to its end. */
+/** Removes the temporary file that an interrupted {@link replaceFile} of `path` left behind. */
 export async function removeUnfinished(path: string): Promise<void> {
   await rm(unfinishedPath(path), { force: true });
 }
 
-/** Where the file at `path` is written before it takes its place. */
+/** Returns the path of the temporary file that is written and then renamed to `path`. */
 export function unfinishedPath(path: string): string {
   return `${path}.new`;
 }
 
-/** Makes durable which files a directory has. */
+/** Flushes a directory's entries to the disk. */
 async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, 'r');
   try {

@@ -1,13 +1,13 @@
 import { createInterface } from 'node:readline';
 import { Writable } from 'node:stream';
 
-/** What shells make of a process that SIGINT has ended: 128 + 2. */
+/** Exit status that shells report after SIGINT: 128 + 2. */
 const INTERRUPTED = 130;
 
 /**
- * Asks the person at this process's terminal for a line, which does not appear there. Ctrl-C ends the process.
+ * Prompts for a line on the terminal without echoing the input. Ctrl-C terminates the process.
  *
- * @returns nothing if the input ends before a line does
+ * @returns an empty string if the input ends before a complete line
  */
 export async function askSecretly(prompt: string): Promise<string> {
   const { stdin, stderr } = process;
@@ -23,8 +23,9 @@ export async function askSecretly(prompt: string): Promise<string> {
     });
     lines.once('SIGINT', () => {
       isInterrupted = true;
-      lines.close(); // or the terminal stays without echo
-      // Where somebody listens to the signal it takes effect later: who has asked must not go on until then.
+      lines.close(); // Closing restores the terminal's echo.
+      // A SIGINT handler would run later. The promise stays pending, so that the caller cannot
+      // continue meanwhile.
       process.exitCode = INTERRUPTED;
       process.kill(process.pid, 'SIGINT');
     });

@@ -10,9 +10,11 @@ const TICKS_PER_SECOND = 100;
 const PROGRAM = /(^|\/)weft(\.mjs)?$/;
 
 /**
- * Looks for a young `weft agent` process that is about to open a socket. `systemctl restart` returns before that.
+ * Checks whether a recently started `weft agent` process is about to open the given socket.
+ * `systemctl restart` returns before the socket exists.
  *
- * @param isDefault - The agent needs no flag for this path.
+ * @param isDefault - True if `socketPath` is the default path, which the agent's command line need
+ *   not name.
  */
 export async function isAgentStarting(socketPath: string, isDefault: boolean): Promise<boolean> {
   const places = [socketPath, dirname(socketPath)];
@@ -27,7 +29,7 @@ export async function isAgentStarting(socketPath: string, isDefault: boolean): P
         : places.some((place) => words.includes(place));
       if (isOurs && (await isYoung(pid))) return true;
     } catch {
-      // The process has ended, or belongs to another user.
+      // The process has exited or belongs to another user.
     }
   }
   return false;

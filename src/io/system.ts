@@ -3,44 +3,46 @@ import { pino } from 'pino';
 import type { Clock, Log, Random } from '../core/capabilities.ts';
 import { escapeControlsInLines } from '../core/control-characters.ts';
 
-/** The machine's clocks. */
+/** The host's monotonic clock and wall clock. */
 export const SYSTEM_CLOCK: Clock = {
   nowMs: () => performance.now(),
   epochMs: () => Date.now(),
 };
 
-/** Unpredictable randomness. */
+/** The system's random source. `bytes` is cryptographically secure, but `next` is not. */
 export const SYSTEM_RANDOM: Random = {
   next: () => Math.random(),
   bytes: (length) => new Uint8Array(randomBytes(length)),
 };
 
-/** SHA-256 of some bytes. */
+/** Returns the SHA-256 digest of `data`. */
 export function sha256(data: Uint8Array): Uint8Array {
   return new Uint8Array(createHash('sha256').update(data).digest());
 }
 
 /**
- * A log of JSON lines on standard error: standard output belongs to commands.
+ * Returns a logger that writes JSON lines to standard error. Standard output is reserved for
+ * command results.
  *
- * @param level - Lines below it are not made: debug, info, warn or error.
+ * @param level - Minimum level to log: debug, info, warn or error.
  */
 export function systemLog(level: string): Log {
   const destination = pino.destination({ dest: 2, sync: true });
   return pino(
     { level, base: null, timestamp: pino.stdTimeFunctions.isoTime },
-    // JSON escapes the controls of ASCII alone: terminals know others, too.
+    // JSON escapes only ASCII control characters, but terminals interpret other control characters
+    // too.
     { write: (line) => void destination.write(escapeControlsInLines(line)) },
   );
 }
 
-/** Node's longest timer; a longer one would fire at once. 24 days. */
+/** Maximum delay of a Node timer, about 24 days. A longer timer would fire at once. */
 const TIMER_MS_MAX = 0x7fff_ffff;
 
 /**
- * Runs `task` once at `atMs` of {@link SYSTEM_CLOCK}'s monotonic clock, or soon after.
+ * Runs `task` once, at or soon after the monotonic time `atMs` of {@link SYSTEM_CLOCK}.
  *
- * @returns a function that takes it back
+ * @returns a function that cancels the task
  */
 export function systemSchedule(atMs: number, task: () => void): () => void {
   let timer: NodeJS.Timeout;

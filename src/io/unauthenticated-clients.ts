@@ -5,35 +5,44 @@ import type { TLSSocket } from 'node:tls';
 
 /** Timeout of a TLS handshake. */
 export const HANDSHAKE_TIMEOUT_MS = 5_000;
-/** Timeout of a whole request, body included, from the end of the handshake on. */
+/** Timeout for a complete request including its body, counted from the end of the handshake. */
 const REQUEST_TIMEOUT_MS = 8_000;
-/** Timeout of the answer: a manager may wait 10 s for the cluster's state, and as long for a write. */
-const ANSWER_TIMEOUT_MS = 30_000;
-/** Maximum number of TLS handshakes at a time. The oldest one ends for a new one, as clients need milliseconds. */
+/**
+ * Timeout for the response. A manager may wait 10 s for the cluster state and another 10 s for a
+ * write.
+ */
+const RESPONSE_TIMEOUT_MS = 30_000;
+/**
+ * Maximum number of concurrent TLS handshakes. A new handshake evicts the oldest, because
+ * legitimate clients need only milliseconds.
+ */
 const HANDSHAKES_MAX = 256;
-/** Maximum number of connections without a certificate of the cluster. */
+/** Maximum number of connections without a cluster certificate. */
 const CLIENTS_MAX = 128;
-/** Maximum size of a request body: a request to join with a certificate request, labels and plugins. */
+/**
+ * Maximum size of a request body. The limit fits a join request with its certificate request,
+ * labels and plugins.
+ */
 export const BODY_BYTES_MAX: number = 64 * 1024;
 
-/** A connection without a certificate, and its next deadline. */
+/** State of an unauthenticated connection, with the timer for its next deadline. */
 interface Client {
   timer: NodeJS.Timeout;
   hasRequest: boolean;
 }
 
 /**
- * Limits what clients without a certificate of the cluster take of a TLS server: connections, time and memory. Each
- * gets one request. Connections of nodes do not count.
+ * Limits the connections, time and memory that clients without a cluster certificate can use on a
+ * TLS server. Each such connection carries one request. Authenticated nodes are exempt.
  */
 export class UnauthenticatedClients {
   readonly #isNode: (socket: TLSSocket) => boolean;
-  /** Handshakes, keyed by the client's address and port. BOUNDED by HANDSHAKES_MAX. */
+  /** Pending handshakes, by the client's address and port. BOUNDED by HANDSHAKES_MAX. */
   readonly #handshakes = new Map<string, Socket>();
-  /** BOUNDED by CLIENTS_MAX. */
+  /** Unauthenticated connections. BOUNDED by CLIENTS_MAX. */
   readonly #clients = new Map<Socket, Client>();
 
-  /** @param isNode - Checks the certificate of a connection. */
+  /** @param isNode - Checks whether a connection has a valid node certificate. */
   constructor(server: Server, isNode: (socket: TLSSocket) => boolean) {
     this.#isNode = isNode;
     server.on('connection', (socket) => this.#handshakeStarted(socket));
@@ -41,9 +50,10 @@ export class UnauthenticatedClients {
   }
 
   /**
-   * Passes a request on. The body of a client without a certificate is read before, if it is small enough.
+   * Passes a request to its handler. For an unauthenticated client, first buffers the body and
+   * rejects an oversized body.
    *
-   * @param answer - Finds the body in `rawBody` of the request, if it was read.
+   * @param answer - Request handler. A buffered body is in the request's `rawBody`.
    */
   async admit(
     request: IncomingMessage & { rawBody?: Buffer },
@@ -53,7 +63,7 @@ export class UnauthenticatedClients {
     const client = this.#clients.get(request.socket);
     if (client === undefined) return answer();
     response.shouldKeepAlive = false;
-    const body = await readBody(request).catch(() => undefined); // the connection was closed
+    const body = await readBody(request).catch(() => undefined); // The connection has closed.
     if (body === undefined) {
       request.socket.destroy();
     } else if (body === 'too large') {
@@ -63,7 +73,7 @@ export class UnauthenticatedClients {
     } else {
       client.hasRequest = true;
       clearTimeout(client.timer);
-      client.timer = setTimeout(() => request.socket.destroy(), ANSWER_TIMEOUT_MS);
+      client.timer = setTimeout(() => request.socket.destroy(), RESPONSE_TIMEOUT_MS);
       request.rawBody = body;
       answer();
     }
@@ -82,7 +92,7 @@ export class UnauthenticatedClients {
   #handshakeEnded(socket: TLSSocket): void {
     this.#handshakes.delete(nameOf(socket));
     if (this.#isNode(socket)) return;
-    if (this.#clients.size >= CLIENTS_MAX && !this.#makeRoom()) {
+    if (this.#clients.size >= CLIENTS_MAX && !this.#evictOldest()) {
       socket.destroy();
       return;
     }
@@ -94,8 +104,11 @@ export class UnauthenticatedClients {
     });
   }
 
-  /** Ends the oldest connection that has not sent a whole request. @returns false if there is none */
-  #makeRoom(): boolean {
+  /**
+   * Closes the oldest connection that has not sent a complete request. Returns false if there is no
+   * such connection.
+   */
+  #evictOldest(): boolean {
     for (const [socket, { hasRequest }] of this.#clients) {
       if (hasRequest) continue;
       this.#clients.delete(socket);
@@ -106,7 +119,11 @@ export class UnauthenticatedClients {
   }
 }
 
-/** @throws {Error} if the connection ends before the body does */
+/**
+ * Reads a request body of up to {@link BODY_BYTES_MAX} bytes.
+ *
+ * @throws {Error} if the connection closes before the body is complete
+ */
 async function readBody(request: IncomingMessage): Promise<Buffer | 'too large'> {
   if (Number(request.headers['content-length'] ?? 0) > BODY_BYTES_MAX) return 'too large';
   const chunks: Buffer[] = [];

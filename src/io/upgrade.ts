@@ -4,7 +4,7 @@ import { sendRequest } from './http-request.ts';
 
 const SWITCHING_PROTOCOLS = 101;
 
-/** Where a connection is to become one of another protocol (RFC 9110 7.8). */
+/** Server, path and protocol of an HTTP upgrade (RFC 9110 7.8). */
 export interface UpgradeTarget {
   readonly host: string;
   readonly port: number;
@@ -14,9 +14,9 @@ export interface UpgradeTarget {
 }
 
 /**
- * Opens a connection to an HTTP server over TLS, and makes it one of another protocol.
+ * Opens an HTTPS connection and upgrades the connection to another protocol.
  *
- * @throws {Error} if there is no such server, or it refuses
+ * @throws {Error} if the server is unreachable or refuses the upgrade
  */
 export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   const { host, port, options, path, protocol } = target;
@@ -32,7 +32,7 @@ export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   throw new Error(`Cannot speak ${protocol}: the server answers ${statusCode}`);
 }
 
-/** Agrees to {@link connectUpgraded}: the connection is the caller's from now on. */
+/** Accepts the upgrade that {@link connectUpgraded} requests. The caller then owns the socket. */
 export function agreeToUpgrade(socket: Duplex, protocol: string): void {
   socket.write(
     `HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,

@@ -4,30 +4,39 @@ import { FileError } from './file-error.ts';
 import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';
 import type { PendingWrites } from './pending-writes.ts';
 
-/** Property of a JSON file that holds the version of its format. */
+/** Name of the JSON property that holds a file's format version. */
 const VERSION_FIELD = 'version';
 
-/** Format of a {@link VersionedFile}. */
+/** Schema and migrations of a {@link VersionedFile}. */
 export interface FileFormat<Value> {
-  /** Reads the latest version. */
+  /** Schema of the latest format version. */
   readonly schema: z.ZodType<Value>;
-  /** Step `n`, counted from 1, turns version `n` into the next one. */
+  /** Migration steps. Step `n`, counted from 1, converts version `n` to version `n + 1`. */
   readonly migrations: readonly Migration[];
   /** Advice for a damaged file, such as the command that replaces it. */
   readonly advice?: string;
 }
 
-/** A JSON file of the state directory, in any version of its format. Only its owner may read it. */
+/**
+ * JSON file in the state directory whose older format versions are migrated on read. Only the owner
+ * can read the file.
+ */
 export class VersionedFile<Value extends object> {
   readonly path: string;
   readonly #format: FileFormat<Value>;
   readonly #pending: PendingWrites | undefined;
-  /** Settles when the last write has. */
+  /** Promise that settles when the last queued write has finished. */
   #work: Promise<unknown> = Promise.resolve();
-  /** Number of writes and removals that succeeded. Each makes earlier values that wait for the disk outdated. */
+  /**
+   * Number of successful writes and removals. A pending retry is skipped if this number has
+   * changed.
+   */
   #changes = 0;
 
-  /** @param pending - Takes the writes of {@link keep} that the disk refuses; without it they fail. */
+  /**
+   * @param pending - Retry queue for the writes of {@link keep} that fail with a disk error.
+   *   Without a queue, those writes throw.
+   */
   constructor(path: string, format: FileFormat<Value>, pending?: PendingWrites) {
     this.path = path;
     this.#format = format;
@@ -35,10 +44,10 @@ export class VersionedFile<Value extends object> {
   }
 
   /**
-   * Reads the file. One of an older format is written anew once all of it was understood.
+   * Reads the file. Rewrites a file of an older format after migrating and validating its content.
    *
-   * @returns undefined if there is no such file
-   * @throws {FileError} FILE_DAMAGED, or FILE_NEWER; the file stays as it is then
+   * @returns undefined if the file does not exist
+   * @throws {FileError} FILE_DAMAGED or FILE_NEWER. The file then stays unchanged.
    */
   async read(): Promise<Value | undefined> {
     const content = await readJsonFile(this.path, this.#format.advice);
@@ -55,7 +64,11 @@ export class VersionedFile<Value extends object> {
     return parsed.data;
   }
 
-  /** Writes the file. @throws {FileError} DISK_REFUSES; the old file stays then */
+  /**
+   * Writes the file.
+   *
+   * @throws {FileError} DISK_REFUSES. The old file then remains.
+   */
   async write(value: Value): Promise<void> {
     await this.#inTurn(async () => {
       await this.#put(value);
@@ -64,7 +77,7 @@ export class VersionedFile<Value extends object> {
     });
   }
 
-  /** Writes the file now, or when a disk that is full or read-only takes data again. */
+  /** Writes the file now, or retries later if the disk is full or read-only. */
   async keep(value: Value): Promise<void> {
     try {
       await this.write(value);
@@ -79,7 +92,7 @@ export class VersionedFile<Value extends object> {
     }
   }
 
-  /** Removes the file, if it is there. */
+  /** Removes the file if the file exists. */
   async remove(): Promise<void> {
     await this.#inTurn(async () => {
       this.#pending?.settle(this.path);
@@ -100,9 +113,9 @@ export class VersionedFile<Value extends object> {
 }
 
 /**
- * Brings the content of a JSON file to the latest version of its format.
+ * Migrates the content of a JSON file to the latest format version.
  *
- * @throws {FileError} FILE_NEWER, or FILE_DAMAGED if a step cannot read it
+ * @throws {FileError} FILE_NEWER, or FILE_DAMAGED if a migration step fails
  */
 export function migrateFile(
   path: string,
@@ -128,14 +141,14 @@ function withoutVersion(value: unknown): unknown {
   return rest;
 }
 
-/** Content of a JSON file: a value, and the version of its format. */
+/** Adds the latest format version to a value, producing the content of its JSON file. */
 export function withVersion(value: object, migrations: readonly Migration[] = []): object {
   return { [VERSION_FIELD]: latestVersion(migrations), ...value };
 }
 
 /**
- * A value that is kept in a JSON file. Changes that come while it is written share the next write: each waits
- * for one that holds it, and none for more than two. The format of the file has version 1.
+ * Value that is persisted in a JSON file of format version 1. Saves that arrive during a write
+ * share the next write, so no save waits for more than two writes.
  */
 export class SavedValue<Value> {
   readonly #path: string;
@@ -143,21 +156,31 @@ export class SavedValue<Value> {
   #next: Promise<void> | undefined;
   readonly #value: () => Value;
 
-  /** @param value - What is to be kept, when it is written. */
+  /**
+   * @param value - Returns the current value. Each write calls this function when the write starts.
+   */
   constructor(path: string, value: () => Value) {
     this.#path = path;
     this.#value = value;
   }
 
-  /** Reads the value that was saved last; undefined if there is none. @throws {FileError} FILE_DAMAGED or FILE_NEWER */
+  /**
+   * Reads the last saved value. Returns undefined if the file does not exist.
+   *
+   * @throws {FileError} FILE_DAMAGED or FILE_NEWER
+   */
   async read(): Promise<unknown> {
     return migrateFile(this.#path, await readJsonFile(this.#path), []).value;
   }
 
-  /** Resolves when the value as it is now is on the disk. @throws {Error} if it cannot be written */
+  /**
+   * Saves the current value, and resolves when the value is on the disk.
+   *
+   * @throws {Error} if the file cannot be written
+   */
   save(): Promise<void> {
     this.#next ??= this.#writing
-      .catch(() => {}) // whoever waited for it has been told
+      .catch(() => {}) // The previous write's callers have received its error.
       .then(async () => {
         this.#next = undefined;
         await writeJsonFile(this.#path, versioned(this.#value()));
@@ -166,14 +189,17 @@ export class SavedValue<Value> {
     return this.#next;
   }
 
-  /** Removes the file, after what is being written. */
+  /** Removes the file after any pending write has finished. */
   async remove(): Promise<void> {
     await this.#writing.catch(() => {});
     await removeFile(this.#path);
   }
 }
 
-/** A list has no room for a version: version 1 is what has none. */
+/**
+ * Adds the format version to an object. An array has no version field and always counts as version
+ * 1.
+ */
 function versioned(value: unknown): unknown {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
     ? withVersion(value)

@@ -1,38 +1,44 @@
 import { type Cipheriv, createCipheriv, createDecipheriv, randomBytes } from 'node:crypto';
 import { invariant } from '../core/invariant.ts';
 
-/** Bytes of a key. */
+/** Size of a key. */
 export const XAES_KEY_BYTES = 32;
-/** Bytes of a nonce: enough for random ones, 2^80 of them under one key. */
+/** Size of a nonce. Random nonces of this size are safe for 2^80 messages under one key. */
 export const XAES_NONCE_BYTES = 24;
 
 const TAG_BYTES = 16;
-/** What {@link XaesGcm.seal} adds to a plaintext. */
+/** Number of bytes that {@link XaesGcm.seal} adds to a plaintext. */
 export const XAES_OVERHEAD_BYTES: number = XAES_NONCE_BYTES + TAG_BYTES;
 
 const BLOCK_BYTES = 16;
-/** The first half of a nonce chooses the key of AES-256-GCM, the second is its nonce. */
+/**
+ * Size of half a nonce. The first half derives the AES-256-GCM key, and the second half is the GCM
+ * nonce.
+ */
 const HALF_NONCE_BYTES = 12;
-/** The label of the derivation. */
+/** Label of the key derivation: the letter X. */
 const LABEL = 0x58;
-/** What x^128 is in the field of CMAC (NIST SP 800-38B section 5.3). */
+/** Reduction constant of CMAC's field, equal to x^128 (NIST SP 800-38B section 5.3). */
 const CMAC_REDUCTION = 0x87;
 
-/** Nonces are drawn so many at a time: a call for each would cost a quarter of a seal. */
+/**
+ * Number of random nonces to generate at once. A separate call per nonce would cost a quarter of a
+ * seal.
+ */
 const NONCES_DRAWN = 256;
 
 /**
- * XAES-256-GCM (c2sp.org/XAES-256-GCM) with one key: AES-256-GCM whose nonces may be random, however much is
- * sealed.
+ * XAES-256-GCM (c2sp.org/XAES-256-GCM) under one key. This variant of AES-256-GCM allows random
+ * nonces for practically any number of messages.
  */
 export class XaesGcm {
-  /** AES-256 of single blocks: without padding and chaining each update stands for itself. */
+  /** AES-256 in ECB mode without padding, so that each update encrypts independent blocks. */
   readonly #blocks: Cipheriv;
   readonly #subkey: Uint8Array;
-  /** Random bytes, each of which is used once. */
+  /** Unused random bytes for the next nonces. */
   #nonces: Buffer = Buffer.alloc(0);
 
-  /** @param key - {@link XAES_KEY_BYTES} bytes. */
+  /** @param key - Key of {@link XAES_KEY_BYTES} bytes. */
   constructor(key: Uint8Array) {
     invariant(key.length === XAES_KEY_BYTES, 'a key of XAES-256-GCM has 32 bytes');
     this.#blocks = createCipheriv('aes-256-ecb', key, null).setAutoPadding(false);
@@ -40,9 +46,9 @@ export class XaesGcm {
   }
 
   /**
-   * Encrypts and authenticates under a random nonce.
+   * Encrypts and authenticates a plaintext under a random nonce.
    *
-   * @param data - What is authenticated with it, and must be the same when it is opened.
+   * @param data - Associated data. {@link open} must receive the same data.
    * @returns nonce, ciphertext and tag
    */
   seal(plaintext: Uint8Array, data: Uint8Array): Buffer {
@@ -52,23 +58,23 @@ export class XaesGcm {
     return Buffer.concat([nonce, ...this.#encrypt(nonce, plaintext, data)]);
   }
 
-  /** The plaintext of what {@link seal} returned; undefined if it is not authentic. */
+  /** Decrypts the output of {@link seal}. Returns undefined if the message is not authentic. */
   open(sealed: Uint8Array, data: Uint8Array): Buffer | undefined {
     const nonce = sealed.subarray(0, XAES_NONCE_BYTES);
     return this.decrypt(nonce, sealed.subarray(XAES_NONCE_BYTES), data);
   }
 
   /**
-   * As the specification has it.
+   * Encrypts with an explicit nonce, as the specification defines the operation.
    *
-   * @param nonce - {@link XAES_NONCE_BYTES} bytes that are never used again under this key.
+   * @param nonce - Nonce of {@link XAES_NONCE_BYTES} bytes, which must be unique under this key.
    * @returns ciphertext and tag
    */
   encrypt(nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Buffer {
     return Buffer.concat(this.#encrypt(nonce, plaintext, data));
   }
 
-  /** The plaintext of what {@link encrypt} returned; undefined if it is not authentic. */
+  /** Decrypts the output of {@link encrypt}. Returns undefined if the message is not authentic. */
   decrypt(nonce: Uint8Array, ciphertext: Uint8Array, data: Uint8Array): Buffer | undefined {
     const end = ciphertext.length - TAG_BYTES;
     if (end < 0) return undefined;
@@ -81,7 +87,7 @@ export class XaesGcm {
     try {
       decipher.final();
     } catch {
-      return undefined; // the tag does not match
+      return undefined; // The tag does not match.
     }
     return plaintext;
   }
@@ -95,7 +101,10 @@ export class XaesGcm {
     return [ciphertext, cipher.getAuthTag()];
   }
 
-  /** The KDF of NIST SP 800-108r1 section 4.1 with CMAC, both of whose messages are one block. */
+  /**
+   * Derives the AES-256-GCM key for a nonce (NIST SP 800-108r1 section 4.1 with CMAC). Each of the
+   * two CMAC messages is one block.
+   */
   #keyFor(nonce: Uint8Array): Buffer {
     const messages = new Uint8Array(2 * BLOCK_BYTES);
     for (let counter = 1; counter <= 2; counter += 1) {
@@ -111,7 +120,7 @@ export class XaesGcm {
   }
 }
 
-/** K1 of CMAC: the first subkey (NIST SP 800-38B section 6.1). */
+/** Computes K1, the first subkey of CMAC (NIST SP 800-38B section 6.1). */
 function doubled(block: Uint8Array): Uint8Array {
   const [first = 0] = block;
   const shifted = block.map((byte, at) => (byte << 1) | ((block[at + 1] ?? 0) >> 7));

@@ -14,7 +14,7 @@ const arena = new Arena(256 * 1024);
 const RECORD = arena.allocate(PLAINTEXT_BYTES_MAX + 24);
 const providers = [...aeadProviders(arena)];
 
-/** What a record must be, by a library that is not under test. */
+/** Computes the expected record directly with a reference library. */
 function oracle(counter: bigint, plaintext: Uint8Array): Uint8Array {
   const nonce = new Uint8Array(12);
   new DataView(nonce.buffer).setBigUint64(4, counter);
@@ -30,7 +30,7 @@ function sealed(seal: (offset: number, length: number) => void, plaintext: Uint8
   return arena.bytes.slice(RECORD, RECORD + plaintext.length + 24);
 }
 
-test('OpenSSL of the running Node is the first choice, JavaScript the last', (t) => {
+test("prefers Node's OpenSSL and uses JavaScript as the last resort", (t) => {
   const names = providers.map((provider) => provider.name);
   t.equal(names[0], "OpenSSL of Node's binary");
   t.equal(names.at(-1), '@noble/ciphers');
@@ -39,7 +39,7 @@ test('OpenSSL of the running Node is the first choice, JavaScript the last', (t)
 });
 
 for (const provider of providers) {
-  test(`${provider.name} seals every length as the oracle does`, (t) => {
+  test(`${provider.name} matches the reference for every plaintext length`, (t) => {
     const sealer = provider.sealer(KEY, HEADER, 0);
     let counter = 0n;
     for (const length of [0, 1, 15, 16, 17, 64, 1_399, 1_400, 1_408, 9_000, PLAINTEXT_BYTES_MAX]) {
@@ -52,7 +52,7 @@ for (const provider of providers) {
     t.end();
   });
 
-  test(`${provider.name} counts in the lane that it was given`, (t) => {
+  test(`${provider.name} increments its nonce counter within the given lane`, (t) => {
     for (const lane of [0, 1, 255]) {
       const sealer = provider.sealer(KEY, HEADER, lane);
       for (const step of [0n, 1n, 2n]) {
@@ -65,7 +65,7 @@ for (const provider of providers) {
     t.end();
   });
 
-  test(`${provider.name} opens what the oracle sealed, and nothing that was changed`, (t) => {
+  test(`${provider.name} opens reference records and rejects modified records`, (t) => {
     const opener = provider.opener(KEY, HEADER);
     const open = (record: Uint8Array): Uint8Array | undefined => {
       arena.bytes.set(record, RECORD);
@@ -110,7 +110,7 @@ for (const provider of providers) {
   });
 }
 
-test('what one provider seals, every other opens', (t) => {
+test('every provider opens the records of every other provider', (t) => {
   for (const from of providers) {
     for (const to of providers) {
       const sealer = from.sealer(KEY, HEADER, 3);
@@ -126,7 +126,7 @@ test('what one provider seals, every other opens', (t) => {
   t.end();
 });
 
-test('a provider that is wrong in any way is passed over', (t) => {
+test('skips a provider that fails any part of the self-test', (t) => {
   const [sound] = providers as [AeadProvider, ...AeadProvider[]];
   const wrong = (name: string, change: Partial<AeadProvider>): AeadProvider => ({
     name,
@@ -172,7 +172,7 @@ test('a provider that is wrong in any way is passed over', (t) => {
   t.end();
 });
 
-test('the oracle itself gives the answers of the GCM specification', (t) => {
+test('the reference library reproduces the test vectors of the GCM specification', (t) => {
   // Test cases 13 to 16 of McGrew and Viega, "The Galois/Counter Mode of Operation (GCM)", appendix B.
   const key = `${'feffe9928665731c6d6a8f9467308308'.repeat(2)}`;
   const plaintext =

@@ -21,15 +21,15 @@ import { type Test, test } from 'tap';
 import { Engine } from '../../src/io/engine.ts';
 import { serveHttp } from '../../src/io/http-server.ts';
 
-/** An agent's socket before an engine's. */
+/** An agent's API server that proxies to an engine socket. */
 interface Front {
   readonly close: () => Promise<void>;
-  /** The agent's socket. */
+  /** Path of the agent's socket. */
   readonly path: string;
-  /** The engine's socket, served or not. */
+  /** Path of the engine's socket, which may have no server. */
   readonly enginePath: string;
   readonly engine: Engine;
-  /** What the agent's own handler was asked. */
+  /** Requests that reached the agent's own handler. */
   readonly asked: Request[];
 }
 
@@ -53,7 +53,7 @@ async function startFront(t: Test): Promise<Front> {
   return { path, enginePath, engine, asked, close: () => server.close() };
 }
 
-/** Serves the engine's socket, with half-open connections. */
+/** Starts `server` on the engine's socket, and stops the server when the test ends. */
 async function serveEngine(t: Test, front: Front, server: Server): Promise<void> {
   const sockets = new Set<Socket>();
   server.on('connection', (socket: Socket) => {
@@ -69,7 +69,10 @@ async function serveEngine(t: Test, front: Front, server: Server): Promise<void>
   });
 }
 
-/** An engine whose connections the test answers itself; each call takes the next one. */
+/**
+ * Starts an engine that leaves its raw connections to the test. The returned function waits for the
+ * next connection.
+ */
 async function rawEngine(t: Test, front: Front): Promise<() => Promise<Socket>> {
   const server = createServer({ allowHalfOpen: true });
   await serveEngine(t, front, server);
@@ -84,7 +87,7 @@ async function httpEngine(
   await serveEngine(t, front, createHttpServer(listener));
 }
 
-/** A client that writes and reads bytes; the test ends it. */
+/** Opens a raw client connection to the agent, which closes when the test ends. */
 function connect(t: Test, front: Front): Socket {
   const socket = createConnection({ path: front.path, allowHalfOpen: true });
   socket.on('error', () => undefined);
@@ -92,7 +95,7 @@ function connect(t: Test, front: Front): Socket {
   return socket;
 }
 
-/** Reads until `socket` has given `expected`, and no more than that. */
+/** Reads exactly as many bytes as `expected` has, and asserts that they are equal. */
 async function expectBytes(t: Test, socket: Socket, expected: string | Buffer): Promise<void> {
   const wanted = Buffer.from(expected);
   let got = Buffer.alloc(0);
@@ -104,7 +107,7 @@ async function expectBytes(t: Test, socket: Socket, expected: string | Buffer): 
   t.equal(got.toString('latin1'), wanted.toString('latin1'));
 }
 
-/** Reads to the end of one direction; the other one stays open. */
+/** Reads a socket until the peer's FIN, and leaves the sending direction open. */
 async function rest(socket: Socket): Promise<string> {
   let bytes = Buffer.alloc(0);
   for await (const chunk of socket.iterator({ destroyOnReturn: false })) {
@@ -113,7 +116,7 @@ async function rest(socket: Socket): Promise<string> {
   return bytes.toString('latin1');
 }
 
-/** Reads a head, which is `forOneConnection` of what the client sent, and gives it without its `Via`. */
+/** Reads a proxied request head and returns the head without its `Via` header. */
 async function readHead(socket: Socket): Promise<string> {
   let head = '';
   while (!head.endsWith('\r\n\r\n')) {
@@ -134,7 +137,7 @@ async function ask(
   return { status: response.statusCode, body: await text(response) };
 }
 
-test('requests go to the agent or to the engine by their path', async (t) => {
+test('routes a request to the agent or the engine by its path', async (t) => {
   const front = await startFront(t);
   await httpEngine(t, front, (_, response) => response.end('engine'));
   t.same(await ask(front, '/containers/json?all=1'), { status: 200, body: 'engine' });
@@ -143,7 +146,7 @@ test('requests go to the agent or to the engine by their path', async (t) => {
   t.equal(front.asked.length, 1);
 });
 
-test('a client that keeps its connection gets a new one for the other side', async (t) => {
+test('closes the connection after each request, even for a keep-alive client', async (t) => {
   const front = await startFront(t);
   await httpEngine(t, front, (_, response) => response.end('engine'));
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -155,7 +158,7 @@ test('a client that keeps its connection gets a new one for the other side', asy
   }
 });
 
-test('method, target, fields and body reach the engine as they were sent', async (t) => {
+test('forwards method, target, headers and body to the engine unchanged', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -188,14 +191,15 @@ test('method, target, fields and body reach the engine as they were sent', async
 
 for (const upgrade of ['tcp', 'websocket', 'h2c', undefined]) {
   const title = upgrade === undefined ? 'without an upgrade' : `with Upgrade: ${upgrade}`;
-  test(`a stream hijacked ${title} has both directions, and each ends alone`, async (t) => {
+  test(`a stream hijacked ${title} is bidirectional and supports half-close`, async (t) => {
     const front = await startFront(t);
     const next = await rawEngine(t, front);
     const client = connect(t, front);
     const arrival = next();
-    const wish = upgrade === undefined ? '' : `Connection: Upgrade\r\nUpgrade: ${upgrade}\r\n`;
+    const upgradeHeaders =
+      upgrade === undefined ? '' : `Connection: Upgrade\r\nUpgrade: ${upgrade}\r\n`;
     const early = 'sent before the answer';
-    client.write(`POST /containers/x/attach?stdin=1 HTTP/1.1\r\n${wish}\r\n${early}`);
+    client.write(`POST /containers/x/attach?stdin=1 HTTP/1.1\r\n${upgradeHeaders}\r\n${early}`);
     const engine = await arrival;
     const head = await readHead(engine);
     t.match(head, upgrade === undefined ? /Connection: close/ : `Upgrade: ${upgrade}\r\n`);
@@ -218,7 +222,7 @@ for (const upgrade of ['tcp', 'websocket', 'h2c', undefined]) {
   });
 }
 
-test('the engine may end its direction first', async (t) => {
+test('the client can still send after the engine half-closes a hijacked stream', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -232,7 +236,9 @@ test('the engine may end its direction first', async (t) => {
   t.equal(await rest(engine), 'still read');
 });
 
-/** More than sockets and streams hold between two ends that both read and write. */
+/**
+ * Maximum number of bytes in flight. The value exceeds all socket and stream buffers on the path.
+ */
 const LAG_BYTES_MAX = 8 * 1024 * 1024;
 const LARGE_BYTES = 200 * 1024 * 1024;
 
@@ -250,7 +256,7 @@ async function transfer(
       readHash.update(part);
       read += part.length;
       lag = Math.max(lag, sent - read);
-      await setImmediate(); // everybody else is faster
+      await setImmediate(); // This makes the reader the bottleneck.
     }
   })();
   while (sent < LARGE_BYTES) {
@@ -266,7 +272,7 @@ async function transfer(
   t.ok(lag < LAG_BYTES_MAX, `${lag} bytes were under way`);
 }
 
-test('a large request body goes no faster than the engine reads', async (t) => {
+test("applies the engine's backpressure to a large request body", async (t) => {
   const front = await startFront(t);
   const server = createHttpServer();
   await serveEngine(t, front, server);
@@ -279,7 +285,7 @@ test('a large request body goes no faster than the engine reads', async (t) => {
   t.equal(await text(answer), 'loaded');
 });
 
-test('a large answer comes no faster than the client reads', async (t) => {
+test("applies the client's backpressure to a large response", async (t) => {
   const front = await startFront(t);
   const server = createHttpServer();
   await serveEngine(t, front, server);
@@ -290,7 +296,7 @@ test('a large answer comes no faster than the client reads', async (t) => {
   await transfer(t, response, answer);
 });
 
-test('an answer that streams arrives while the engine goes on with it', async (t) => {
+test('delivers a streamed response while the engine is still writing', async (t) => {
   const front = await startFront(t);
   const server = createHttpServer();
   await serveEngine(t, front, server);
@@ -304,10 +310,10 @@ test('an answer that streams arrives while the engine goes on with it', async (t
   }
   const gone = once(response, 'close');
   answer.destroy();
-  await gone; // the client's end is the engine's
+  await gone; // The client's close reaches the engine.
 });
 
-test('a client that goes away ends the request at the engine', async (t) => {
+test('ends the request at the engine when the client disconnects', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -321,7 +327,7 @@ test('a client that goes away ends the request at the engine', async (t) => {
   await once(engine, 'end');
 });
 
-test('an agent that stops lets go of both sides, even if neither reads', async (t) => {
+test('a stopping agent closes both connections, even if neither peer reads', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -331,7 +337,8 @@ test('an agent that stops lets go of both sides, even if neither reads', async (
   await readHead(engine);
   client.write(randomBytes(8 * 1024 * 1024));
   engine.write(randomBytes(8 * 1024 * 1024));
-  // All three are in this process: what does not move in some turns of its loop is stuck.
+  // Client, proxy and engine share this event loop. No progress for 50 turns means that the buffers
+  // are full.
   for (let left = -1; left !== client.writableLength; ) {
     left = client.writableLength;
     for (let turn = 0; turn < 50; turn += 1) await setImmediate();
@@ -340,10 +347,10 @@ test('an agent that stops lets go of both sides, even if neither reads', async (
     (socket) => new Promise((resolve) => socket.once('close', resolve)),
   );
   await front.close();
-  await Promise.all(gone); // their writes fail: nobody is there to read them
+  await Promise.all(gone); // Their pending writes fail and close the sockets.
 });
 
-test('a stream that the engine breaks off ends for the client', async (t) => {
+test("ends the client's stream when the engine disconnects", async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -358,7 +365,7 @@ test('a stream that the engine breaks off ends for the client', async (t) => {
   t.equal(await rest(client), '');
 });
 
-test('an engine that ends before it answers is said to be away', async (t) => {
+test('responds with 503 when the engine closes the connection without a response', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const arrival = next();
@@ -374,7 +381,7 @@ test('an engine that ends before it answers is said to be away', async (t) => {
   );
 });
 
-test('a body that nobody takes does not keep the client from the answer', async (t) => {
+test('discards a large request body so that the client receives the error response', async (t) => {
   const front = await startFront(t);
   const client = connect(t, front);
   const chunks = 64;
@@ -388,13 +395,13 @@ test('a body that nobody takes does not keep the client from the answer', async 
   await once(client, 'close');
 });
 
-test('a host without an engine says so', async (t) => {
+test('explains in the error response that the host has no running engine', async (t) => {
   const front = await startFront(t);
   const asked = '/v1.41/containers/json?all=1';
   const missing = `GET /v1.41/containers/json is for the Docker engine, and no engine serves ${front.enginePath} on this host`;
   t.same(await ask(front, asked), { status: 501, body: JSON.stringify({ message: missing }) });
   t.same(await ask(front, asked, 'HEAD'), { status: 501, body: '' });
-  // `docker inspect NAME` goes on to the next kind of object where one is not found.
+  // A 404 makes `docker inspect NAME` try the next object type.
   for (const path of [
     '/containers/web/json',
     '/v1.41/images/a/b:c/json',
@@ -407,12 +414,12 @@ test('a host without an engine says so', async (t) => {
     t.equal((await ask(front, path, 'DELETE')).status, 501);
   }
 
-  // The agent's own socket under another name is no engine.
+  // A symlink to the agent's own socket does not count as an engine.
   symlinkSync(front.path, front.enginePath);
   t.same(await ask(front, asked), { status: 501, body: JSON.stringify({ message: missing }) });
   rmSync(front.enginePath);
 
-  // A socket that a killed engine left.
+  // Simulate the stale socket of a killed engine.
   const left = createServer().listen(front.enginePath);
   await once(left, 'listening');
   renameSync(front.enginePath, `${front.enginePath}.kept`);
@@ -427,7 +434,7 @@ test('a host without an engine says so', async (t) => {
   );
 });
 
-test('an agent that is to use no engine says so', async (t) => {
+test('connecting fails with NO_ENGINE when the agent is configured without an engine', async (t) => {
   const engine = new Engine(undefined, '/nowhere');
   await t.rejects(engine.connect(), {
     message: 'this agent uses none (--engine-socket none)',
@@ -436,7 +443,7 @@ test('an agent that is to use no engine says so', async (t) => {
   });
 });
 
-test('a request that comes back by a relay is not sent round again', async (t) => {
+test('does not forward a request again after it has looped back to the agent', async (t) => {
   const front = await startFront(t);
   const relay = createServer((socket) => {
     const back = createConnection(front.path);
@@ -448,7 +455,7 @@ test('a request that comes back by a relay is not sent round again', async (t) =
   t.ok(front.engine.hasSent([front.asked[0]?.headers.get('via') ?? '']));
 });
 
-test('what is no HTTP is refused, and no head is longer than it may be', async (t) => {
+test('rejects malformed HTTP and oversized request heads', async (t) => {
   const front = await startFront(t);
   const cases = [
     ['nonsense\r\n\r\n', 'HTTP/1.1 400 '],
@@ -465,7 +472,7 @@ test('what is no HTTP is refused, and no head is longer than it may be', async (
   t.equal(await text(silent), '');
 });
 
-test('bytes arrive whole however they are cut', async (t) => {
+test('forwards all bytes regardless of how they are split into chunks', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const cuts = fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1, maxLength: 20 });
@@ -500,7 +507,7 @@ test('bytes arrive whole however they are cut', async (t) => {
 async function writeCut(socket: Socket, bytes: Buffer, sizes: readonly number[]): Promise<void> {
   let at = 0;
   for (let turn = 0; at < bytes.length; turn += 1) {
-    // The last size takes the rest in few pieces, or a short list would take a turn for each byte.
+    // After the given sizes, use larger chunks to keep the test fast.
     const size = sizes[turn] ?? 64;
     socket.write(bytes.subarray(at, at + size));
     at += size;

@@ -4,7 +4,10 @@ import { IpCommand } from '../../src/io/linux/ip-command.ts';
 
 type Link = readonly [name: string, ...addresses: string[]];
 
-/** An `ip` that knows these interfaces, and these lines of JSON per family for `route show`. */
+/**
+ * Returns a fake `ip` with the given interfaces, and the given JSON output for each `route show`
+ * command.
+ */
 function ipWith(
   links: readonly Link[],
   routes: { readonly [arguments_: string]: readonly object[] } = {},
@@ -34,10 +37,16 @@ const DEFAULT_V4 = { '-4 route show default': [{ dev: 'eth0' }] };
 const DEFAULT_V6 = { '-6 route show default': [{ dev: 'eth1' }] };
 
 for (const [title, links, routes, wanted, expected] of [
-  ['the default route’s', [ONLY_V6, BOTH], DEFAULT_V4, undefined, '192.0.2.1'],
-  ['that of IPv6 without one of IPv4', [BOTH, ONLY_V6], DEFAULT_V6, undefined, 'fd00:1::1'],
-  ['the only one there is', [['lo', '::1'], ONLY_V6], {}, undefined, 'fd00:1::1'],
-  ['that of an interface, IPv4 first', [BOTH], {}, 'eth0', '192.0.2.1'],
+  [
+    'the address of the default route’s interface',
+    [ONLY_V6, BOTH],
+    DEFAULT_V4,
+    undefined,
+    '192.0.2.1',
+  ],
+  ['IPv6 without an IPv4 default route', [BOTH, ONLY_V6], DEFAULT_V6, undefined, 'fd00:1::1'],
+  ['the host’s only address', [['lo', '::1'], ONLY_V6], {}, undefined, 'fd00:1::1'],
+  ['the IPv4 address of a dual-stack interface', [BOTH], {}, 'eth0', '192.0.2.1'],
   ['IPv6 of an interface without IPv4', [ONLY_V6], {}, 'eth1', 'fd00:1::1'],
   ['an IPv6 address in any form', [BOTH], {}, 'FD00:0::1', 'fd00::1'],
 ] as const satisfies readonly (readonly [
@@ -52,7 +61,7 @@ for (const [title, links, routes, wanted, expected] of [
   });
 }
 
-test('findUnderlay() names what there is when it cannot tell', async (t) => {
+test("findUnderlay() lists the host's interfaces when it cannot choose an address", async (t) => {
   await t.rejects(findUnderlay(ipWith([BOTH, ONLY_V6]), undefined), {
     message: /--advertise-addr one of eth0 \(192.0.2.1\), eth1 \(fd00:1::1\)/,
   });
@@ -64,7 +73,7 @@ test('findUnderlay() names what there is when it cannot tell', async (t) => {
   }
 });
 
-test('hostRoutes() gives the routes of both families, link-local ones apart', async (t) => {
+test('hostRoutes() returns IPv4 and IPv6 routes, except link-local routes', async (t) => {
   const ip = ipWith([], {
     '-4 route show': [
       { dst: 'default' },
@@ -87,7 +96,7 @@ test('hostRoutes() gives the routes of both families, link-local ones apart', as
 });
 
 for (const [name, routes, mtuBytes] of [
-  ['that says nothing', [{ dst: '192.0.2.0/24' }], 1500],
+  ['without metrics', [{ dst: '192.0.2.0/24' }], 1500],
   [
     'with a smaller MTU',
     [{ dst: 'default', metrics: [{ mtu: 1400 }] }, { dst: '192.0.2.0/24' }],
@@ -96,7 +105,7 @@ for (const [name, routes, mtuBytes] of [
   ['with a larger MTU', [{ dst: 'default', metrics: [{ mtu: 9000 }] }], 1500],
   ['with other metrics', [{ dst: 'default', metrics: [{ advmss: 900 }] }], 1500],
 ] as const) {
-  test(`findUnderlay() heeds a route ${name}`, async (t) => {
+  test(`findUnderlay() computes the MTU for a route ${name}`, async (t) => {
     for (const [address, family] of [
       ['192.0.2.1', '-4'],
       ['fd00::1', '-6'],

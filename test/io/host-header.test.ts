@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { isForThisHost, isLoopbackHost } from '../../src/io/host-header.ts';
 
-test('names that a web page can have are not this host', (t) => {
+test('rejects Host headers that a website could use for DNS rebinding', (t) => {
   for (const [header, expected] of [
     [null, true],
     ['', true],

@@ -9,7 +9,7 @@ import { identityFrom, MAKER } from '../support/certificates.ts';
 const root = await MAKER.newRoot(Date.now());
 const identity = await identityFrom(root, { role: 'manager', nodeId: 'manager1' });
 
-/** A server that answers when it is told to, and where it is. */
+/** Starts `server` on a loopback port and returns the server as a forwarding target. */
 async function serve(t: Test, server: Server, futile: Promise<void>): Promise<ForwardTarget> {
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -29,7 +29,7 @@ async function serve(t: Test, server: Server, futile: Promise<void>): Promise<Fo
   };
 }
 
-test('a server that was cut off with a request is given up when there is another one', async (t) => {
+test('aborts a request to an unresponsive server after another server takes over', async (t) => {
   const server = createServer(tlsServerOptions(identity));
   const isAsked = once(server, 'request');
   const another = Promise.withResolvers<void>();
@@ -40,7 +40,7 @@ test('a server that was cut off with a request is given up when there is another
   await t.rejects(answer, { code: 'ECONNABORTED' });
 });
 
-test('an answer that has begun may take as long as it likes', async (t) => {
+test('keeps a response that has begun, even after another server takes over', async (t) => {
   const server = createServer(tlsServerOptions(identity), (_, response) => {
     response.write('a');
     another.promise.then(() => setTimeout(() => response.end('b'), 2_500));
@@ -54,12 +54,12 @@ test('an answer that has begun may take as long as it likes', async (t) => {
   t.equal(await answer.text(), 'ab');
 });
 
-test('what is not sent is said to be so', async (t) => {
+test('throws NotSentError when the connection or the TLS handshake fails', async (t) => {
   const worker = await identityFrom(root, { role: 'worker', nodeId: 'manager1' });
   const server = createServer(tlsServerOptions(worker), () => t.fail('it was sent'));
   const target = await serve(t, server, new Promise(() => {}));
   const request = () => new Request('http://localhost/', { method: 'POST', body: 'x' });
-  await t.rejects(forward(request(), target), NotSentError, 'to one that is no manager any more');
+  await t.rejects(forward(request(), target), NotSentError, 'the server is a demoted manager');
   server.close();
-  await t.rejects(forward(request(), target), NotSentError, 'to nobody');
+  await t.rejects(forward(request(), target), NotSentError, 'no server listens');
 });

@@ -3,10 +3,10 @@ import { collectGarbage, IdleGc } from '../../src/io/idle-gc.ts';
 
 const MB = 1_000_000;
 
-test('a heap is collected when its thread rests and the heap has grown enough', (t) => {
+test('collects garbage when the thread is idle and the heap has grown enough', (t) => {
   for (const { left, busyShare, heap, expected, why } of [
     { left: 0, busyShare: 0.02, heap: 40 * MB, expected: true, why: 'a start has left garbage' },
-    { left: 0, busyShare: 0.1, heap: 40 * MB, expected: false, why: 'the thread is at work' },
+    { left: 0, busyShare: 0.1, heap: 40 * MB, expected: false, why: 'the thread is busy' },
     { left: 0, busyShare: 1, heap: 40 * MB, expected: false, why: 'the thread has no pause' },
     { left: 20 * MB, busyShare: 0, heap: 20 * MB, expected: false, why: 'nothing has grown' },
     { left: 20 * MB, busyShare: 0, heap: 12 * MB, expected: false, why: 'it has shrunk' },
@@ -23,28 +23,28 @@ test('a heap is collected when its thread rests and the heap has grown enough', 
   t.end();
 });
 
-test('a second collection follows at rest, and no third one', (t) => {
+test('an idle thread collects a second time, but not a third time', (t) => {
   const heap = new IdleGc();
   const looks = [0, 0, 0.5, 0, 0, 0, 0].map((busyShare) => {
     const isDue = heap.look(busyShare, 20 * MB);
     if (isDue) heap.collected(20 * MB);
     return isDue;
   });
-  t.same(looks, [true, false, false, false, true, false, false], 'a look at work does not count');
+  t.same(looks, [true, false, false, false, true, false, false], 'a busy check does not count');
   const later = Array.from({ length: 20 }, (_, at) => heap.look(at === 4 ? 0.5 : 0, 25 * MB));
   t.equal(
     later.indexOf(true),
     14,
-    'a heap that grows again is collected after ten looks at rest in a row',
+    'a heap that grows again is collected after ten consecutive idle checks',
   );
   t.end();
 });
 
-test('collectGarbage() leaves nothing that is out of reach, and what is not', async (t) => {
+test('collectGarbage() frees unreachable objects and keeps reachable objects', async (t) => {
   const kept = { bytes: new Uint8Array(1_000) };
   const reachable = new WeakRef(kept);
   const unreachable = new WeakRef({ bytes: new Uint8Array(1_000) });
-  await new Promise((resolve) => setImmediate(resolve)); // what a WeakRef was made of lives until here
+  await new Promise((resolve) => setImmediate(resolve)); // A WeakRef keeps its target until this turn ends.
   collectGarbage();
   t.equal(unreachable.deref(), undefined);
   t.equal(reachable.deref(), kept);

@@ -11,9 +11,9 @@ for (const [text, host, port] of [
   ['[fd00::1]', 'fd00::1', 2377],
   ['[fd00::1]:99', 'fd00::1', 99],
 ] as const) {
-  test(`splitHostPort() reads ${text}`, async (t) => {
+  test(`splitHostPort() parses ${text}`, async (t) => {
     t.same(splitHostPort(text, 2377), { host, port });
-    t.same(splitHostPort(formatHostPort(host, port), 1), { host, port }, 'and what is made of it');
+    t.same(splitHostPort(formatHostPort(host, port), 1), { host, port }, 'round trip');
   });
 }
 

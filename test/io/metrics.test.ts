@@ -5,17 +5,17 @@ import { Histogram } from '../../src/core/histogram.ts';
 import { EventLoopLag, Metrics } from '../../src/io/metrics.ts';
 import { eventually } from '../support/cluster.ts';
 
-/** The lines of one metric. */
+/** Returns the output lines of one metric. */
 async function linesOf(metrics: Metrics, name: string): Promise<string[]> {
   return (await metrics.text()).split('\n').filter((line) => line.includes(name));
 }
 
-test('a histogram is shown as Prometheus counts: each bucket with all below it', async (t) => {
+test('renders a histogram with cumulative buckets', async (t) => {
   const metrics = new Metrics();
   let source: Histogram | undefined;
   metrics.addHistogram({ name: 'weft_test_seconds', help: 'Of a test.', read: () => source });
   const head = ['# HELP weft_test_seconds Of a test.', '# TYPE weft_test_seconds histogram'];
-  t.same(await linesOf(metrics, 'weft_test'), head, 'nothing counts yet');
+  t.same(await linesOf(metrics, 'weft_test'), head, 'the histogram does not exist yet');
   source = new Histogram([0.5, 1, 2.5]);
   for (const value of [0.25, 0.5, 0.75, 4, 2, 2.5]) source.observe(value);
   const expected = [
@@ -28,10 +28,10 @@ test('a histogram is shown as Prometheus counts: each bucket with all below it',
     'weft_test_seconds_count 6',
   ];
   t.same(await linesOf(metrics, 'weft_test'), expected);
-  t.same(await linesOf(metrics, 'weft_test'), expected, 'to be read does not change it');
+  t.same(await linesOf(metrics, 'weft_test'), expected, 'a scrape does not change the counts');
 });
 
-test('what has no value at the moment is left out, and is not 0', async (t) => {
+test('omits a gauge without a value instead of reporting 0', async (t) => {
   const metrics = new Metrics();
   let value: number | undefined;
   metrics.add({
@@ -49,7 +49,7 @@ test('what has no value at the moment is left out, and is not 0', async (t) => {
   }
 });
 
-test("each of prom-client's event loop metrics has a value, and samples arrive", async (t) => {
+test("reports a value for each of prom-client's event loop metrics", async (t) => {
   const register = new Registry();
   collectDefaultMetrics({ register });
   const names = register.getMetricsAsArray().map(({ name }) => name);
@@ -76,7 +76,7 @@ test('the lag of the event loop covers the samples since the last scrape', (t) =
   t.end();
 });
 
-test('metrics that nobody reads hardly wake the event loop', (t) => {
+test('unscraped metrics rarely wake the event loop', (t) => {
   const script = `
     const { Metrics } = await import('${new URL('../../src/io/metrics.ts', import.meta.url)}');
     new Metrics();

@@ -17,7 +17,7 @@ const root = await MAKER.newRoot(Date.now());
 const manager = await identityFrom(root, { role: 'manager', nodeId: 'manager1' });
 const worker = await identityFrom(root);
 
-/** A manager that records the connection of each report. */
+/** Fake manager that records the connection of each report. */
 interface Recorder {
   port: number;
   readonly sockets: Socket[];
@@ -72,7 +72,7 @@ test('a report is sent once more if the server closes the persistent connection'
   await session.return(undefined);
 });
 
-test('relayed reports share a connection, and survive its end', async (t) => {
+test('forwarded reports share a connection and are retried when it closes', async (t) => {
   const server = await record(t);
   const target = {
     host: HOST,
@@ -96,7 +96,7 @@ test('relayed reports share a connection, and survive its end', async (t) => {
   await t.rejects(relay(), NotSentError, 'the next leader can get the report');
 });
 
-test('a session waits for a slow handshake that other requests give up', async (t) => {
+test('a session waits for a slow TLS handshake, while other requests time out', async (t) => {
   const server = createServer(tlsServerOptions(manager), (_, response) => response.end('{}\n'));
   const busy = createTcpServer({ pauseOnConnect: true }, (socket) =>
     t.teardown(() => socket.destroy()),
@@ -113,7 +113,7 @@ test('a session waits for a slow handshake that other requests give up', async (
   await session.return(undefined);
 });
 
-/** Makes a function that sends a worker's request over persistent connections. */
+/** Returns a function that sends a worker's request over persistent connections. */
 function pooled(port: number): () => Promise<unknown> {
   const pool = new ConnectionPool();
   const address = {
@@ -125,7 +125,7 @@ function pooled(port: number): () => Promise<unknown> {
   return () => new HttpClient(address, { peerName: 'the manager' }).json('GET', '/', { pool });
 }
 
-test('a failed handshake keeps the code of TLS', async (t) => {
+test('a failed handshake reports the TLS error code', async (t) => {
   const { port } = await record(t, await identityFrom(root, { role: 'manager', hours: [1, 2] }));
   await t.rejects(pooled(port)(), {
     message: /CERT_NOT_YET_VALID/,

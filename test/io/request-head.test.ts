@@ -22,7 +22,7 @@ const anyHead: fc.Arbitrary<RequestHead> = fc.record({
   fields: fc.array(fc.tuple(token, value), { maxLength: 10 }),
 });
 
-test('a head is read as it was written, whatever follows it', (t) => {
+test('a request head survives formatting and parsing, whatever bytes follow it', (t) => {
   fc.assert(
     fc.property(anyHead, fc.uint8Array({ maxLength: 50 }), (head, rest) => {
       const bytes = formatRequestHead(head);
@@ -35,7 +35,7 @@ test('a head is read as it was written, whatever follows it', (t) => {
   t.end();
 });
 
-test('what is no head of HTTP/1 is not read as one', (t) => {
+test('rejects a request head that is not valid HTTP/1', (t) => {
   for (const text of [
     '',
     'GET /\r\n\r\n',
@@ -51,13 +51,13 @@ test('what is no head of HTTP/1 is not read as one', (t) => {
   }
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
-      parseRequestHead(Buffer.from(bytes)); // nothing is thrown
+      parseRequestHead(Buffer.from(bytes)); // The parser must not throw.
     }),
   );
   t.end();
 });
 
-test('a head for one connection closes it, keeps an upgrade, and says who passed it on', (t) => {
+test('forOneConnection() adds Connection: close and Via, and keeps an upgrade', (t) => {
   const cases = [
     ['', 'close'],
     ['Connection: keep-alive\r\nKeep-Alive: timeout=5\r\n', 'close'],
@@ -80,7 +80,7 @@ test('a head for one connection closes it, keeps an upgrade, and says who passed
   t.end();
 });
 
-test('the members of a list field come from all its lines', (t) => {
+test('listField() collects the members from all lines of a header', (t) => {
   const head = read('GET / HTTP/1.1\r\nVia: 1.1 a, 1.0 b\r\nvia:\r\nVIA: ,1.1 c\r\n\r\n');
   t.same(head && listField(head, 'via'), ['1.1 a', '1.0 b', '1.1 c']);
   t.end();

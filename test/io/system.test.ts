@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { test } from 'tap';
 
-test('log lines have no control characters of others, and are JSON of the same values', (t) => {
+test('log lines escape control characters and still parse to the same JSON values', (t) => {
   const text = '\x1b[2J\x9b2J\x7f\u202e\n';
   const module = new URL('../../src/io/system.ts', import.meta.url).href;
   const script = `import { systemLog } from '${module}';

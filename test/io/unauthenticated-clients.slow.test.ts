@@ -8,7 +8,9 @@ import { tlsClientOptions } from '../../src/io/pki/tls-options.ts';
 import { BODY_BYTES_MAX } from '../../src/io/unauthenticated-clients.ts';
 import { identityFrom, MAKER } from '../support/certificates.ts';
 
-/** A server as managers have one, which answers with the size of the body and with whose request it is. */
+/**
+ * Starts a manager's TLS server that responds with the request's body size and the kind of peer.
+ */
 async function serve(t: Test) {
   const root = await MAKER.newRoot(Date.now());
   const handler = async (request: Request, { peer }: { peer: { kind: string } }) =>
@@ -31,7 +33,10 @@ async function serve(t: Test) {
   return { port: server.port, node: clientOf(node), stranger: clientOf({ trust: node.trust }) };
 }
 
-/** Connects by TLS without a certificate. The server may end a handshake for a newer one. */
+/**
+ * Opens a TLS connection without a certificate. The server may evict the handshake for a newer
+ * handshake.
+ */
 async function secure(port: number): Promise<TLSSocket> {
   const socket = connectTls({ host: '127.0.0.1', port, rejectUnauthorized: false });
   await new Promise((resolve) => {
@@ -51,7 +56,7 @@ async function closed(socket: Socket): Promise<void> {
 
 const HEAD = 'POST /weft/v1/join HTTP/1.1\r\nHost: x\r\n';
 
-/** Requests that never end, by their kind; `undefined` sends nothing over TLS. */
+/** Incomplete requests by name. The empty request sends nothing after the handshake. */
 const UNFINISHED = {
   nothing: '',
   'half a header': 'POST /weft/v1/join HT',
@@ -59,7 +64,7 @@ const UNFINISHED = {
   'half a chunk': `${HEAD}Transfer-Encoding: chunked\r\n\r\n400\r\nx`,
 } as const;
 
-test('connections of clients that never finish are closed, and nodes are served meanwhile', {
+test('closes the connections of stalled clients and keeps serving nodes', {
   timeout: 120_000,
 }, async (t) => {
   const { port, node, stranger } = await serve(t);
@@ -76,7 +81,7 @@ test('connections of clients that never finish are closed, and nodes are served 
   }
   for (let count = 0; count < 300; count += 1) {
     const socket = connectTcp(port, '127.0.0.1').on('error', () => {});
-    // The start of a TLS record with a client hello.
+    // These bytes begin a TLS record with a ClientHello.
     socket.write(Buffer.from([0x16, 3, 1, 2, 0, 1, 0, 1]));
     sockets.push(Promise.resolve(socket));
   }

@@ -6,7 +6,7 @@ import { type Log, SILENT_LOG } from '../../src/core/capabilities.ts';
 import { PendingWrites } from '../../src/io/pending-writes.ts';
 import { VersionedFile } from '../../src/io/versioned-file.ts';
 
-/** Version 1 had `name`, version 2 `names`, version 3 has them as objects. */
+/** Version 3 of the test format. Version 1 had `name`, and version 2 had `names`. */
 interface People {
   readonly people: readonly { readonly name: string }[];
 }
@@ -23,7 +23,7 @@ const ADA: People = { people: [{ name: 'ada' }] };
 
 const read = (path: string): unknown => JSON.parse(readFileSync(path, 'utf8'));
 
-/** The next write to `path` meets a full disk: what is written to /dev/full gives ENOSPC. */
+/** Makes the next write to `path` fail with ENOSPC, by linking its temporary file to /dev/full. */
 function fillDisk(path: string): void {
   symlinkSync('/dev/full', `${path}.new`);
 }
@@ -34,7 +34,7 @@ function pendingWrites(t: Test, log: Log = SILENT_LOG): PendingWrites {
   return pending;
 }
 
-test('a file of any earlier format opens, and is then of the latest one', async (t) => {
+test('reads a file of any earlier format and rewrites it in the latest format', async (t) => {
   for (const [name, content] of Object.entries({
     'without a version': { name: 'ada' },
     'version 1': { version: 1, name: 'ada' },
@@ -48,7 +48,7 @@ test('a file of any earlier format opens, and is then of the latest one', async 
   }
 });
 
-test('a newer or damaged file is refused by name, and stays as it is', async (t) => {
+test('rejects a newer or damaged file with its path, and leaves the file unchanged', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const file = new VersionedFile<People>(path, { ...FORMAT, advice: 'ask ada' });
   for (const [content, message] of [
@@ -65,7 +65,7 @@ test('a newer or damaged file is refused by name, and stays as it is', async (t)
   }
 });
 
-test('what a full disk refuses is written when there is room, the newest value alone', async (t) => {
+test('retries a write after a full disk and writes only the newest value', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const messages: string[] = [];
   const note = (_: object, message: string) => void messages.push(message);
@@ -76,7 +76,7 @@ test('what a full disk refuses is written when there is room, the newest value a
     message: `Cannot write ${path}: no space is left on its disk (ENOSPC)`,
   });
   t.notOk(existsSync(`${path}.new`), 'half a file is removed');
-  t.equal(pending.problem, undefined, 'the caller has been told');
+  t.equal(pending.problem, undefined, 'write() throws and is not retried');
   fillDisk(path);
   await file.keep(ADA);
   t.match(pending.problem, /^Cannot write to .*: no space is left on its disk \(ENOSPC\)\. /);
@@ -86,12 +86,12 @@ test('what a full disk refuses is written when there is room, the newest value a
   while (pending.problem !== undefined) await new Promise((resolve) => setTimeout(resolve, 5));
   t.same(read(path), { version: 3, ...eve });
   t.same(messages, [
-    'the state directory cannot be written, and is tried again',
-    'the state directory is written again',
+    'cannot write to the state directory, retrying',
+    'the state directory is writable again',
   ]);
 });
 
-test('a late attempt does not replace a newer value', async (t) => {
+test('a delayed retry does not overwrite a newer value', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const attempts: (() => Promise<void>)[] = [];
   const pending = pendingWrites(t);
@@ -113,7 +113,7 @@ test('a late attempt does not replace a newer value', async (t) => {
   t.notOk(existsSync(path));
 });
 
-test('a file that was removed meanwhile is not written', async (t) => {
+test('removing a file cancels its pending write', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const pending = pendingWrites(t);
   const file = new VersionedFile<People>(path, FORMAT, pending);
@@ -124,7 +124,7 @@ test('a file that was removed meanwhile is not written', async (t) => {
   t.notOk(existsSync(path));
 });
 
-test('other errors of a write are not tried again', async (t) => {
+test('does not retry a write that failed without a disk error', async (t) => {
   const folder = t.testdir({ file: '' });
   const pending = pendingWrites(t);
   const file = new VersionedFile<People>(join(folder, 'file', 'people.json'), FORMAT, pending);

@@ -5,7 +5,7 @@ import { XaesGcm } from '../../src/io/xaes-gcm.ts';
 const NONCE = Buffer.from('ABCDEFGHIJKLMNOPQRSTUVWX');
 const PLAINTEXT = Buffer.from('XAES-256-GCM');
 
-test('XaesGcm: the vectors of c2sp.org/XAES-256-GCM', (t) => {
+test('XaesGcm reproduces the test vectors of c2sp.org/XAES-256-GCM', (t) => {
   for (const [byte, data, ciphertext] of [
     [1, '', 'ce546ef63c9cc60765923609b33a9a1974e96e52daf2fcf7075e2271'],
     [3, 'c2sp.org/XAES-256-GCM', '986ec1832593df5443a179437fd083bf3fdb41abd740a21f71eb769d'],
@@ -18,8 +18,9 @@ test('XaesGcm: the vectors of c2sp.org/XAES-256-GCM', (t) => {
   t.end();
 });
 
-test('XaesGcm: 10 000 random cases have the hash that the specification gives', (t) => {
-  // Of a case: 32 bytes of key, 24 of nonce, two texts of up to 255 bytes behind their length.
+test("XaesGcm reproduces the specification's hash of 10,000 random cases", (t) => {
+  // Each case has a 32-byte key, a 24-byte nonce, and two length-prefixed strings of up to 255
+  // bytes.
   const caseBytesMax = 32 + 24 + 2 * 256;
   const random = createHash('shake128', { outputLength: 10_000 * caseBytesMax }).digest();
   t.equal(random.toString('hex', 0, 16), '7f9c2ba4e88f827d616045507605853e');
@@ -45,7 +46,7 @@ test('XaesGcm: 10 000 random cases have the hash that the specification gives', 
   t.end();
 });
 
-test('XaesGcm: what was changed, cut or put elsewhere does not open', (t) => {
+test('XaesGcm rejects modified or truncated messages, a wrong key and wrong associated data', (t) => {
   const xaes = new XaesGcm(new Uint8Array(32).fill(1));
   const data = Buffer.from('here');
   const sealed = xaes.seal(PLAINTEXT, data);
@@ -56,7 +57,7 @@ test('XaesGcm: what was changed, cut or put elsewhere does not open', (t) => {
   for (let length = 0; length < sealed.length; length += 1) {
     const changed = Buffer.from(sealed);
     changed[length] = (changed[length] ?? 0) ^ 1;
-    t.equal(xaes.open(changed, data), undefined, `byte ${length} is another`);
+    t.equal(xaes.open(changed, data), undefined, `byte ${length} is modified`);
     t.equal(xaes.open(sealed.subarray(0, length), data), undefined, `${length} bytes are left`);
   }
   t.end();

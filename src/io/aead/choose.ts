@@ -11,8 +11,8 @@ import {
 } from './aead.ts';
 import { EvpAead } from './evp-aead.ts';
 
-// The known answer: key 0, 1, 2 ... 31; header 4, 0, 0, 0, 1, 2, 3, 4; the second record of lane 2.
-// Computed with Node's createCipheriv and, independently, Python's cryptography package.
+// Known-answer test vector: the second record of lane 2 under this key and header. Node's
+// createCipheriv and Python's cryptography package produced the same result independently.
 const KEY = Uint8Array.from({ length: 32 }, (_, index) => index);
 const HEADER = Uint8Array.of(4, 0, 0, 0, 1, 2, 3, 4);
 const LANE = 2;
@@ -21,9 +21,13 @@ const SEALED =
   '02000000000000014926a9066a805342895f127ab978b432847925880a0cefdd8ac6af1d31a4eb830beb9df3e1ec6d9e30eb2870c216cfb9';
 const RECORD_BYTES = RECORD_COUNTER_BYTES + PLAINTEXT.length + RECORD_TAG_BYTES;
 
+const NONCE_BYTES = 12;
+const NONCE_COUNTER = NONCE_BYTES - RECORD_COUNTER_BYTES;
+const AD_LENGTH = 11;
+
 /**
- * The providers that can be had here, best first: OpenSSL as Node's binary has it, as the system has it, and
- * JavaScript. One is loaded when the one before it will not do.
+ * Yields the available AEAD providers, best first: Node's built-in OpenSSL, the system's OpenSSL,
+ * then JavaScript. Loads each provider only when the caller asks for the next candidate.
  */
 export function* aeadProviders(arena: Arena): Generator<AeadProvider, void> {
   const own = EvpAead.load(null, "OpenSSL of Node's binary", arena);
@@ -34,27 +38,27 @@ export function* aeadProviders(arena: Arena): Generator<AeadProvider, void> {
 }
 
 /**
- * The first of `providers` that seals a known record as it must, opens it, and refuses it when one bit of
- * it is wrong.
+ * Returns the first provider that passes a self-test. The test seals and opens a known record, and
+ * expects a record with one flipped bit to be rejected.
  *
- * @throws {Error} if none does: nothing may be sent then
+ * @throws {Error} if no provider passes, in which case the caller must not send any data
  */
 export function chooseAead(providers: Iterable<AeadProvider>, arena: Arena): AeadProvider {
   const offset = arena.allocate(RECORD_BYTES);
   const unfit: string[] = [];
   for (const provider of providers) {
-    if (isSound(provider, arena, offset)) return provider;
+    if (passesSelfTest(provider, arena, offset)) return provider;
     unfit.push(provider.name);
   }
   const names = unfit.join(', ') || 'no providers';
   throw new Error(`Cannot encrypt: none of ${names} passes its self-test`);
 }
 
-function isSound(provider: AeadProvider, arena: Arena, offset: number): boolean {
+function passesSelfTest(provider: AeadProvider, arena: Arena, offset: number): boolean {
   try {
     return seals(provider, arena, offset) && opens(provider, arena, offset);
   } catch {
-    return false; // A provider that throws is as unfit as one that is wrong.
+    return false; // An exception counts as a failed self-test.
   }
 }
 
@@ -82,18 +86,14 @@ function opens(provider: AeadProvider, { bytes }: Arena, offset: number): boolea
   const forged = Uint8Array.from(sealed);
   forged[RECORD_BYTES - 1] = (forged[RECORD_BYTES - 1] ?? 0) ^ 1;
   const wasRefused = !accepts(forged);
-  const worksOn = accepts(sealed);
+  const hasRecovered = accepts(sealed);
   opener.close();
-  return wasOpened && isRight && wasRefused && worksOn;
+  return wasOpened && isRight && wasRefused && hasRecovered;
 }
 
-const NONCE_BYTES = 12;
-const NONCE_COUNTER = NONCE_BYTES - RECORD_COUNTER_BYTES;
-const AD_LENGTH = 11;
-
 /**
- * AES-256-GCM in plain JavaScript, for where no OpenSSL can be called. It allocates for each record and
- * takes a hundred times longer: what is sealed is the same.
+ * AES-256-GCM in plain JavaScript, for hosts where OpenSSL cannot be called. The output is
+ * identical, but each record allocates memory and takes 100 times longer.
  */
 export class NobleAead implements AeadProvider {
   readonly name = '@noble/ciphers';
@@ -135,7 +135,7 @@ export class NobleAead implements AeadProvider {
           bytes.set(cipher.decrypt(bytes.slice(start, start + length + RECORD_TAG_BYTES)), start);
           return true;
         } catch {
-          return false; // The library's only word for a wrong tag.
+          return false; // The library reports a wrong tag only by throwing.
         }
       },
       close: () => secret.fill(0),

@@ -11,10 +11,16 @@ import {
   type RecordSealer,
 } from './aead.ts';
 
-/** OpenSSL include/openssl/evp.h: sets the whole first nonce, from which each record's is counted up. */
+/**
+ * Control command that sets the complete initial nonce, which OpenSSL increments for each record
+ * (OpenSSL include/openssl/evp.h).
+ */
 const EVP_CTRL_GCM_SET_IV_FIXED = 0x12;
 const WHOLE_IV = -1;
-/** OpenSSL include/openssl/params.h. An OSSL_PARAM: key pointer, type, data pointer, size, size returned. */
+/**
+ * Type and size of an OSSL_PARAM (OpenSSL include/openssl/params.h). The fields are key pointer,
+ * type, data pointer, size and returned size.
+ */
 const OSSL_PARAM_OCTET_STRING = 5;
 const OSSL_PARAM_BYTES = 40;
 /** OSSL_CIPHER_PARAM_AEAD_TLS1_AAD in OpenSSL include/openssl/core_names.h. */
@@ -23,25 +29,31 @@ const TLS_AD_PARAMETER = 'tlsaad\0';
 const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
 const RECORD_OVERHEAD_BYTES = RECORD_COUNTER_BYTES + RECORD_TAG_BYTES;
-/** Where the associated data have the length. */
+/** Offset of the length field in the associated data. */
 const AD_LENGTH = 11;
-/** What OpenSSL takes off the length that it is given, to authenticate the plaintext's (RFC 5246 section 6.2.3.3). */
+/**
+ * Bytes that OpenSSL subtracts from the given length to get the plaintext length that it
+ * authenticates (RFC 5246 section 6.2.3.3).
+ */
 const LENGTH_EXCESS_SEALING = RECORD_COUNTER_BYTES;
 const LENGTH_EXCESS_OPENING = RECORD_OVERHEAD_BYTES;
 
 /**
- * AES-256-GCM by OpenSSL in its TLS record mode: per record one call that passes the associated data and
- * one that does the rest. The usual calls - nonce, update, final, tag - are four, and cost 0.1 us more
- * at 1400 bytes, a third of the whole.
+ * AES-256-GCM through OpenSSL's TLS record mode. Each record takes two calls: one for the
+ * associated data and one for everything else. The usual four calls (nonce, update, final, tag)
+ * cost 0.1 us more at 1400 bytes, a third of the total.
  */
 export class EvpAead implements AeadProvider {
   readonly name: string;
   readonly #evp: Evp;
   readonly #arena: Arena;
-  /** Offsets: associated data of the record at hand, and the OSSL_PARAM array that points to them. */
+  /**
+   * Arena offsets of the current record's associated data, and of the OSSL_PARAM array that points
+   * to that data.
+   */
   readonly #ad: number;
   readonly #params: number;
-  /** A key and a nonce on their way to OpenSSL. */
+  /** Arena offset of the buffer that passes a key and a nonce to OpenSSL. */
   readonly #secret: number;
 
   private constructor(evp: Evp, name: string, arena: Arena) {
@@ -50,7 +62,7 @@ export class EvpAead implements AeadProvider {
     this.#arena = arena;
     this.#ad = arena.allocate(16);
     this.#secret = arena.allocate(KEY_BYTES + NONCE_BYTES);
-    this.#params = arena.allocate(2 * OSSL_PARAM_BYTES); // The second one, all zero, ends the array.
+    this.#params = arena.allocate(2 * OSSL_PARAM_BYTES); // An all-zero entry ends the array.
     const parameterName = arena.allocate(TLS_AD_PARAMETER.length);
     for (const [index, character] of [...TLS_AD_PARAMETER].entries()) {
       arena.bytes[parameterName + index] = character.charCodeAt(0);
@@ -62,9 +74,11 @@ export class EvpAead implements AeadProvider {
   }
 
   /**
-   * @param library - As for {@link loadEvp}.
-   * @param name - What to call the provider.
-   * @returns undefined if the library has no EVP
+   * Loads the provider from an OpenSSL library.
+   *
+   * @param library - Library to load, as for {@link loadEvp}.
+   * @param name - Display name of the provider.
+   * @returns undefined if the library has no EVP functions
    */
   static load(library: string | null, name: string, arena: Arena): EvpAead | undefined {
     const evp = loadEvp(library);
@@ -105,7 +119,9 @@ export class EvpAead implements AeadProvider {
     return context;
   }
 
-  /** Seals or opens, as `context` was made to. */
+  /**
+   * Returns a function that seals or opens one record, depending on how `context` was initialized.
+   */
   #transform(
     context: number,
     header: Uint8Array,

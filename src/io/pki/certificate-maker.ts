@@ -6,13 +6,13 @@ import { derParts } from './der.ts';
 import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
 
-/** Hashes that certificates may be signed with, as OpenSSL names their algorithms. */
+/** Pattern of the permitted signature hashes, in OpenSSL's algorithm names. */
 const STRONG_SIGNATURE = /sha(256|384|512)/i;
 
 /**
- * Makes certificates by X.509 and reads them.
+ * Returns a {@link CertificateMaker} that issues and parses X.509 certificates.
  *
- * @param idleMs - How long the thread that signs outlives the last certificate, in milliseconds.
+ * @param idleMs - Idle timeout of the signing thread, in milliseconds.
  */
 export function certificateMaker(idleMs?: number): CertificateMaker {
   const thread = new CertificateThread(idleMs);
@@ -30,14 +30,15 @@ export function certificateMaker(idleMs?: number): CertificateMaker {
   };
 }
 
-/** Of a certificate that is followed by others, the facts of the first. */
+/** Parses the first certificate in a PEM text. */
 function readFacts(pem: string): CertificateFacts {
   const [certificate] = readCertificates(pem);
   if (certificate === undefined) {
     throw new Error('Cannot read a certificate: expected one in PEM');
   }
   const [statement = certificate.raw] = derParts(certificate.raw);
-  // TBSCertificate (RFC 5280 4.1): version, serial number, signature, issuer, validity, subject, key.
+  // The fields of TBSCertificate are version, serial number, signature, issuer, validity, subject
+  // and key (RFC 5280 4.1).
   const [, , , , , subject = statement, publicKey = statement] = derParts(statement);
   return {
     notBeforeMs: certificate.validFromDate.getTime(),
@@ -48,7 +49,10 @@ function readFacts(pem: string): CertificateFacts {
   };
 }
 
-/** The refusals are swarmkit's, `ca/certificates.go`, but for the dates' form. */
+/**
+ * Validates a root CA's certificate and key. The error messages match swarmkit's
+ * `ca/certificates.go`, except for the date format.
+ */
 function checkAuthority({ certificate: pem, key }: RootAuthority): void {
   const certificate = onlyCertificate(pem);
   const { signatureAlgorithm = '', validFromDate, validToDate } = certificate;
@@ -63,7 +67,7 @@ function checkAuthority({ certificate: pem, key }: RootAuthority): void {
     );
   }
   if (!certificate.ca) throw new Error('certificate not a CA');
-  readFacts(pem); // refuses BER, of which nobody could tell whose it is
+  readFacts(pem); // This rejects BER, whose subject cannot be extracted.
   requireStrongKey(certificate.publicKey);
   if (!certificate.checkPrivateKey(privateKey(key))) throw new Error('certificate key mismatch');
 }

@@ -1,5 +1,6 @@
-// Whatever is signed. The packages take 28 MB and half a second: the certificate thread alone loads this.
-import 'reflect-metadata'; // first: the next one needs it, and does not bring it
+// Certificate signing. Only the certificate thread imports this module, because its packages take
+// 28 MB and half a second to load.
+import 'reflect-metadata'; // @peculiar/x509 needs this polyfill loaded first.
 import {
   createPrivateKey,
   createPublicKey,
@@ -31,10 +32,10 @@ import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
 
 const SERIAL_BYTES = 16;
-/** 20 years of 365 days (swarmkit `ca/certificates.go`). */
+/** Validity period of a root certificate: 20 years of 365 days (swarmkit `ca/certificates.go`). */
 const ROOT_LIFE_MS = 20 * 365 * 24 * 60 * 60 * 1_000;
 
-/** The hash that goes with each curve, as in Go. */
+/** Signature hash for each curve, as in Go. */
 const CURVES: Readonly<Record<string, { readonly namedCurve: string; readonly hash: string }>> = {
   prime256v1: { namedCurve: 'P-256', hash: 'SHA-256' },
   secp384r1: { namedCurve: 'P-384', hash: 'SHA-384' },
@@ -42,24 +43,30 @@ const CURVES: Readonly<Record<string, { readonly namedCurve: string; readonly ha
 };
 
 const SPKI = { type: 'spki', format: 'der' } as const;
-/** Subject's and authority's (RFC 5280 4.2.1): each certificate gets its own. */
+/**
+ * OIDs of the subject and authority key identifier extensions (RFC 5280 4.2.1). Each certificate
+ * gets new values for both.
+ */
 const KEY_IDENTIFIERS: readonly string[] = ['2.5.29.14', '2.5.29.35'];
 
-/** Who a certificate is of, and by which key. */
+/** Name and public key of a certificate's subject or issuer. */
 interface Party {
   readonly name: Name | JsonName;
   readonly publicKey: PublicKey;
-  /** Identifies the key, in hexadecimal: chains are told apart by it, as all roots have one name. */
+  /**
+   * Key identifier in hexadecimal. All roots have the same name, so only this identifier
+   * distinguishes their chains.
+   */
   readonly keyId: string;
 }
 
-/** What a certificate says, but for who has signed it. */
+/** Contents of a certificate, without the issuer. */
 interface Statement extends Validity {
   readonly subject: Party;
   readonly extensions: readonly Extension[];
 }
 
-/** See {@link CertificateMaker.newRoot}. */
+/** Creates a self-signed root CA. See {@link CertificateMaker.newRoot}. */
 export async function newRoot(nowMs: number): Promise<RootAuthority> {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const self = await partyOf([{ CN: [AUTHORITY_NAME] }], publicKey);
@@ -78,7 +85,7 @@ export async function newRoot(nowMs: number): Promise<RootAuthority> {
   };
 }
 
-/** See {@link CertificateMaker.issue}. */
+/** Issues a node certificate. See {@link CertificateMaker.issue}. */
 export async function issue(order: CertificateOrder, issuer: RootAuthority): Promise<string> {
   const { nodeId, role, clusterId } = order.identity;
   const publicKey = await requestedKey(order.request);
@@ -100,7 +107,10 @@ export async function issue(order: CertificateOrder, issuer: RootAuthority): Pro
   return sign(statement, signer, createPrivateKey(issuer.key));
 }
 
-/** See {@link CertificateMaker.crossSign}. What `root` says of itself holds for the new certificate, too. */
+/**
+ * Cross-signs a root CA, keeping its subject, validity and extensions. See
+ * {@link CertificateMaker.crossSign}.
+ */
 export async function crossSign(root: RootAuthority, by: RootAuthority): Promise<string> {
   const next = authorityIn(root.certificate);
   const signer = authorityIn(by.certificate);
@@ -118,14 +128,22 @@ export async function crossSign(root: RootAuthority, by: RootAuthority): Promise
   return sign(statement, await ownerOf(signer), createPrivateKey(by.key));
 }
 
-/** @throws {Error} if there is no certificate in `pem` */
+/**
+ * Parses the first certificate of a CA's PEM text.
+ *
+ * @throws {Error} if `pem` contains no certificate
+ */
 function authorityIn(pem: string): X509Certificate {
   const [certificate] = readCertificates(pem);
   if (certificate === undefined) throw new Error('Cannot sign: the authority has no certificate');
   return new X509Certificate(certificate.raw);
 }
 
-/** The key that a PKCS #10 request is for. @throws {Error} if it is malformed, or not signed by that key */
+/**
+ * Verifies a PKCS #10 request and returns its public key.
+ *
+ * @throws {Error} if the request is malformed, has a weak key, or is not signed by that key
+ */
 async function requestedKey(request: string): Promise<KeyObject> {
   const { parsed, key } = readRequest(request);
   requireStrongKey(key);
@@ -133,7 +151,11 @@ async function requestedKey(request: string): Promise<KeyObject> {
   throw new Error('Cannot issue a certificate: the request is not signed by its own key');
 }
 
-/** Reads a PKCS #10 request, whoever has signed it. @throws {Error} if it is malformed */
+/**
+ * Parses a PKCS #10 request without verifying its signature.
+ *
+ * @throws {Error} if the request is malformed
+ */
 export function readRequest(request: string): {
   readonly parsed: Pkcs10CertificateRequest;
   readonly key: KeyObject;
@@ -152,7 +174,10 @@ async function partyOf(name: JsonName, key: KeyObject): Promise<Party> {
   return { name, publicKey, keyId: await keyIdOf(publicKey) };
 }
 
-/** Whose certificate it is. Its name keeps its encoding: some compare names byte by byte. */
+/**
+ * Returns a certificate's subject. The name keeps its encoding, because some verifiers compare
+ * names byte by byte.
+ */
 async function ownerOf(certificate: X509Certificate): Promise<Party> {
   const { subjectName: name, publicKey } = certificate;
   const stated = certificate.getExtension(SubjectKeyIdentifierExtension);
@@ -188,7 +213,10 @@ async function sign(statement: Statement, by: Party, key: KeyObject): Promise<st
   return `${certificate.toString('pem')}\n`;
 }
 
-/** Positive, and of full length: the first two bits are 01. */
+/**
+ * Returns a random serial number. Its first two bits are 01, which makes the number positive and
+ * full length.
+ */
 function newSerial(): string {
   const bytes = randomBytes(SERIAL_BYTES);
   bytes[0] = ((bytes[0] ?? 0) & 0x3f) | 0x40;

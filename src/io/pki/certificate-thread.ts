@@ -13,27 +13,34 @@ interface Waiting {
   readonly reject: (error: Error) => void;
 }
 
-/** A thread that has had nothing to do for so long ends. Nodes often join a few at a time. */
+/**
+ * Idle timeout of the signing thread. Nodes often join in small groups, which can then share one
+ * thread.
+ */
 const IDLE_MS = 5_000;
 
 /**
- * Signs certificates on a thread of its own: what that needs takes 28 MB and half a second to load, and most
- * hosts never need it. The thread starts with a task, and ends when it is idle. It keeps the process alive
- * while somebody waits for it, and not otherwise.
+ * Signs certificates on a worker thread. The libraries take 28 MB and half a second to load, and
+ * most hosts never need them. The thread starts on demand and exits when idle. The thread keeps the
+ * process alive only while a task is pending.
  */
 export class CertificateThread {
   readonly #idleMs: number;
   #worker: Worker | undefined;
   #idle: NodeJS.Timeout | undefined;
   #nextId = 1;
-  /** BOUNDED by the callers: one entry per certificate that somebody waits for. */
+  /** Pending tasks by ID. BOUNDED by the callers: one entry per requested certificate. */
   readonly #waiting = new Map<number, Waiting>();
 
   constructor(idleMs: number = IDLE_MS) {
     this.#idleMs = idleMs;
   }
 
-  /** @throws {Error} if the certificate is refused */
+  /**
+   * Runs a signing task on the worker thread.
+   *
+   * @throws {Error} if the certificate cannot be issued
+   */
   perform(task: CertificateTask): Promise<IssuedCertificate> {
     const worker = this.#start();
     const id = this.#nextId++;
@@ -56,7 +63,7 @@ export class CertificateThread {
     worker.on('message', (answer: CertificateAnswer) => this.#settle(worker, answer));
     worker.on('error', (error: Error) => this.#fail(worker, error));
     worker.on('exit', () => {
-      this.#fail(worker, new Error('Cannot make a certificate: the thread that signs has ended'));
+      this.#fail(worker, new Error('Cannot create a certificate: the signing thread has exited'));
     });
     return worker;
   }
@@ -72,12 +79,12 @@ export class CertificateThread {
   }
 
   async #end(worker: Worker): Promise<void> {
-    this.#worker = undefined; // the next task has a thread of its own
+    this.#worker = undefined; // The next task starts a new thread.
     await worker.terminate();
-    mallocTrim(0); // what the thread had allocated is free, and nobody else would ask for it
+    mallocTrim(0); // Return the thread's freed memory to the kernel.
   }
 
-  /** A thread that has died takes the tasks with it that it had. */
+  /** Rejects all pending tasks after the worker thread has died. */
   #fail(worker: Worker, error: Error): void {
     if (this.#worker !== worker) return;
     this.#worker = undefined;

@@ -3,25 +3,27 @@ import { parentPort } from 'node:worker_threads';
 import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
 
-/** What the certificate thread is asked for. */
+/** Signing task for the certificate thread. */
 export type CertificateTask =
   | { readonly kind: 'root'; readonly nowMs: number }
   | { readonly kind: 'issue'; readonly order: CertificateOrder; readonly issuer: RootAuthority }
   | { readonly kind: 'cross-sign'; readonly root: RootAuthority; readonly by: RootAuthority };
 
-/** What was made: a certificate in PEM, and the key of a new root. */
+/**
+ * Result of a signing task: a certificate in PEM, plus the private key if the task created a root.
+ */
 export interface IssuedCertificate {
   readonly certificate: string;
   readonly key?: string;
 }
 
-/** A task, by a number that its answer has too. */
+/** Signing task with the ID that its response repeats. */
 export interface NumberedTask {
   readonly id: number;
   readonly task: CertificateTask;
 }
 
-/** What became of a task: `message` says why there is no certificate. */
+/** Response to a signing task: the certificate, or an error message. */
 export type CertificateAnswer =
   | { readonly id: number; readonly made: IssuedCertificate }
   | { readonly id: number; readonly message: string };
@@ -40,7 +42,7 @@ async function answer({ id, task }: NumberedTask): Promise<CertificateAnswer> {
   }
 }
 
-// The thread is terminated when it is idle, which keeps nothing of what was compiled for the next one.
+// Flush the compile cache now, because terminating an idle thread does not save the cache.
 flushCompileCache();
 parentPort?.on('message', (task: NumberedTask) => {
   void answer(task).then((done) => parentPort?.postMessage(done));

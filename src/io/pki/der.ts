@@ -1,15 +1,16 @@
-// DER (X.690): as much of it as Node's X509Certificate leaves to do.
+// Minimal DER (X.690) encoding and parsing, for the cases that Node's X509Certificate does not
+// cover.
 
-/** Universal tags, and the first context-specific one (X.690 8.1.2). */
+/** Universal tags, and the first context-specific tag (X.690 8.1.2). */
 export const DER_SEQUENCE = 0x30;
 export const DER_INTEGER = 0x02;
 export const DER_BIT_STRING = 0x03;
 export const DER_CONTEXT_0 = 0xa0;
 
-/** The length is not told, but where the end is: BER's, which OpenSSL reads, too (X.690 8.1.3.6). */
+/** Length byte of BER's indefinite form, which OpenSSL accepts but DER forbids (X.690 8.1.3.6). */
 const INDEFINITE = 0x80;
 
-/** One value with its tag and length. */
+/** Encodes one DER value with its tag and length. */
 export function encodeDer(tag: number, ...contents: readonly Uint8Array[]): Buffer {
   const content = Buffer.concat(contents);
   const { length } = content;
@@ -18,10 +19,10 @@ export function encodeDer(tag: number, ...contents: readonly Uint8Array[]): Buff
 }
 
 /**
- * The values inside a constructed one, each with its tag and length.
+ * Splits a constructed DER value into its elements, each with its tag and length.
  *
- * @param der - What OpenSSL has read already: its lengths are true.
- * @throws {Error} if it is BER, and not DER
+ * @param der - Value that OpenSSL has already parsed, so that its lengths are valid.
+ * @throws {Error} if the value uses BER's indefinite length
  */
 export function derParts(der: Uint8Array): Uint8Array[] {
   const parts: Uint8Array[] = [];
@@ -33,7 +34,7 @@ export function derParts(der: Uint8Array): Uint8Array[] {
   return parts;
 }
 
-/** Where the content of the value at `at` starts and ends. */
+/** Returns the start and end offsets of the content of the DER value at `at`. */
 function headerOf(der: Uint8Array, at: number): { readonly start: number; readonly end: number } {
   const first = der[at + 1] ?? 0;
   if (first === INDEFINITE) throw new Error('Cannot read a certificate: expected DER, not BER');

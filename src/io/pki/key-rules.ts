@@ -1,10 +1,14 @@
 import type { KeyObject } from 'node:crypto';
 
-/** NIST's P-256, P-384 and P-521, as OpenSSL names them. */
+/** OpenSSL's names of the NIST curves P-256, P-384 and P-521. */
 const CURVES: readonly (string | undefined)[] = ['prime256v1', 'secp384r1', 'secp521r1'];
 const RSA_BITS_MIN = 2_048;
 
-/** @throws {Error} if certificates may not have this public key; in swarmkit's words (`ca/certificates.go`) */
+/**
+ * Checks that a public key is strong enough for a certificate.
+ *
+ * @throws {Error} with swarmkit's message (`ca/certificates.go`) if the key is weak or unsupported
+ */
 export function requireStrongKey(key: KeyObject): void {
   const { modulusLength = 0, publicExponent, namedCurve } = key.asymmetricKeyDetails ?? {};
   if (key.asymmetricKeyType === 'rsa') {

@@ -14,17 +14,18 @@ import type { TlsIdentity } from './tls-identity.ts';
 /** AlgorithmIdentifier of ecdsa-with-SHA256 (RFC 5758 3.2). */
 const ECDSA_WITH_SHA256 = Buffer.from('300a06082a8648ce3d040302', 'hex');
 
-/** A node's new private key, and its request for a certificate. PEM both; the key is secret. */
+/** A node's new private key and its certificate signing request, both in PEM. The key is secret. */
 export interface CertificateRequest {
-  /** PKCS #8, ECDSA P-256. */
+  /** ECDSA P-256 private key in PKCS #8. */
   readonly key: string;
-  /** PKCS #10. */
+  /** Certificate signing request in PKCS #10. */
   readonly request: string;
 }
 
 /**
- * Makes a key and the request for its certificate. The request has no subject: whoever issues the certificate knows
- * who asks. It is written by hand, as it is all that an agent needs of X.509 beyond what Node has.
+ * Generates a key and a certificate signing request. The request has no subject, because the
+ * issuing manager knows the node. The request is encoded by hand, so that agents need no X.509
+ * library.
  */
 export async function newCertificateRequest(): Promise<CertificateRequest> {
   const { publicKey, privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
@@ -50,16 +51,18 @@ export async function newCertificateRequest(): Promise<CertificateRequest> {
   };
 }
 
-/** Who has signed a certificate: DER in base64, both (Docker `TLSInfo`). */
+/**
+ * Subject and public key of a certificate's issuer, both as base64-encoded DER (Docker `TLSInfo`).
+ */
 export interface Issuer {
   readonly subject: string;
   readonly publicKey: string;
 }
 
 /**
- * Who has signed a host's own certificate.
+ * Returns the issuer of a host's own certificate.
  *
- * @throws {Error} if none of the certificates that it holds has
+ * @throws {Error} if the issuer is neither in the host's chain nor among its trusted roots
  */
 export function issuerOf({
   certificate,
@@ -68,7 +71,7 @@ export function issuerOf({
   const [own, ...others] = readCertificates(`${certificate}\n${trust}`);
   const issuer = others.find(({ publicKey }) => own?.verify(publicKey) === true);
   if (own === undefined || issuer === undefined) {
-    throw new Error('Cannot tell who has signed the certificate: its issuer is missing');
+    throw new Error('Cannot identify the issuer: the issuing CA certificate is missing');
   }
   const [statement = own.raw] = derParts(own.raw);
   const [, , , subject = statement] = derParts(statement); // TBSCertificate (RFC 5280 4.1)

@@ -1,10 +1,10 @@
 import { X509Certificate } from 'node:crypto';
 
 const CERTIFICATE_PATTERN = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
-/** What OpenSSL prints of a time that is none (`ASN1_TIME_print`). */
+/** Text that OpenSSL prints for an invalid time (`ASN1_TIME_print`). */
 const MALFORMED_TIME = 'Bad time value';
 
-/** DER as PEM (RFC 7468). */
+/** Encodes DER as PEM (RFC 7468). */
 export function toPem(label: string, der: Uint8Array): string {
   const lines =
     Buffer.from(der)
@@ -14,9 +14,9 @@ export function toPem(label: string, der: Uint8Array): string {
 }
 
 /**
- * The certificates in a PEM text, in their order.
+ * Parses all certificates in a PEM text, in order.
  *
- * @throws {Error} if one cannot be read
+ * @throws {Error} if a certificate is malformed
  */
 export function readCertificates(pem: string): X509Certificate[] {
   return Array.from(pem.matchAll(CERTIFICATE_PATTERN), ([text]) => readCertificate(text));
@@ -24,7 +24,7 @@ export function readCertificates(pem: string): X509Certificate[] {
 
 function readCertificate(pem: string): X509Certificate {
   const certificate = new X509Certificate(pem);
-  // Node makes a date of such a time all the same, out of what happened to be in memory.
+  // For an invalid time, Node returns a date built from uninitialized memory.
   if ([certificate.validFrom, certificate.validTo].includes(MALFORMED_TIME)) {
     throw new Error('Cannot read a certificate: its dates are malformed');
   }

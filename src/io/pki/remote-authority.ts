@@ -6,11 +6,11 @@ import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
 import { sha256 } from '../system.ts';
 
-/** Timeout of connecting by TCP. */
+/** Timeout for opening the TCP connection. */
 const CONNECT_TIMEOUT_MS = 10_000;
-/** Timeout of the handshake. The manager is there, but many hosts may be joining. */
+/** Timeout for the TLS handshake. A reachable manager may be slow while many hosts are joining. */
 const TIMEOUT_MS = 60_000;
-/** OpenSSL's codes for a certificate outside its validity. */
+/** OpenSSL's error codes for a certificate outside its validity period. */
 const DATE_FAULTS = ['CERT_NOT_YET_VALID', 'CERT_HAS_EXPIRED'];
 
 interface ManagerAddress {
@@ -19,13 +19,15 @@ interface ManagerAddress {
 }
 
 /**
- * Gets the root certificate of a cluster that this host is to join. A manager shows it in the TLS handshake, behind
- * its own: see `tlsServerOptions`. Nothing else that it says there is believed. Who trusts the root knows managers
- * by it from then on, with `tlsClientOptions`.
+ * Fetches the root certificate of the cluster that this host is joining. A manager sends the root
+ * after its own certificate in the TLS handshake: see `tlsServerOptions`. Only the certificate that
+ * matches `digest` is trusted. Later connections verify managers against that root with
+ * `tlsClientOptions`.
  *
- * @param digest - SHA-256 of the root certificate, as the join token names it: 32 bytes.
- * @returns PEM
- * @throws {HttpError} UNREACHABLE or TIMED_OUT if no manager answers, BAD_REPLY if it has another root
+ * @param digest - SHA-256 of the root certificate from the join token, 32 bytes.
+ * @returns the root certificate in PEM
+ * @throws {HttpError} UNREACHABLE or TIMED_OUT if the manager does not respond, BAD_REPLY if the
+ *   manager has another root
  */
 export async function remoteAuthority(
   manager: ManagerAddress,
@@ -36,7 +38,7 @@ export async function remoteAuthority(
   for (const certificate of await certificatesOf(manager, timeoutMs)) {
     if (expected.equals(sha256(certificate.raw))) return certificate.toString();
   }
-  // The first sentence in swarmkit's words, `ca/certificates.go`.
+  // The first sentence matches swarmkit's `ca/certificates.go`.
   throw new HttpError(
     { code: 'BAD_REPLY' },
     `remote CA does not match fingerprint. Expected: ${expected.toString('hex')}. The join token is of another cluster than ${nameOf(manager)}`,
@@ -44,9 +46,10 @@ export async function remoteAuthority(
 }
 
 /**
- * Explains a handshake that failed for the dates of a manager's certificates. The dates serve the message alone.
+ * Explains a handshake that failed because a manager's certificate is expired or not yet valid. The
+ * unverified dates are used only in the message.
  *
- * @returns undefined if `error` has another cause, or the manager does not answer any more
+ * @returns undefined if `error` has another cause, or the manager no longer responds
  */
 export async function explainDates(
   error: HttpError,
@@ -69,7 +72,7 @@ export async function explainDates(
   return undefined;
 }
 
-/** Reads the certificates of a manager's handshake, without checking them. */
+/** Reads the certificates from a manager's handshake without verifying them. */
 async function certificatesOf(
   manager: ManagerAddress,
   timeoutMs: number,
@@ -78,7 +81,7 @@ async function certificatesOf(
     ...manager,
     servername: ROLE_UNITS.manager,
     minVersion: 'TLSv1.2',
-    rejectUnauthorized: false, // the caller decides
+    rejectUnauthorized: false, // The caller verifies the certificates.
   });
   try {
     await handshake(socket, nameOf(manager), timeoutMs);
@@ -115,7 +118,10 @@ function handshake(socket: TLSSocket, name: string, timeoutMs: number): Promise<
   });
 }
 
-/** All certificates that came, in their order: Node does not look whether each has issued the one before. */
+/**
+ * Returns all certificates that the peer sent, in order. Node does not check that they form a
+ * chain.
+ */
 function shownBy(socket: TLSSocket): X509Certificate[] {
   const certificates: X509Certificate[] = []; // BOUNDED by OpenSSL: a chain has 100 KB at most
   let certificate = socket.getPeerX509Certificate();

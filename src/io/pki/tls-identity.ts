@@ -2,12 +2,14 @@ import { z } from 'zod';
 import type { PendingWrites } from '../pending-writes.ts';
 import { VersionedFile } from '../versioned-file.ts';
 
-/** What a host proves itself with in TLS, and whom it believes. PEM all; the key is secret. */
+/** A host's certificate, private key and trusted roots, all in PEM. The key is secret. */
 export interface TlsIdentity {
-  /** The host's certificate, then those that lead from it to a root which others may trust. */
+  /**
+   * The host's certificate, followed by any intermediates that lead to a root trusted by its peers.
+   */
   readonly certificate: string;
   readonly key: string;
-  /** One or more roots. */
+  /** One or more trusted root certificates. */
   readonly trust: string;
 }
 
@@ -18,8 +20,8 @@ const identitySchema: z.ZodType<TlsIdentity> = z.object({
 });
 
 /**
- * The file that holds a host's {@link TlsIdentity}: for its owner only, and one file for all, so that after a crash
- * certificate and key belong together.
+ * File that stores a host's {@link TlsIdentity}, readable only by its owner. A single file keeps
+ * the certificate and the key consistent after a crash.
  */
 export class TlsIdentityFile extends VersionedFile<TlsIdentity> {
   constructor(path: string, pending?: PendingWrites) {

@@ -3,7 +3,10 @@ import type { ConnectionOptions, TlsOptions } from 'node:tls';
 import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import type { TlsIdentity } from './tls-identity.ts';
 
-/** TLS 1.3's, and of TLS 1.2 those with forward secrecy and an AEAD (swarmkit `ca/config.go`, strongTLSCiphers). */
+/**
+ * Cipher suites of TLS 1.3, plus the TLS 1.2 suites with forward secrecy and an AEAD (swarmkit
+ * `ca/config.go`, strongTLSCiphers).
+ */
 const CIPHERS = [
   'TLS_AES_256_GCM_SHA384',
   'TLS_AES_128_GCM_SHA256',
@@ -22,11 +25,12 @@ const COMMON = {
 } as const;
 
 /**
- * How a manager serves: whoever comes may show a certificate, and `peerOf` says whether it counts. For a server that
- * runs, `server.setSecureContext` takes the same options.
+ * Returns the TLS options of a manager's server, which also suit `server.setSecureContext`. Client
+ * certificates are optional, and `peerOf` verifies them.
  *
- * The roots follow the certificate, so that who joins finds the one that its token names: see `remoteAuthority`.
- * Sessions are never resumed: a resumed one has no chain, and was checked when the certificate was still good.
+ * The chain includes the roots, so that a joining host finds the root from its token: see
+ * `remoteAuthority`. Session resumption is disabled, because a resumed session has no chain and its
+ * certificate may have expired.
  */
 export function tlsServerOptions({ certificate, key, trust }: TlsIdentity): TlsOptions {
   return {
@@ -42,9 +46,10 @@ export function tlsServerOptions({ certificate, key, trust }: TlsIdentity): TlsO
 }
 
 /**
- * How a host talks to a manager: only a manager's certificate of a trusted root passes, whatever its address.
+ * Returns the TLS options for connecting to a manager. The server must present a manager
+ * certificate from a trusted root, whatever its address.
  *
- * @param identity - The host's own; who has none yet shows none.
+ * @param identity - This host's identity. A host without a certificate presents none.
  */
 export function tlsClientOptions(
   identity: TlsIdentity | Pick<TlsIdentity, 'trust'>,
@@ -56,6 +61,6 @@ export function tlsClientOptions(
     ca: identity.trust,
     servername: ROLE_UNITS.manager,
     rejectUnauthorized: true,
-    allowPartialTrustChain: true, // an operator's root may be signed by another, which nobody here knows
+    allowPartialTrustChain: true, // An operator's CA may be signed by an unknown parent CA.
   };
 }

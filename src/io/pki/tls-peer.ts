@@ -3,26 +3,31 @@ import type { TLSSocket } from 'node:tls';
 import { identityOf, type Peer } from '../../pki/node-identity.ts';
 import { readCertificates } from './pem.ts';
 
-/** A node's certificate is followed by a bridge between two roots at most; no more is looked at. */
+/**
+ * Maximum number of intermediate certificates to follow. A node needs at most one, which
+ * cross-signs a new root.
+ */
 const INTERMEDIATES_MAX = 3;
 /**
- * The trusted root is signed by one that is not known here. That is no fault, and clients are told so by
- * `allowPartialTrustChain`, which servers of Node do not have. OpenSSL finds all other faults after this one.
+ * OpenSSL's error for a trusted CA that an unknown parent CA has signed. weft accepts such a CA,
+ * but Node's servers lack `allowPartialTrustChain`. OpenSSL reports any other error in preference
+ * to this one.
  */
 const ROOT_HAS_ISSUER = 'UNABLE_TO_GET_ISSUER_CERT';
 
 /**
- * Who is at the other end of a connection to a server with `tlsServerOptions`, once it is secure.
+ * Identifies the client of a server that uses `tlsServerOptions`, after the handshake.
  *
- * @param trust - The server's: PEM of one or more roots.
+ * @param trust - The server's trusted roots in PEM.
  */
 export function peerOf(socket: TLSSocket, trust: string): Peer {
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return { kind: 'none' };
   const identity = identityOf(certificate.toLegacyObject().subject ?? {});
   if (!socket.authorized) {
-    // Of several faults OpenSSL tells the last: what has expired may be anybody's, too.
-    if (!isVouchedFor(certificate, trust)) return refused(strangerReason(certificate));
+    // OpenSSL reports only the last of several errors, so an expired certificate may also be
+    // untrusted.
+    if (!chainsToRoot(certificate, trust)) return refused(untrustedReason(certificate));
     const reason = dateReason(certificate);
     if (reason !== undefined) return { ...refused(reason), ...(identity && { identity }) };
     const fault = String(socket.authorizationError);
@@ -36,12 +41,15 @@ function refused(reason: string): Extract<Peer, { kind: 'refused' }> {
   return { kind: 'refused', reason };
 }
 
-function strangerReason(certificate: X509Certificate): string {
+function untrustedReason(certificate: X509Certificate): string {
   if (isSignedBy(certificate, certificate)) return 'the certificate is self-signed';
   return `the certificate is signed by an unknown authority: ${nameText(certificate.issuer)}`;
 }
 
-/** What is wrong with the time at which it is shown. */
+/**
+ * Returns the reason why a certificate is outside its validity period, or undefined if the dates
+ * are valid.
+ */
 function dateReason({ validFromDate, validToDate }: X509Certificate): string | undefined {
   const now = new Date();
   if (now > validToDate) return `the certificate has expired: ${validToDate.toISOString()}`;
@@ -50,8 +58,11 @@ function dateReason({ validFromDate, validToDate }: X509Certificate): string | u
   return undefined;
 }
 
-/** Whether signatures lead from a certificate to a root, by those that came with it and whatever their dates. */
-function isVouchedFor(certificate: X509Certificate, trust: string): boolean {
+/**
+ * Checks whether a certificate chains to a trusted root through the presented intermediates,
+ * ignoring validity dates.
+ */
+function chainsToRoot(certificate: X509Certificate, trust: string): boolean {
   const roots = readCertificates(trust);
   let last = certificate;
   for (let left = INTERMEDIATES_MAX; ; left -= 1) {
@@ -66,16 +77,19 @@ function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): bool
   try {
     return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
   } catch {
-    return false; // a key of a kind that OpenSSL does not know
+    return false; // OpenSSL does not support the key type.
   }
 }
 
-/** A distinguished name on one line; a certificate may have none. */
+/** Formats a distinguished name on one line. A certificate's name may be empty. */
 function nameText(name: string | undefined): string {
   return name === undefined || name === '' ? 'nobody' : name.replaceAll('\n', ', ');
 }
 
-/** The result of a handshake, and the conditions under which the result holds. */
+/**
+ * Verified peer of a connection, with the roots and the expiry time that limit the result's
+ * validity.
+ */
 interface Verified {
   readonly peer: Peer;
   readonly trust: string;
@@ -83,9 +97,12 @@ interface Verified {
   isUsed: boolean;
 }
 
-/** The peers of a server's connections. A persistent connection can outlive its certificate and the trusted roots. */
+/**
+ * Cache of the verified peers of a server's connections. A persistent connection can outlive its
+ * certificate and the trusted roots.
+ */
 export class ConnectionPeers {
-  /** PEM of the roots that the server trusts now. */
+  /** Roots that the server currently trusts, in PEM. */
   trust: string;
   readonly #verified = new WeakMap<TLSSocket, Verified>();
 
@@ -93,12 +110,17 @@ export class ConnectionPeers {
     this.trust = trust;
   }
 
-  /** Returns the peer of a secure connection. Reads its certificate once. */
+  /** Returns the peer of a TLS connection. Verifies the certificate only on the first call. */
   of(socket: TLSSocket): Peer {
     return this.#verify(socket).peer;
   }
 
-  /** Notes a request. @returns false if the client must send the request after a new handshake */
+  /**
+   * Records a request on a connection.
+   *
+   * @returns false if the roots have changed or the certificate has expired, so that the client
+   *   must reconnect
+   */
   admit(socket: TLSSocket): boolean {
     const verified = this.#verify(socket);
     const { isUsed, trust, expiresAtMs } = verified;

@@ -6,12 +6,12 @@ import { test } from 'tap';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
 import { orderOf } from '../../support/certificates.ts';
 
-test('the thread that signs serves many, ends when idle, and starts again', async (t) => {
-  const exits: Promise<unknown>[] = []; // one per thread that was started
+test('the signing thread serves concurrent tasks, exits when idle, and restarts on demand', async (t) => {
+  const exits: Promise<unknown>[] = []; // Each started thread adds one entry.
   const watch = (worker: Worker) => void exits.push(once(worker, 'exit'));
   process.on('worker', watch);
   t.teardown(() => process.off('worker', watch));
-  const alive = setInterval(() => {}, 60_000); // an idle thread would not keep this process
+  const alive = setInterval(() => {}, 60_000); // An idle thread would not keep this process alive.
   t.teardown(() => clearInterval(alive));
   const maker = certificateMaker(1);
   const nowMs = Date.now();
@@ -23,7 +23,7 @@ test('the thread that signs serves many, ends when idle, and starts again', asyn
   await exits[1];
 });
 
-test('a process waits for its certificate, and not for the thread', async (t) => {
+test('a pending certificate keeps the process alive, but an idle signing thread does not', async (t) => {
   const module = new URL('../../../src/io/pki/certificate-maker.ts', import.meta.url);
   const program = `import('${module}')
     .then(({ certificateMaker }) => certificateMaker(0x7fffffff).newRoot(Date.now()))

@@ -1,4 +1,4 @@
-// Certificates, with openssl as the other side: it reads, verifies and asks for them.
+// Interoperability tests in which openssl parses, verifies and requests weft's certificates.
 import { test } from 'tap';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
 import { identityFrom, MAKER, OpensslLab, orderOf } from '../../support/certificates.ts';
@@ -10,14 +10,14 @@ const YEAR_MS = 365 * 24 * 3_600_000;
 const root = await MAKER.newRoot(Date.now());
 const next = await MAKER.newRoot(Date.now());
 
-/** What `openssl x509 -text` says, with one space where there are many. */
+/** Returns the output of `openssl x509 -text` with its whitespace collapsed. */
 function textOf(certificate: string): string {
   return openssl
     .run('x509 -in shown.pem -noout -text', { 'shown.pem': certificate })
     .replace(/\s+/g, ' ');
 }
 
-test('a root is an authority for 20 years, whenever it is made', async (t) => {
+test('a root certificate is a CA that is valid for 20 years from any start date', async (t) => {
   const text = textOf(root.certificate);
   for (const part of [
     'Issuer: CN = swarm-ca',
@@ -40,7 +40,7 @@ test('a root is an authority for 20 years, whenever it is made', async (t) => {
   );
 });
 
-test("a node's certificate says who it is, and passes for both ends of a connection", async (t) => {
+test("a node certificate carries the node's identity and is valid for clients and servers", async (t) => {
   const { certificate } = await identityFrom(root, { role: 'manager', nodeId: 'abc' });
   const text = textOf(certificate);
   for (const part of [
@@ -61,7 +61,7 @@ test("a node's certificate says who it is, and passes for both ends of a connect
   t.throws(() => openssl.run('verify -CAfile root.pem node.pem', { 'root.pem': next.certificate }));
 });
 
-test('a bridge leads those who trust one root to certificates of the next', async (t) => {
+test("a cross-signed certificate links the new root's certificates to the old root", async (t) => {
   const bridge = await MAKER.crossSign(next, root);
   const { certificate } = await identityFrom(next);
   const files = { 'node.pem': certificate, 'bridge.pem': bridge };
@@ -70,10 +70,13 @@ test('a bridge leads those who trust one root to certificates of the next', asyn
   t.match(verify('-CAfile trusted.pem -untrusted bridge.pem', root.certificate), 'OK');
   t.match(verify('-CAfile trusted.pem -untrusted bridge.pem', next.certificate), 'OK');
   t.match(verify('-CAfile trusted.pem', next.certificate), 'OK');
-  t.throws(() => verify('-CAfile trusted.pem', root.certificate), 'not without it');
+  t.throws(
+    () => verify('-CAfile trusted.pem', root.certificate),
+    'verification needs the cross-signed certificate',
+  );
 });
 
-test("openssl's requests are granted, whatever they say of their subject", async (t) => {
+test("issues certificates for openssl's requests and ignores the requested subject", async (t) => {
   for (const kind of ['P-256', 'P-384', 'RSA-2048'] as const) {
     const key = openssl.key(kind);
     openssl.run(`req -new -key ${key} -out own.csr -subj /O=other/OU=swarm-manager/CN=me`);
@@ -120,7 +123,7 @@ test('requests that are malformed, weak or signed by another key are refused', a
   }
 });
 
-test("an operator's own root signs, takes over and hands over", async (t) => {
+test("an operator's own root can issue certificates, and rotation works in both directions", async (t) => {
   const name = '-utf8 -subj /C=DE/O=Käse,AG/CN=root';
   for (const [kind, options, algorithm] of [
     ['P-384', name, 'ecdsa-with-SHA384'],
@@ -151,7 +154,7 @@ test("an operator's own root signs, takes over and hands over", async (t) => {
   await t.rejects(MAKER.crossSign(root, last), { message: /Cannot let CN=last sign CN=swarm-ca/ });
 });
 
-test('what cannot sign is no authority, in words of Docker', async (t) => {
+test("rejects an unusable root CA with Docker's error messages", async (t) => {
   const plain = openssl.root('P-256', '-subj /CN=x -addext basicConstraints=CA:FALSE');
   const noUse = openssl.root('P-256', '-subj /CN=x -addext keyUsage=digitalSignature');
   const old = await MAKER.newRoot(Date.now() - 21 * YEAR_MS);
@@ -180,7 +183,7 @@ test('what cannot sign is no authority, in words of Docker', async (t) => {
   t.end();
 });
 
-test('a certificate is read as openssl reads it', (t) => {
+test('parses the same certificate fields as openssl', (t) => {
   const own = openssl.root('RSA-2048', '-utf8 -subj /C=DE/O=Käse,AG/CN=root');
   for (const { certificate } of [root, own]) {
     const { digest, notBeforeMs, notAfterMs, publicKey, subject } = MAKER.read(certificate);

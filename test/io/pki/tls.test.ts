@@ -1,4 +1,4 @@
-// Managers and nodes at both ends of real sockets, and openssl at one of them.
+// TLS tests over real sockets, between managers, nodes and openssl.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { statSync } from 'node:fs';
@@ -37,7 +37,7 @@ const foreign = await MAKER.newRoot(Date.now());
 const bridge = await MAKER.crossSign(next, root);
 const manager = await identityFrom(root, { role: 'manager', nodeId: 'manager1' });
 
-/** A server that tells everybody who he is. */
+/** Starts a TLS server that responds with the identity that it determined for each client. */
 async function serve(t: Test, identity: TlsIdentity, options?: TlsOptions): Promise<Server> {
   const server = createServer({ ...tlsServerOptions(identity), ...options }, (socket) => {
     const isResumed = socket.isSessionReused();
@@ -54,17 +54,21 @@ function placeOf(server: PlainServer): { readonly host: string; readonly port: n
   return { host: '127.0.0.1', port: (server.address() as AddressInfo).port };
 }
 
-/** What a server tells one who comes with these options. @throws {Error} if either refuses the other */
+/**
+ * Connects with the given options and returns the server's JSON response.
+ *
+ * @throws {Error} if either side rejects the handshake
+ */
 async function ask(server: Server, options: ConnectionOptions): Promise<unknown> {
   return JSON.parse(await text(connect({ ...placeOf(server), ...options })));
 }
 
-/** The options of one who trusts the root, and shows this certificate. */
+/** Returns the options of a client that trusts the root and presents the given certificate. */
 function clientWith({ certificate, key }: RootAuthority): ConnectionOptions {
   return tlsClientOptions({ certificate, key, trust: root.certificate });
 }
 
-/** Whether `openssl s_client` and a server agree. */
+/** Checks whether `openssl s_client` completes a handshake with a server. */
 async function handshakes(server: Server, options: string): Promise<boolean> {
   const { host, port } = placeOf(server);
   const args = `s_client -connect ${host}:${port} ${options}`.split(' ');
@@ -72,7 +76,7 @@ async function handshakes(server: Server, options: string): Promise<boolean> {
   return /Cipher is (?!\(NONE\))/.test(await text(client.stdout));
 }
 
-test('a manager knows who comes', async (t) => {
+test('a manager identifies each client by its certificate', async (t) => {
   const server = await serve(t, manager);
   const who = async (wish: NodeWish, issuer = root) =>
     tlsClientOptions({ ...(await identityFrom(issuer, wish)), trust: root.certificate });
@@ -99,7 +103,7 @@ test('a manager knows who comes', async (t) => {
   }
 });
 
-test('a certificate of the root that names no node lets nobody in', async (t) => {
+test('rejects a certificate from the trusted root whose subject is not a node', async (t) => {
   const server = await serve(t, manager);
   const key = openssl.key('P-256');
   const files = { 'root.pem': root.certificate, 'signer.key': root.key };
@@ -122,7 +126,7 @@ test('a certificate of the root that names no node lets nobody in', async (t) =>
   }
 });
 
-test('who comes accepts managers of its root alone', async (t) => {
+test('a client accepts only valid manager certificates from its own root', async (t) => {
   const options = tlsClientOptions(await identityFrom(root));
   for (const [wish, issuer, code] of [
     [{ role: 'worker' }, root, 'ERR_TLS_CERT_ALTNAME_INVALID'],
@@ -136,11 +140,11 @@ test('who comes accepts managers of its root alone', async (t) => {
   }
 });
 
-test('no session is resumed, as it would bring no chain', async (t) => {
+test('disables session resumption, because a resumed session has no certificate chain', async (t) => {
   const own = tlsClientOptions(await identityFrom(root));
   for (const [options, isResumed] of [
     [{}, false],
-    [{ secureOptions: 0 }, true], // what Node does by itself
+    [{ secureOptions: 0 }, true], // This is Node's default.
   ] as const) {
     const server = await serve(t, manager, options);
     for (const maxVersion of VERSIONS) {
@@ -153,7 +157,7 @@ test('no session is resumed, as it would bring no chain', async (t) => {
   }
 });
 
-test('while a cluster changes its root, and after, all find each other', async (t) => {
+test('nodes with current certificates connect during and after a root rotation', async (t) => {
   const changed = async (wish: NodeWish, trust: string) => {
     const identity = await identityFrom(next, wish);
     return { ...identity, certificate: `${identity.certificate}\n${bridge}`, trust };
@@ -177,7 +181,7 @@ test('while a cluster changes its root, and after, all find each other', async (
   t.equal(await remoteAuthority(placeOf(during), digestOf(foreign)), foreign.certificate);
 });
 
-test("a root may be one that an operator's other root has signed", async (t) => {
+test("accepts a root CA that an operator's parent CA has signed", async (t) => {
   const company = openssl.root('P-384', '-subj /CN=company');
   const own = { certificate: await MAKER.crossSign(next, company), key: next.key };
   MAKER.check(own);
@@ -185,7 +189,7 @@ test("a root may be one that an operator's other root has signed", async (t) => 
   const { digest } = MAKER.read(own.certificate);
   t.equal(await remoteAuthority(placeOf(server), digest), own.certificate);
   t.match(await ask(server, tlsClientOptions(await identityFrom(own))), { kind: 'node' });
-  // Faults are still found, of the kind that OpenSSL alone looks for.
+  // Errors that only OpenSSL detects must still reject the certificate.
   const key = openssl.key('P-256');
   openssl.run(`req -new -key ${key} -subj /O=cluster1/OU=swarm-worker/CN=node1 -out own.csr`);
   openssl.run('x509 -req -in own.csr -CA root.pem -CAkey signer.key -extfile x.ext -out own.pem', {
@@ -202,7 +206,7 @@ test("a root may be one that an operator's other root has signed", async (t) => 
   t.match(await ask(server, tlsClientOptions(options)), { kind: 'refused', reason });
 });
 
-test('who joins believes no manager of another root, and is told why there is none', async (t) => {
+test('a joining host rejects a manager with another root, and explains connection failures', async (t) => {
   const server = await serve(t, manager);
   const { digest } = MAKER.read(foreign.certificate);
   await t.rejects(remoteAuthority(placeOf(server), digest), {
@@ -232,9 +236,9 @@ test('who joins believes no manager of another root, and is told why there is no
   });
 });
 
-test('old versions, weak ciphers and plain text are refused', async (t) => {
+test('rejects old TLS versions, weak ciphers and plaintext', async (t) => {
   const server = await serve(t, manager);
-  // Shows that this client can do what the manager refuses.
+  // This permissive server proves that the client supports the rejected options.
   const lax = await serve(t, manager, { minVersion: 'TLSv1', ciphers: 'ALL:@SECLEVEL=0' });
   for (const [options, isAccepted] of [
     ['-tls1_1 -cipher ALL:@SECLEVEL=0', false],
@@ -244,7 +248,7 @@ test('old versions, weak ciphers and plain text are refused', async (t) => {
     ['-tls1_3 -ciphersuites TLS_AES_128_GCM_SHA256', true],
   ] as const) {
     t.equal(await handshakes(server, options), isAccepted, options);
-    t.ok(await handshakes(lax, options), `${options}: it could`);
+    t.ok(await handshakes(lax, options), `${options}: the permissive server accepts`);
   }
   const refused = once(server, 'tlsClientError');
   const plain = connectPlain(placeOf(server));
@@ -253,7 +257,7 @@ test('old versions, weak ciphers and plain text are refused', async (t) => {
   t.match(await refused, [{ code: 'ERR_SSL_HTTP_REQUEST' }]);
 });
 
-test('an identity is kept for its owner alone, and whole when the machine stops', async (t) => {
+test('the TLS identity file is private to its owner and survives a crash intact', async (t) => {
   const path = join(openssl.directory, 'state', 'tls.json');
   const file = new TlsIdentityFile(path);
   t.equal(await file.read(), undefined);
@@ -263,7 +267,7 @@ test('an identity is kept for its owner alone, and whole when the machine stops'
   let isDone = false;
   for (let steps = 0; !isDone; steps += 1) {
     await file.write(manager);
-    // The write that the stop has cut off never ends: another object is the next process.
+    // An interrupted write never finishes, so a new object stands in for the restarted process.
     isDone = await stoppedAfter(steps, () => new TlsIdentityFile(path).write(renewed));
     const kept = await file.read();
     t.same(kept, kept?.key === renewed.key ? renewed : manager, `after ${steps} steps`);
