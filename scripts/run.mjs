@@ -1,9 +1,7 @@
-// `node scripts/run.mjs TASK [ARGUMENT…]`: sets the checkout up as far as the task needs it, then runs
-// the task with the pinned Node. What `npm run` calls.
+// `node scripts/run.mjs TASK [ARGUMENT…]` sets up the checkout as far as the task needs, then runs
+// the task with the pinned Node. Every `npm run` task starts here.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
 import { bundleWeft } from './bundle.mjs';
 import { CURRENT_ENGINE, installCurrentEngine } from './current-engine.mjs';
 import {
@@ -14,41 +12,18 @@ import {
   requireNode,
   say,
 } from './setup.mjs';
+import {
+  isQuickTest,
+  isSystemTest,
+  KERNELS_TEST,
+  listTests,
+  planPools,
+  testsOfChanges,
+} from './test-plan.mjs';
 
 const BIN = 'node_modules/.bin';
-/** Makes test/support/docker-engine.ts start the current engine. */
-const ENGINE_VARIABLE = `WEFT_TEST_DOCKERD=${CURRENT_ENGINE}`;
-/** How many quick test files share a process. */
-const LOT_FILES = 12;
-/** Tests of whole hosts. */
-const isSystemTest = (file) => file.startsWith('test/e2e/');
-/** System tests that carry traffic at a rate, or watch how soon something happens: nothing runs beside them. */
-const ALONE = [
-  'test/e2e/docker-churn.test.ts',
-  'test/e2e/fairness.test.ts',
-  'test/e2e/host-ports.test.ts',
-  'test/e2e/host-repair.test.ts',
-  'test/e2e/packet-threads.test.ts',
-  'test/e2e/port-readiness.test.ts',
-  'test/e2e/restart.test.ts',
-  'test/e2e/rolling-update.test.ts',
-  'test/e2e/upgrade.test.ts',
-];
-/** System tests that run with Debian's Docker engine, and again with a current one. */
-const BOTH_ENGINES = [
-  'test/e2e/docker-names.test.ts',
-  'test/e2e/docker-network.test.ts',
-  'test/e2e/docker-plugin.test.ts',
-  'test/e2e/docker-story.test.ts',
-  'test/e2e/docker-tasks.test.ts',
-  'test/e2e/labels.test.ts',
-];
-/** Test of the packet path under other kernels: takes both processors for minutes, and time for many tests. */
-const KERNELS = 'test/e2e/kernels.test.ts';
-/** Timeout of that test, in seconds. */
-const KERNELS_SECONDS = 3_600;
-const isAlone = (file) => ALONE.includes(file) || file === KERNELS;
-const isQuick = (file) => !isSystemTest(file) && !file.endsWith('.slow.test.ts');
+/** Flag of `npm test` that repeats tests with a second Docker engine and a second kernel. */
+const MATRIX_FLAG = '--matrix';
 
 const TASKS = {
   demo: (args) => {
@@ -61,23 +36,35 @@ const TASKS = {
   },
   test: async (args) => {
     const complete = installPrograms();
-    if (process.geteuid?.() !== 0) say('not root: tests that need network namespaces are skipped');
+    const isRoot = process.geteuid?.() === 0;
+    if (!isRoot) say('not root: tests that need network namespaces are skipped');
     else if (!complete) return 1;
-    else if (args.length === 0 && !hasCurrentEngine()) return (await tests(testFiles())) || 1;
-    return await tests(args.length > 0 ? args : testFiles());
+    const named = args.filter((arg) => arg !== MATRIX_FLAG);
+    const isMatrix = isRoot && args.includes(MATRIX_FLAG);
+    const all = listTests().filter((file) => isMatrix || file !== KERNELS_TEST);
+    const files = named.length > 0 ? named : all;
+    if (!isMatrix) return await runTests(planPools(files));
+    if (!hasCurrentEngine()) return (await runTests(planPools(files))) || 1;
+    return await runTests(planPools(files, CURRENT_ENGINE));
   },
   kernels: (series) => {
     if (!installPrograms()) return 1;
     process.env.KERNELS = series.length > 0 ? series.join(' ') : '6.1 6.12';
     process.env.PACKET_SHARE ??= '1';
-    return tests([KERNELS]);
+    return runTests(planPools([KERNELS_TEST]));
   },
-  check: () => check(),
-  ok: async () => (await check()) || (await tests(testFiles().filter(isQuick))),
+  check: () => check('tsconfig.json'),
+  ok: async () => {
+    const quick = listTests().filter(isQuickTest);
+    const first = testsOfChanges(quick);
+    const rest = quick.filter((file) => !first.includes(file));
+    const pools = [...planPools(first), ...planPools(rest)];
+    return (await check('tsconfig.src.json')) || (await runTests(pools, { failFast: true }));
+  },
   build: () => node('scripts/build.mjs'),
 };
 
-/** Builds the current engine if it is missing; says why if that fails. */
+/** Builds the current engine if it is missing. Prints the reason if the build fails. */
 function hasCurrentEngine() {
   try {
     installCurrentEngine();
@@ -88,13 +75,18 @@ function hasCurrentEngine() {
   }
 }
 
-/** Types, linter, generated code and layers, all at once; what they say is printed one by one. */
-async function check() {
+/**
+ * Checks types, lint, generated code, imports and comments in parallel. Prints only failures.
+ *
+ * @param project - TypeScript configuration that selects the files for the type check.
+ */
+async function check(project) {
   const commands = [
-    [`${BIN}/tsc`, '--noEmit'],
+    [`${BIN}/tsc`, '--noEmit', '--project', project],
     [`${BIN}/biome`, 'check', '--error-on-warnings'],
     ['scripts/build-wasm.mjs', '--check'],
     ['test/layers.test.ts'],
+    ['test/comments.test.ts'],
   ];
   const results = await Promise.all(commands.map(capture));
   const failed = results.filter(({ status }) => status !== 0);
@@ -114,27 +106,21 @@ async function capture(args) {
   return { status: status ?? 1, text };
 }
 
-/** Runs test files; the last line says how many assertions passed and failed. */
-async function tests(files) {
-  const slow = files.filter((file) => !isQuick(file) && !isSystemTest(file));
-  const again = existsSync(CURRENT_ENGINE)
-    ? files
-        .filter((file) => BOTH_ENGINES.includes(file))
-        .map((file) => `${ENGINE_VARIABLE} ${file}`)
-    : [];
-  // System tests have agents and peers of their own, and wait for them much of the time.
-  const groups = [
-    { jobs: 2, lots: [...slow, ...lotsOf(files.filter(isQuick))] },
-    {
-      jobs: 3,
-      lots: [...again, ...files.filter((one) => isSystemTest(one) && !isAlone(one))],
-    },
-    { jobs: 1, lots: files.filter((file) => ALONE.includes(file)) },
-    { jobs: 1, lots: files.filter((file) => file === KERNELS), seconds: KERNELS_SECONDS },
-  ];
-  if (files.some(isSystemTest)) process.env.WEFT_PROGRAM = await bundleWeft();
+/**
+ * Runs pools of tests. The last line of the output counts the passed and failed assertions.
+ *
+ * @param options - `failFast` skips the remaining pools after a failure.
+ */
+async function runTests(pools, { failFast = false } = {}) {
+  const jobs = pools.flatMap((pool) => pool.jobs).flatMap((job) => job.sequence ?? job);
+  if (jobs.some(({ files }) => files.some(isSystemTest))) {
+    process.env.WEFT_PROGRAM = await bundleWeft();
+  }
   const results = [];
-  for (const group of groups) if (group.lots.length > 0) results.push(await runTap(group));
+  for (const pool of pools) {
+    results.push(await runPool(pool));
+    if (failFast && results.at(-1).status !== 0) break;
+  }
   const sum = (field) => results.reduce((total, result) => total + result[field], 0);
   const status = results.find((result) => result.status !== 0)?.status ?? 0;
   for (const failure of results.flatMap(({ failures }) => failures))
@@ -143,20 +129,10 @@ async function tests(files) {
   return status || (sum('passed') === 0 ? 1 : 0);
 }
 
-/** Files that share a process, which takes longer to start than most of them to run. */
-function lotsOf(files) {
-  const lots = [];
-  for (let first = 0; first < files.length; first += LOT_FILES) {
-    lots.push(files.slice(first, first + LOT_FILES).join(' '));
-  }
-  return lots;
-}
-
-/** Runs lots of test files; for people tap draws what comes of it, a log gets it as it is. */
-async function runTap({ jobs, lots, seconds }) {
-  const limit = seconds === undefined ? {} : { TAP_TIMEOUT: String(seconds) };
-  const options = { env: { ...environment(), ...limit } };
-  const child = spawn(PINNED_NODE, ['scripts/test-files.mjs', `${jobs}`, ...lots], {
+/** Runs one pool. A terminal gets tap's report; any other output gets plain TAP. */
+async function runPool(pool) {
+  const options = { env: environment() };
+  const child = spawn(PINNED_NODE, ['scripts/run-pool.mjs', JSON.stringify(pool)], {
     ...options,
     stdio: ['ignore', 'pipe', 'inherit'],
   });
@@ -185,18 +161,11 @@ async function runTap({ jobs, lots, seconds }) {
   };
 }
 
-/** Where tests failed, told once more at the end, where people look first. */
+/** Extracts the failures from TAP output, for the summary at the end. */
 async function failuresIn(text) {
-  // It needs packages, which a fresh checkout does not have when this file is read.
+  // The module imports packages, which a fresh checkout lacks when this file is loaded.
   const failures = await import('./failures.mjs');
   return failures.failuresIn(text);
-}
-
-function testFiles(folder = 'test') {
-  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .map((file) => join(folder, file))
-    .filter((file) => file.endsWith('.test.ts'))
-    .sort();
 }
 
 function node(...args) {

@@ -14,6 +14,7 @@ const environment = [
   `PACKET_SHARE=${PACKET_SHARE}`,
   `TAP_TIMEOUT=${TIMEOUT_MS / 1_000}`,
   `WEFT_PROGRAM='${process.env.WEFT_PROGRAM ?? ''}'`,
+  `NODE_COMPILE_CACHE='${process.env.NODE_COMPILE_CACHE ?? ''}'`,
 ].join(' ');
 
 test('packets between two agents', {
