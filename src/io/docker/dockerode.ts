@@ -46,7 +46,7 @@ interface DockerodeError extends NodeJS.ErrnoException {
 }
 
 /**
- * Creates a dockerode instance. The first call loads dockerode, which takes about 27 MB of resident memory.
+ * Creates a dockerode instance. The first call loads dockerode, which costs memory.
  * Call this function only after the engine has accepted a connection.
  */
 export async function createDocker(
@@ -56,7 +56,26 @@ export async function createDocker(
 ): Promise<Docker> {
   const { default: Dockerode } = await import('dockerode');
   const version = apiVersion === undefined ? undefined : `v${apiVersion}`;
-  return withoutDockerVariables(() => new Dockerode({ ...options, socketPath, version }));
+  const docker = withoutDockerVariables(() => new Dockerode({ ...options, socketPath, version }));
+  refuseRedirectedPaths(docker);
+  return docker;
+}
+
+/**
+ * Refuses paths with an empty, `.` or `..` segment, which the engine answers with a redirect.
+ * docker-modem would follow the redirect over TCP, and a failure there would crash the agent.
+ */
+function refuseRedirectedPaths({ modem }: Docker): void {
+  const send = modem.dial.bind(modem);
+  modem.dial = (options, callback) => {
+    const [path = ''] = options.path.split('?');
+    const segments = path.split(/\/|%2f/i).slice(1);
+    if (!segments.some((segment) => /^(?:\.|%2e){0,2}$/i.test(segment))) {
+      return send(options, callback);
+    }
+    const message = `Cannot request ${JSON.stringify(path)}: expected a name in each segment`;
+    callback?.(new EngineRefusal(404, message), null);
+  };
 }
 
 /**
@@ -132,7 +151,7 @@ export function dial(
  * @param timeoutMs - Timeout of the call, for the message.
  */
 export function toEngineError(error: unknown, timeoutMs: number): Error {
-  if (error instanceof EngineRefusal || error instanceof EngineError) return error;
+  if (error instanceof EngineError) return error;
   const refusal = toRefusal(error);
   if (refusal !== undefined) return refusal;
   const { code, name, message } = error as DockerodeError;
@@ -184,6 +203,7 @@ export async function* readLines(
 
 /** Extracts the engine's error response from a dockerode error. Returns undefined for other failures. */
 function toRefusal(error: unknown): EngineRefusal | undefined {
+  if (error instanceof EngineRefusal) return error;
   const { statusCode, json, message } = error as DockerodeError;
   if (statusCode === undefined) return undefined;
   // For streams and plain text, dockerode provides the body only inside its own message.

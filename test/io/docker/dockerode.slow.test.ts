@@ -130,3 +130,19 @@ test('a plugin is uploaded in chunks, and an early refusal is reported', async (
     message: 'already exists',
   });
 });
+
+test('a name that the engine would redirect is reported as missing, without a request', async (t) => {
+  const paths: unknown[] = [];
+  const engine = await startEngine(t, (request, response) => {
+    paths.push(request.url);
+    response.writeHead(404).end('{"message":"no such object"}');
+  });
+  const client = new EngineClient(engine);
+  for (const name of ['', '.', '..', 'a//b', 'a/../b']) {
+    t.equal(await client.network(name), undefined, `network "${name}"`);
+    t.equal(await client.container(name), undefined, `container "${name}"`);
+  }
+  t.same(paths, []);
+  await client.network('a.b');
+  t.match(paths, [/^\/v1\.44\/networks\/a\.b/], 'a name with a dot is requested');
+});
