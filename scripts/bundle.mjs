@@ -6,7 +6,7 @@ import { join } from 'node:path';
 /** Below node_modules, where packages that cannot be in a bundle are found. */
 const FOLDER = 'node_modules/.cache/weft/package';
 /** They bring machine code, or look for files beside their own. */
-const EXTERNAL = ['koffi', 'dockerode', '@grpc/grpc-js', '@grpc/proto-loader'];
+const EXTERNAL = ['koffi', '@grpc/grpc-js', '@grpc/proto-loader'];
 /** What packages in the old module format expect to be there. */
 const BANNER =
   "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);";
@@ -17,6 +17,18 @@ const WITHOUT_ZOD_LOCALES = {
   name: 'without-zod-locales',
   setup: (build) =>
     build.onLoad({ filter: /\/zod\/v4\/locales\/index\.js$/ }, () => ({ contents: 'export {};' })),
+};
+/**
+ * Plugin that omits dockerode's SSH transport and BuildKit sessions, which weft does not use.
+ * Both would load at once, and take about 20 MB of memory with ssh2 and gRPC.
+ */
+const WITHOUT_DOCKERODE_EXTRAS = {
+  name: 'without-dockerode-extras',
+  setup: (build) =>
+    build.onLoad(
+      { filter: /\/(?:docker-modem\/lib\/ssh|dockerode\/lib\/(?:session|buildkit))\.js$/ },
+      () => ({ contents: 'module.exports = {};' }),
+    ),
 };
 
 /**
@@ -67,7 +79,7 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
     target: 'node24',
     external: EXTERNAL,
     banner: { js: BANNER },
-    plugins: [WITHOUT_ZOD_LOCALES],
+    plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS],
     // V8 keeps the source text in memory. Names stay for stack traces.
     ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH, sourcemap: true }),
     sourcesContent: false,
