@@ -15,19 +15,18 @@ import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
 import type { ReadContent } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';
 
-/** The cluster's networks on this node's engine. */
+/** Cluster networks as they exist in this node's engine. */
 export interface EngineNetworks {
   /**
-   * Makes the engine know a network of the cluster. Repeatable.
+   * Creates a cluster network in the engine unless it exists. Idempotent.
    *
-   * @throws {Error} if that is not possible; the message is a sentence
+   * @throws {Error} if the network cannot be created; the message is a complete sentence
    */
   ensure(networkId: string): Promise<TaskEngineNetwork>;
-  /** No task that was prepared needs the network any more. */
+  /** Releases a network that no prepared task uses any more. */
   release(networkId: string): Promise<void>;
 }
 
-/** What {@link ContainerCreator} works with. */
 export interface ContainerCreatorDeps {
   readonly log: Log;
   readonly client: RunClient;
@@ -37,7 +36,7 @@ export interface ContainerCreatorDeps {
   readonly tasks: DockerTasks;
 }
 
-/** Makes containers of tasks, with all that they need before they can start. */
+/** Creates the containers of tasks, along with their files, networks, volumes and images. */
 export class ContainerCreator {
   readonly #deps: ContainerCreatorDeps;
   readonly #owner: DockerOwner;
@@ -50,18 +49,18 @@ export class ContainerCreator {
   }
 
   /**
-   * Makes the container of a task, if there is none. Repeatable, also when it was interrupted.
+   * Creates a task's container unless it exists. Safe to repeat, even after an interrupted call.
    *
-   * @param signal - Ends the wait for the image.
-   * @throws {RuntimeError} if this node does not have what the task asks for
-   * @throws {EngineRefusal} in the engine's words
-   * @throws {EngineError} if the engine went away
+   * @param signal - Aborts the wait for the image pull.
+   * @throws {RuntimeError} if this node lacks something that the task requires
+   * @throws {EngineRefusal} with the engine's message, if the engine refuses a request
+   * @throws {EngineError} if the engine is unreachable
    */
-  async make(assignment: TaskAssignment, task: DockerTask, signal: AbortSignal): Promise<void> {
+  async create(assignment: TaskAssignment, task: DockerTask, signal: AbortSignal): Promise<void> {
     const container = containerOf(assignment);
     const { client, files, networks: engineNetworks } = this.#deps;
     task.networkIds = assignment.attachments.map(({ networkId }) => networkId);
-    if (await this.#takeOver(assignment, task)) return;
+    if (await this.#adopt(assignment, task)) return;
     const filePaths = await files.write(assignment);
     const ensured = task.networkIds.map((networkId) => engineNetworks.ensure(networkId));
     const networks = await Promise.all(ensured);
@@ -79,12 +78,14 @@ export class ContainerCreator {
   }
 
   /**
-   * Looks whether there is a container of this name already: of an earlier agent, or the answer was lost.
+   * Adopts an existing container with the task's name. A previous agent or a request whose response
+   * was lost may have created the container. Removes a container that never started, because it may
+   * be incomplete.
    *
-   * @returns whether it has run; one that has not is removed, as it may be half-made
-   * @throws {RuntimeError} if it is not this task's
+   * @returns true if a container was adopted
+   * @throws {RuntimeError} if the container does not belong to this task
    */
-  async #takeOver({ id, name }: TaskAssignment, task: DockerTask): Promise<boolean> {
+  async #adopt({ id, name }: TaskAssignment, task: DockerTask): Promise<boolean> {
     const { client, tasks } = this.#deps;
     const found = await client.inspect(name);
     if (found === undefined) return false;
@@ -103,11 +104,14 @@ export class ContainerCreator {
 
 function containerOf({ id, container }: TaskAssignment): ContainerAssignment {
   if (container !== undefined) return container;
-  const reason = `Cannot run task ${id}: its manager does not say of which image`;
+  const reason = `Cannot run task ${id}: the assignment names no image`;
   throw new RuntimeError({ code: 'ENGINE_REFUSED', reason });
 }
 
-/** Volumes of a certain driver, which is not said where a container names them. */
+/**
+ * Returns create requests for the named volumes that specify a driver. These volumes are created
+ * before the container.
+ */
 function volumeRequests({ mounts = [] }: ContainerAssignment): readonly VolumeRequest[] {
   return mounts.flatMap(({ Type, Source = '', VolumeOptions = {} }): VolumeRequest[] => {
     const { DriverConfig: driver, Labels } = VolumeOptions;

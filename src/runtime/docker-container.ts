@@ -12,48 +12,55 @@ import type {
 } from '../manager/protocol/session-protocol.ts';
 import { qualifiedImage } from './docker-images.ts';
 
-/** Of a container that runs a task: the task's id. */
+/** Container label that holds the task id. */
 export const TASK_LABEL = 'weft.task';
-/** Of a container that runs a task: the cluster's id. */
-export const CLUSTER_LABEL = 'weft.cluster';
-/** Of a container that runs a task, as Docker Swarm has it: the node's id. */
-export const NODE_LABEL = 'com.docker.swarm.node.id';
+/** Container label that holds the cluster id. */
+const CLUSTER_LABEL = 'weft.cluster';
+/** Container label that holds the node id, as in Docker Swarm. */
+const NODE_LABEL = 'com.docker.swarm.node.id';
 
-/** A network of the cluster as this node's engine has it. */
+/** A cluster network as it exists in this node's engine. */
 export interface TaskEngineNetwork {
-  /** What the engine calls it. */
+  /** Name of the network in the engine. */
   readonly name: string;
-  /** Where the cluster's names are served: its gateway addresses. */
+  /** Addresses of the network's DNS servers, which are its gateway addresses. */
   readonly nameservers: readonly string[];
 }
 
-/** What of this node goes into a container. */
+/** Node-specific settings of a task's container. */
 export interface ContainerPlace {
   readonly clusterId: string;
   readonly nodeId: string;
-  /** Of the task's attachments, in their order. */
+  /** Networks of the task, in the order of its attachments. */
   readonly networks: readonly TaskEngineNetwork[];
-  /** True if the engine takes all networks at once; false if it takes the others by `connect`. */
+  /**
+   * True if the engine accepts all networks in the create request. Otherwise each network after the
+   * first needs a `connect` request.
+   */
   readonly takesAllNetworks: boolean;
-  /** Where its secrets and configs lie, as the engine sees it: in the order of the task's `files`. */
+  /**
+   * Paths of the task's secrets and configs in the engine's mount namespace, in the order of the
+   * task's `files`.
+   */
   readonly filePaths: readonly string[];
 }
 
-/** An end of a task's container on a network. */
+/** An attachment of a task's container to one network. */
 export interface TaskEndpoint {
-  /** What the engine calls the network. */
+  /** Name of the network in the engine. */
   readonly network: string;
   readonly request: EndpointRequest;
 }
 
-/** The labels by which all containers of a node's tasks are found. */
+/** Returns the labels that identify all task containers of a node. */
 export function nodeLabels(clusterId: string, nodeId: string): Readonly<Record<string, string>> {
   return { [CLUSTER_LABEL]: clusterId, [NODE_LABEL]: nodeId };
 }
 
 /**
- * How the engine is to make a task's container (moby `daemon/cluster/executor/container/container.go`).
- * Its main network is the first one. Ports are none of its business.
+ * Builds the engine request that creates a task's container (moby
+ * `daemon/cluster/executor/container/container.go`). The task's first network is the primary
+ * network. The request publishes no ports, because weft publishes them itself.
  */
 export function containerRequest(
   task: TaskAssignment,
@@ -68,20 +75,20 @@ export function containerRequest(
     ...commandOf(container),
     Env: [...task.env, ...taskVariables(task)],
     Labels: labelsOf(task, container, place),
-    ...given('Hostname', task.hostname),
-    ...given('User', task.user),
-    ...given('WorkingDir', task.directory),
+    ...optionalField('Hostname', task.hostname),
+    ...optionalField('User', task.user),
+    ...optionalField('WorkingDir', task.directory),
     Tty: container.tty ?? false,
     OpenStdin: container.openStdin ?? false,
-    ...given('StopSignal', container.stopSignal),
+    ...optionalField('StopSignal', container.stopSignal),
     StopTimeout: graceSeconds(task),
-    ...given('Healthcheck', container.healthCheck),
+    ...optionalField('Healthcheck', container.healthCheck),
     ...(first === undefined || place.takesAllNetworks
       ? {}
       : { MacAddress: first.request.MacAddress }),
     HostConfig: {
       ...hostConfigOf(task, container, place),
-      ...namesOf(container, place),
+      ...dnsOf(container, place),
       ...resourcesOf(task, container),
     },
     NetworkingConfig: {
@@ -90,7 +97,7 @@ export function containerRequest(
   };
 }
 
-/** The ends of a task's container, in the order of its attachments. */
+/** Returns the endpoints of a task's container, in the order of the task's attachments. */
 export function taskEndpoints(
   { attachments }: TaskAssignment,
   { networks }: Pick<ContainerPlace, 'networks'>,
@@ -101,7 +108,10 @@ export function taskEndpoints(
   });
 }
 
-/** The grace period in the engine's unit, which is coarser: no task is to get less than it may. */
+/**
+ * Returns the stop grace period in whole seconds, the engine's unit. Rounds up so that the period
+ * is never shortened.
+ */
 export function graceSeconds({ stopGraceMs }: TaskAssignment): number {
   return Math.ceil(stopGraceMs / 1_000);
 }
@@ -110,13 +120,16 @@ function endpointOf({ address, address6 }: AddressAssignment): EndpointRequest {
   return {
     IPAMConfig: {
       IPv4Address: address,
-      ...given('IPv6Address', address6),
+      ...optionalField('IPv6Address', address6),
     },
     MacAddress: formatMac(macOfIpv4(parseIpv4(address))),
   };
 }
 
-/** A command takes the place of the image's entry point and arguments; arguments alone, of its arguments. */
+/**
+ * Returns the entrypoint and arguments that override the image's. A command replaces both.
+ * Arguments without a command replace only the image's arguments.
+ */
 function commandOf({
   command = [],
   args = [],
@@ -125,7 +138,9 @@ function commandOf({
   return args.length > 0 ? { Cmd: args } : {};
 }
 
-/** Who the task is, as tasks of processes know it. */
+/**
+ * Returns the environment variables that identify the task. Process tasks get the same variables.
+ */
 function taskVariables({ id, name, slot, serviceName }: TaskAssignment): readonly string[] {
   return [
     `WEFT_TASK_ID=${id}`,
@@ -135,7 +150,10 @@ function taskVariables({ id, name, slot, serviceName }: TaskAssignment): readonl
   ];
 }
 
-/** Those that say whose it is cannot be set otherwise. */
+/**
+ * Returns the container's labels. The spec cannot override the labels that identify the task,
+ * service, node and cluster.
+ */
 function labelsOf(
   task: TaskAssignment,
   { labels }: ContainerAssignment,
@@ -162,19 +180,19 @@ function hostConfigOf(
   const { logDriver, mounts = [] } = container;
   return {
     NetworkMode: place.networks[0]?.name ?? 'default',
-    // The managers restart what has ended.
+    // The leader replaces a task that exits, so the engine must not restart the container.
     RestartPolicy: { Name: 'no' },
     ReadonlyRootfs: container.readOnly ?? false,
     Mounts: [...mounts, ...fileMounts(task, place)],
-    ...given('GroupAdd', container.groups),
-    ...given('Init', container.init),
-    ...given('Isolation', container.isolation),
-    ...given('OomScoreAdj', container.oomScoreAdj),
-    ...given('Sysctls', container.sysctls),
-    ...given('CapAdd', container.capabilityAdd),
-    ...given('CapDrop', container.capabilityDrop),
-    ...given('SecurityOpt', securityOptions(container.privileges ?? {})),
-    ...given(
+    ...optionalField('GroupAdd', container.groups),
+    ...optionalField('Init', container.init),
+    ...optionalField('Isolation', container.isolation),
+    ...optionalField('OomScoreAdj', container.oomScoreAdj),
+    ...optionalField('Sysctls', container.sysctls),
+    ...optionalField('CapAdd', container.capabilityAdd),
+    ...optionalField('CapDrop', container.capabilityDrop),
+    ...optionalField('SecurityOpt', securityOptions(container.privileges ?? {})),
+    ...optionalField(
       'Ulimits',
       ulimits?.map(({ name, soft, hard }) => ({ Name: name, Soft: soft, Hard: hard })),
     ),
@@ -194,8 +212,11 @@ function fileMounts(
   }));
 }
 
-/** Names are looked up by the cluster's servers unless the service names others. */
-function namesOf(
+/**
+ * Returns the container's DNS settings and extra hosts. Uses the cluster's DNS servers unless the
+ * service specifies its own.
+ */
+function dnsOf(
   { dns, hosts }: ContainerAssignment,
   { networks }: ContainerPlace,
 ): Pick<HostConfigRequest, 'Dns' | 'DnsSearch' | 'DnsOptions' | 'ExtraHosts'> {
@@ -206,11 +227,14 @@ function namesOf(
     ...(servers.length === 0 ? {} : { Dns: servers }),
     ...(search.length === 0 ? {} : { DnsSearch: search }),
     ...(options.length === 0 ? {} : { DnsOptions: options }),
-    ...given('ExtraHosts', hosts?.flatMap(extraHosts)),
+    ...optionalField('ExtraHosts', hosts?.flatMap(extraHosts)),
   };
 }
 
-/** A line of hosts(5), `address name alias…`, as the engine takes it: `name:address` each. */
+/**
+ * Converts a hosts(5) line, `address name alias…`, to the engine's format: one `name:address` per
+ * name.
+ */
 function extraHosts(line: string): readonly string[] {
   const [address = '', ...names] = line.trim().split(/\s+/);
   return names.map((name) => `${name}:${address}`);
@@ -222,13 +246,15 @@ function resourcesOf(
 ): Partial<HostConfigRequest> {
   const { nanoCpus, memoryBytes, pids } = limits;
   return {
-    ...given('NanoCpus', nanoCpus),
-    ...given('Memory', memoryBytes),
-    ...(memoryBytes === undefined ? {} : given('MemorySwap', memorySwap(memoryBytes, swapBytes))),
-    // More than the limit would be refused, and says no more.
-    ...given('MemoryReservation', atMost(reservedMemoryBytes, memoryBytes)),
-    ...given('MemorySwappiness', memorySwappiness),
-    ...given('PidsLimit', pids),
+    ...optionalField('NanoCpus', nanoCpus),
+    ...optionalField('Memory', memoryBytes),
+    ...(memoryBytes === undefined
+      ? {}
+      : optionalField('MemorySwap', memorySwap(memoryBytes, swapBytes))),
+    // The engine refuses a reservation above the memory limit, so the limit caps the reservation.
+    ...optionalField('MemoryReservation', atMost(reservedMemoryBytes, memoryBytes)),
+    ...optionalField('MemorySwappiness', memorySwappiness),
+    ...optionalField('PidsLimit', pids),
   };
 }
 
@@ -236,13 +262,16 @@ function atMost(value: number | undefined, bound: number = Infinity): number | u
   return value === undefined ? undefined : Math.min(value, bound);
 }
 
-/** The engine counts memory and swap together. */
+/** Returns the engine's `MemorySwap` value, which is the sum of the memory and swap limits. */
 function memorySwap(memoryBytes: number, swapBytes: number | undefined): number | undefined {
   if (swapBytes === undefined || swapBytes < 0) return swapBytes;
   return memoryBytes + swapBytes;
 }
 
-/** In the words of `docker run --security-opt` (moby, container.go: applyPrivileges). */
+/**
+ * Converts privileges to the syntax of `docker run --security-opt` (moby, container.go:
+ * applyPrivileges).
+ */
 function securityOptions(privileges: Privileges): readonly string[] | undefined {
   const {
     SELinuxContext: selinux = {},
@@ -266,13 +295,13 @@ function securityOptions(privileges: Privileges): readonly string[] | undefined 
   return options.length === 0 ? undefined : options;
 }
 
-/** Bytes are base64 in the API; the profile is JSON. */
+/** Decodes a seccomp profile, which the Docker API carries as base64-encoded JSON. */
 function fromBase64(text: string): string {
   return Buffer.from(text, 'base64').toString('utf8');
 }
 
-/** A field, if there is a value for it. */
-function given<Name extends string, Value>(
+/** Returns `{ [name]: value }`, or an empty object if `value` is undefined. */
+function optionalField<Name extends string, Value>(
   name: Name,
   value: Value | undefined,
 ): { readonly [Key in Name]?: Value } {

@@ -8,36 +8,42 @@ import type { FileAssignment, TaskAssignment } from '../manager/protocol/session
 import type { ReadContent } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';
 
-/** What {@link DockerFiles} works with. */
 export interface DockerFilesDeps {
   readonly log: Log;
   readonly run: RunCommand;
   readonly content: ReadContent;
-  /** The engine's process: it may have mounts of its own. @throws {EngineError} if it does not answer */
+  /**
+   * Returns the pid of the engine, which may have its own mount namespace.
+   *
+   * @throws {EngineError} if the engine is unreachable
+   */
   readonly enginePid: () => number;
 }
 
 /**
- * Secrets and configs as files that the engine binds into containers: one directory for each task, in
- * memory and never on a disk, where the engine sees it. What a container has bound stays with it when the
- * directory goes.
+ * Stores secrets and configs as files that the engine bind-mounts into containers. Each task has
+ * one directory in the engine's mount namespace. The files are in memory and never on disk. A
+ * container retains its mounted files after the directory is removed.
  */
 export class DockerFiles {
   readonly #deps: DockerFilesDeps;
   readonly #directory: string;
   #work: Promise<unknown> = Promise.resolve();
 
-  /** @param directory - As the engine sees it; this agent's own. */
+  /**
+   * @param directory - Path in the engine's mount namespace. No other agent may use the directory.
+   */
   constructor(deps: DockerFilesDeps, directory: string) {
     this.#deps = deps;
     this.#directory = directory;
   }
 
   /**
-   * Writes the files of a task. Repeatable.
+   * Writes the secrets and configs of a task. Idempotent.
    *
-   * @returns where they lie, in their order, as the engine sees them
-   * @throws {RuntimeError} naming the one that this node was not told the content of, or cannot write
+   * @returns the files' paths in the engine's mount namespace, in the order of the task's `files`
+   * @throws {RuntimeError} if this node has not received a secret or config, or cannot write its
+   *   file
    */
   async write({ id, files = [] }: TaskAssignment): Promise<readonly string[]> {
     if (files.length === 0) return [];
@@ -53,7 +59,7 @@ export class DockerFiles {
     });
   }
 
-  /** Removes the files of a task. Does nothing if it has none. */
+  /** Removes the files of a task, if there are any. */
   async remove(taskId: string): Promise<void> {
     await this.#serially(async () => {
       const root = this.#root();
@@ -62,7 +68,7 @@ export class DockerFiles {
     });
   }
 
-  /** Removes the files of all tasks but these. */
+  /** Removes the files of all tasks that are not in `taskIds`. */
   async sweep(taskIds: ReadonlySet<string>): Promise<void> {
     await this.#serially(async () => {
       const root = this.#root();
@@ -74,7 +80,7 @@ export class DockerFiles {
 
   #serially<Result>(step: () => Promise<Result>): Promise<Result> {
     const done = this.#work.then(step);
-    this.#work = done.catch(() => {}); // its caller is told
+    this.#work = done.catch(() => {}); // The caller gets the error through `done`.
     return done;
   }
 
@@ -100,17 +106,18 @@ export class DockerFiles {
     const names = await readdir(root).catch(() => undefined);
     if (names === undefined || names.length > 0) return;
     try {
-      // Lazily: containers that run have it in use.
+      // The unmount is lazy because running containers still use the tmpfs.
       if (await isMountPoint(root)) await this.#inEngine(['umount', '--lazy', this.#directory]);
       await rmdir(root);
     } catch (error) {
-      this.#deps.log.warn({ error: String(error) }, 'the directory of files of tasks stays');
+      this.#deps.log.warn({ error: String(error) }, 'cannot remove the directory of task files');
     }
   }
 
   async #inEngine(argv: readonly string[]): Promise<void> {
     const pid = String(this.#deps.enginePid());
-    // Its /proc shows nothing to processes of another pid namespace, and umount(8) looks at itself.
+    // umount(8) reads /proc/self. The engine's /proc has that entry only for processes in the
+    // engine's pid namespace.
     await this.#deps.run(['nsenter', '--target', pid, '--mount', '--pid', '--', ...argv]);
   }
 }
@@ -126,7 +133,7 @@ async function writeContent(at: string, { file, data }: FileContent): Promise<vo
     await rm(at, { force: true });
     await writeFile(at, data, { mode: 0o600 });
     await chown(at, uid, gid);
-    await chmod(at, mode); // last: a change of the owner takes the set-user-id bit
+    await chmod(at, mode); // chmod comes last because chown clears the setuid bit.
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
     const reason = `it cannot be written (${code ?? message})`;

@@ -4,17 +4,22 @@ import { EngineError } from '../io/engine.ts';
 import type { ContainerAssignment } from '../manager/protocol/session-protocol.ts';
 import type { ReadContent } from './task-confinement.ts';
 
-/** What {@link DockerImages} works with. */
+/**
+ * Pattern of an image id, with or without `sha256:`. An id names no repository, so it cannot be
+ * pulled.
+ */
+const IMAGE_ID = /^(?:sha256:)?[0-9a-f]{64}$/;
+
 export interface DockerImagesDeps {
   readonly client: Pick<RunClient, 'pull' | 'hasImage'>;
   readonly content: ReadContent;
   readonly log: Log;
 }
 
-/** Gets the engine the images of tasks. */
+/** Pulls the images of tasks into the engine. */
 export class DockerImages {
   readonly #deps: DockerImagesDeps;
-  /** Those under way, by image and credentials. BOUNDED by the tasks of this node. */
+  /** Pulls in progress, by image and credentials. BOUNDED by the tasks of this node. */
   readonly #pulls = new Map<string, Promise<void>>();
 
   constructor(deps: DockerImagesDeps) {
@@ -22,12 +27,17 @@ export class DockerImages {
   }
 
   /**
-   * Pulls an image, as its name may stand for another one than before; what no registry can change is
-   * pulled if it is not there. If it cannot be pulled, the one that is there has to do (moby
-   * `daemon/cluster/executor/container/controller.go`, Prepare): if there is none the engine will say so.
-   * Tasks of one image wait for one pull, which goes on if nobody waits for it any more.
+   * Pulls a task's image. A tag is always pulled, because it may point to a new image. A digest is
+   * pulled only if the image is missing.
    *
-   * @throws {EngineError} if the engine went away
+   * After a failed pull the task uses the local image (moby
+   * `daemon/cluster/executor/container/controller.go`, Prepare). Without a local image, the engine
+   * refuses to create the container.
+   *
+   * Tasks with the same image and credentials share one pull. The pull continues even if no task
+   * waits for it.
+   *
+   * @throws {EngineError} if the engine is unreachable
    */
   async fetch({ image, registryAuthId }: ContainerAssignment): Promise<void> {
     const name = imageName(image);
@@ -56,28 +66,36 @@ export class DockerImages {
   }
 }
 
-/** An image's id, with or without the algorithm: it names no repository to pull from. */
-const IMAGE_ID = /^(?:sha256:)?[0-9a-f]{64}$/;
-
-/** An image's name with `:latest` if it has neither tag nor digest (distribution `reference`: TagNameOnly). */
+/**
+ * Appends `:latest` to an image reference that has neither tag nor digest (distribution
+ * `reference`: TagNameOnly).
+ */
 export function qualifiedImage(reference: string): string {
   const { name, tag } = imageName(reference) ?? {};
   if (name === undefined || reference !== name) return reference;
   return `${name}:${tag}`;
 }
 
-/** What to pull; undefined for an id. With a digest the tag says nothing. */
+/**
+ * Splits an image reference into the repository and the tag or digest to pull. A digest overrides a
+ * tag.
+ *
+ * @returns undefined for an image id
+ */
 export function imageName(reference: string): ImageName | undefined {
   if (IMAGE_ID.test(reference)) return undefined;
   const [tagged = '', digest] = reference.split('@', 2);
-  // A colon before the last slash is that of a registry's port.
+  // A colon before the last slash introduces the registry's port, not a tag.
   const at = tagged.lastIndexOf(':');
   const hasTag = at > tagged.lastIndexOf('/');
   const name = hasTag ? tagged.slice(0, at) : tagged;
   return { name, tag: digest ?? (hasTag ? tagged.slice(at + 1) : 'latest') };
 }
 
-/** Whether an image of this name can never be another one than it was: what is there need not be pulled. */
+/**
+ * Checks whether an image reference is immutable: an id or a digest. A local copy of such an image
+ * needs no pull.
+ */
 export function isFixedImage(reference: string): boolean {
   return IMAGE_ID.test(reference) || reference.includes('@');
 }

@@ -1,20 +1,23 @@
 import type { LogRecord } from './task-runtime.ts';
 
-/** Of a frame: its stream, three zeros, and the length of its payload, big-endian. */
+/** Size of a frame header: the stream type, three zero bytes and the big-endian payload length. */
 const HEADER_BYTES = 8;
-/** The engine's records are 16 KiB; it hands out longer ones of some log drivers. */
+/**
+ * Maximum payload of a frame. The engine splits records at 16 KiB, but some log drivers return
+ * longer records.
+ */
 const FRAME_BYTES_MAX = 1_048_576;
 const STDERR = 2;
-/** How the engine frames what goes wrong while it sends (moby `pkg/stdcopy`: Systemerr). */
+/** Stream type of a frame that carries an engine error (moby `pkg/stdcopy`: Systemerr). */
 const SYSTEM_ERROR = 3;
 const NEWLINE = 0x0a;
 
 /**
- * The records of a container's log.
+ * Parses a container's log stream into records.
  *
- * @param bytes - As the engine sends it, with timestamps: in frames, or without for a container that has a
- *   terminal (Docker API, `ContainerAttach`: stream format).
- * @throws {Error} if it is neither, or with the engine's words if that cannot go on
+ * @param bytes - Log stream from the engine, with timestamps. The stream consists of frames unless
+ *   the container has a TTY (Docker API, `ContainerAttach`: stream format).
+ * @throws {Error} if the framing is invalid, or if the engine sends an error frame
  */
 export async function* logRecords(
   bytes: AsyncIterable<Uint8Array>,
@@ -33,7 +36,7 @@ interface Piece {
 }
 
 async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // BOUNDED by a frame and a chunk
+  let pending = Buffer.alloc(0); // BOUNDED by one frame plus one chunk.
   for await (const chunk of bytes) {
     pending = pending.length === 0 ? Buffer.from(chunk) : Buffer.concat([pending, chunk]);
     let at = 0;
@@ -52,7 +55,7 @@ async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> 
 }
 
 async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // BOUNDED by FRAME_BYTES_MAX and a chunk
+  let pending = Buffer.alloc(0); // BOUNDED by FRAME_BYTES_MAX plus one chunk.
   for await (const chunk of bytes) {
     pending = Buffer.concat([pending, chunk]);
     let at = 0;
@@ -70,9 +73,10 @@ async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
 }
 
 /**
- * A payload is `<RFC 3339 time> <text>`; one without a line's end goes on in the next one.
+ * Parses a payload of the form `<RFC 3339 time> <text>`. Text without a line ending continues in
+ * the next payload.
  *
- * @param end - Of a line: a terminal adds a carriage return.
+ * @param end - Line ending to strip. A TTY adds a carriage return.
  */
 function recordOf(stream: LogRecord['stream'], text: string, end: string): LogRecord | undefined {
   const space = text.indexOf(' ');

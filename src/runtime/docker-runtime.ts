@@ -10,7 +10,7 @@ import { graceSeconds } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';
 import { logRecords } from './docker-log.ts';
 import type { DockerTask } from './docker-task.ts';
-import { type DockerOwner, DockerTasks, inTurns } from './docker-tasks.ts';
+import { type DockerOwner, DockerTasks, forEachConcurrently } from './docker-tasks.ts';
 import type { ReadContent } from './task-confinement.ts';
 import {
   type AdoptedTask,
@@ -23,12 +23,17 @@ import {
   type TaskRuntime,
 } from './task-runtime.ts';
 
-/** How long an agent that starts waits for the engine before it takes for true what it remembers. */
-const ADOPT_WAIT_MS = 2_000;
-/** How long a task that is to start waits for an engine that went away, before another node has a try. */
-const START_PATIENCE_MS = 30_000;
+/**
+ * Timeout for the engine to respond at agent startup. After the timeout, the agent trusts its saved
+ * task states.
+ */
+const ADOPT_TIMEOUT_MS = 2_000;
+/**
+ * Timeout for an unreachable engine while a task prepares or starts. The task then fails, so that
+ * another node can run its replacement.
+ */
+const START_TIMEOUT_MS = 30_000;
 
-/** What a {@link DockerRuntime} needs. */
 export interface DockerRuntimeDeps {
   readonly clock: Clock;
   readonly log: Log;
@@ -37,29 +42,34 @@ export interface DockerRuntimeDeps {
   readonly networks: EngineNetworks;
   readonly files: DockerFiles;
   readonly content: ReadContent;
-  /** Where the engine's processes are found: a proc file system of its pid namespace; undefined if it is away. */
+  /**
+   * Returns the path of a procfs for the engine's pid namespace, or undefined if the engine is
+   * unreachable.
+   */
   readonly procDirectory: () => string | undefined;
 }
 
 /**
- * Runs tasks as containers of this node's Docker engine. A task's container bears the task's name, so there
- * is never a second one, and labels by which an agent that starts anew finds it. While the engine is away
- * tasks are taken for what they were; when it answers, what it says of their containers counts.
+ * Runs tasks as containers in this node's Docker Engine.
+ *
+ * A container has its task's name, so a task never gets two containers. A restarted agent finds the
+ * containers by their labels. While the engine is unreachable, tasks retain their last known state.
+ * After a reconnect, the container states in the engine are authoritative.
  */
 export class DockerRuntime implements TaskRuntime {
   readonly #deps: DockerRuntimeDeps;
   readonly #tasks: DockerTasks;
-  readonly #maker: ContainerCreator;
+  readonly #creator: ContainerCreator;
 
   constructor(deps: DockerRuntimeDeps, owner: DockerOwner) {
     this.#deps = deps;
     this.#tasks = new DockerTasks({ ...deps, onConnected: () => this.#connected() }, owner);
-    this.#maker = new ContainerCreator({ ...deps, tasks: this.#tasks }, owner);
+    this.#creator = new ContainerCreator({ ...deps, tasks: this.#tasks }, owner);
   }
 
   /**
-   * See {@link TaskRuntime.adopt}. Containers of tasks that nobody remembers are removed whenever the
-   * engine answers.
+   * Implements {@link TaskRuntime.adopt}. Every connection to the engine also removes the
+   * containers of unknown tasks.
    */
   async adopt(remembered: readonly RememberedTask[]): Promise<readonly AdoptedTask[]> {
     for (const { task, pid } of remembered) {
@@ -67,7 +77,7 @@ export class DockerRuntime implements TaskRuntime {
       if (pid !== undefined) opened.assumeStarted();
     }
     this.#tasks.follow();
-    if (remembered.length > 0) await this.#tasks.gate.opens(ADOPT_WAIT_MS);
+    if (remembered.length > 0) await this.#tasks.availability.waitUntilAvailable(ADOPT_TIMEOUT_MS);
     return (await Promise.all(remembered.map((one) => this.#adopted(one)))).flat();
   }
 
@@ -77,32 +87,31 @@ export class DockerRuntime implements TaskRuntime {
     const found = { taskId, netnsPath: undefined };
     if (task.hasEnded) return [{ ...found, state: 'ended', exit: await task.ended }];
     if (state === undefined) {
-      // There is none, or the engine is away, and its word will be the end of it.
+      // The container is missing or the engine is unreachable. A started task counts as running
+      // until the engine reports otherwise.
       return pid === undefined ? [] : [{ ...found, state: 'running', pid }];
     }
     if (state.status === 'created') return [{ ...found, state: 'prepared' }];
     return [{ ...found, state: 'running', pid: state.pid }];
   }
 
-  /** See {@link TaskRuntime.prepare}. */
   async prepare(assignment: TaskAssignment, signal: AbortSignal): Promise<undefined> {
     const task = this.#tasks.open(assignment);
-    await this.#reaching(() => this.#maker.make(assignment, task, signal), signal);
+    await this.#callEngine(() => this.#creator.create(assignment, task, signal), signal);
   }
 
-  /** See {@link TaskRuntime.start}. */
   async start({ id: taskId, name }: TaskAssignment): Promise<number> {
     const task = this.#require(taskId);
     const { client } = this.#deps;
-    return await this.#reaching(async () => {
-      const made = await client.inspect(task.containerId ?? name);
-      if (made?.status === 'created') {
-        await client.start(made.id).catch((error: unknown) => {
+    return await this.#callEngine(async () => {
+      const container = await client.inspect(task.containerId ?? name);
+      if (container?.status === 'created') {
+        await client.start(container.id).catch((error: unknown) => {
           if (!(error instanceof EngineRefusal)) throw error;
           throw refused(`starting container failed: ${error.message}`, error);
         });
       }
-      const started = made && (await client.inspect(made.id));
+      const started = container && (await client.inspect(container.id));
       if (started === undefined) throw refused(`No such container: ${name}`);
       task.assumeStarted();
       task.observe(started);
@@ -110,24 +119,24 @@ export class DockerRuntime implements TaskRuntime {
     });
   }
 
-  /** See {@link TaskRuntime.watchHealth}. */
   watchHealth({ id: taskId }: TaskAssignment): TaskHealth | undefined {
     return this.#require(taskId).watchHealth();
   }
 
-  /** See {@link TaskRuntime.wait}. */
   wait(taskId: string): Promise<TaskExit> {
     return this.#require(taskId).ended;
   }
 
-  /** See {@link TaskRuntime.stop}. While the engine is away nobody can stop it: that is waited for. */
+  /**
+   * Implements {@link TaskRuntime.stop}. Waits without a timeout while the engine is unreachable.
+   */
   async stop(assignment: TaskAssignment): Promise<void> {
     const task = this.#tasks.find(assignment.id);
     if (task === undefined || task.hasEnded || !task.isStarted) return;
-    await this.#tasks.gate.through(async () => {
+    await this.#tasks.availability.call(async () => {
       const { containerId } = task;
       if (containerId !== undefined) await this.#stopContainer(assignment, containerId);
-      await this.#tasks.look(task);
+      await this.#tasks.refresh(task);
     });
     await task.ended;
   }
@@ -138,63 +147,69 @@ export class DockerRuntime implements TaskRuntime {
       await client.stop(containerId, graceSeconds(assignment));
     } catch (error) {
       if (!(error instanceof EngineRefusal)) throw error;
-      log.warn({ taskId: assignment.id, error: error.message }, 'a container is killed');
+      log.warn(
+        { taskId: assignment.id, error: error.message },
+        'cannot stop a container, killing it',
+      );
       await client.kill(containerId);
     }
   }
 
   /**
-   * See {@link TaskRuntime.release}. The container stays, for its log and for those who look into it. While
-   * the engine is away that waits for it, and nobody for that.
+   * Implements {@link TaskRuntime.release}. Leaves the container in place for its log and for
+   * inspection. If the engine is unreachable, returns at once and defers the release until the
+   * reconnect.
    */
   async release(taskId: string): Promise<void> {
     const task = this.#tasks.find(taskId);
     if (task === undefined) return;
-    task.giveUp();
-    task.isLeft = true;
-    if (!this.#tasks.gate.isOpen) return;
+    task.abandon();
+    task.isReleasePending = true;
+    if (!this.#tasks.availability.isAvailable) return;
     try {
-      await this.#letGo(task);
+      await this.#releaseResources(task);
     } catch (error) {
-      // Then it went away meanwhile.
+      // After an EngineError, the release stays pending until the engine reconnects.
       if (!(error instanceof EngineError)) throw error;
     }
   }
 
-  /** See {@link TaskRuntime.remove}. While the engine is away nobody can remove it: that is waited for. */
+  /**
+   * Implements {@link TaskRuntime.remove}. Waits without a timeout while the engine is unreachable.
+   */
   async remove(taskId: string): Promise<void> {
     const task = this.#tasks.find(taskId);
     if (task === undefined) return;
-    task.giveUp();
-    await this.#tasks.gate.through(async () => {
-      await this.#letGo(task);
+    task.abandon();
+    await this.#tasks.availability.call(async () => {
+      await this.#releaseResources(task);
       const { containerId } = task;
       if (containerId !== undefined) await this.#deps.client.remove(containerId);
     });
     this.#tasks.forget(taskId);
   }
 
-  async #letGo(task: DockerTask): Promise<void> {
+  async #releaseResources(task: DockerTask): Promise<void> {
     const { client, files, networks } = this.#deps;
-    // After a start whose answer was lost it may run.
-    if (task.containerId === undefined) await this.#tasks.look(task);
+    // The container may be running even though the response to its start request was lost.
+    if (task.containerId === undefined) await this.#tasks.refresh(task);
     if (task.containerId !== undefined) await client.kill(task.containerId);
     await files.remove(task.id);
-    task.isLeft = false;
+    task.isReleasePending = false;
     const { networkIds } = task;
     task.networkIds = [];
     const used = new Set(this.#tasks.all().flatMap((other) => other.networkIds));
     for (const networkId of networkIds) if (!used.has(networkId)) await networks.release(networkId);
   }
 
-  /** See {@link TaskRuntime.logs}. Of a task that is to start it begins with its start. */
+  /** Implements {@link TaskRuntime.logs}. With `follow`, first waits for the task to start. */
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const task = this.#tasks.find(taskId);
     if (task === undefined) return;
     const { client } = this.#deps;
     const { follow, tail, signal = new AbortController().signal } = options;
     try {
-      if (follow) await task.begins(signal);
+      if (follow) await task.waitForStart(signal);
       const { containerId } = task;
       if (signal.aborted || containerId === undefined) return;
       const state = await client.inspect(containerId);
@@ -208,49 +223,57 @@ export class DockerRuntime implements TaskRuntime {
     }
   }
 
-  /** See {@link TaskRuntime.processDirectory}. */
   processDirectory(pid: number): string | undefined {
     const directory = this.#deps.procDirectory();
     return directory === undefined ? undefined : `${directory}/${pid}`;
   }
 
-  /** See {@link TaskRuntime.containerId}. */
   containerId(taskId: string): string | undefined {
     return this.#tasks.find(taskId)?.containerId;
   }
 
-  /** Resolves when the engine has not answered for so long, in milliseconds. */
-  async isAwayFor(boundMs: number): Promise<void> {
-    await this.#tasks.gate.isClosedFor(boundMs);
+  /** Resolves once the engine has been unreachable for `timeoutMs`. */
+  async isAwayFor(timeoutMs: number): Promise<void> {
+    await this.#tasks.availability.waitForOutage(timeoutMs);
   }
 
-  /** See {@link TaskRuntime.close}. */
   async close(): Promise<void> {
     await this.#tasks.close();
   }
 
-  /** Calls that a starting task needs. @throws {RuntimeError} in the engine's words */
-  async #reaching<Result>(calls: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
-    const patience = signal === undefined ? {} : { signal };
+  /**
+   * Runs engine calls for a starting task, and retries them while the engine is unreachable.
+   *
+   * @throws {RuntimeError} if the engine refuses a call or stays unreachable for
+   *   {@link START_TIMEOUT_MS}
+   */
+  async #callEngine<Result>(calls: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
+    const options = signal === undefined ? {} : { signal };
     try {
-      return await this.#tasks.gate.through(calls, { boundMs: START_PATIENCE_MS, ...patience });
+      return await this.#tasks.availability.call(calls, {
+        timeoutMs: START_TIMEOUT_MS,
+        ...options,
+      });
     } catch (error) {
       if (error instanceof EngineRefusal) throw refused(error.message, error);
       if (!(error instanceof EngineError)) throw error;
-      const reason = `the Docker engine cannot be asked: ${error.message}`;
+      const reason = `the Docker engine is unreachable: ${error.message}`;
       throw new RuntimeError({ code: 'START_FAILED', reason }, { cause: error });
     }
   }
 
-  /** Does what waited for the engine, and removes what earlier agents left. */
+  /**
+   * Removes the files of unknown tasks and completes deferred releases. Runs on every connection to
+   * the engine.
+   */
   async #connected(): Promise<void> {
     const { files, log } = this.#deps;
     const taskIds = this.#tasks.all().map(({ id }) => id);
     await files.sweep(new Set(taskIds)).catch((error: unknown) => {
-      log.warn({ error: String(error) }, 'files of removed tasks stay');
+      log.warn({ error: String(error) }, 'cannot delete the files of removed tasks');
     });
-    const left = this.#tasks.all().filter(({ isLeft }) => isLeft);
-    await inTurns(left, (task) => this.#letGo(task));
+    const pending = this.#tasks.all().filter(({ isReleasePending }) => isReleasePending);
+    await forEachConcurrently(pending, (task) => this.#releaseResources(task));
   }
 
   #require(taskId: string): DockerTask {

@@ -2,31 +2,37 @@ import type { Clock } from '../core/capabilities.ts';
 import type { HealthResult, RunState } from '../io/docker/run-objects.ts';
 import type { TaskExit, TaskHealth, UnhealthyTask } from './task-runtime.ts';
 
-/** States of a container whose process has ended. */
+/** States of a container whose process has exited. */
 const ENDED: ReadonlySet<string> = new Set(['exited', 'dead', 'removing']);
 
-/** What a health check says that writes nothing. */
+/** Placeholder result for an unhealthy container that has no recorded health checks. */
 const NO_OUTPUT: HealthResult = { exitCode: 1, output: '' };
 
-/** What is known of one task's container, from whatever the engine says of it. */
+/** Observed state of one task's container, built from the engine's events and inspect responses. */
 export class DockerTask {
   readonly id: string;
-  /** The container's name, which is the task's. */
+  /** Name of both the task and its container. */
   readonly name: string;
-  /** Resolves when it has ended, or can never start any more. */
+  /** Promise that resolves when the started container exits or disappears. */
   readonly ended: Promise<TaskExit>;
-  /** Undefined until it is made, or found. */
+  /** Id of the container. Undefined until the container is created or found. */
   containerId: string | undefined;
-  /** Networks of the cluster that the engine was made to know for it. */
+  /** Ids of the cluster networks that the task holds in the engine. */
   networkIds: readonly string[] = [];
-  /** Whether it is over and the engine was away: what it has is let go of when the engine answers. */
-  isLeft = false;
+  /**
+   * True if the task's resources still need releasing. The release is retried when the engine
+   * reconnects.
+   */
+  isReleasePending = false;
   readonly #clock: Clock;
   #isStarted = false;
   #hasEnded = false;
   #state: RunState | undefined;
   #end: (exit: TaskExit) => void = () => {};
-  /** Woken by every news. BOUNDED by the readers of its log and one health watch; emptied at every wake. */
+  /**
+   * Callbacks that wait for the next state change. BOUNDED by the task's log readers and one health
+   * watch; emptied at every change.
+   */
   #waiting: (() => void)[] = [];
 
   constructor(clock: Clock, { id, name }: { readonly id: string; readonly name: string }) {
@@ -38,27 +44,30 @@ export class DockerTask {
     });
   }
 
-  /** Whether it ran at some time. */
+  /** True if the container has ever run. */
   get isStarted(): boolean {
     return this.#isStarted;
   }
 
-  /** Whether {@link DockerTask.ended} has resolved. */
+  /** True if the container has exited or the task was abandoned. */
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
 
-  /** As the engine told last. */
+  /** Container state that the engine last reported. */
   get state(): RunState | undefined {
     return this.#state;
   }
 
-  /** Takes for started what an earlier agent has started, until the engine says otherwise. */
+  /**
+   * Marks the task as started without confirmation from the engine, for example after an agent
+   * restart.
+   */
   assumeStarted(): void {
     this.#isStarted = true;
   }
 
-  /** Takes over what the engine says of the container. */
+  /** Updates the task from the container state that the engine reported. */
   observe(state: RunState): void {
     this.#state = state;
     this.containerId = state.id;
@@ -67,13 +76,16 @@ export class DockerTask {
     this.#wake();
   }
 
-  /** The container's process has ended; it may run again by now, which is not the task any more. */
+  /**
+   * Records the exit of the container's process. The task has ended even if the container was
+   * restarted since.
+   */
   died(exitCode: number): void {
     this.#finish({ exitCode, endedAtMs: this.#clock.epochMs() });
     this.#wake();
   }
 
-  /** There is no such container: a task that has run has ended. */
+  /** Records that the container does not exist. A started task then ends without an exit code. */
   gone(): void {
     this.containerId = undefined;
     const reason = `No such container: ${this.name}`;
@@ -82,22 +94,26 @@ export class DockerTask {
     this.#wake();
   }
 
-  /** How it fares; undefined if the engine says that nothing checks it. */
+  /**
+   * Watches the container's health status. Returns undefined if the engine reports that the
+   * container has no health check.
+   */
   watchHealth(): TaskHealth | undefined {
     if (this.#state !== undefined && this.#state.health === undefined) return undefined;
     let isClosed = false;
     const until = <Found>(find: () => Found | undefined): Promise<Found> =>
       new Promise((resolve) => {
-        const look = (): void => {
+        const check = (): void => {
           if (isClosed) return;
           const found = find();
-          if (found === undefined) this.#waiting.push(look);
+          if (found === undefined) this.#waiting.push(check);
           else resolve(found);
         };
-        look();
+        check();
       });
     return {
-      // While the engine was away it was not known whether there is a check.
+      // The watch may begin while the engine is unreachable. A container that turns out to have no
+      // health check counts as healthy.
       healthy: until(() => (this.#isHealthy() ? true : undefined)).then(() => undefined),
       unhealthy: until(() => this.#unhealthy()),
       close: () => {
@@ -107,11 +123,11 @@ export class DockerTask {
   }
 
   /**
-   * Resolves when it has started or ended.
+   * Waits until the task has started or ended.
    *
-   * @param signal - Ends the wait.
+   * @param signal - Ends the wait without an error.
    */
-  async begins(signal: AbortSignal | undefined): Promise<void> {
+  async waitForStart(signal: AbortSignal | undefined): Promise<void> {
     const wake = (): void => this.#wake();
     signal?.addEventListener('abort', wake);
     while (!this.#isStarted && !this.#hasEnded && signal?.aborted !== true) {
@@ -120,8 +136,8 @@ export class DockerTask {
     signal?.removeEventListener('abort', wake);
   }
 
-  /** Nothing will start it any more: its readers need not wait. */
-  giveUp(): void {
+  /** Marks the task as ended, so that log readers stop waiting for its start. */
+  abandon(): void {
     this.#hasEnded = true;
     this.#wake();
   }
@@ -150,7 +166,7 @@ export class DockerTask {
   }
 }
 
-/** How a container ended, as the engine remembers it. */
+/** Converts the state of an exited container to a {@link TaskExit}. */
 function exitOf({ exitCode, endedAtMs, outOfMemory }: RunState, nowMs: number): TaskExit {
   return {
     exitCode,

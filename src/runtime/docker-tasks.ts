@@ -7,32 +7,37 @@ import { nodeLabels, TASK_LABEL } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
 import { EngineAvailability } from './engine-availability.ts';
 
-/** Containers that are looked at in one go. */
-const LOOKS_MAX = 16;
+/** Maximum number of containers that are inspected, released or removed concurrently. */
+const CONCURRENCY_MAX = 16;
 
-/** What {@link DockerTasks} works with. */
 export interface DockerTasksDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: Pick<RunClient, 'inspect' | 'list' | 'remove'>;
   readonly watcher: Pick<EngineWatcher, 'follow'>;
-  /** Called when the engine answers, and all is known of its containers. */
+  /**
+   * Callback that runs after every connection to the engine, once all container states are
+   * refreshed.
+   */
   readonly onConnected: () => Promise<void>;
 }
 
-/** Whose containers they are. */
+/** Cluster and node that own a set of task containers. */
 export interface DockerOwner {
   readonly clusterId: string;
   readonly nodeId: string;
 }
 
-/** The tasks of this node that are containers, as their engine tells of them. */
+/** Tracks this node's container tasks and updates them from the engine's events. */
 export class DockerTasks {
-  /** Whether the engine answers, and all is known of its containers. */
-  readonly gate: EngineAvailability = new EngineAvailability();
+  /**
+   * Availability of the engine. The engine counts as available once it is connected and all
+   * container states are refreshed.
+   */
+  readonly availability: EngineAvailability = new EngineAvailability();
   readonly #deps: DockerTasksDeps;
   readonly #owner: DockerOwner;
-  /** By task id. BOUNDED by the tasks that are assigned to this node. */
+  /** Tracked tasks by id. BOUNDED by the tasks that are assigned to this node. */
   readonly #tasks = new Map<string, DockerTask>();
   #unfollow: (() => Promise<void>) | undefined;
 
@@ -41,24 +46,26 @@ export class DockerTasks {
     this.#owner = owner;
   }
 
-  /** Begins to hear of the engine. Containers of tasks that are not known by then are removed. */
+  /**
+   * Subscribes to the engine's events. Open all known tasks first, because each connection removes
+   * the containers of unknown tasks.
+   */
   follow(): void {
     this.#unfollow = this.#deps.watcher.follow({
       connected: () => this.#connected(),
-      disconnected: () => this.gate.set(false),
-      event: (event) => this.#heard(event),
+      disconnected: () => this.availability.set(false),
+      event: (event) => this.#onEvent(event),
     });
   }
 
-  /** Hears of nothing any more. */
+  /** Unsubscribes from the engine's events and stops tracking all tasks. */
   async close(): Promise<void> {
-    this.gate.close();
+    this.availability.close();
     await this.#unfollow?.();
-    for (const task of this.#tasks.values()) task.giveUp();
+    for (const task of this.#tasks.values()) task.abandon();
     this.#tasks.clear();
   }
 
-  /** All of them. */
   all(): readonly DockerTask[] {
     return [...this.#tasks.values()];
   }
@@ -67,7 +74,7 @@ export class DockerTasks {
     return this.#tasks.get(taskId);
   }
 
-  /** The task, which is known from now on. */
+  /** Returns the tracked task for an assignment. Starts tracking the task if it is new. */
   open({ id, name, attachments }: TaskAssignment): DockerTask {
     const known = this.#tasks.get(id);
     if (known !== undefined) return known;
@@ -81,30 +88,37 @@ export class DockerTasks {
     this.#tasks.delete(taskId);
   }
 
-  /** Whether labels are those of a container of a task of this node. */
+  /** Checks whether container labels identify a task container of this node. */
   isOurs(labels: Readonly<Record<string, string>>): boolean {
     const own = nodeLabels(this.#owner.clusterId, this.#owner.nodeId);
     return Object.entries(own).every(([name, value]) => labels[name] === value);
   }
 
-  /** Asks how a task's container is. @throws {EngineError} if the engine does not answer */
-  async look(task: DockerTask): Promise<void> {
+  /**
+   * Inspects a task's container and updates the task.
+   *
+   * @throws {EngineError} if the engine is unreachable
+   */
+  async refresh(task: DockerTask): Promise<void> {
     const state = await this.#deps.client.inspect(task.containerId ?? task.name);
     if (state === undefined) task.gone();
     else if (this.isOurs(state.labels)) task.observe(state);
   }
 
-  /** What the engine says of all containers counts; those that nobody knows are removed. */
+  /**
+   * Refreshes all tasks after a connection to the engine, then removes the containers of unknown
+   * tasks.
+   */
   async #connected(): Promise<void> {
     const { client, log } = this.#deps;
     const listed = await client.list(nodeLabels(this.#owner.clusterId, this.#owner.nodeId));
     const found = new Map(listed.map((one) => [one.labels[TASK_LABEL] ?? '', one]));
-    await inTurns(this.all(), async (task) => {
-      if (found.has(task.id)) await this.look(task);
+    await forEachConcurrently(this.all(), async (task) => {
+      if (found.has(task.id)) await this.refresh(task);
       else if (task.isStarted) task.gone();
     });
-    this.gate.set(true);
-    await inTurns(
+    this.availability.set(true);
+    await forEachConcurrently(
       [...found].filter(([taskId]) => !this.#tasks.has(taskId)),
       async ([taskId, { id }]: [string, ListedRun]) => {
         log.warn({ taskId, container: id }, 'removing the container of an unknown task');
@@ -114,18 +128,21 @@ export class DockerTasks {
     await this.#deps.onConnected();
   }
 
-  async #heard({ type, action, id, attributes }: EngineEvent): Promise<void> {
+  async #onEvent({ type, action, id, attributes }: EngineEvent): Promise<void> {
     if (type !== 'container' || !this.isOurs(attributes)) return;
     const task = this.#tasks.get(attributes[TASK_LABEL] ?? '');
     if (task === undefined || (task.containerId ?? id) !== id) return;
     if (action === 'destroy') task.gone();
     else if (action === 'die') await this.#died(task, id, Number(attributes.exitCode));
     else if (/^(?:start|pause|unpause|health_status)/.test(action) && !task.hasEnded) {
-      await this.look(task);
+      await this.refresh(task);
     }
   }
 
-  /** It may have been started again by whoever stopped it: it has ended all the same. */
+  /**
+   * Handles a container's `die` event. The task ends even if the container is running again, as
+   * after `docker restart`.
+   */
   async #died(task: DockerTask, containerId: string, exitCode: number): Promise<void> {
     try {
       const state = await this.#deps.client.inspect(containerId);
@@ -136,8 +153,8 @@ export class DockerTasks {
   }
 }
 
-/** Does something with all of `items`, with a few of them at a time. */
-export async function inTurns<Item>(
+/** Runs `action` on every item, at most {@link CONCURRENCY_MAX} at a time. */
+export async function forEachConcurrently<Item>(
   items: readonly Item[],
   action: (item: Item) => Promise<void>,
 ): Promise<void> {
@@ -145,5 +162,5 @@ export async function inTurns<Item>(
   const turn = async (): Promise<void> => {
     for (let item = rest.shift(); item !== undefined; item = rest.shift()) await action(item);
   };
-  await Promise.all(Array.from({ length: LOOKS_MAX }, turn));
+  await Promise.all(Array.from({ length: CONCURRENCY_MAX }, turn));
 }

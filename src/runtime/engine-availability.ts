@@ -1,88 +1,100 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { EngineError } from '../io/engine.ts';
 
-/** After a call found no engine, and before the loss of it is known. */
-const AGAIN_MS = 200;
+/**
+ * Delay before retrying a call that could not reach the engine. The disconnect may not have been
+ * detected yet.
+ */
+const RETRY_DELAY_MS = 200;
 
-/** How long an engine that is away is waited for. */
+/** Limits on the wait for an unreachable engine. */
 export interface WaitOptions {
-  /** Of its absence, in milliseconds; as long as it takes if absent. */
-  readonly boundMs?: number;
+  /** Maximum total wait, in milliseconds. Default: unlimited. */
+  readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
 }
 
-/** Calls of the engine that outlast its absence. */
+/** Tracks whether the engine is reachable, and holds back engine calls during an outage. */
 export class EngineAvailability {
-  #isOpen = false;
+  #isAvailable = false;
   #isClosed = false;
-  /** Those that wait for a change. BOUNDED by the tasks of this node; emptied at every change. */
+  /**
+   * Callbacks that wait for the availability to change. BOUNDED by the tasks of this node; emptied
+   * at every change.
+   */
   #waiting: (() => void)[] = [];
 
-  /** Whether the engine answers, as far as is known. */
-  get isOpen(): boolean {
-    return this.#isOpen;
+  /** True if the engine was reachable at the last update. */
+  get isAvailable(): boolean {
+    return this.#isAvailable;
   }
 
-  /** The engine answers, or does not any more. */
-  set(isOpen: boolean): void {
-    this.#isOpen = isOpen;
+  /** Records whether the engine is reachable. */
+  set(isAvailable: boolean): void {
+    this.#isAvailable = isAvailable;
     this.#wake();
   }
 
-  /** Ends all waiting: what waits rejects. */
+  /** Rejects all waiting and future calls. */
   close(): void {
     this.#isClosed = true;
     this.#wake();
   }
 
   /**
-   * Makes calls of the engine, and makes them again when it is back if it went away: they must be such
-   * that this does no harm.
+   * Runs `calls` once the engine is available, and retries if the engine becomes unreachable. The
+   * calls must be idempotent.
    *
-   * @throws {EngineError} if it is away for longer than there is patience, or this is closed
-   * @throws the signal's reason if that is aborted
+   * @throws {EngineError} if the outage exceeds the timeout, or after
+   *   {@link EngineAvailability.close}
+   * @throws the signal's reason if the signal aborts
    */
-  async through<Result>(calls: () => Promise<Result>, patience: WaitOptions = {}): Promise<Result> {
-    const { boundMs = Infinity, signal } = patience;
-    for (let awayMs = 0; ; ) {
-      awayMs += await this.#opened(boundMs - awayMs, signal);
+  async call<Result>(calls: () => Promise<Result>, options: WaitOptions = {}): Promise<Result> {
+    const { timeoutMs = Infinity, signal } = options;
+    for (let outageMs = 0; ; ) {
+      outageMs += await this.#wait(timeoutMs - outageMs, signal);
       try {
         return await calls();
       } catch (error) {
         if (!(error instanceof EngineError) || this.#isClosed) throw error;
         signal?.throwIfAborted();
-        awayMs += AGAIN_MS;
-        if (awayMs > boundMs) throw error;
-        await delay(AGAIN_MS);
+        outageMs += RETRY_DELAY_MS;
+        if (outageMs > timeoutMs) throw error;
+        await delay(RETRY_DELAY_MS);
       }
     }
   }
 
   /**
-   * Resolves when the engine answers.
+   * Waits until the engine is available.
    *
-   * @returns whether it does: false after `boundMs`
+   * @returns false if `timeoutMs` passes first
    */
-  async opens(boundMs: number): Promise<boolean> {
-    return await this.#opened(boundMs, undefined).then(
+  async waitUntilAvailable(timeoutMs: number): Promise<boolean> {
+    return await this.#wait(timeoutMs, undefined).then(
       () => true,
       () => false,
     );
   }
 
-  /** Resolves when the engine has not answered for so long, in milliseconds. */
-  async isClosedFor(boundMs: number): Promise<void> {
+  /** Resolves once the engine has been unreachable for `timeoutMs`. */
+  async waitForOutage(timeoutMs: number): Promise<void> {
     for (;;) {
-      if (!this.#isOpen && !(await this.opens(boundMs))) return;
+      if (!this.#isAvailable && !(await this.waitUntilAvailable(timeoutMs))) return;
       await new Promise<void>((resolve) => this.#waiting.push(resolve));
     }
   }
 
-  /** @returns for how long it was waited for, in milliseconds */
-  async #opened(boundMs: number, signal: AbortSignal | undefined): Promise<number> {
+  /**
+   * Waits until the engine is available, and returns the time waited in milliseconds. Throws on
+   * timeout, abort or close.
+   */
+  async #wait(timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
     const startMs = performance.now();
     const bound = new AbortController();
-    const timer = Number.isFinite(boundMs) ? setTimeout(() => bound.abort(), boundMs) : undefined;
+    const timer = Number.isFinite(timeoutMs)
+      ? setTimeout(() => bound.abort(), timeoutMs)
+      : undefined;
     const wake = (): void => this.#wake();
     bound.signal.addEventListener('abort', wake);
     signal?.addEventListener('abort', wake);
@@ -90,10 +102,10 @@ export class EngineAvailability {
       for (;;) {
         signal?.throwIfAborted();
         if (this.#isClosed) throw new EngineError({ code: 'ENGINE_AWAY' }, 'the agent stops');
-        if (this.#isOpen) return performance.now() - startMs;
+        if (this.#isAvailable) return performance.now() - startMs;
         if (bound.signal.aborted) {
-          const words = 'the Docker engine of this node does not answer';
-          throw new EngineError({ code: 'ENGINE_AWAY' }, words);
+          const message = 'the Docker engine of this node does not answer';
+          throw new EngineError({ code: 'ENGINE_AWAY' }, message);
         }
         await new Promise<void>((resolve) => this.#waiting.push(resolve));
       }

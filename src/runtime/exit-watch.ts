@@ -13,38 +13,56 @@ import {
 } from './supervisor.ts';
 import { RuntimeError, type TaskExit } from './task-runtime.ts';
 
-/** How often a process is looked at whose supervisor may have died without a word. */
+/**
+ * Interval between liveness checks of a task's process. The checks detect an exit that a killed
+ * supervisor could not record.
+ */
 const LIVENESS_INTERVAL_MS = 1_000;
 
-/** Timeout of the exit file after the end of a task whose supervisor has ended, too. The second look decides. */
+/**
+ * Timeout for the exit file to appear after both the task and its supervisor have exited. The
+ * timeout expires just before the next liveness check.
+ */
 const EXIT_FILE_GRACE_MS = 900;
-/** Timeout of the exit file while the supervisor runs: it needs milliseconds, or seconds on an overloaded machine. */
+/**
+ * Timeout for a running supervisor to write the exit file. The write takes milliseconds, or seconds
+ * on an overloaded host.
+ */
 const SUPERVISOR_GRACE_MS = 10_000;
 
-/** Reads who a task's process is. @returns undefined if it was never started */
-export async function readProcessFile(directory: string): Promise<ProcessIdentity | undefined> {
-  return parseProcessFile(await readProcessText(directory));
-}
+/**
+ * Maximum time that the children of an exited task may continue writing output before they are
+ * killed.
+ */
+const OUTPUT_GRACE_MS = 200;
+/**
+ * Timeout for a task's last output to reach the output files. The timeout guards against a hung
+ * disk.
+ */
+const OUTPUT_TIMEOUT_MS = 10_000;
 
-async function readProcessText(directory: string): Promise<string> {
-  return await readFile(join(directory, PROCESS_FILE), 'utf8').catch(() => '');
-}
+/** Interval between checks for the supervisor's exit while it writes a task's last output. */
+const OUTPUT_POLL_INTERVAL_MS = 5;
 
-/** Reads how a task ended from its state directory. @returns undefined if it has not */
-export async function readExit(directory: string): Promise<TaskExit | undefined> {
-  const file = join(directory, EXIT_FILE);
-  const exitCode = parseExitFile(await readFile(file, 'utf8').catch(() => ''));
-  const stats = await stat(file).catch(() => undefined);
-  if (exitCode === undefined || stats === undefined) return undefined;
-  return { exitCode, endedAtMs: Math.round(stats.mtimeMs) };
-}
+/** Interval between reads of the `process` file, in case the directory watch misses an event. */
+const FALLBACK_POLL_INTERVAL_MS = 1_000;
 
 /**
- * Notices the end of a task's process, the agent's own child or an earlier agent's: at once through
- * {@link ExitWatch.check}, and within seconds should its supervisor have been killed.
+ * Interval between checks that a starting process has entered its namespaces. Entering takes
+ * milliseconds.
+ */
+const START_POLL_INTERVAL_MS = 5;
+
+/**
+ * Detects the exit of a task's process, even if a previous agent started the process.
+ * {@link ExitWatch.check} detects a recorded exit at once. Polling detects the exit within seconds
+ * if the supervisor was killed.
  */
 export class ExitWatch {
-  /** Resolves when the process has ended; never rejects, and never after {@link ExitWatch.close}. */
+  /**
+   * Promise that resolves when the process has exited. Never rejects, and stays pending after
+   * {@link ExitWatch.close}.
+   */
   readonly exit: Promise<TaskExit>;
   readonly #clock: Clock;
   readonly #directory: string;
@@ -64,9 +82,12 @@ export class ExitWatch {
     this.#timer = setInterval(() => void this.check(), LIVENESS_INTERVAL_MS);
   }
 
-  /** Looks now. Call it whenever the state directory changed. */
+  /**
+   * Checks whether the process has exited. Call this method on every change in the task's state
+   * directory.
+   */
   async check(): Promise<void> {
-    // The exit file comes after the end of the process, so it is worth a look only then.
+    // The supervisor writes the exit file only after the process has exited.
     if (this.#isClosed || (await isRunning(this.#identity))) return;
     const exit = await readExit(this.#directory);
     if (exit === undefined) await this.#onGoneSilently();
@@ -88,27 +109,41 @@ export class ExitWatch {
     this.#resolve(exit);
   }
 
-  /** Stops looking. */
   close(): void {
     this.#isClosed = true;
     clearInterval(this.#timer);
   }
 }
 
-/** Maximum time that children of an ended task may go on writing before they are killed. */
-const OUTPUT_GRACE_MS = 200;
-/** Timeout for the last output of a task to reach its files. A disk may hang. */
-const OUTPUT_TIMEOUT_MS = 10_000;
-
-/** Interval at which a supervisor is checked that is about to end. */
-const OUTPUT_POLL_INTERVAL_MS = 5;
+/**
+ * Reads the identity of a task's process from the task's state directory.
+ *
+ * @returns undefined if the task never started
+ */
+export async function readProcessFile(directory: string): Promise<ProcessIdentity | undefined> {
+  return parseProcessFile(await readProcessText(directory));
+}
 
 /**
- * Waits until all that an ended task wrote is in its output files: its supervisor ends then.
+ * Reads a task's exit code and exit time from the task's state directory.
  *
- * @param directory - The state directory of the task.
- * @param killAll - Kills what is left of the task: a child may have its output open.
- * @returns false if that takes too long
+ * @returns undefined if the supervisor has recorded no exit
+ */
+export async function readExit(directory: string): Promise<TaskExit | undefined> {
+  const file = join(directory, EXIT_FILE);
+  const exitCode = parseExitFile(await readFile(file, 'utf8').catch(() => ''));
+  const stats = await stat(file).catch(() => undefined);
+  if (exitCode === undefined || stats === undefined) return undefined;
+  return { exitCode, endedAtMs: Math.round(stats.mtimeMs) };
+}
+
+/**
+ * Waits until all output of an exited task is in the output files. The supervisor's exit signals
+ * that moment.
+ *
+ * @param directory - State directory of the task.
+ * @param killAll - Kills the task's remaining processes, which may hold the output pipes open.
+ * @returns false on timeout
  */
 export async function awaitLastOutput(
   directory: string,
@@ -122,27 +157,13 @@ export async function awaitLastOutput(
   return await awaitEnd(supervisor, OUTPUT_TIMEOUT_MS);
 }
 
-/** Waits until a process has ended. @returns false if it takes longer */
-async function awaitEnd(identity: ProcessIdentity, timeoutMs: number): Promise<boolean> {
-  for (let waitedMs = 0; await isRunning(identity); waitedMs += OUTPUT_POLL_INTERVAL_MS) {
-    if (waitedMs >= timeoutMs) return false;
-    await delay(OUTPUT_POLL_INTERVAL_MS);
-  }
-  return true;
-}
-
-/** How soon to look for what a directory watch ought to have told. */
-const LOOK_AGAIN_MS = 1_000;
-
-/** Interval at which a process is checked that needs milliseconds for what is expected of it. */
-const START_POLL_INTERVAL_MS = 5;
-
 /**
- * Waits for a supervisor to name the process that it started.
+ * Waits for a supervisor to write the `process` file, and returns the identity of the task's
+ * process.
  *
- * @param directory - The task's state directory, which `watcher` watches.
- * @param ended - Resolves when the supervisor has ended.
- * @throws {RuntimeError} if it ends without a word
+ * @param directory - State directory of the task, watched by `watcher`.
+ * @param ended - Resolves when the supervisor has exited.
+ * @throws {RuntimeError} if the supervisor exits without writing the file
  */
 export async function awaitProcess(
   directory: string,
@@ -154,26 +175,26 @@ export async function awaitProcess(
     hasEnded = true;
   });
   for (;;) {
-    // The promise first: the file may appear between a look and the wait.
+    // Subscribe before reading, because the file may appear between the read and the wait.
     const change = new Promise<void>((resolve) => watcher.once('change', () => resolve()));
     const wasEnded = hasEnded;
     const identity = await readProcessFile(directory);
     if (identity !== undefined) return identity;
     if (wasEnded) {
-      throw new RuntimeError({ code: 'START_FAILED', reason: 'its supervisor ended at once' });
+      throw new RuntimeError({ code: 'START_FAILED', reason: 'its supervisor exited early' });
     }
-    // Should the watch miss it.
-    const lookAgain = delay(LOOK_AGAIN_MS);
-    await Promise.race([change, ended, lookAgain]);
+    // The timer covers an event that the directory watch misses.
+    const pollTimer = delay(FALLBACK_POLL_INTERVAL_MS);
+    await Promise.race([change, ended, pollTimer]);
   }
 }
 
 /**
- * Waits until the first process of a task has entered its namespaces. Until then `/proc/PID/net` shows
- * the connections of the host.
+ * Waits until a task's main process has entered the task's namespaces. Until then, `/proc/PID/net`
+ * shows the host's connections.
  *
- * @param kinds - Names below `/proc/PID/ns`.
- * @returns false if the process has ended
+ * @param kinds - Namespace names under `/proc/PID/ns`.
+ * @returns false if the process has exited
  */
 export async function awaitEntry(
   identity: ProcessIdentity,
@@ -181,11 +202,25 @@ export async function awaitEntry(
 ): Promise<boolean> {
   for (const kind of kinds) {
     const host = await readlink(`/proc/self/ns/${kind}`);
-    // BOUNDED by the programs that lead there (confinedLaunch): the process enters, or it ends. No event tells.
+    // BOUNDED: the commands of confinedLaunch() either enter the namespace or exit. The loop polls
+    // because Linux has no event for setns(2).
     while ((await readlink(`/proc/${identity.pid}/ns/${kind}`).catch(() => host)) === host) {
       if (!(await isRunning(identity))) return false;
       await delay(START_POLL_INTERVAL_MS);
     }
   }
   return await isRunning(identity);
+}
+
+async function readProcessText(directory: string): Promise<string> {
+  return await readFile(join(directory, PROCESS_FILE), 'utf8').catch(() => '');
+}
+
+/** Waits until a process has exited. Returns false on timeout. */
+async function awaitEnd(identity: ProcessIdentity, timeoutMs: number): Promise<boolean> {
+  for (let waitedMs = 0; await isRunning(identity); waitedMs += OUTPUT_POLL_INTERVAL_MS) {
+    if (waitedMs >= timeoutMs) return false;
+    await delay(OUTPUT_POLL_INTERVAL_MS);
+  }
+  return true;
 }

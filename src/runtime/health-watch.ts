@@ -4,18 +4,44 @@ import type { CommandRun } from '../io/bounded-command.ts';
 import type { HealthCheckAssignment } from '../manager/protocol/session-protocol.ts';
 import type { TaskHealth, UnhealthyTask } from './task-runtime.ts';
 
-/** Node's longest timer; a longer one would fire at once. 24 days. */
+/** Maximum delay of a Node.js timer, about 24 days. A timer with a longer delay fires at once. */
 const TIMER_MS_MAX = 0x7fff_ffff;
 
-/** What a {@link HealthWatch} works with. */
+/** Maximum stored output per health check (moby `daemon/health.go`, maxOutputLen). */
+export const CHECK_OUTPUT_BYTES_MAX = 4_096;
+/** Maximum number of stored health check results (moby `daemon/health.go`, maxLogEntries). */
+const RESULTS_MAX = 5;
+
 export interface HealthWatchDeps {
   readonly clock: Clock;
-  /** Starts the check; a rejection is a failure with that reason. */
+  /**
+   * Starts one health check. A rejection counts as a failed check, with the error message as its
+   * output.
+   */
   readonly probe: () => Promise<CommandRun>;
   readonly timeoutMs: number;
 }
 
-/** Checks a task again and again until it is unhealthy. Never more than one check at a time. */
+/** Result of one health check. */
+export interface CheckResult {
+  /**
+   * Exit code of the check; 0 means healthy. Undefined if the check timed out, was killed or could
+   * not start.
+   */
+  readonly exitCode: number | undefined;
+  /**
+   * Output of the check, or the reason why it did not finish. BOUNDED by
+   * {@link CHECK_OUTPUT_BYTES_MAX}.
+   */
+  readonly output: string;
+  /** Start time of the check, on the agent's monotonic clock. */
+  readonly startedAtMs: number;
+}
+
+/** Health status of a task. A task is `starting` until a check succeeds or too many checks fail. */
+export type Health = 'starting' | 'healthy' | 'unhealthy';
+
+/** Runs a task's health check periodically until the task is unhealthy. Checks never overlap. */
 export class HealthWatch implements TaskHealth {
   readonly healthy: Promise<void>;
   readonly unhealthy: Promise<UnhealthyTask>;
@@ -38,7 +64,7 @@ export class HealthWatch implements TaskHealth {
     void this.#watch();
   }
 
-  /** Ends the check that is under way, and makes no more. */
+  /** Kills the running check and schedules no further checks. */
   close(): void {
     this.#closed.abort();
   }
@@ -70,50 +96,36 @@ export class HealthWatch implements TaskHealth {
       const { exitCode, output, timedOut } = await run.ended;
       this.#closed.signal.removeEventListener('abort', kill);
       if (!timedOut) return { exitCode, output, startedAtMs };
-      return { exitCode: undefined, output: this.#late(output), startedAtMs };
+      return { exitCode: undefined, output: this.#timeoutOutput(output), startedAtMs };
     } catch (error) {
       const output = error instanceof Error ? error.message : String(error);
       return { exitCode: undefined, output, startedAtMs };
     }
   }
 
-  /** In moby's words (`daemon/health.go`). */
-  #late(output: string): string {
+  /** Formats the output of a check that timed out, in moby's wording (`daemon/health.go`). */
+  #timeoutOutput(output: string): string {
     const late = `Health check exceeded timeout (${this.#deps.timeoutMs / 1_000}s)`;
     return output === '' ? late : `${late}: ${output}`;
   }
 }
 
-/** What one check found. */
-export interface CheckResult {
-  /** 0 if the task is healthy; undefined if the check did not end by itself. */
-  readonly exitCode: number | undefined;
-  /** What it wrote, or why it did not end. BOUNDED by {@link CHECK_OUTPUT_BYTES_MAX}. */
-  readonly output: string;
-  /** On the clock of {@link HealthState}. */
-  readonly startedAtMs: number;
-}
-
-/** As much of a check's output is kept (moby `daemon/health.go`, maxOutputLen). */
-export const CHECK_OUTPUT_BYTES_MAX = 4_096;
-/** So many results are kept (moby `daemon/health.go`, maxLogEntries). */
-const RESULTS_MAX = 5;
-
-/** `starting` until the first check that succeeds. */
-export type Health = 'starting' | 'healthy' | 'unhealthy';
-
-/** What is known of a task's health, and when to look next: Docker's rules (moby `daemon/health.go`). */
+/**
+ * Tracks a task's health status and the interval between checks, by Docker's rules (moby
+ * `daemon/health.go`).
+ */
 export class HealthState {
   readonly #check: HealthCheckAssignment;
   readonly #taskStartedAtMs: number;
   #health: Health;
   #failures = 0;
-  /** BOUNDED by RESULTS_MAX. */
+  /** Latest check results. BOUNDED by RESULTS_MAX. */
   #results: readonly CheckResult[] = [];
 
   /**
-   * @param taskStartedAtMs - When the task was started; may be before the clock's own start.
-   * @param isHealthy - Whether a check has succeeded already, under an earlier agent.
+   * @param taskStartedAtMs - Start time of the task on the monotonic clock. Negative if the task is
+   *   older than the clock.
+   * @param isHealthy - True if a check already succeeded under a previous agent.
    */
   constructor(check: HealthCheckAssignment, taskStartedAtMs: number, isHealthy: boolean) {
     this.#check = check;
@@ -125,18 +137,24 @@ export class HealthState {
     return this.#health;
   }
 
-  /** The last results, oldest first. */
+  /** Latest check results, oldest first. */
   get results(): readonly CheckResult[] {
     return this.#results;
   }
 
-  /** How long to wait before the next check: from the start, then from the end of the last one. */
+  /**
+   * Returns the delay before the next check. The delay counts from the task's start or from the end
+   * of the previous check.
+   */
   intervalMs(nowMs: number): number {
     const { intervalMs, startIntervalMs } = this.#check;
     return this.#isStarting(nowMs) ? startIntervalMs : intervalMs;
   }
 
-  /** Takes a result in. In the start period a failure does not count; a success ends it. */
+  /**
+   * Records a check result. Failures during the start period do not count. The first success ends
+   * the start period.
+   */
   record(result: CheckResult): void {
     this.#results = [...this.#results, result].slice(-RESULTS_MAX);
     if (result.exitCode === 0) {

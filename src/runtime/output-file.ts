@@ -2,41 +2,52 @@ import { type FileHandle, open, rm, truncate } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
 import type { RunCommand } from '../io/process.ts';
 
-/** A longer line is cut into pieces of this size, as in Docker (16 KiB). */
+/** Maximum line length, as in Docker (16 KiB). Longer lines are split into pieces of this size. */
 const LINE_BYTES_MAX = 16 * 1024;
 
 const READ_CHUNK_BYTES = 64 * 1024;
 
-/** What has been read is given back to the file system in steps of this size: each is a process. */
+/**
+ * Minimum amount of consumed output to deallocate at once. Each deallocation spawns fallocate(1).
+ */
 const DISCARD_STEP_BYTES = 4 * 1024 * 1024;
 
-/** A task that writes faster than it is read loses output past this backlog, not the disk. */
+/**
+ * Maximum unread output. A larger backlog is dropped, so that a fast writer cannot fill the disk.
+ */
 const BACKLOG_BYTES_MAX = 64 * 1024 * 1024;
 
-/** Past this size the file starts anew: ext4 ends at 16 TiB, holes included. */
+/**
+ * Maximum apparent file size before the file is truncated. ext4 limits a file to 16 TiB, holes
+ * included.
+ */
 const FILE_BYTES_MAX = 1024 ** 4;
 
-/** A line, or a piece of one. */
+/** A line of task output, or one piece of an overlong line. */
 export interface OutputLine {
   readonly line: string;
   readonly partial: boolean;
-  /** Where it ends in the file, newline included. */
+  /** File offset after the line and its newline. */
   readonly endBytes: number;
 }
 
 /**
- * The reading side of a file that the output of a task is appended to. What has been read is punched out of the file
- * (fallocate(2)), so the file takes little room although it only grows: unlike truncation, that loses
- * nothing that the task writes meanwhile. File systems without holes fall back to truncation.
+ * Reads lines from the file that collects a task's stdout or stderr.
+ *
+ * The reader punches a hole over consumed output (fallocate(2)), so the growing file uses little
+ * disk space. Unlike truncation, hole punching loses no concurrent writes. The reader falls back to
+ * truncation on file systems without hole punching.
  */
 export class OutputFile {
   readonly #log: Log;
   readonly #run: RunCommand;
   readonly #path: string;
   #file: FileHandle | undefined;
-  /** Where the next read starts; the bytes before it down to `recordedBytes` are in `#rest`. */
+  /**
+   * File offset of the next read. `#rest` holds the bytes between `recordedBytes` and this offset.
+   */
   #readBytes = 0;
-  /** An unfinished line, less than LINE_BYTES_MAX. */
+  /** Unfinished last line, shorter than LINE_BYTES_MAX. */
   #rest: Buffer = Buffer.alloc(0);
   #discardedBytes = 0;
   #canPunch = true;
@@ -47,18 +58,20 @@ export class OutputFile {
     this.#path = path;
   }
 
-  /** How much of the file {@link OutputFile.read} has returned as lines. */
+  /** File offset up to which {@link OutputFile.read} has returned lines. */
   get recordedBytes(): number {
     return this.#readBytes - this.#rest.length;
   }
 
-  /** Goes on where an earlier agent stopped. */
+  /** Resumes reading at the offset that a previous agent reached. */
   resumeAt(recordedBytes: number): void {
     this.#readBytes = recordedBytes;
-    this.#discardedBytes = 0; // it may have stopped before that
+    this.#discardedBytes = 0; // The previous agent may not have deallocated its consumed output.
   }
 
-  /** Reads again from `recordedBytes` on: what came after it could not be recorded. */
+  /**
+   * Moves the read offset back to `recordedBytes`, after a failure to save the lines that follow.
+   */
   rewind(recordedBytes: number): void {
     this.#readBytes = recordedBytes;
     this.#rest = Buffer.alloc(0);
@@ -67,8 +80,9 @@ export class OutputFile {
   /**
    * Reads the next lines.
    *
-   * @param isFinal - True when nobody writes any more: an unfinished line is a line then.
-   * @returns undefined at the end of the file; an empty list when no line is complete yet
+   * @param isFinal - True if all writers have exited. An unfinished last line then counts as
+   *   complete.
+   * @returns undefined at the end of the file; an empty list if no line is complete yet
    */
   async read(isFinal: boolean): Promise<readonly OutputLine[] | undefined> {
     const file = await this.#open();
@@ -86,9 +100,9 @@ export class OutputFile {
   }
 
   /**
-   * Gives the room of what has been read back to the file system.
+   * Frees the disk space of the output that was already read.
    *
-   * @param stepBytes - Least that is worth a process.
+   * @param stepBytes - Minimum number of bytes to free. Below this amount the call does nothing.
    */
   async discardRead(stepBytes: number = DISCARD_STEP_BYTES): Promise<void> {
     const file = this.#file;
@@ -101,20 +115,19 @@ export class OutputFile {
         return;
       } catch (error) {
         this.#canPunch = false;
-        const message = 'no holes in files here: output written during a truncation may be lost';
+        const message = 'cannot punch holes: output written during a truncation may be lost';
         this.#log.warn({ error, path: this.#path }, message);
       }
     }
-    if ((await file.stat()).size === this.#readBytes) await this.#startAnew();
+    if ((await file.stat()).size === this.#readBytes) await this.#truncate();
   }
 
-  async #startAnew(): Promise<void> {
+  async #truncate(): Promise<void> {
     await truncate(this.#path, 0);
     this.#readBytes = 0;
     this.#discardedBytes = 0;
   }
 
-  /** Deletes the file. */
   async remove(): Promise<void> {
     await this.close();
     await rm(this.#path, { force: true });
@@ -127,7 +140,7 @@ export class OutputFile {
 
   async #open(): Promise<FileHandle | undefined> {
     this.#file ??= await open(this.#path, 'r').catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return undefined; // not started, or finished
+      if (error.code === 'ENOENT') return undefined; // The task has not started, or its log is finished.
       throw error;
     });
     return this.#file;
@@ -136,7 +149,7 @@ export class OutputFile {
   async #fitToSize(file: FileHandle): Promise<void> {
     const { size } = await file.stat();
     if (size < this.#readBytes) {
-      // The task itself truncated it, as `> /dev/stdout` does.
+      // A task that writes to the file directly can truncate it, for example with `> /dev/stdout`.
       this.#readBytes = 0;
       this.#discardedBytes = 0;
       this.#rest = Buffer.alloc(0);
@@ -144,7 +157,10 @@ export class OutputFile {
       const skippedBytes = size - READ_CHUNK_BYTES - this.#readBytes;
       this.#readBytes += skippedBytes;
       this.#rest = Buffer.alloc(0);
-      this.#log.warn({ path: this.#path, skippedBytes }, 'the task writes faster than can be kept');
+      this.#log.warn(
+        { path: this.#path, skippedBytes },
+        'dropping output: the task writes too fast',
+      );
     }
   }
 
@@ -157,10 +173,10 @@ export class OutputFile {
 }
 
 /**
- * Cuts `bytes` at its newlines, and lines that are too long at {@link LINE_BYTES_MAX}.
+ * Splits `bytes` at newlines, and splits overlong lines at {@link LINE_BYTES_MAX}.
  *
- * @param start - Where `bytes` starts in its file.
- * @returns the lines, and how many bytes they take: the rest is unfinished
+ * @param start - File offset of `bytes`.
+ * @returns the lines and the number of bytes they cover; the remaining bytes are an unfinished line
  */
 export function splitLines(
   bytes: Buffer,

@@ -45,57 +45,63 @@ import {
   type TaskRuntime,
 } from './task-runtime.ts';
 
-/** A block, which is what the smallest file takes. */
-const ROOM_BYTES = 4_096;
+/** Size of the file that tests for free disk space: one block, the least that a file occupies. */
+const DISK_PROBE_BYTES = 4_096;
 
-/** Node's longest timer; a longer one would fire at once. 24 days. */
+/** Maximum delay of a Node.js timer, about 24 days. A timer with a longer delay fires at once. */
 const TIMER_MS_MAX = 0x7fff_ffff;
 
-/** What a {@link ProcessRuntime} needs. */
 export interface ProcessRuntimeDeps {
   readonly clock: Clock;
   readonly log: Log;
-  /** What is in secrets and configs; without it none is known. */
+  /** Source of secret and config data. If omitted, tasks cannot use secrets or configs. */
   readonly content?: ReadContent;
-  /** What tasks find names by; without it as the host does. */
+  /** Source of each task's resolv.conf. If omitted, tasks use the host's resolv.conf. */
   readonly resolver?: ResolverText;
 }
 
-/** Where a {@link ProcessRuntime} keeps its tasks. */
 export interface ProcessRuntimeOptions {
-  /** Holds one directory per task; survives the agent. Two agents never share one. */
+  /**
+   * Directory with one subdirectory per task. The directory outlives the agent, and two agents
+   * never share it.
+   */
   readonly stateDirectory: string;
-  /** What the tasks' namespaces and control groups are named by, followed by the task's id. Default `weft-`. */
+  /**
+   * Prefix that precedes the task id in the names of network namespaces and cgroups. Default:
+   * `weft-`.
+   */
   readonly netnsPrefix?: string;
-  /** Default {@link DEFAULT_LOG_LIMITS}. */
+  /** Size limits of each task's log. Default: {@link DEFAULT_LOG_LIMITS}. */
   readonly logLimits?: LogLimits;
 }
 
-/** What is known of a task that has resources. */
+/** Resources and process state of a prepared or adopted task. */
 interface TaskHandle {
   readonly directory: string;
-  /** Name of its network namespace, and of its control group. */
+  /** Name of the task's network namespace and of its cgroup. */
   readonly netns: string;
   readonly log: TaskLog;
   readonly watcher: FSWatcher;
-  /** From the preparation on, until the task is started. */
+  /** Cgroups and mount namespace of the task. Set only between `prepare` and `start`. */
   confinement: Confinement | undefined;
   identity: ProcessIdentity | undefined;
   watch: ExitWatch | undefined;
-  /** Set as soon as there is a process. */
+  /** Promise of the task's exit. Undefined until the task has a process. */
   exit: Promise<TaskExit> | undefined;
 }
 
 /**
- * Runs tasks as processes of the host, each in a network namespace of its own. Nothing of a task
- * depends on the agent's life: a supervisor ({@link supervisorLaunch}) is its parent, its output goes to
- * files, and everything to find it again lies in its state directory.
+ * Runs tasks as host processes, each in its own network namespace.
+ *
+ * Tasks outlive the agent. A supervisor ({@link supervisorLaunch}) is each task's parent and writes
+ * its output to files. The task's state directory holds everything that the next agent needs to
+ * adopt the task.
  */
 export class ProcessRuntime implements TaskRuntime {
   readonly #clock: Clock;
   readonly #log: Log;
   readonly #options: ProcessRuntimeOptions;
-  /** By task id. BOUNDED by the tasks that are assigned to this node. */
+  /** Task handles by task id. BOUNDED by the tasks that are assigned to this node. */
   readonly #tasks = new Map<string, TaskHandle>();
   readonly #confiner: Confiner;
   readonly #launcher: TaskLauncher;
@@ -109,12 +115,11 @@ export class ProcessRuntime implements TaskRuntime {
     this.#launcher = new TaskLauncher({ confiner: this.#confiner, run: runCommand });
   }
 
-  /** See {@link TaskRuntime.adopt}. */
   async adopt(): Promise<readonly AdoptedTask[]> {
     await mkdir(this.#options.stateDirectory, { recursive: true, mode: 0o700 });
     const taskIds = (await readdir(this.#options.stateDirectory)).sort();
     await this.#confiner.sweep(this.#netns(''), taskIds).catch((error: unknown) => {
-      this.#log.warn({ error }, 'control groups of removed tasks stay');
+      this.#log.warn({ error }, 'cannot delete the cgroups of removed tasks');
     });
     return await Promise.all(taskIds.map((taskId) => this.#adoptTask(taskId)));
   }
@@ -129,7 +134,7 @@ export class ProcessRuntime implements TaskRuntime {
     const identity = await readProcessFile(handle.directory);
     const ended = await readExit(handle.directory);
     if (ended !== undefined) {
-      handle.exit = this.#explained(handle, ended);
+      handle.exit = this.#completeExit(handle, ended);
       return { state: 'ended', exit: await handle.exit };
     }
     if (identity === undefined) return { state: 'prepared' };
@@ -143,21 +148,25 @@ export class ProcessRuntime implements TaskRuntime {
     return { state: 'ended', exit: await exit };
   }
 
-  /** See {@link TaskRuntime.prepare}. */
   async prepare(task: TaskAssignment): Promise<string> {
     await resolveTaskEnvironment(task, runCommand);
-    // The directory first: it is how a later agent finds the namespace and the group.
-    const handle = await this.#open(task.id).catch((error: unknown) => this.#noRoom(error));
-    await requireRoom(handle.directory).catch((error: unknown) => this.#noRoom(error));
+    // Create the state directory first: after a crash, the next agent finds the namespace and the
+    // cgroup through the directory.
+    const handle = await this.#open(task.id).catch((error: unknown) =>
+      this.#throwStateError(error),
+    );
+    await requireDiskSpace(handle.directory).catch((error: unknown) =>
+      this.#throwStateError(error),
+    );
     await createNetns(handle.netns);
     await this.#confine(handle, task);
     return netnsPath(handle.netns);
   }
 
-  #noRoom(error: unknown): never {
+  #throwStateError(error: unknown): never {
     const { code } = error as NodeJS.ErrnoException;
     if (code === undefined) throw error;
-    const reason = `its state cannot be kept in ${this.#options.stateDirectory} (${code})`;
+    const reason = `its state cannot be saved in ${this.#options.stateDirectory} (${code})`;
     throw new RuntimeError({ code: 'START_FAILED', reason }, { cause: error });
   }
 
@@ -167,7 +176,6 @@ export class ProcessRuntime implements TaskRuntime {
     return handle.confinement;
   }
 
-  /** See {@link TaskRuntime.start}. */
   async start(task: TaskAssignment): Promise<number> {
     const handle = this.#require(task.id);
     invariant(handle.exit === undefined, `task ${task.id} is started once`);
@@ -188,7 +196,6 @@ export class ProcessRuntime implements TaskRuntime {
     }
   }
 
-  /** See {@link TaskRuntime.watchHealth}. */
   watchHealth(task: TaskAssignment, isHealthy: boolean): TaskHealth | undefined {
     const { healthCheck } = task;
     if (healthCheck === undefined) return undefined;
@@ -203,14 +210,12 @@ export class ProcessRuntime implements TaskRuntime {
     return new HealthWatch({ clock: this.#clock, probe, timeoutMs }, state);
   }
 
-  /** See {@link TaskRuntime.wait}. */
   wait(taskId: string): Promise<TaskExit> {
     const { exit } = this.#require(taskId);
     invariant(exit !== undefined, `task ${taskId} was started before it is waited for`);
     return exit;
   }
 
-  /** See {@link TaskRuntime.stop}. */
   async stop(task: TaskAssignment): Promise<void> {
     const handle = this.#tasks.get(task.id);
     if (handle === undefined) return;
@@ -222,7 +227,8 @@ export class ProcessRuntime implements TaskRuntime {
         const timer = delay(graceMs, undefined, { signal: grace.signal }).catch(() => {});
         await Promise.race([exit, timer]);
         grace.abort();
-        // Should it have left its namespace, where all others are found.
+        // Kill the main process directly, because #killAll() may miss a process that left the
+        // network namespace.
         await signalProcess(identity, 'SIGKILL');
       }
     }
@@ -232,10 +238,9 @@ export class ProcessRuntime implements TaskRuntime {
 
   async #killAll({ netns }: TaskHandle): Promise<void> {
     if (await killTask({ netns, group: netns }, await this.#confiner.groups)) return;
-    this.#log.warn({ netns }, 'processes of an ended task cannot be killed');
+    this.#log.warn({ netns }, 'cannot kill the remaining processes of a task');
   }
 
-  /** See {@link TaskRuntime.release}. */
   async release(taskId: string): Promise<void> {
     const handle = this.#tasks.get(taskId);
     if (handle === undefined) return;
@@ -248,7 +253,6 @@ export class ProcessRuntime implements TaskRuntime {
     await deleteNetns(handle.netns);
   }
 
-  /** See {@link TaskRuntime.remove}. */
   async remove(taskId: string): Promise<void> {
     await this.release(taskId);
     await this.#tasks.get(taskId)?.log.close();
@@ -256,18 +260,15 @@ export class ProcessRuntime implements TaskRuntime {
     this.#tasks.delete(taskId);
   }
 
-  /** See {@link TaskRuntime.logs}. */
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const handle = this.#tasks.get(taskId);
     if (handle !== undefined) yield* handle.log.read(options);
   }
 
-  /** See {@link TaskRuntime.processDirectory}. */
   processDirectory(pid: number): string {
     return `/proc/${pid}`;
   }
 
-  /** See {@link TaskRuntime.close}. */
   async close(): Promise<void> {
     for (const handle of this.#tasks.values()) {
       handle.watch?.close();
@@ -286,10 +287,10 @@ export class ProcessRuntime implements TaskRuntime {
   }
 
   #directory(taskId: string): string {
-    // It becomes a path and the name of a namespace.
+    // The task id becomes part of a path and of a namespace name.
     invariant(
       /^[A-Za-z0-9_-]+$/.test(taskId),
-      `a task id is a word, not ${JSON.stringify(taskId)}`,
+      `a task id is a plain file name, not ${JSON.stringify(taskId)}`,
     );
     return join(this.#options.stateDirectory, taskId);
   }
@@ -321,9 +322,9 @@ export class ProcessRuntime implements TaskRuntime {
       else if (!String(name).endsWith(PROBE_SUFFIX)) void handle.watch?.check();
       else if (existsSync(join(directory, String(name)))) log.noteDropped();
     });
-    // The directory is gone or the watch is refused: the periodic look of ExitWatch remains.
+    // If the directory watch fails, ExitWatch still detects the task's exit by polling.
     handle.watcher.on('error', (error) => {
-      this.#log.warn({ error, directory }, 'a task directory cannot be watched');
+      this.#log.warn({ error, directory }, 'cannot watch a task directory');
     });
     this.#tasks.set(taskId, handle);
     return handle;
@@ -333,15 +334,18 @@ export class ProcessRuntime implements TaskRuntime {
     const exitWatch = new ExitWatch({ clock: this.#clock }, handle.directory, identity);
     handle.identity = identity;
     handle.watch = exitWatch;
-    handle.exit = exitWatch.exit.then((exit) => this.#explained(handle, exit));
+    handle.exit = exitWatch.exit.then((exit) => this.#completeExit(handle, exit));
     const { log } = handle;
     log.poke();
     void exitWatch.check();
     return handle.exit;
   }
 
-  /** Waits for the last output of an ended task, and adds what the control group knows of the end. */
-  async #explained(handle: TaskHandle, exit: TaskExit): Promise<TaskExit> {
+  /**
+   * Waits for the last output of an exited task. Returns `exit`, with `outOfMemory` set if the
+   * cgroup recorded an OOM kill.
+   */
+  async #completeExit(handle: TaskHandle, exit: TaskExit): Promise<TaskExit> {
     if (!(await awaitLastOutput(handle.directory, () => this.#killAll(handle)))) {
       const { directory } = handle;
       this.#log.warn({ directory }, 'the last output of a task may be missing');
@@ -351,10 +355,14 @@ export class ProcessRuntime implements TaskRuntime {
   }
 }
 
-/** Tries to write as much as a supervisor will. @throws {Error} the operating system's error */
-async function requireRoom(directory: string): Promise<void> {
+/**
+ * Checks that the disk has space for a supervisor's state, by writing and deleting one block.
+ *
+ * @throws {Error} the operating system's error, such as ENOSPC
+ */
+async function requireDiskSpace(directory: string): Promise<void> {
   const file = join(directory, 'room');
-  await writeFile(file, 'x'.repeat(ROOM_BYTES));
+  await writeFile(file, 'x'.repeat(DISK_PROBE_BYTES));
   await rm(file);
 }
 
@@ -363,7 +371,10 @@ function releaseConfinement(handle: TaskHandle): void {
   handle.confinement = undefined;
 }
 
-/** When a task's process was started: its supervisor wrote down which one it is. Epoch milliseconds. */
+/**
+ * Returns a task's start time in epoch milliseconds, which is the mtime of the supervisor's
+ * `process` file.
+ */
 function startedAtMs(directory: string): number {
   return statSync(join(directory, PROCESS_FILE)).mtimeMs;
 }

@@ -5,68 +5,75 @@ import { isInMemory } from '../io/linux/file-system.ts';
 import type { RunCommand } from '../io/process.ts';
 import type { ContentAssignment } from '../manager/protocol/session-protocol.ts';
 
-/** What a {@link SecretStore} works with. */
 export interface SecretStoreDeps {
   readonly log: Log;
   readonly run: RunCommand;
 }
 
 /**
- * What is in the secrets and configs that this node's tasks use. It is kept in memory, and in files on a
- * tmpfs for an agent that starts anew while no manager answers; never on a disk. Where the directory is
- * on one, a tmpfs is mounted over it for as long as there is something in it.
+ * Holds the data of the secrets and configs that this node's tasks use.
+ *
+ * The store holds the data in memory and copies it to a tmpfs, never to disk. A restarted agent
+ * loads the copies, so it needs no manager. If the directory is on a disk, the store mounts a tmpfs
+ * over it until the store is empty.
  */
 export class SecretStore {
   readonly #deps: SecretStoreDeps;
   readonly #directory: string;
-  /** By id. BOUNDED by what the tasks of this node use. */
+  /**
+   * Secret and config data by id. BOUNDED by the secrets and configs that this node's tasks use.
+   */
   readonly #contents = new Map<string, Uint8Array>();
-  /** State of the directory. An earlier agent or a failed step leaves it unknown. */
+  /**
+   * State of the directory. The state is unknown at startup and after a failed mount or removal.
+   */
   #state: 'unknown' | 'ready' | 'removed' = 'unknown';
 
-  /** @param directory - Below the run directory; the store's own. */
+  /** @param directory - Subdirectory of the run directory, used only by this store. */
   constructor(deps: SecretStoreDeps, directory: string) {
     this.#deps = deps;
     this.#directory = directory;
   }
 
-  /** The content with this id; undefined if this node was not told. */
+  /**
+   * Returns the data of a secret or config, or undefined if this node has not received the data.
+   */
   get(id: string): Uint8Array | undefined {
     return this.#contents.get(id);
   }
 
-  /** Reads what an earlier agent kept. Call it first and once. */
+  /** Loads the files that a previous agent wrote. Call this method once, before any other. */
   async recall(): Promise<void> {
     for (const name of await readdir(this.#directory).catch(() => [])) {
       const data = await readFile(join(this.#directory, name)).catch(() => undefined);
-      // A file that is not whole yet has another name.
+      // A half-written file ends in `.new`, so its name is not a valid id.
       if (data !== undefined && isId(name)) this.#contents.set(name, data);
     }
   }
 
   /**
-   * Takes over what the manager told, and forgets what is not used any more. A content never changes.
-   * Trouble with files is logged: what is in memory is what counts.
+   * Stores new secrets and configs, and deletes unused ones. The data of an id never changes. File
+   * errors are only logged, because the copy in memory is authoritative.
    *
-   * @param told - All that is new; what is known need not be told again.
-   * @param used - Ids of what the tasks of this node use.
+   * @param received - Secrets and configs from the leader. Known ones may be omitted.
+   * @param used - Ids of the secrets and configs that this node's tasks use.
    */
-  async take(told: readonly ContentAssignment[], used: ReadonlySet<string>): Promise<void> {
+  async take(received: readonly ContentAssignment[], used: ReadonlySet<string>): Promise<void> {
     for (const id of [...this.#contents.keys()]) {
       if (used.has(id)) continue;
       this.#contents.delete(id);
       const remove = () => rm(join(this.#directory, id), { force: true });
-      await this.#attempt('the file of a secret or config stays', remove, id);
+      await this.#attempt('cannot delete the file of a secret or config', remove, id);
     }
-    for (const { id, data } of told) {
+    for (const { id, data } of received) {
       if (!used.has(id) || !isId(id) || this.#contents.has(id)) continue;
       const bytes = Buffer.from(data, 'base64');
       this.#contents.set(id, bytes);
       const write = () => this.#write(id, bytes);
-      await this.#attempt('a secret or config is kept in memory alone', write, id);
+      await this.#attempt('cannot write the file of a secret or config', write, id);
     }
     if (this.#contents.size > 0 || this.#state === 'removed') return;
-    await this.#attempt('the directory of contents stays', () => this.#removeDirectory());
+    await this.#attempt('cannot remove the secrets directory', () => this.#removeDirectory());
   }
 
   async #attempt(failure: string, action: () => Promise<void>, id?: string): Promise<void> {
@@ -104,7 +111,7 @@ export class SecretStore {
   async #removeDirectory(): Promise<void> {
     this.#state = 'unknown';
     if (await isInMemory(this.#directory)) {
-      // On a run directory that is in memory itself there is nothing to unmount.
+      // The unmount fails harmlessly if the run directory itself is a tmpfs.
       await this.#deps.run(['umount', '--lazy', this.#directory]).catch(() => {});
       await rm(this.#directory, { recursive: true, force: true });
     }
@@ -112,7 +119,7 @@ export class SecretStore {
   }
 }
 
-/** An id becomes the name of a file. */
+/** Checks whether an id is safe to use as a file name. */
 function isId(id: string): boolean {
   return /^[A-Za-z0-9_-]+$/.test(id);
 }

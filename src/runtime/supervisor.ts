@@ -1,27 +1,29 @@
 import { type ProcessIdentity, SYSTEM_PATH } from '../io/process.ts';
 
-/** The end of the names of files that a supervisor writes to find out whether there is room again. */
+/** Suffix of the files that a supervisor writes to test whether a full disk has space again. */
 export const PROBE_SUFFIX = '.probe';
-/** The line in a log where output is missing. */
+/** Line that the supervisor inserts into a task's output to mark dropped output. */
 export const DROPPED_LINE = 'weft: output is missing here: the disk was full or read-only';
 
 /**
- * The parent of every task process. A POSIX shell script needs no installation and little memory. The
- * supervisor outlives the agent: it keeps the exit code for the next agent, and passes on the signals that
- * a shutdown of the machine sends.
+ * Shell script of the supervisor, the parent of every task process. A POSIX shell script needs no
+ * installation and little memory. The supervisor outlives the agent and saves the exit code for the
+ * next agent. The supervisor also forwards the signals of a host shutdown to the task.
  *
- * Arguments: the task's state directory, the paths of the programs that the script calls, then the command
- * that becomes the task. The supervisor is root, so its environment holds nothing that a program evaluates
- * ({@link confinedLaunch}), and it calls programs by their absolute paths.
+ * The arguments are the task's state directory, the paths of the programs that the script calls,
+ * and the task's command. The supervisor runs as root, so it calls programs by absolute path. For
+ * the same reason, its environment has no variables of the task that a program evaluates
+ * ({@link confinedLaunch}).
  *
- * `collect` copies the output of the task from a pipe into a file. The task could write into the file
- * itself, but the kernel refuses that on a full or read-only disk. `collect` drops output then, and tries
- * again every second until 64 KiB can be written. It ends when no process has the pipe open. `env -i`
- * keeps the variables of the task out of the memory of `cat`.
+ * `collect` copies the task's output from a pipe to a file. If the task wrote to the file directly,
+ * its writes would fail on a full or read-only disk. On such a disk `collect` drops the output, and
+ * retries every second until it can write 64 KiB. `collect` exits when the last writer closes the
+ * pipe. `env -i` keeps the task's variables out of the memory of `cat`.
  *
- * `process` and `exit` appear whole, by a rename, for the reader may look at any moment. `exit.new` gets
- * its block at the start, so that the exit code can be written on a full disk. The supervisor kills a task
- * that it cannot write down: no agent would find that task.
+ * The script creates `process` and `exit` by an atomic rename, because the agent may read them at
+ * any time. `exit.new` is allocated at the start, so that the exit code can be written on a full
+ * disk. If the supervisor cannot write `process`, it kills the task, because no agent could find
+ * that task.
  */
 const SUPERVISOR_SCRIPT = `umask 022
 state=$1 env=$2 mv=$3 rm=$4 cat=$5 timeout=$6
@@ -72,12 +74,17 @@ printf '%03d\\n' "$code" 1<>"$state/exit.new"
 wait "$out" "$err"
 `;
 
-/** In a task's state directory: who it is, as {@link parseProcessFile} reads it. */
+/**
+ * Name of the file in a task's state directory that identifies the task's process. See
+ * {@link parseProcessFile}.
+ */
 export const PROCESS_FILE = 'process';
-/** In a task's state directory: how it ended, as {@link parseExitFile} reads it. */
+/**
+ * Name of the file in a task's state directory that holds the exit code. See {@link parseExitFile}.
+ */
 export const EXIT_FILE = 'exit';
 
-/** Enters control groups, then runs the command after them there. */
+/** Shell script that joins the cgroups listed before `--`, then executes the command after `--`. */
 const ENTER_GROUPS_SCRIPT = `while [ "$1" != -- ]; do
   echo 0 >"$1" || exit 125
   shift
@@ -86,40 +93,49 @@ shift
 exec "$@"
 `;
 
-/** Runs a command without the descriptor {@link MOUNT_NAMESPACE_FD}. */
+/** Shell script that closes {@link MOUNT_NAMESPACE_FD}, then executes a command. */
 const CLOSE_NAMESPACE_SCRIPT = 'exec "$@" 5<&-';
 
-/** The descriptor of the task's mount namespace, if it has one. Before it are the outlets of its output. */
+/**
+ * File descriptor of the task's mount namespace, if the task has one. Descriptors 3 and 4 are the
+ * read ends of the output pipes.
+ */
 const MOUNT_NAMESPACE_FD = 5;
-/** {@link ConfinedCommand.mountNamespace} of a task that is started with that descriptor. */
+/**
+ * Value of {@link ConfinedCommand.mountNamespace} for a process that inherits the namespace as
+ * {@link MOUNT_NAMESPACE_FD}.
+ */
 export const INHERITED_MOUNT_NAMESPACE: string = `/proc/self/fd/${MOUNT_NAMESPACE_FD}`;
 
 /**
- * Maximum of what one variable carries: Linux refuses one of more than 128 KiB (execve(2),
- * MAX_ARG_STRLEN), its name included. A character takes up to 4 bytes.
+ * Pattern that splits a variable into pieces of at most 30,000 characters, each of up to 4 bytes.
+ * Linux refuses a variable above 128 KiB, including its name (execve(2), MAX_ARG_STRLEN).
  */
-const CARRIED_PIECE = /.{1,30000}/gsu;
+const VARIABLE_PIECE = /.{1,30000}/gsu;
 
-/** A command that runs where a task does, and as its user. */
+/** A command to run in a task's namespaces and cgroups, as the task's user. */
 export interface ConfinedCommand {
-  /** Path of the network namespace that the task runs in. */
+  /** Path of the task's network namespace. */
   readonly netnsPath: string;
-  /** Path of its mount namespace; undefined for the host's. */
+  /** Path of the task's mount namespace. Undefined if the task uses the host's. */
   readonly mountNamespace: string | undefined;
-  /** What a process writes 0 to, to be in the task's control groups. */
+  /** Cgroup files to which a process writes 0 to join the task's cgroups. */
   readonly groupFiles: readonly string[];
-  /** Arguments of prlimit(1). */
+  /** Options for prlimit(1) that set the task's ulimits. */
   readonly resourceLimits: readonly string[];
-  /** Working directory. */
+  /** Working directory of the command. */
   readonly directory: string;
-  /** The option of nsenter(1) that enters the working directory as root; without it the user enters it. */
+  /**
+   * Option for nsenter(1) that enters the working directory as root. If omitted, the task's user
+   * enters the directory.
+   */
   readonly directoryOption?: string;
   readonly argv: readonly string[];
   readonly credentials: Credentials | undefined;
   readonly env: Readonly<Record<string, string>>;
 }
 
-/** What the supervisor is to start. */
+/** A command for the supervisor to start, with the task's state directory. */
 export interface SupervisedCommand extends ConfinedCommand {
   readonly stateDirectory: string;
 }
@@ -128,7 +144,9 @@ export interface SupervisedCommand extends ConfinedCommand {
 export interface Credentials {
   readonly uid: number;
   readonly gid: number;
-  /** Numbers of all groups, `gid` need not be among them. Empty for a user without an entry. */
+  /**
+   * Supplementary group ids, which need not include `gid`. Empty for a user without a passwd entry.
+   */
   readonly groups: readonly number[];
   readonly home: string;
 }
@@ -147,13 +165,16 @@ export interface SupervisorTools {
   readonly timeout: string;
 }
 
-/** An argument vector and the environment that goes with it. */
+/** Arguments and environment of a process to spawn. */
 export interface SupervisorLaunch {
   readonly argv: readonly string[];
   readonly env: Readonly<Record<string, string>>;
 }
 
-/** The command line of a supervisor. `setsid` gives the task a session, so that all of it can be killed at once. */
+/**
+ * Builds the command line of a supervisor. `setsid` gives the task its own process group, so that
+ * one signal can kill all its processes.
+ */
 export function supervisorLaunch(
   tools: SupervisorTools,
   command: SupervisedCommand,
@@ -165,28 +186,29 @@ export function supervisorLaunch(
 }
 
 /**
- * The command line of a task's process, or of another process beside it. Each program on it replaces
- * itself with the next:
+ * Builds the command line of a task's main process or of its health check. Each program executes
+ * the next:
  *
- * - `sh` enters the control groups, if there are any;
- * - `prlimit` sets resource limits while it still may raise them;
+ * - `sh` joins the task's cgroups, if there are any;
+ * - `prlimit` sets the ulimits while it is still privileged to raise them;
  * - `setpriv` sets the groups of the task's user;
- * - `nsenter` enters the network namespace, and the mount namespace if there is one, and becomes the
- *   task's user in the same step;
+ * - `nsenter` enters the network namespace and any mount namespace, and switches to the task's
+ *   user;
  * - `sh` closes the descriptor of the mount namespace, if the process inherited one;
- * - `env` gives the process its variables and working directory, and undoes the ignored SIGINT and
- *   SIGQUIT that a shell gives to background jobs (POSIX.1, Shell 2.11).
+ * - `env` sets the environment and the working directory. `env` also restores SIGINT and SIGQUIT,
+ *   which a shell ignores for background jobs (POSIX.1, Shell 2.11).
  *
- * The programs up to `nsenter` are root. They must not depend on anything that a task controls, so they
- * run before the task's namespaces are entered: there, files may cover those of the host, and a server
- * that answers look-ups of users may be the task's.
+ * The programs up to `nsenter` run as root, so they must not depend on anything that the task
+ * controls. They therefore run outside the task's namespaces. Inside, the task's files may hide the
+ * host's, and the task may answer user lookups.
  *
- * The task's variables reach `env` as the values of variables with harmless names ({@link carry}).
+ * The task's variables reach `env` wrapped in variables with harmless names
+ * ({@link wrapVariables}).
  */
 export function confinedLaunch(tools: SupervisorTools, command: ConfinedCommand): SupervisorLaunch {
   const { mountNamespace, groupFiles, resourceLimits, credentials, argv, directoryOption } =
     command;
-  const { env, operands } = carry(command.env);
+  const { env, operands } = wrapVariables(command.env);
   const inheritsNamespace = mountNamespace === INHERITED_MOUNT_NAMESPACE;
   return {
     argv: [
@@ -203,7 +225,8 @@ export function confinedLaunch(tools: SupervisorTools, command: ConfinedCommand)
       ...[tools.env, '--ignore-environment', '--default-signal=INT,QUIT'],
       ...(directoryOption === undefined ? [`--chdir=${command.directory}`] : []),
       `--split-string=-- ${operands}`,
-      // `env` would take a program whose name has a `=` for a variable.
+      // `env` would parse a program name with `=` as a variable, so `setpriv` executes such a
+      // program.
       ...(argv[0]?.includes('=') === true ? [tools.setpriv, '--'] : []),
       ...argv,
     ],
@@ -212,14 +235,16 @@ export function confinedLaunch(tools: SupervisorTools, command: ConfinedCommand)
 }
 
 /**
- * Packs variables so that they influence no program on their way: `LD_PRELOAD=x` becomes the value of
- * `WEFT_0`. The option `--split-string` of env(1) replaces `${WEFT_0}` by that value, as one operand,
- * whatever is in it. So any name and any value arrive, and neither is on a command line, which every user
- * of the host could read.
+ * Wraps a task's variables so that they cannot affect the programs that launch the task. For
+ * example, `LD_PRELOAD=x` becomes the value of `WEFT_0`.
  *
- * @returns the variables to start with, and the text for `--split-string`
+ * `env --split-string` later expands `${WEFT_0}` to one operand, regardless of its content. Every
+ * name and value thus arrives unchanged. Neither appears on a command line, which every user of the
+ * host could read.
+ *
+ * @returns the wrapper variables, and the operands for `--split-string`
  */
-function carry(variables: Readonly<Record<string, string>>): {
+function wrapVariables(variables: Readonly<Record<string, string>>): {
   readonly env: Readonly<Record<string, string>>;
   readonly operands: string;
 } {
@@ -227,14 +252,14 @@ function carry(variables: Readonly<Record<string, string>>): {
   const operands: string[] = [];
   let count = 0;
   for (const [name, value] of Object.entries(variables)) {
-    const pieces = `${name}=${value}`.match(CARRIED_PIECE) ?? [];
-    const carriers = pieces.map((piece) => {
-      const carrier = `WEFT_${count}`;
+    const pieces = `${name}=${value}`.match(VARIABLE_PIECE) ?? [];
+    const wrappers = pieces.map((piece) => {
+      const wrapper = `WEFT_${count}`;
       count += 1;
-      env[carrier] = piece;
-      return `\${${carrier}}`;
+      env[wrapper] = piece;
+      return `\${${wrapper}}`;
     });
-    operands.push(carriers.join(''));
+    operands.push(wrappers.join(''));
   }
   return { env, operands: operands.join(' ') };
 }
@@ -244,7 +269,10 @@ function groupOptions({ gid, groups }: Credentials): readonly string[] {
   return [`--regid=${gid}`, others, '--inh-caps=-all'];
 }
 
-/** Reads the supervisor's `process` file. @returns undefined if it is not whole */
+/**
+ * Parses the identity of the task's process from the `process` file. Returns undefined if the file
+ * is incomplete.
+ */
 export function parseProcessFile(text: string): ProcessIdentity | undefined {
   const [pid, startTicks, bootId = ''] = text.trim().split(' ');
   const identity = { pid: Number(pid), startTicks: Number(startTicks), bootId };
@@ -253,9 +281,9 @@ export function parseProcessFile(text: string): ProcessIdentity | undefined {
 }
 
 /**
- * Reads which process the supervisor itself is from its `process` file.
+ * Parses the identity of the supervisor from the `process` file.
  *
- * @returns undefined if an older supervisor wrote the file: its task writes its output files itself
+ * @returns undefined for an older supervisor, whose task writes directly to the output files
  */
 export function parseSupervisor(text: string): ProcessIdentity | undefined {
   const [, , bootId = '', pid, startTicks] = text.trim().split(' ');
@@ -263,7 +291,7 @@ export function parseSupervisor(text: string): ProcessIdentity | undefined {
   return identity.pid > 0 && Number.isInteger(identity.startTicks) ? identity : undefined;
 }
 
-/** Reads the supervisor's `exit` file. @returns the exit code, undefined if it is not whole */
+/** Parses the exit code from the `exit` file. Returns undefined if the file is incomplete. */
 export function parseExitFile(text: string): number | undefined {
   return /^\d+\n$/.test(text) ? Number(text) : undefined;
 }

@@ -10,38 +10,66 @@ import { CommandError, killProcess, type RunCommand } from '../io/process.ts';
 import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
 import { RuntimeError } from './task-runtime.ts';
 
-/** The resources that prlimit(1) knows, which are Docker's names of ulimits. */
+/** Resource names that prlimit(1) accepts. Docker uses the same names for ulimits. */
 const ULIMITS: ReadonlySet<string> = new Set(
   'as core cpu data fsize locks memlock msgqueue nice nofile nproc rss rtprio rttime sigpending stack'.split(
     ' ',
   ),
 );
 
-/** What a task may use and see. */
+/** File from which the C library reads its DNS servers (resolv.conf(5)). */
+const RESOLV_CONF = '/etc/resolv.conf';
+/**
+ * Socket directories of systemd-resolved and nscd(8), hidden from tasks that have their own
+ * resolv.conf. glibc would query these daemons and bypass resolv.conf (nss-resolve(8)). Neither
+ * daemon can distinguish a task from a host process.
+ */
+const HOST_RESOLVERS = ['/run/systemd/resolve', '/run/nscd'];
+/** Name of the copy of a task's resolv.conf in the task's state directory. */
+const RESOLVER_FILE = 'resolv.conf';
+
+/**
+ * Maximum number of rounds of SIGKILL. A killed process exits within a scheduler tick, but a
+ * process in uninterruptible sleep may never exit.
+ */
+const KILL_ROUNDS_MAX = 50;
+const KILL_ROUND_MS = 20;
+
+/** Cgroups and mount namespace that confine a task. */
 export interface Confinement {
-  /** What a process writes 0 to, to be in the task's control groups; none for a task without limits. */
+  /**
+   * Cgroup files to which a process writes 0 to join the task's cgroups. Empty for a task without
+   * limits.
+   */
   readonly groupFiles: readonly string[];
-  /** Descriptor of its mount namespace; undefined if it sees what the host sees. */
+  /** File descriptor of the task's mount namespace. Undefined if the task uses the host's. */
   readonly mountNamespace: number | undefined;
 }
 
-/** Reads the content of a secret or config by its id. */
+/** Function that returns the data of a secret or config by id. */
 export type ReadContent = (id: string) => Uint8Array | undefined;
 
-/** Says what is in the resolv.conf of a task; undefined if it is to have the host's. */
+/**
+ * Function that returns the text of a task's resolv.conf, or undefined if the task uses the host's
+ * file.
+ */
 export type ResolverText = (task: TaskAssignment) => Promise<string | undefined>;
 
-/** Where the C libraries look for servers of names (resolv.conf(5)). */
-const RESOLV_CONF = '/etc/resolv.conf';
 /**
- * Where services of the host answer for it, past resolv.conf: nss-resolve(8) asks systemd-resolved, and
- * glibc nscd(8). Neither knows a task from a process of the host.
+ * Network namespace and cgroup of a task. They contain its processes, even those that changed
+ * session or process group.
  */
-const HOST_RESOLVERS = ['/run/systemd/resolve', '/run/nscd'];
-/** In a task's state directory: the resolv.conf that it was given. */
-const RESOLVER_FILE = 'resolv.conf';
+export interface TaskPlace {
+  /** Name of the task's network namespace. */
+  readonly netns: string;
+  /** Name of the task's cgroup. The cgroup may not exist. */
+  readonly group: string;
+}
 
-/** Makes what keeps a task to its limits and shows it its files. */
+/**
+ * Creates the cgroups that limit a task and the mount namespace that holds its secrets, configs and
+ * resolv.conf.
+ */
 export class Confiner {
   readonly #content: ReadContent;
   readonly #resolver: ResolverText;
@@ -59,17 +87,17 @@ export class Confiner {
     this.#run = deps.run;
   }
 
-  /** The control groups of this machine. */
+  /** Cgroup hierarchies of this host, discovered on first use. */
   get groups(): Promise<ControlGroups> {
     this.#groups ??= ControlGroups.find();
     return this.#groups;
   }
 
   /**
-   * Makes the control groups and the mount namespace that a task asks for.
+   * Creates the cgroups and the mount namespace that a task needs.
    *
-   * @param place - Its group's name, and a directory that is used meanwhile.
-   * @throws {RuntimeError} naming what this node cannot do
+   * @param place - Name of the task's cgroup, and a scratch directory for the setup.
+   * @throws {RuntimeError} if this node cannot apply a limit or provide a file
    */
   async confine(
     task: TaskAssignment,
@@ -77,10 +105,13 @@ export class Confiner {
   ): Promise<Confinement> {
     await this.#tryUlimits(task);
     const groupFiles = await this.#limit(task, place.group);
-    return { groupFiles, mountNamespace: await this.#showFiles(task, place.scratch) };
+    return { groupFiles, mountNamespace: await this.#mountFiles(task, place.scratch) };
   }
 
-  /** Lets the kernel judge: what it allows depends on more than the numbers. */
+  /**
+   * Validates a task's ulimits by applying each to a test process. The kernel's decision depends on
+   * more than the values.
+   */
   async #tryUlimits(task: TaskAssignment): Promise<void> {
     for (const ulimit of task.ulimits ?? []) {
       const { name } = ulimit;
@@ -106,28 +137,33 @@ export class Confiner {
     }
   }
 
-  /** Whether a task that runs was given a mount namespace. @param directory - Its state directory. */
+  /**
+   * Checks whether a running task has its own mount namespace.
+   *
+   * @param directory - State directory of the task.
+   */
   hasMounts({ files = [] }: TaskAssignment, directory: string): boolean {
     return files.length > 0 || existsSync(join(directory, RESOLVER_FILE));
   }
 
-  /** See {@link Confinement.groupFiles}; of a task that was confined before. */
+  /** Returns the {@link Confinement.groupFiles} of a task that is already confined. */
   async groupFiles(task: TaskAssignment, group: string): Promise<readonly string[]> {
     if (task.limits === undefined) return [];
     return (await this.groups).files(group, task.limits);
   }
 
   /**
-   * Removes groups of tasks that are not known any more, with what runs in them.
+   * Removes the cgroups of unknown tasks, after killing their processes.
    *
-   * @param prefix - What the names of this agent's groups start with.
-   * @throws {Error} the operating system's error if a group cannot be removed
+   * @param prefix - Name prefix of this agent's cgroups.
+   * @throws {Error} the operating system's error if a cgroup cannot be removed
    */
   async sweep(prefix: string, taskIds: readonly string[]): Promise<void> {
     const groups = await this.groups;
     for (const group of await groups.list()) {
       const taskId = group.slice(prefix.length);
-      // Another agent's prefix may begin with this one's, but ids have no hyphen.
+      // Another agent's prefix may extend this prefix. Task ids contain no hyphen, so the pattern
+      // excludes that agent's cgroups.
       const isOwn = group.startsWith(prefix) && /^[A-Za-z0-9]+$/.test(taskId);
       if (!isOwn || taskIds.includes(taskId)) continue;
       await killTask({ netns: group, group }, groups);
@@ -135,30 +171,36 @@ export class Confiner {
     }
   }
 
-  /** Ends what works in the background. What was made stays. */
+  /** Stops the helper that creates mount namespaces. Existing cgroups and namespaces remain. */
   async close(): Promise<void> {
     await this.#opener.close();
   }
 
-  async #showFiles(task: TaskAssignment, scratch: string): Promise<number | undefined> {
+  async #mountFiles(task: TaskAssignment, scratch: string): Promise<number | undefined> {
     const { files = [] } = task;
     const own = files.map((file): SecretFile => {
       const { path, uid, gid, mode } = file;
       return { path, uid, gid, mode, data: this.#contentOf(file) };
     });
     const resolver = await this.#resolverFile(task, scratch);
-    const wanted = resolver === undefined ? own : [...own, resolver];
-    if (wanted.length === 0) return undefined;
+    const allFiles = resolver === undefined ? own : [...own, resolver];
+    if (allFiles.length === 0) return undefined;
     const hidden = resolver === undefined ? [] : HOST_RESOLVERS;
     try {
-      return await this.#opener.open(scratch, { files: wanted, hidden });
+      return await this.#opener.open(scratch, { files: allFiles, hidden });
     } catch (error) {
       if (!(error instanceof PrivateFileError)) throw error;
       throw refusedFile(files, error);
     }
   }
 
-  /** The task's resolv.conf, which is kept to tell that it has one; undefined if it sees the host's, or has its own as a file. */
+  /**
+   * Builds the task's resolv.conf. Saves a copy in the state directory, from which
+   * {@link Confiner.hasMounts} detects the mount namespace.
+   *
+   * @returns undefined if the task uses the host's file, or if a secret or config provides
+   *   /etc/resolv.conf
+   */
   async #resolverFile(task: TaskAssignment, directory: string): Promise<SecretFile | undefined> {
     if ((task.files ?? []).some(({ path }) => normalize(path) === RESOLV_CONF)) return undefined;
     const text = await this.#resolver(task);
@@ -175,55 +217,32 @@ export class Confiner {
   }
 }
 
-/** An error may name the directory that would have been made for a file. */
-function refusedFile(files: readonly FileAssignment[], error: PrivateFileError): RuntimeError {
-  const file = files.find(({ path }) => path === error.path || path.startsWith(`${error.path}/`));
-  const other = error.path === RESOLV_CONF ? 'its own resolver' : 'a secret or config';
-  const what = file === undefined ? other : `${file.kind} ${file.name}`;
-  const { path, reason } = error;
-  return new RuntimeError({ code: 'FILE_REFUSED', what, path, reason }, { cause: error });
-}
-
-/** What prlimit(1) takes to set a task's limits. */
+/** Returns the prlimit(1) options that set a task's ulimits. */
 export function ulimitOptions(ulimits: TaskAssignment['ulimits'] = []): readonly string[] {
   const text = (value: number): string => (value < 0 ? 'unlimited' : String(value));
   return ulimits.map(({ name, soft, hard }) => `--${name}=${text(soft)}:${text(hard)}`);
 }
 
-function refusalOf({ detail, message }: CommandError): string {
-  if (detail.code !== 'COMMAND_FAILED' || detail.stderr === '') return message;
-  return detail.stderr.replace(/^prlimit: /, '');
-}
-
-/** Whether the command of a task is one of its secrets or configs, which the host does not have. */
+/**
+ * Checks whether a task's command is one of its secrets or configs. Such a file does not exist on
+ * the host.
+ */
 export function isOwnFile(task: TaskAssignment, command: string, directory: string): boolean {
   if (!command.includes('/')) return false;
   const path = resolve(directory, command);
   return (task.files ?? []).some((file) => normalize(file.path) === path);
 }
 
-/** Lets go of a namespace that is held by a descriptor. */
+/** Closes the file descriptor of a task's mount namespace, if there is one. */
 export function closeConfinement(confinement: Confinement | undefined): void {
   if (confinement?.mountNamespace !== undefined) closeSync(confinement.mountNamespace);
 }
 
-/** A killed process is gone within a scheduler tick; one in uninterruptible sleep may never be. */
-const KILL_ROUNDS_MAX = 50;
-const KILL_ROUND_MS = 20;
-
-/** Where a task's processes are found, whatever session or process group they moved to. */
-export interface TaskPlace {
-  /** Name of its network namespace. */
-  readonly netns: string;
-  /** Name of its control group, which need not exist. */
-  readonly group: string;
-}
-
 /**
- * Kills whatever lives in the task's namespace or group. They may leave one of them, and then are found
- * in the other.
+ * Kills all processes in a task's network namespace or cgroup. Searches both, because a process may
+ * leave either.
  *
- * @returns whether none is left
+ * @returns true if no process remains
  */
 export async function killTask(place: TaskPlace, groups: ControlGroups): Promise<boolean> {
   await groups.freezeNumber(place.group);
@@ -237,4 +256,21 @@ export async function killTask(place: TaskPlace, groups: ControlGroups): Promise
     await delay(KILL_ROUND_MS);
   }
   return false;
+}
+
+/**
+ * Converts a mount error to a {@link RuntimeError} that names the secret or config. The error's
+ * path may be a parent directory of the file.
+ */
+function refusedFile(files: readonly FileAssignment[], error: PrivateFileError): RuntimeError {
+  const file = files.find(({ path }) => path === error.path || path.startsWith(`${error.path}/`));
+  const other = error.path === RESOLV_CONF ? 'the resolver configuration' : 'a secret or config';
+  const what = file === undefined ? other : `${file.kind} ${file.name}`;
+  const { path, reason } = error;
+  return new RuntimeError({ code: 'FILE_REFUSED', what, path, reason }, { cause: error });
+}
+
+function refusalOf({ detail, message }: CommandError): string {
+  if (detail.code !== 'COMMAND_FAILED' || detail.stderr === '') return message;
+  return detail.stderr.replace(/^prlimit: /, '');
 }

@@ -11,23 +11,26 @@ import type { Credentials, SupervisorTools } from './supervisor.ts';
 import { isOwnFile } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';
 
-/** What a task needs of this node, found and checked. */
+/** Working directory, user and environment variables of a task on this node. */
 export interface TaskEnvironment {
   readonly directory: string;
-  /** Undefined: the agent's own user, root. */
+  /** User of the task. Undefined means the agent's user, root. */
   readonly credentials: Credentials | undefined;
   readonly env: Readonly<Record<string, string>>;
 }
 
-/** Docker's default for a container without a name of its own: the start of its id. */
+/**
+ * Length of the task id prefix that serves as the default hostname. Docker does the same with the
+ * container id.
+ */
 const HOSTNAME_CHARACTERS = 12;
 
 /**
- * Checks that this node has what the task asks for, so that a mistake in a service is named instead
- * of being an exit code.
+ * Resolves a task's environment, and validates its directory, stop signal, user and command. A
+ * mistake in the spec thus produces a clear error instead of an exit code.
  *
- * @param run - Looks up users, with `getent`, which knows LDAP and the like too.
- * @throws {RuntimeError} naming the first thing that is missing
+ * @param run - Runs `getent`, which also finds users in LDAP and other NSS sources.
+ * @throws {RuntimeError} for the first check that fails
  */
 export async function resolveTaskEnvironment(
   task: TaskAssignment,
@@ -52,10 +55,11 @@ export async function resolveTaskEnvironment(
 }
 
 /**
- * Who and where a task is, without a look at what it runs: that may have gone since it was started.
+ * Resolves a task's user, directory and variables. Does not check the task's command, which may
+ * have been deleted since the task started.
  *
- * @param run - Looks up users.
- * @throws {RuntimeError} if there is no such user or group
+ * @param run - Runs the commands that look up users and groups.
+ * @throws {RuntimeError} if the user or group does not exist
  */
 export async function findTaskContext(
   task: TaskAssignment,
@@ -77,15 +81,16 @@ async function requireExecutable(command: string, path: string, directory: strin
 }
 
 /**
- * A task's variables: nothing of the agent's own. What the service sets wins over the defaults; who
- * the task is cannot be overridden.
+ * Builds a task's environment variables. The task inherits none from the agent. The service's
+ * variables override the defaults, but not the `WEFT_*` variables that identify the task.
  *
  * @param home - Home directory of the task's user.
  */
 export function taskVariables(task: TaskAssignment, home: string): Record<string, string> {
   const given = task.env.map((line): [string, string] => {
     const at = line.indexOf('=');
-    // As in Docker, a bare NAME would take the value of the agent's own variable: it is not passed on.
+    // In Docker, a bare NAME inherits the caller's value. Here the value is empty, so that the
+    // agent's variables never leak.
     return at < 0 ? [line, ''] : [line.slice(0, at), line.slice(at + 1)];
   });
   return {
@@ -102,12 +107,12 @@ export function taskVariables(task: TaskAssignment, home: string): Record<string
 }
 
 /**
- * Finds `name`, `uid`, `name:group`, `uid:gid`. A uid without an entry is valid and belongs to group 0
- * unless one is given, as in Docker.
+ * Resolves a user given as `name`, `uid`, `name:group` or `uid:gid`. As in Docker, a uid without a
+ * passwd entry is valid, and its group defaults to 0.
  */
 async function findUser(user: string, run: RunCommand): Promise<Credentials> {
   const [name = '', group] = user.split(':', 2);
-  // passwd(5): name:password:uid:gid:comment:home:shell
+  // The passwd(5) fields are name:password:uid:gid:comment:home:shell.
   const entry = await getent(run, 'passwd', name);
   const isNumeric = /^\d+$/.test(name);
   if (entry === undefined && !isNumeric) throw new RuntimeError({ code: 'USER_NOT_FOUND', user });
@@ -119,14 +124,14 @@ async function findUser(user: string, run: RunCommand): Promise<Credentials> {
   };
 }
 
-/** Finds the numbers of all groups of a user with an entry. */
+/** Returns the ids of all groups of a user that has a passwd entry. */
 async function findGroups(name: string, run: RunCommand): Promise<readonly number[]> {
   return (await run(['id', '-G', '--', name])).trim().split(' ').map(Number);
 }
 
 async function findGroup(group: string, user: string, run: RunCommand): Promise<number> {
   if (/^\d+$/.test(group)) return Number(group);
-  const entry = await getent(run, 'group', group); // group(5): name:password:gid:members
+  const entry = await getent(run, 'group', group); // The group(5) fields are name:password:gid:members.
   if (entry === undefined) throw new RuntimeError({ code: 'USER_NOT_FOUND', user });
   return Number(entry[2]);
 }
@@ -139,7 +144,7 @@ async function getent(
   try {
     return (await run(['getent', '--', database, key])).trim().split(':');
   } catch (error) {
-    // getent(1): 2 means that the key was not found.
+    // getent(1) exits with 2 if the key is not found.
     const isMissing =
       error instanceof CommandError &&
       error.detail.code === 'COMMAND_FAILED' &&
@@ -150,9 +155,9 @@ async function getent(
 }
 
 /**
- * Finds the programs that a supervisor is made of: POSIX, util-linux and coreutils.
+ * Finds the POSIX, util-linux and coreutils programs that a supervisor needs.
  *
- * @throws {RuntimeError} naming the one that is missing
+ * @throws {RuntimeError} if a program is missing
  */
 export async function findSupervisorTools(): Promise<SupervisorTools> {
   const find = async (name: string): Promise<string> => {

@@ -1,52 +1,56 @@
 import type { TaskExit, TaskHealth, TaskRuntime, UnhealthyTask } from './task-runtime.ts';
 
-/** What happens to a started task. */
+/** An event in the life of a started task. */
 export type TaskEvent =
   | { readonly kind: 'ended'; readonly exit: TaskExit }
   | { readonly kind: 'healthy' }
-  /** An interface of the task was deleted. */
+  /** Deletion of one of the task's network interfaces. */
   | { readonly kind: 'cut-off' }
   | { readonly kind: 'unhealthy'; readonly task: UnhealthyTask };
 
-/** What there is to hear of a task that was started: its end, and its health if that is checked. */
+/**
+ * Merges the events of a started task: its exit, its health changes and the loss of a network
+ * interface.
+ */
 export class TaskEvents {
   readonly #ended: Promise<TaskEvent>;
   readonly #health: TaskHealth | undefined;
   readonly #cutOff = Promise.withResolvers<TaskEvent>();
 
-  /** @param health - Closed with this. */
+  /** @param health - Health watch of the task. {@link TaskEvents.close} closes the watch. */
   constructor(runtime: TaskRuntime, taskId: string, health: TaskHealth | undefined) {
     this.#ended = runtime.wait(taskId).then((exit) => ({ kind: 'ended', exit }));
     this.#health = health;
   }
 
   /**
-   * Waits for the next thing that is to be acted upon.
+   * Waits for the task's next event.
    *
-   * @param isHealthy - Whether that is known already.
-   * @param changed - Ends the wait.
-   * @returns undefined if `changed` came first
+   * @param isHealthy - True if the task is already known to be healthy, which suppresses the
+   *   `healthy` event.
+   * @param changed - Ends the wait when it resolves.
+   * @returns undefined if `changed` resolves first
    */
   async next(isHealthy: boolean, changed: Promise<void>): Promise<TaskEvent | undefined> {
-    const news: Promise<TaskEvent | undefined>[] = [
+    const events: Promise<TaskEvent | undefined>[] = [
       this.#ended,
       this.#cutOff.promise,
       changed.then(() => undefined),
     ];
     if (this.#health !== undefined) {
       const { healthy, unhealthy } = this.#health;
-      news.push(unhealthy.then((task) => ({ kind: 'unhealthy', task })));
-      if (!isHealthy) news.push(healthy.then(() => ({ kind: 'healthy' })));
+      events.push(unhealthy.then((task) => ({ kind: 'unhealthy', task })));
+      if (!isHealthy) events.push(healthy.then(() => ({ kind: 'healthy' })));
     }
-    return await Promise.race(news);
+    return await Promise.race(events);
   }
 
-  /** Tells that an interface of the task was deleted. */
+  /** Reports that a network interface of the task was deleted. */
   cutOff(): void {
     this.#cutOff.resolve({ kind: 'cut-off' });
   }
 
-  /** Makes no more checks. */
+  /** Stops the task's health checks. */
   close(): void {
     this.#health?.close();
   }

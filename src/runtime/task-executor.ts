@@ -11,32 +11,33 @@ import { assignedStatus, type TaskRecord } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
 import { TaskWorker } from './task-worker.ts';
 
-/** This node's runtimes, by the kind that a task asks for. */
+/** Runtimes of this node, keyed by the `runtime` field of a task assignment. */
 export type TaskRuntimes = Readonly<Partial<Record<TaskAssignment['runtime'], TaskRuntime>>>;
 
-/** What a {@link TaskExecutor} needs. */
 export interface TaskExecutorDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: TaskStore;
   readonly runtimes: TaskRuntimes;
   readonly network: TaskNetwork;
-  /** Called with every new status of a task. */
+  /** Callback that receives every new task status. */
   readonly report: (status: TaskStatusReport) => void;
 }
 
 /**
- * The node's worker: makes its tasks what the managers last said, one step after the other within a
- * task, all tasks at once. It remembers them on disk, so they go on while no manager answers, and an
- * agent that starts anew finds its tasks instead of starting them twice. Restarting a task that ended
- * is the manager's business: it assigns a new one.
+ * Reconciles this node's tasks with the latest assignments. Tasks progress concurrently, and the
+ * steps of each task run in sequence.
+ *
+ * The executor saves its tasks to disk, so they continue while no manager is reachable. A restarted
+ * agent adopts the saved tasks instead of starting them twice. The executor never restarts a task:
+ * the leader assigns a replacement.
  */
 export class TaskExecutor {
   readonly #deps: TaskExecutorDeps;
-  /** By task id. BOUNDED by the tasks that the managers assign to this node. */
+  /** Task workers by task id. BOUNDED by the tasks that the leader assigns to this node. */
   readonly #workers = new Map<string, TaskWorker>();
-  /** Ids of the last assignment. */
-  #wanted: ReadonlySet<string> = new Set();
+  /** Ids of the tasks in the latest assignments. */
+  #assignedIds: ReadonlySet<string> = new Set();
   #isClosed = false;
 
   constructor(deps: TaskExecutorDeps) {
@@ -44,9 +45,9 @@ export class TaskExecutor {
   }
 
   /**
-   * Takes over the tasks of an earlier agent. Call it first and once; it needs no manager. What is
-   * left of tasks that nobody remembers is killed and removed. Resolves when every task that runs is
-   * on its networks again.
+   * Adopts the tasks of a previous agent, and kills and removes tasks that have no saved record.
+   * Resolves when every running task is reattached to its networks. Needs no manager. Call this
+   * method once, before any other.
    */
   async restore(): Promise<void> {
     const records = await this.#deps.store.list();
@@ -58,7 +59,7 @@ export class TaskExecutor {
       for (const task of await runtime.adopt(remembered)) {
         adopted.set(task.taskId, task);
         if (records.some((record) => record.assignment.id === task.taskId)) continue;
-        this.#deps.log.warn({ taskId: task.taskId }, 'removing what is left of an unknown task');
+        this.#deps.log.warn({ taskId: task.taskId }, 'removing an unknown task');
         await runtime.remove(task.taskId);
       }
     }
@@ -67,14 +68,15 @@ export class TaskExecutor {
   }
 
   /**
-   * Sets the tasks of this node. Repeat it as often as you like.
+   * Sets the tasks of this node. Idempotent.
    *
-   * @param tasks - All of them: a known task that is missing is stopped and removed.
+   * @param tasks - Complete list of tasks. A known task that is not in the list is stopped and
+   *   removed.
    */
   assign(tasks: readonly TaskAssignment[]): void {
-    this.#wanted = new Set(tasks.map((task) => task.id));
+    this.#assignedIds = new Set(tasks.map((task) => task.id));
     for (const [taskId, worker] of this.#workers) {
-      if (this.#wanted.has(taskId)) continue;
+      if (this.#assignedIds.has(taskId)) continue;
       worker.desire('remove');
       if (worker.isRemoved) this.#workers.delete(taskId);
     }
@@ -85,37 +87,43 @@ export class TaskExecutor {
     }
   }
 
-  /** The last status of every task, for the first report to a manager. */
+  /** Returns the latest status of every task, for the first report of a session. */
   statuses(): readonly TaskStatusReport[] {
     return [...this.#workers.values()].map((worker) => worker.status);
   }
 
-  /** Stops and removes all tasks, as a node does that leaves its cluster. */
+  /** Stops and removes all tasks, for example when the node leaves its cluster. */
   async removeAll(): Promise<void> {
     const removed = [...this.#workers.values()].map((worker) => worker.removed);
     this.assign([]);
     await Promise.all(removed);
   }
 
-  /** What a task wrote; empty when this node does not know it. */
+  /** Yields the log records of a task. Yields nothing for an unknown task. */
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const runtime = this.#workers.get(taskId)?.runtime;
     if (runtime !== undefined) yield* runtime.logs(taskId, options);
   }
 
-  /** Where the first process of a started task is found in a proc file system; undefined if it has none. */
+  /**
+   * Returns the procfs directory of a task's main process, or undefined if the task has no known
+   * process.
+   */
   processDirectory(taskId: string): string | undefined {
     const worker = this.#workers.get(taskId);
     const { pid } = worker?.status ?? {};
     return pid === undefined || pid === 0 ? undefined : worker?.runtime?.processDirectory(pid);
   }
 
-  /** Replaces a task that has lost an interface. Does nothing for an unknown one. */
+  /**
+   * Fails a task that has lost a network interface, so that the leader replaces the task. Ignores
+   * an unknown task.
+   */
   cutOff(taskId: string): void {
     this.#workers.get(taskId)?.cutOff();
   }
 
-  /** Lets go of all tasks, which run on. Runtimes are closed by who made them. */
+  /** Stops managing all tasks and leaves them running. The caller must close the runtimes. */
   close(): void {
     this.#isClosed = true;
     for (const worker of this.#workers.values()) worker.close();
@@ -132,10 +140,10 @@ export class TaskExecutor {
     const worker = new TaskWorker({ ...this.#deps, runtime }, record, adopted);
     const { id } = record.assignment;
     this.#workers.set(id, worker);
-    // Until then it stays known, so that one task never has two workers; and while it is assigned,
-    // so that its end stays known.
+    // The worker stays in the map until the task is removed, so that a task never has two workers.
+    // The worker also stays while the task is assigned, to preserve the final status.
     void worker.removed.then(() => {
-      if (!this.#wanted.has(id)) this.#workers.delete(id);
+      if (!this.#assignedIds.has(id)) this.#workers.delete(id);
     });
   }
 }

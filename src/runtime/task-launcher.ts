@@ -29,18 +29,23 @@ import {
   type TaskEnvironment,
 } from './task-environment.ts';
 
-/** The working directory of programs that run as root: one that no task controls. */
+/** Working directory of the launch programs that run as root. No task controls this directory. */
 const ROOT_DIRECTORY = '/';
 
-/** Where a task is. */
+// Permission bits of one user class: owner, group or others (chmod(2)).
+const WRITE = 2;
+const SEARCH = 1;
+const STICKY = 0o1000;
+
+/** State directory and network namespace of a task. */
 export interface LaunchPlace {
-  /** Its state directory. */
+  /** State directory of the task. */
   readonly directory: string;
-  /** Name of its network namespace, and of its control group. */
+  /** Name of the task's network namespace and of its cgroup. */
   readonly netns: string;
 }
 
-/** Starts processes in the namespaces and groups of a task: its own, and those that look after it. */
+/** Starts a task's main process and its health checks in the task's namespaces and cgroups. */
 export class TaskLauncher {
   readonly #confiner: Confiner;
   readonly #run: RunCommand;
@@ -53,10 +58,10 @@ export class TaskLauncher {
   }
 
   /**
-   * Starts the task's supervisor, which outlives this process.
+   * Starts the task's supervisor, which outlives the agent.
    *
-   * @throws {RuntimeError} if this node lacks what the task needs
-   * @throws {Error} the operating system's error if no process can be made
+   * @throws {RuntimeError} if this node lacks something that the task requires
+   * @throws {Error} the operating system's error if the process cannot be spawned
    */
   async launch(
     task: TaskAssignment,
@@ -84,7 +89,7 @@ export class TaskLauncher {
     try {
       const stdout = openPipe();
       const stderr = openPipe();
-      // The task's user may open /dev/stdout anew.
+      // The task's user must own the pipes to be able to reopen /dev/stdout and /dev/stderr.
       const { uid, gid } = common.credentials ?? { uid: 0, gid: 0 };
       for (const fd of [stdout.inlet, stderr.inlet]) fchownSync(fd, uid, gid);
       const namespace = hasMounts ? [mountNamespace] : [];
@@ -101,11 +106,11 @@ export class TaskLauncher {
   }
 
   /**
-   * Runs a command beside a task that runs, as its user, and in all of its namespaces and groups.
+   * Runs a command in the namespaces and cgroups of a running task, as the task's user.
    *
-   * @param command.identity - The task's first process.
-   * @param command.timeoutMs - At most 2^31 - 1.
-   * @throws {Error} if the task has ended, or no process can be made
+   * @param command.identity - Main process of the task.
+   * @param command.timeoutMs - Timeout of the command, at most 2^31 - 1.
+   * @throws {Error} if the task has exited or the process cannot be spawned
    */
   async runBeside(
     task: TaskAssignment,
@@ -131,10 +136,11 @@ export class TaskLauncher {
       argv,
       groupFiles,
       mountNamespace,
-      // Where the task is already: it may have a mount namespace of its own making.
+      // Use the main process's current directory, because the task may have created its own mount
+      // namespace.
       ...((await entersAsRoot(common)) ? { directoryOption: `--wd=/proc/${pid}/cwd` } : {}),
     });
-    // Should this agent be killed meanwhile.
+    // timeout(1) kills the command even if the agent dies first.
     const limit = [tools.timeout, '--signal=KILL', String(Math.ceil(timeoutMs / 1_000) + 1)];
     return await runBounded([...limit, ...launch.argv], {
       directory: ROOT_DIRECTORY,
@@ -149,7 +155,7 @@ export class TaskLauncher {
     return this.#tools;
   }
 
-  /** Checks whether nsenter(1) can enter a directory: that of util-linux 2.38 and later can. */
+  /** Checks whether nsenter(1) supports `--wdns`, which util-linux 2.38 added. */
   #canEnter(): Promise<boolean> {
     this.#hasWdns ??= this.#run(['nsenter', '--wdns=/', '--', 'true']).then(
       () => true,
@@ -158,7 +164,7 @@ export class TaskLauncher {
     return this.#hasWdns;
   }
 
-  /** What a task's process and others beside it have in common. */
+  /** Returns the launch settings that a task's main process and its health checks share. */
   #command(
     task: TaskAssignment,
     netns: string,
@@ -173,23 +179,19 @@ async function entersAsRoot({ directory, credentials }: TaskEnvironment): Promis
   return credentials !== undefined && (await needsRoot(directory, credentials));
 }
 
-/** Makes an empty file for root alone, unless there is one. */
+/** Creates an empty file that only root can access, unless the file exists. */
 async function createFile(path: string): Promise<void> {
   await (await open(path, 'a', 0o600)).close();
 }
 
-// Permission bits of one class of users (chmod(2)).
-const WRITE = 2;
-const SEARCH = 1;
-const STICKY = 0o1000;
-
 /**
- * Checks whether root has to enter a working directory for a user who may not: a service may have one below
- * the home of another user. Root must not do that where the user can decide where the path leads.
+ * Checks whether root must enter a working directory on behalf of the task's user. The directory
+ * may be inaccessible to that user, for example below another user's home directory. Root must
+ * never follow a path that the user can redirect.
  *
- * @returns false if the user can enter the directory, or can replace a part of its path
+ * @returns false if the user can enter the directory or can replace a component of its path
  */
-export async function needsRoot(directory: string, user: Credentials): Promise<boolean> {
+async function needsRoot(directory: string, user: Credentials): Promise<boolean> {
   const path = resolve(directory);
   if (user.uid === 0 || (await realpath(path)) !== path) return false;
   let below = await stat(path);

@@ -6,32 +6,57 @@ import { OutputFile, type OutputLine } from './output-file.ts';
 import { DROPPED_LINE } from './supervisor.ts';
 import type { LogOptions, LogRecord } from './task-runtime.ts';
 
-/** What a task's log may take on disk: this many segments of this size. */
+/** Default log limits: 20 MB per task. Docker's `local` driver allows five files of 20 MB. */
+export const DEFAULT_LOG_LIMITS: LogLimits = { segmentBytesMax: 10_000_000, segmentsMax: 2 };
+
+/**
+ * Delay that batches output before it is read. A busy task thus causes at most 50 reads per second.
+ */
+const PUMP_DELAY_MS = 20;
+
+/** Interval between attempts to save output while the disk is full or read-only. */
+const RETRY_INTERVAL_MS = 2_000;
+
+/**
+ * Maximum size of a stored record: 16 KiB of text, at up to six bytes per character after JSON
+ * escaping.
+ */
+const LAST_RECORD_BYTES_MAX = 128 * 1024;
+
+const STREAMS = ['stdout', 'stderr'] as const;
+
+const READ_CHUNK_BYTES = 256 * 1024;
+
+/** Disk limits of a task's log: the size of a segment file and the number of segments. */
 export interface LogLimits {
   readonly segmentBytesMax: number;
   readonly segmentsMax: number;
 }
 
-/** 20 MB per task, as Docker's `local` driver bounds its own (20 MB x 5). */
-export const DEFAULT_LOG_LIMITS: LogLimits = { segmentBytesMax: 10_000_000, segmentsMax: 2 };
+/**
+ * A log record as stored on disk. `read` holds the offsets in both output files at which reading
+ * resumes.
+ */
+interface StoredRecord extends LogRecord {
+  readonly read: readonly [stdoutBytes: number, stderrBytes: number];
+}
 
-/** Output is collected this long before it is read: a chatty task costs 50 reads a second. */
-const PUMP_DELAY_MS = 20;
-
-/** Interval at which output is tried again that a full or read-only disk refused. */
-const RETRY_INTERVAL_MS = 2_000;
-
-/** Enough for the longest record: 16 KiB of text, six characters each when escaped. */
-const LAST_RECORD_BYTES_MAX = 128 * 1024;
-
-const STREAMS = ['stdout', 'stderr'] as const;
+/** A position between two log records. Segment numbers start at 1 and are never reused. */
+interface Position {
+  segment: number;
+  offset: number;
+}
 
 /**
- * A task's log. The task's output goes to two plain files without the agent's help: an agent that is away
- * loses nothing and blocks nothing. The agent moves what was written into numbered segments of
- * JSON lines, each record with its time and stream, and deletes the oldest segment when there are too
- * many. What has been moved is punched out of the output files. A record names how far its files had
- * been read, so a killed agent's successor neither loses nor repeats a line.
+ * Stores and serves the log of a process task.
+ *
+ * The supervisor writes the task's output to two plain files, so a stopped agent neither loses
+ * output nor blocks the task. The agent moves the output into numbered segment files of JSON lines,
+ * with a time and stream per record. The agent then deallocates the moved output, and deletes the
+ * oldest segment when there are too many.
+ *
+ * Each record stores the read offsets of both output files. After a crash, the next agent therefore
+ * neither loses nor repeats a line.
  */
 export class TaskLog {
   readonly #clock: Clock;
@@ -43,18 +68,21 @@ export class TaskLog {
   #segmentBytes = 0;
   #file: FileHandle | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /** The pump under way, and everything that waits for it. */
+  /** Tail of the promise chain that serializes `pump`, `finish` and `close`. */
   #tail: Promise<void> = Promise.resolve();
-  /** Nothing will come any more: closed, or the task has ended. */
+  /** True if followers should expect no more records, because the log is finished or closed. */
   #isOver = false;
   #isClosed = false;
-  /** The task has ended: an unfinished line is a line. */
+  /** True once the task has exited. An unfinished last line then counts as complete. */
   #isFinal = false;
-  /** The disk refused a record, which is tried again. */
+  /** True while saving records fails and is being retried. */
   #isRefused = false;
-  /** The disk refuses the output itself, which the supervisor drops. */
+  /** True while the supervisor drops output because the disk is full or read-only. */
   #isDropped = false;
-  /** Wakes the followers. BOUNDED by the open log requests; emptied at every wake. */
+  /**
+   * Callbacks that wake the log's followers. BOUNDED by the open log requests; emptied at every
+   * wake.
+   */
   #followers: (() => void)[] = [];
 
   constructor(
@@ -72,7 +100,10 @@ export class TaskLog {
     };
   }
 
-  /** Finds out how far an earlier agent came. Call it first. */
+  /**
+   * Restores the segment number and read offsets that a previous agent reached. Call this method
+   * before any other.
+   */
   async recover(): Promise<void> {
     this.#segment = (await this.#segments()).at(-1) ?? 1;
     const path = this.#path(this.#segment);
@@ -83,7 +114,7 @@ export class TaskLog {
       const start = Math.max(0, size - LAST_RECORD_BYTES_MAX);
       const bytes = Buffer.alloc(size - start);
       await file.read(bytes, 0, bytes.length, start);
-      const end = bytes.lastIndexOf(10) + 1; // what follows was cut off by a crash
+      const end = bytes.lastIndexOf(10) + 1; // Bytes after the last newline are a record that a crash cut short.
       this.#segmentBytes = start + end;
       const { read } = parseRecords(bytes.subarray(0, end)).at(-1) ?? { read: [0, 0] };
       this.#outputs.stdout.resumeAt(read[0]);
@@ -94,7 +125,7 @@ export class TaskLog {
     }
   }
 
-  /** Reads soon what the task wrote. Cheap; call it as often as the task writes. */
+  /** Schedules a read of the task's new output. Cheap enough to call on every write. */
   poke(): void {
     if (this.#timer !== undefined || this.#isClosed) return;
     const delayMs = this.#isRefused || this.#isDropped ? RETRY_INTERVAL_MS : PUMP_DELAY_MS;
@@ -104,7 +135,7 @@ export class TaskLog {
     }, delayMs);
   }
 
-  /** Notes that the supervisor drops output, because the disk refuses it. */
+  /** Records that the supervisor is dropping output because the disk is full or read-only. */
   noteDropped(): void {
     if (this.#isDropped) return;
     this.#isDropped = true;
@@ -113,24 +144,30 @@ export class TaskLog {
     this.poke();
   }
 
-  /** Notes that the supervisor keeps output again. It may have dropped some while no agent ran. */
-  #noteKept(): void {
+  /**
+   * Records that the supervisor is saving output again. The supervisor may have dropped output
+   * while no agent was running.
+   */
+  #onOutputResumed(): void {
     this.#isDropped = false;
     this.#log.warn(
       { directory: this.#directory },
-      'output of a task was dropped, and is kept again',
+      'output of a task was dropped, and is saved again',
     );
   }
 
   /**
-   * Moves all that the task has written so far; an unfinished line stays. What the disk refuses is tried
-   * again later.
+   * Moves all complete lines from the output files into the log. Schedules a retry if the disk
+   * write fails.
    */
   pump(): Promise<void> {
     return this.#serially(() => this.#pumpOrRetry());
   }
 
-  /** Moves the rest of an ended task's output, deletes the output files and ends the followers. */
+  /**
+   * Moves the remaining output of an exited task into the log, deletes the output files and ends
+   * all followers.
+   */
   finish(): Promise<void> {
     return this.#serially(async () => {
       this.#isFinal = true;
@@ -140,7 +177,10 @@ export class TaskLog {
     });
   }
 
-  /** Stops moving and ends all followers. What is not moved yet waits for the next agent. */
+  /**
+   * Stops moving output and ends all followers. Unread output stays in the output files for the
+   * next agent.
+   */
   close(): Promise<void> {
     clearTimeout(this.#timer);
     return this.#serially(async () => {
@@ -153,7 +193,7 @@ export class TaskLog {
     });
   }
 
-  /** The records, oldest first, as {@link LogOptions} asks. */
+  /** Yields the log records that `options` selects, oldest first. */
   async *read(options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     await this.pump();
     const at =
@@ -164,7 +204,8 @@ export class TaskLog {
     options.signal?.addEventListener('abort', wake);
     try {
       while (options.signal?.aborted !== true) {
-        // Both before reading: a record that comes meanwhile must not be slept through.
+        // Subscribe and sample the flag before reading, so that a record that arrives during the
+        // read is not missed.
         const change = new Promise<void>((resolve) => this.#followers.push(resolve));
         const wasOver = this.#isOver;
         yield* this.#readFrom(at, options.signal);
@@ -178,7 +219,7 @@ export class TaskLog {
 
   #serially(step: () => Promise<void>): Promise<void> {
     const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // its caller is told, the next step is not held up
+    this.#tail = done.catch(() => {}); // The caller gets the error through `done`, and the next step still runs.
     return done;
   }
 
@@ -187,18 +228,18 @@ export class TaskLog {
     const { log, directory } = { log: this.#log, directory: this.#directory };
     try {
       for (const stream of STREAMS) await this.#pumpStream(stream);
-      if (this.#isRefused) log.info({ directory }, 'output of a task is kept again');
+      if (this.#isRefused) log.info({ directory }, 'output of a task is saved again');
       this.#isRefused = false;
-      if (this.#isDropped) await this.#makeRoom();
+      if (this.#isDropped) await this.#freeDiskSpace();
     } catch (error) {
-      if (!this.#isRefused) log.error({ error, directory }, 'output of a task cannot be kept');
+      if (!this.#isRefused) log.error({ error, directory }, 'cannot save the output of a task');
       this.#isRefused = true;
       this.poke();
     }
   }
 
-  /** Gives back what the output files take: it may be all that the disk lacks. */
-  async #makeRoom(): Promise<void> {
+  /** Deallocates all consumed output, which may free enough space on a full disk. */
+  async #freeDiskSpace(): Promise<void> {
     for (const stream of STREAMS) await this.#outputs[stream].discardRead(1);
     this.poke();
   }
@@ -231,7 +272,7 @@ export class TaskLog {
       read[stream === 'stdout' ? 0 : 1] = endBytes;
       const record: StoredRecord = { timestampMs, stream, line, partial, read };
       text += `${JSON.stringify(record)}\n`;
-      if (line === DROPPED_LINE) this.#noteKept();
+      if (line === DROPPED_LINE) this.#onOutputResumed();
     }
     if (this.#segmentBytes >= this.#limits.segmentBytesMax) await this.#startSegment();
     this.#file ??= await open(this.#path(this.#segment), 'a');
@@ -246,9 +287,10 @@ export class TaskLog {
     this.#wakeFollowers();
   }
 
-  /** Removes what was written of a record that is not whole. */
+  /** Truncates the current segment after its last complete record. */
   async #cutSegment(): Promise<void> {
-    // On a read-only disk the piece stays, and the next record is skipped with it.
+    // On a read-only disk the partial record remains. Readers then skip both that record and the
+    // next.
     await truncate(this.#path(this.#segment), this.#segmentBytes).catch(() => {});
   }
 
@@ -264,7 +306,7 @@ export class TaskLog {
   }
 
   async #segments(): Promise<readonly number[]> {
-    const names = await readdir(this.#directory).catch(() => []); // gone with its task
+    const names = await readdir(this.#directory).catch(() => []); // The directory may have been removed with its task.
     return names
       .flatMap((name) => /^log\.(\d+)\.jsonl$/.exec(name)?.[1] ?? [])
       .map(Number)
@@ -276,24 +318,24 @@ export class TaskLog {
   }
 
   async #startOfTail(records: number): Promise<Position> {
-    let wanted = records;
+    let remaining = records;
     const segments = await this.#segments();
     for (const segment of segments.toReversed()) {
       const bytes = await readFile(this.#path(segment)).catch(() => Buffer.alloc(0));
       let offset = bytes.lastIndexOf(10) + 1;
-      for (; offset > 0 && wanted > 0; wanted -= 1) {
+      for (; offset > 0 && remaining > 0; remaining -= 1) {
         offset = offset < 2 ? 0 : bytes.lastIndexOf(10, offset - 2) + 1;
       }
-      if (wanted === 0) return { segment, offset };
+      if (remaining === 0) return { segment, offset };
     }
     return { segment: segments[0] ?? 1, offset: 0 };
   }
 
-  /** Yields the records from `at` to the end, and moves `at` there. */
+  /** Yields the records from `at` to the end of the log, and advances `at`. */
   async *#readFrom(at: Position, signal: AbortSignal | undefined): AsyncGenerator<LogRecord> {
     for (;;) {
       const isLast = at.segment >= this.#segment;
-      // A segment that was deleted meanwhile is skipped: its records are past keeping.
+      // Log rotation may have deleted the segment. A missing segment is skipped.
       const file = await open(this.#path(at.segment), 'r').catch(() => undefined);
       try {
         let records = await readRecords(file, at);
@@ -323,21 +365,8 @@ function ifMissing(error: NodeJS.ErrnoException): undefined {
   if (error.code !== 'ENOENT') throw error;
 }
 
-const READ_CHUNK_BYTES = 256 * 1024;
-
-/** A record on disk. `read` says how far both output files had been read, to go on from there. */
-export interface StoredRecord extends LogRecord {
-  readonly read: readonly [stdoutBytes: number, stderrBytes: number];
-}
-
-/** A place between two records. Segments are numbered from 1 and never reused. */
-export interface Position {
-  segment: number;
-  offset: number;
-}
-
-/** Reads the whole records in the next chunk, and moves `at` behind them. */
-export async function readRecords(
+/** Reads the complete records in the next chunk of a segment, and advances `at` past them. */
+async function readRecords(
   file: FileHandle | undefined,
   at: Position,
 ): Promise<readonly LogRecord[]> {
@@ -354,8 +383,11 @@ export async function readRecords(
   }));
 }
 
-/** Parses whole lines. One that a full disk cut short is skipped. */
-export function parseRecords(bytes: Buffer): readonly StoredRecord[] {
+/**
+ * Parses complete JSON lines into records. Skips malformed lines, such as a record that a full disk
+ * cut short.
+ */
+function parseRecords(bytes: Buffer): readonly StoredRecord[] {
   const lines = bytes.toString().split('\n').slice(0, -1);
   return lines.flatMap((text) => {
     try {

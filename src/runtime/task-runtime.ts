@@ -1,78 +1,83 @@
 import type { PortAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
 
-/** How a task's process ended. */
+/** Exit status of a task's process. */
 export interface TaskExit {
   /**
-   * Its exit code; 128 plus the signal's number when a signal ended it, as in a shell. Undefined when
-   * nobody saw it end (the machine went down, or the supervisor was killed as well).
+   * Exit code, or 128 plus the signal number if a signal killed the process, as in a shell.
+   * Undefined if the exit was not recorded, for example after a host crash or a killed supervisor.
    */
   readonly exitCode: number | undefined;
   readonly endedAtMs: number;
-  /** Whether the kernel killed a process of the task because it used all the memory that it may. */
+  /** True if the kernel's OOM killer killed a process because the task reached its memory limit. */
   readonly outOfMemory?: boolean;
-  /** Why there is no exit code, if that is known: a sentence. */
+  /** Error message that explains a missing exit code, if the cause is known. */
   readonly reason?: string;
 }
 
-/** A task that has failed too many checks in a row. */
+/** Details of a task that failed too many consecutive health checks. */
 export interface UnhealthyTask {
-  /** What the last check wrote, or why it did not end. BOUNDED to 4 KiB. */
+  /** Output of the last check, or the reason why it did not finish. BOUNDED to 4 KiB. */
   readonly output: string;
-  /** The last checks, oldest first. BOUNDED to five. */
+  /** Latest check results, oldest first. BOUNDED to five. */
   readonly results: readonly { readonly exitCode: number | undefined; readonly output: string }[];
 }
 
-/** How a task with a health check fares. */
+/** Health watch of a task. Neither promise rejects, and neither resolves after `close`. */
 export interface TaskHealth {
-  /** Resolves when a check has succeeded; at once for a task that was healthy before. */
+  /**
+   * Promise that resolves at the first successful check, or at once if the task was already
+   * healthy.
+   */
   readonly healthy: Promise<void>;
-  /** Resolves when the task is to be given up. Neither rejects, nor resolves after a close. */
+  /** Promise that resolves when the task has failed too many consecutive checks. */
   readonly unhealthy: Promise<UnhealthyTask>;
   close(): void;
 }
 
-/** A task of an earlier agent, as that one knew it. */
+/** A task as a previous agent saved it. */
 export interface RememberedTask {
   readonly task: TaskAssignment;
-  /** Of its first process; undefined if it was not started. */
+  /** Pid of the task's main process. Undefined if the task had not started. */
   readonly pid: number | undefined;
 }
 
-/** How a runtime found a task's process when the agent started. */
+/** State in which a runtime found a task's process at agent startup. */
 export type FoundProcess =
-  /** It never ran. */
+  /** A task that never started. */
   | { readonly state: 'prepared' }
   | { readonly state: 'running'; readonly pid: number }
   | { readonly state: 'ended'; readonly exit: TaskExit };
 
-/** A task that has resources of an earlier agent. */
+/** A task whose resources a previous agent created. */
 export type AdoptedTask = FoundProcess & {
   readonly taskId: string;
-  /** As {@link TaskRuntime.prepare} returned it. */
+  /** Network namespace path that {@link TaskRuntime.prepare} returned. */
   readonly netnsPath: string | undefined;
 };
 
 /** One line of a task's output. */
 export interface LogRecord {
-  /** When the agent read it: milliseconds since the Unix epoch. */
+  /** Time at which the agent or the engine read the line, in milliseconds since the Unix epoch. */
   readonly timestampMs: number;
   readonly stream: 'stdout' | 'stderr';
-  /** The text without its newline; bytes that are not UTF-8 read as U+FFFD. */
+  /** Text of the line, without its newline. Invalid UTF-8 bytes become U+FFFD. */
   readonly line: string;
-  /** True for a piece of a line that was too long: the next record of the stream continues it. */
+  /**
+   * True for a piece of an overlong line. The next record of the same stream continues the line.
+   */
   readonly partial: boolean;
 }
 
-/** Which records to read. */
+/** Selection of the log records to read. */
 export interface LogOptions {
-  /** Go on with new records until the task has ended or `signal` aborts. */
+  /** True to stream new records until the task ends or `signal` aborts. */
   readonly follow: boolean;
-  /** How many of the records at hand to begin with; undefined for all. */
+  /** Number of most recent records to start with. Undefined selects all records. */
   readonly tail?: number;
   readonly signal?: AbortSignal;
 }
 
-/** Why a task cannot be run. */
+/** Cause of a {@link RuntimeError}. */
 export type RuntimeErrorDetail =
   | { readonly code: 'COMMAND_NOT_FOUND'; readonly command: string }
   | { readonly code: 'COMMAND_NOT_EXECUTABLE'; readonly command: string }
@@ -80,22 +85,25 @@ export type RuntimeErrorDetail =
   | { readonly code: 'USER_NOT_FOUND'; readonly user: string }
   | { readonly code: 'BAD_SIGNAL'; readonly signal: string }
   | { readonly code: 'BAD_ULIMIT'; readonly name: string; readonly reason: string }
-  /** `reason` is the whole sentence. */
+  /** A resource limit that cannot be applied. `reason` is the complete message. */
   | { readonly code: 'LIMIT_REFUSED'; readonly reason: string }
   | { readonly code: 'CONTENT_NOT_FOUND'; readonly kind: string; readonly name: string }
   | {
       readonly code: 'FILE_REFUSED';
-      /** Such as `secret password`. */
+      /** Description of the file, such as `secret password`. */
       readonly what: string;
       readonly path: string;
       readonly reason: string;
     }
   | { readonly code: 'START_FAILED'; readonly reason: string }
-  /** `reason` is the engine's whole sentence. */
+  /** A request that the engine refused. `reason` is the complete message. */
   | { readonly code: 'ENGINE_REFUSED'; readonly reason: string }
   | { readonly code: 'LOG_UNREADABLE'; readonly reason: string };
 
-/** A task that cannot be run as its service asks. The message goes to the operator as it is. */
+/**
+ * Error for a task that cannot run as its service specifies. The operator sees the message
+ * verbatim.
+ */
 export class RuntimeError extends Error {
   override readonly name = 'RuntimeError';
   readonly detail: RuntimeErrorDetail;
@@ -122,7 +130,7 @@ function runtimeErrorMessage(detail: RuntimeErrorDetail): string {
       return `Cannot set the limit ${JSON.stringify(detail.name)}: ${detail.reason}`;
     case 'LIMIT_REFUSED':
       return detail.reason;
-    case 'CONTENT_NOT_FOUND': // moby `daemon/container_operations_unix.go`, swarmkit `agent/secrets`
+    case 'CONTENT_NOT_FOUND': // The wording follows moby `daemon/container_operations_unix.go` and swarmkit `agent/secrets`.
       return `unable to get ${detail.kind} from ${detail.kind} store: ${detail.kind} ${detail.name} not found`;
     case 'FILE_REFUSED':
       return `Cannot put ${detail.what} at ${JSON.stringify(detail.path)}: ${detail.reason}`;
@@ -136,86 +144,96 @@ function runtimeErrorMessage(detail: RuntimeErrorDetail): string {
 }
 
 /**
- * Something that runs tasks: a process, or a container of an engine. Calls for one task never
- * overlap; every call may be repeated, because an agent that was killed does not know how far it got.
+ * Runtime that runs tasks as host processes or as containers. Calls for one task never overlap. Any
+ * call may be repeated, because a restarted agent does not know which calls completed.
  */
 export interface TaskRuntime {
   /**
-   * Finds the tasks that ran, or were to run, under an earlier agent. Call it first and once. It
-   * changes nothing that runs for a task that is remembered.
+   * Finds the tasks that a previous agent prepared or started. Leaves the processes of remembered
+   * tasks untouched. Call this method once, before any other.
    *
-   * @param remembered - Those of this runtime. Others that it finds are among the result, or it ends them.
+   * @param remembered - Saved tasks of this runtime. The runtime either returns or removes any
+   *   other task that it finds.
    */
   adopt(remembered: readonly RememberedTask[]): Promise<readonly AdoptedTask[]>;
 
   /**
-   * Makes all that the task needs before it can start, and checks that it can.
+   * Creates the resources that a task needs, and checks that the task can start.
    *
-   * @returns the path of its network namespace, with its loopback up and no other interface; undefined if
-   *   the runtime makes one with its interfaces when the task starts
-   * @param signal - Aborted when the task is not wanted any more: a wait may end then, by its reason.
-   * @throws {RuntimeError} if its service asks for something that this node does not have
+   * @param signal - Aborts when the task should no longer run. The call may then reject with the
+   *   signal's reason.
+   * @returns the path of the task's network namespace. Its only interface is loopback, which is up.
+   *   Undefined if the runtime creates the namespace and its interfaces at start.
+   * @throws {RuntimeError} if this node lacks something that the service requires
    */
   prepare(task: TaskAssignment, signal: AbortSignal): Promise<string | undefined>;
 
   /**
-   * Starts the prepared task.
+   * Starts a prepared task.
    *
-   * @returns the id of its first process; 0 if it has ended by then and that is known no more
-   * @throws {RuntimeError} if it cannot be started
+   * @returns the pid of the main process; 0 if the process has already exited and its pid is
+   *   unknown
+   * @throws {RuntimeError} if the task cannot start
    */
   start(task: TaskAssignment): Promise<number>;
 
   /**
-   * Begins to check a started or adopted task.
+   * Starts watching the health of a started or adopted task.
    *
-   * @param isHealthy - Whether it was found healthy before, under an earlier agent.
-   * @returns undefined if it has no health check
+   * @param isHealthy - True if the task was already healthy under a previous agent.
+   * @returns undefined if the task has no health check
    */
   watchHealth(task: TaskAssignment, isHealthy: boolean): TaskHealth | undefined;
 
-  /** Resolves when a started or adopted task has ended; at once when it has already. */
+  /**
+   * Waits for a started or adopted task to exit. Resolves at once if the task has already exited.
+   */
   wait(taskId: string): Promise<TaskExit>;
 
   /**
-   * Sends the task's stop signal, waits for its grace period, then kills all of it. A task that does
-   * not run is left alone.
+   * Sends the task's stop signal, waits up to the grace period, then kills all the task's
+   * processes. Does nothing if the task is not running.
    */
   stop(task: TaskAssignment): Promise<void>;
 
-  /** Frees what an ended task no longer needs, its network namespace above all. Its logs stay. */
+  /**
+   * Releases the resources of an ended task, such as its network namespace. The task's log remains.
+   */
   release(taskId: string): Promise<void>;
 
-  /** Releases the task and deletes the rest of it, logs included. */
+  /** Releases a task and deletes all its remaining state, including the log. */
   remove(taskId: string): Promise<void>;
 
-  /** What the task wrote, oldest first. Empty when the task is unknown. */
+  /** Yields a task's log records, oldest first. Yields nothing for an unknown task. */
   logs(taskId: string, options: LogOptions): AsyncIterable<LogRecord>;
 
   /**
-   * Where a process of a task is found in a proc file system; undefined if that is out of reach.
+   * Returns the procfs directory of a task's process, or undefined if the procfs is inaccessible.
    *
-   * @param pid - What {@link TaskRuntime.start} returned.
+   * @param pid - Pid that {@link TaskRuntime.start} returned.
    */
   processDirectory(pid: number): string | undefined;
 
-  /** What the engine calls the container of a prepared task; absent where tasks have none. */
+  /** Returns the container id of a prepared task. Runtimes without containers omit this method. */
   containerId?(taskId: string): string | undefined;
 
-  /** Lets go of all tasks. They run on, and the next {@link TaskRuntime.adopt} finds them. */
+  /**
+   * Stops tracking all tasks. The tasks continue to run, and the next {@link TaskRuntime.adopt}
+   * finds them.
+   */
   close(): Promise<void>;
 }
 
-/** The network side of a task: made by whoever owns the data plane. */
+/** Network operations on tasks, implemented by the owner of the data plane. */
 export interface TaskNetwork {
   /**
-   * Gives the task its interfaces. Repeatable: called again for a running task after the agent
-   * started anew.
+   * Creates a task's network interfaces. Idempotent: a restarted agent calls this method again for
+   * each running task.
    *
-   * @param netnsPath - What {@link TaskRuntime.prepare} returned. Undefined: its interfaces are made when
-   *   whoever starts it asks for them, at the addresses of its attachments.
-   * @param kept - What it returned before, under this agent or an earlier one.
-   * @returns the ports of this node that lead to the task, each of its `hostPorts` with a number
+   * @param netnsPath - Path that {@link TaskRuntime.prepare} returned. If undefined, the engine
+   *   requests the interfaces at container start, using the addresses of the task's attachments.
+   * @param kept - Ports that an earlier call returned, possibly under a previous agent.
+   * @returns the task's `hostPorts`, each with the port number that this node publishes
    */
   attach(
     task: TaskAssignment,
@@ -223,10 +241,13 @@ export interface TaskNetwork {
     kept: readonly PortAssignment[],
   ): Promise<readonly PortAssignment[]>;
   /**
-   * Called before the stop signal: resolves when peers send no new flows to the task, or gave up
-   * waiting for them.
+   * Drains a task before its stop signal. Resolves when peers have stopped sending new flows to the
+   * task, or after a timeout.
    */
   drain(task: TaskAssignment): Promise<void>;
-  /** Takes the interfaces away, after the task ended and before its namespace goes. Repeatable. */
+  /**
+   * Removes a task's network interfaces, after the task exits and before its namespace is deleted.
+   * Idempotent.
+   */
   detach(task: TaskAssignment): Promise<void>;
 }

@@ -6,21 +6,21 @@ import type {
 } from '../manager/protocol/session-protocol.ts';
 import type { TaskExit } from './task-runtime.ts';
 
-/** A task as a node knows it: what it is to be, and what it is. */
+/** Desired state and observed state of a task on this node. */
 export interface TaskRecord {
   readonly assignment: TaskAssignment;
   readonly status: TaskStatusReport;
 }
 
 /**
- * What to do with a task next.
+ * Next step in the reconciliation of a task.
  *
- * - `watch`: wait until it ends, or something else is wanted of it
- * - `rest`: it has ended; only its removal remains
+ * - `watch`: wait until the task exits or its desired state changes
+ * - `rest`: the task has ended, and only its removal remains
  */
 export type TaskStep = 'accept' | 'prepare' | 'start' | 'watch' | 'stop' | 'rest';
 
-/** States that a task never leaves. */
+/** Terminal task states. */
 const ENDED_STATES: ReadonlySet<TaskState> = new Set([
   'complete',
   'shutdown',
@@ -30,16 +30,14 @@ const ENDED_STATES: ReadonlySet<TaskState> = new Set([
   'orphaned',
 ]);
 
-/** Whether `state` is one that a task never leaves. */
+/** Checks whether `state` is a terminal task state. */
 export function hasEnded(state: TaskState): boolean {
   return ENDED_STATES.has(state);
 }
 
 /**
- * Decides the next step of a task (swarmkit `agent/exec/controller.go`, Do).
- *
- * @param state - What the task is.
- * @param desired - What it is to be.
+ * Chooses the next step from a task's observed and desired states (swarmkit
+ * `agent/exec/controller.go`, Do).
  */
 export function nextStep(state: TaskState, desired: TaskAssignment['desiredState']): TaskStep {
   if (hasEnded(state)) return 'rest';
@@ -58,7 +56,10 @@ export function nextStep(state: TaskState, desired: TaskAssignment['desiredState
   }
 }
 
-/** What a status says, in swarmkit's words, which `docker service ps` shows. */
+/**
+ * Status message for each task state, in swarmkit's wording. `docker service ps` shows these
+ * messages.
+ */
 const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
   accepted: 'accepted',
   preparing: 'preparing',
@@ -69,17 +70,23 @@ const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
   shutdown: 'shutdown',
 };
 
-/** A check's first line becomes part of a status, which every reader of the cluster gets. */
+/**
+ * Maximum length of the health check output in a task status. Every reader of the cluster state
+ * receives that status.
+ */
 const CHECK_LINE_CHARACTERS_MAX = 256;
 /**
- * An error may repeat a command or a line of output, which are of any length. A report of all tasks must
- * not become larger than a manager takes.
+ * Maximum length of the error in a task status. An error may quote a command or output of any
+ * length. A report of all tasks must fit the manager's message size limit.
  */
 const ERROR_CHARACTERS_MAX = 1_024;
-/** Of those, the last ones say what is wrong with what was repeated. */
+/**
+ * Number of trailing characters that a shortened error retains. The end of an error usually states
+ * the cause.
+ */
 const ERROR_END_CHARACTERS = 200;
 
-/** What is known beside the new state. */
+/** A task's new state and the status fields that change with the state. */
 export interface StatusChange {
   readonly state: TaskState;
   readonly error?: string;
@@ -90,8 +97,8 @@ export interface StatusChange {
 }
 
 /**
- * The status that follows `before`. A failure keeps the message of the state it happened in, as in
- * swarmkit; the process id stays once it is known, and ports until the task has ended.
+ * Applies a change to a task status. As in swarmkit, a failure retains the message of the state in
+ * which it occurred. The pid persists once known. The ports persist until the task ends.
  */
 export function advanceStatus(
   before: TaskStatusReport,
@@ -112,38 +119,41 @@ function boundedError(error: string): string {
   return `${start}…${error.slice(-ERROR_END_CHARACTERS)}`;
 }
 
-/** The status of a task that has just been assigned. */
+/** Returns the initial status of a newly assigned task. */
 export function assignedStatus(taskId: string, timestampMs: number): TaskStatusReport {
   return { taskId, state: 'assigned', message: 'assigned', timestampMs };
 }
 
 /**
- * What becomes of a task whose process ended by itself.
+ * Returns the status change for a task whose process exited on its own.
  *
- * @param saidLast - The last line that it wrote to standard error, for the cases in which that is the
- *   only reason there is: exit codes 126 and 127 mean that the command could not be executed (POSIX.1,
- *   Shell 2.8.2).
+ * @param lastErrorLine - Last line of the task's stderr. The line is the only explanation if the
+ *   command could not be executed (exit codes 125 to 127; POSIX.1, Shell 2.8.2).
  */
-export function statusOfExit(exit: TaskExit, saidLast: string | undefined): StatusChange {
+export function statusOfExit(exit: TaskExit, lastErrorLine: string | undefined): StatusChange {
   const { exitCode, outOfMemory, reason } = exit;
   if (exitCode === undefined) {
-    const lost = 'task: ended while nobody watched, its exit code is lost';
+    const lost = 'task: exited while unsupervised, its exit code is lost';
     return { state: 'failed', error: reason ?? lost };
   }
   if (exitCode === 0) return { state: 'complete', exitCode };
-  const cause = outOfMemory === true ? 'out of memory (OOMKilled)' : saidLast;
+  const cause = outOfMemory === true ? 'out of memory (OOMKilled)' : lastErrorLine;
   const isKnown = outOfMemory === true || isExecFailure(exitCode);
   return { state: 'failed', exitCode, error: exitError(exitCode, isKnown ? cause : undefined) };
 }
 
 /**
- * What becomes of a task that was stopped because it was unhealthy (moby
+ * Returns the status change for a task that was stopped as unhealthy (moby
  * `daemon/cluster/executor/container/controller.go`, Start and Wait, and `errors.go`).
  *
- * @param said - What the last check wrote.
+ * @param checkOutput - Output of the last health check.
  */
-export function statusOfUnhealthy({ exitCode }: Partial<TaskExit>, said: string): StatusChange {
-  const line = said.trim().split('\n', 1)[0]?.trim().slice(0, CHECK_LINE_CHARACTERS_MAX) ?? '';
+export function statusOfUnhealthy(
+  { exitCode }: Partial<TaskExit>,
+  checkOutput: string,
+): StatusChange {
+  const line =
+    checkOutput.trim().split('\n', 1)[0]?.trim().slice(0, CHECK_LINE_CHARACTERS_MAX) ?? '';
   const cause = `dockerexec: unhealthy container${line === '' ? '' : `: ${line}`}`;
   if (exitCode === undefined) return { state: 'failed', error: `task: ${cause}` };
   const error = exitCode === 0 ? `task: ${cause}` : exitError(exitCode, cause);
@@ -154,7 +164,10 @@ function exitError(exitCode: number, cause: string | undefined): string {
   return `task: non-zero exit (${exitCode})${cause === undefined ? '' : `: ${cause}`}`;
 }
 
-/** Tells whether the command could not be executed: env(1) and setpriv(1) end with these codes. */
+/**
+ * Checks whether an exit code means that the command could not be executed. env(1) and setpriv(1)
+ * exit with these codes.
+ */
 export function isExecFailure(exitCode: number | undefined): boolean {
   return exitCode === 125 || exitCode === 126 || exitCode === 127;
 }

@@ -5,21 +5,22 @@ import { FileError } from '../io/file-error.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
 import type { TaskRecord } from './task-steps.ts';
 
-/** Where a node remembers its tasks while no manager answers, and across its own restarts. */
+/** Saves a node's tasks to disk, so that a restarted agent knows them without a manager. */
 export class TaskStore {
   readonly #log: Log;
   readonly #directory: string;
 
-  /** @param directory - Holds one file per task. Two agents never share one. */
+  /** @param directory - Directory with one file per task. Two agents never share the directory. */
   constructor(deps: { readonly log: Log }, directory: string) {
     this.#log = deps.log;
     this.#directory = directory;
   }
 
   /**
-   * All records. One that is damaged is logged and left out.
+   * Loads all task records. Logs and skips a corrupt record.
    *
-   * @throws {FileError} FILE_NEWER if a newer weft wrote one: its task must not be taken for a lost one
+   * @throws {FileError} FILE_NEWER if a newer release wrote a record; skipping that record would
+   *   kill its task as unknown
    */
   async list(): Promise<readonly TaskRecord[]> {
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });
@@ -38,19 +39,19 @@ export class TaskStore {
       throw new Error('Cannot read a task record: expected an assignment and its status');
     } catch (error) {
       if (error instanceof FileError && error.detail.code === 'FILE_NEWER') throw error;
-      this.#log.error({ error, path }, 'a task record is unreadable, the task is given up');
+      this.#log.error({ error, path }, 'skipping an unreadable task record');
       return undefined;
     }
   }
 
   /**
-   * Writes a record in one piece; durable when it resolves. Calls for one task must not overlap.
+   * Writes a task record atomically and durably. Calls for one task must not overlap.
    *
    * @throws {Error} the operating system's error, such as ENOSPC
    */
   async save(record: TaskRecord): Promise<void> {
     const path = this.#path(record.assignment.id);
-    const file = await open(`${path}.new`, 'w', 0o600); // variables of a task may be secret
+    const file = await open(`${path}.new`, 'w', 0o600); // The task's variables may hold secrets.
     try {
       await file.writeFile(JSON.stringify(withVersion(record)));
       await file.datasync();
@@ -61,7 +62,7 @@ export class TaskStore {
     await syncDirectory(this.#directory);
   }
 
-  /** Forgets a task. */
+  /** Deletes a task's record, if there is one. */
   async remove(taskId: string): Promise<void> {
     await rm(this.#path(taskId), { force: true });
   }
@@ -71,7 +72,7 @@ export class TaskStore {
   }
 }
 
-/** Makes a rename durable. */
+/** Flushes a directory to disk, so that a rename in the directory survives a crash. */
 async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, 'r');
   try {

@@ -22,37 +22,45 @@ import {
 } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
 
-/** How long to wait before what could not be removed is tried again. */
+/** Delay before retrying a failed task removal. */
 const REMOVE_RETRY_MS = 5_000;
-/** Interval between the loss of an interface and the end of its task. A task that ends loses its interfaces, too. */
+/**
+ * Delay before failing a task that lost a network interface. An exiting task also loses its
+ * interfaces, and the delay lets the exit be reported instead.
+ */
 const CUT_OFF_MS = 3_000;
 
-/** Status of a task that was stopped because an interface was deleted. */
+/** Status of a task that was stopped because one of its network interfaces was deleted. */
 const CUT_OFF: StatusChange = {
   state: 'failed',
   error: 'task: a network interface of the task was deleted',
 };
 
-/** What a {@link TaskWorker} needs. */
 export interface TaskWorkerDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: TaskStore;
-  /** Undefined when this node does not have the task's kind of runtime. */
+  /** Runtime of the task. Undefined if this node lacks the runtime that the task requires. */
   readonly runtime: TaskRuntime | undefined;
   readonly network: TaskNetwork;
-  /** Called with every new status, after it was stored. */
+  /** Callback that receives every new task status after the attempt to save it. */
   readonly report: (status: TaskStatusReport) => void;
 }
 
 /**
- * Drives one task, a step at a time, towards what is desired of it. An end is reported only when the
- * task's interfaces are gone, because its addresses may be given to another task from then on.
+ * Drives one task toward its desired state, one step at a time. Reports a terminal state only after
+ * removing the task's interfaces, because the leader may then reallocate the task's addresses.
  */
 export class TaskWorker {
-  /** Resolves when all of the task is removed; never if the worker is closed before. */
+  /**
+   * Promise that resolves when the task is completely removed. Stays pending if the worker closes
+   * first.
+   */
   readonly removed: Promise<void>;
-  /** Resolves when what an earlier agent left of the task is taken over, or given up. */
+  /**
+   * Promise that resolves when the worker has adopted or cleaned up the task's resources from a
+   * previous agent.
+   */
   readonly resumed: Promise<void>;
   readonly #deps: TaskWorkerDeps;
   readonly #log: Log;
@@ -61,12 +69,15 @@ export class TaskWorker {
   #isRemoved = false;
   #wake: () => void = () => {};
   #saved: Promise<void> = Promise.resolve();
-  /** From its start on. */
-  #vitals: TaskEvents | undefined;
-  /** Aborted when the task is not to run any more. */
-  readonly #unwanted = new AbortController();
+  /** Event source of the task. Undefined until the task has started. */
+  #events: TaskEvents | undefined;
+  /** Controller that aborts when the task's desired state is no longer `running`. */
+  readonly #cancellation = new AbortController();
 
-  /** @param adopted - What the runtime found of the task, if an earlier agent had it. */
+  /**
+   * @param adopted - State in which the runtime found the task, if a previous agent prepared or
+   *   started the task.
+   */
   constructor(deps: TaskWorkerDeps, record: TaskRecord, adopted?: AdoptedTask) {
     this.#deps = deps;
     this.#log = deps.log.child({ taskId: record.assignment.id });
@@ -80,47 +91,53 @@ export class TaskWorker {
     });
   }
 
-  /** The last status that was reported. */
+  /** Latest status of the task. */
   get status(): TaskStatusReport {
     return this.#record.status;
   }
 
-  /** Whether {@link TaskWorker.removed} has resolved. */
+  /** True once {@link TaskWorker.removed} has resolved. */
   get isRemoved(): boolean {
     return this.#isRemoved;
   }
 
-  /** Who runs the task. */
   get runtime(): TaskRuntime | undefined {
     return this.#deps.runtime;
   }
 
-  /** Asks for another state. A task never goes back: what is past 'running' stays so. */
+  /**
+   * Sets the task's desired state. Ignores a change back to `running`, and any change after
+   * `remove`.
+   */
   desire(desiredState: TaskAssignment['desiredState']): void {
     const { assignment } = this.#record;
     if (desiredState === 'running' || desiredState === assignment.desiredState) return;
     if (assignment.desiredState === 'remove') return;
     this.#record = { ...this.#record, assignment: { ...assignment, desiredState } };
-    this.#unwanted.abort();
+    this.#cancellation.abort();
     void this.#save();
     this.#wake();
   }
 
-  /** Replaces a task that has lost an interface, unless the task was about to end. */
+  /**
+   * Fails a task that has lost a network interface, unless the task exits within
+   * {@link CUT_OFF_MS}.
+   */
   cutOff(): void {
-    const vitals = this.#vitals;
+    const vitals = this.#events;
     setTimeout(() => vitals?.cutOff(), CUT_OFF_MS).unref();
   }
 
-  /** Stops driving. The task is left as it is. */
+  /** Stops driving the task and leaves the task in its current state. */
   close(): void {
     this.#isClosed = true;
-    this.#vitals?.close();
+    this.#events?.close();
     this.#wake();
   }
 
   async #begin(adopted: AdoptedTask | undefined): Promise<void> {
-    // What was more than assigned has come from the store, and its tasks are waiting to be served.
+    // A task past `assigned` came from the store. Resume such a task without a save first, because
+    // it may be waiting for its network.
     if (adopted === undefined && this.status.state === 'assigned') await this.#save();
     else await this.#resume(adopted);
   }
@@ -144,11 +161,11 @@ export class TaskWorker {
     return false;
   }
 
-  /** Goes on where an earlier agent stopped. */
+  /** Resumes the task from the state that a previous agent saved. */
   async #resume(adopted: AdoptedTask | undefined): Promise<void> {
     const { state } = this.status;
     if (hasEnded(state)) {
-      await this.#release(); // the earlier agent may have been killed half-way
+      await this.#release(); // The previous agent may have been killed during the release.
     } else if (state === 'running' || state === 'starting') {
       await this.#resumeStarted(adopted);
     } else if (state === 'ready') {
@@ -168,7 +185,7 @@ export class TaskWorker {
     } else if (adopted?.state === 'ended') {
       await this.#finish(adopted.exit);
     } else {
-      // Whether its process ever ran is unknown: starting it again could run it twice.
+      // The process may already have run. Fail the task rather than risk running it twice.
       await this.#finish({ exitCode: undefined, endedAtMs: this.#deps.clock.epochMs() });
     }
   }
@@ -179,7 +196,11 @@ export class TaskWorker {
     if (resources !== undefined) await this.#become({ state: 'ready', ...resources });
   }
 
-  /** @returns undefined if that failed; then the task has ended */
+  /**
+   * Prepares the task in its runtime and attaches its networks.
+   *
+   * @returns undefined if the task was rejected or should no longer run
+   */
   async #prepareResources(): Promise<Pick<StatusChange, 'ports' | 'containerId'> | undefined> {
     const { runtime } = this.#deps;
     const { assignment } = this.#record;
@@ -187,13 +208,13 @@ export class TaskWorker {
       if (runtime === undefined) {
         throw new Error(`Cannot run the task: this node has no ${assignment.runtime} runtime`);
       }
-      const netnsPath = await runtime.prepare(assignment, this.#unwanted.signal);
+      const netnsPath = await runtime.prepare(assignment, this.#cancellation.signal);
       const containerId = runtime.containerId?.(assignment.id);
       const ports = await this.#attach(netnsPath);
       return { ...ports, ...(containerId === undefined ? {} : { containerId }) };
     } catch (error) {
-      // It is stopped next, which takes back what was made of it.
-      if (this.#unwanted.signal.aborted) return undefined;
+      // The next step stops the task and releases its partly created resources.
+      if (this.#cancellation.signal.aborted) return undefined;
       await this.#fail('rejected', error);
       return undefined;
     }
@@ -205,7 +226,10 @@ export class TaskWorker {
     return ports.length === 0 ? {} : { ports };
   }
 
-  /** Starts the task, unless it is started and only its health has been waited for. */
+  /**
+   * Starts the task. If the task has already started and is not healthy yet, waits for its next
+   * event instead.
+   */
   async #start(changed: Promise<void>): Promise<void> {
     if (this.#isStarted) return await this.#watch(changed);
     await this.#become({ state: 'starting' });
@@ -217,13 +241,16 @@ export class TaskWorker {
     }
   }
 
-  /** Whether there is a process: its id is known from then on. */
+  /** True if the task's process has started and the task has not ended. */
   get #isStarted(): boolean {
     const { state, pid } = this.status;
     return state === 'running' || (state === 'starting' && pid !== undefined);
   }
 
-  /** A task with a health check is not running before it is healthy. */
+  /**
+   * Starts watching a started task and reports its status. A task with a health check stays
+   * `starting` until it is healthy.
+   */
   async #becomeStarted(
     pid: number | undefined,
     isHealthy: boolean,
@@ -234,29 +261,32 @@ export class TaskWorker {
     let health: TaskHealth | undefined;
     if (!this.#isClosed && runtime !== undefined) {
       health = pid === undefined ? undefined : runtime.watchHealth(assignment, isHealthy);
-      this.#vitals = new TaskEvents(runtime, assignment.id, health);
+      this.#events = new TaskEvents(runtime, assignment.id, health);
     }
     const state = health !== undefined && !isHealthy ? 'starting' : 'running';
     await this.#become({ state, ...ports, ...(pid === undefined ? {} : { pid }) });
   }
 
-  /** Waits until something happens to a started task, or something else is wanted of it. */
+  /**
+   * Waits for the next event of a started task and handles the event. Returns early if the desired
+   * state changes.
+   */
   async #watch(changed: Promise<void>): Promise<void> {
-    const news = await this.#vitals?.next(this.status.state === 'running', changed);
-    if (this.#isClosed || news === undefined) return;
-    if (news.kind === 'ended') await this.#finish(news.exit);
-    else if (news.kind === 'unhealthy') await this.#replaceUnhealthy(news.task);
-    else if (news.kind === 'cut-off') await this.#giveUp(() => CUT_OFF);
+    const event = await this.#events?.next(this.status.state === 'running', changed);
+    if (this.#isClosed || event === undefined) return;
+    if (event.kind === 'ended') await this.#finish(event.exit);
+    else if (event.kind === 'unhealthy') await this.#replaceUnhealthy(event.task);
+    else if (event.kind === 'cut-off') await this.#stopAndFail(() => CUT_OFF);
     else await this.#become({ state: 'running' });
   }
 
   async #replaceUnhealthy({ output, results }: UnhealthyTask): Promise<void> {
     this.#log.warn({ checks: results }, 'a task is unhealthy');
-    await this.#giveUp((exit) => statusOfUnhealthy(exit, output));
+    await this.#stopAndFail((exit) => statusOfUnhealthy(exit, output));
   }
 
-  /** Stops a task that is of no use: another one is to take its place. */
-  async #giveUp(statusOf: (exit: Partial<TaskExit>) => StatusChange): Promise<void> {
+  /** Stops a broken task and reports the failure, so that the leader replaces the task. */
+  async #stopAndFail(statusOf: (exit: Partial<TaskExit>) => StatusChange): Promise<void> {
     const exit = await this.#end();
     if (this.#isClosed) return;
     await this.#release();
@@ -271,13 +301,17 @@ export class TaskWorker {
     await this.#become({ state: 'shutdown', ...(exitCode === undefined ? {} : { exitCode }) });
   }
 
-  /** Ends a started task in order. @returns how it ended; undefined when the worker is closed before */
+  /**
+   * Drains and stops a started task.
+   *
+   * @returns the exit status; undefined if the worker closes first
+   */
   async #end(): Promise<TaskExit | undefined> {
     const { runtime, network } = this.#deps;
     const { assignment } = this.#record;
-    this.#vitals?.close();
+    this.#events?.close();
     const ended = runtime?.wait(assignment.id);
-    // Peers need not be waited for once the task has ended by itself, or has no flows yet.
+    // Only a `running` task has flows to drain. The task's exit ends the drain early.
     if (this.status.state === 'running') {
       await Promise.race([this.#attempt('drain', () => network.drain(assignment)), ended]);
     }
@@ -288,8 +322,8 @@ export class TaskWorker {
 
   async #finish(exit: TaskExit): Promise<void> {
     await this.#release();
-    const saidLast = isExecFailure(exit.exitCode) ? await this.#lastErrorLine() : undefined;
-    await this.#become(statusOfExit(exit, saidLast));
+    const lastErrorLine = isExecFailure(exit.exitCode) ? await this.#lastErrorLine() : undefined;
+    await this.#become(statusOfExit(exit, lastErrorLine));
   }
 
   async #fail(state: 'failed' | 'rejected', error: unknown): Promise<void> {
@@ -300,12 +334,16 @@ export class TaskWorker {
 
   async #release(): Promise<void> {
     const { assignment } = this.#record;
-    this.#vitals?.close();
+    this.#events?.close();
     await this.#attempt('detach', () => this.#deps.network.detach(assignment));
     await this.#attempt('release', async () => this.#deps.runtime?.release(assignment.id));
   }
 
-  /** @returns true when the task is removed, false when the worker was closed before */
+  /**
+   * Removes the task and its record, retrying on failure.
+   *
+   * @returns false if the worker closes before the removal succeeds
+   */
   async #remove(): Promise<boolean> {
     const { id } = this.#record.assignment;
     const remove = async () => {
@@ -327,7 +365,11 @@ export class TaskWorker {
     return line;
   }
 
-  /** Does what must not hold up the rest when it fails. @returns whether it succeeded */
+  /**
+   * Runs a step whose failure must not block later steps, and logs any error.
+   *
+   * @returns true if the step succeeded
+   */
   async #attempt(step: string, action: () => Promise<unknown>): Promise<boolean> {
     try {
       await action();
@@ -339,14 +381,17 @@ export class TaskWorker {
   }
 
   async #become(change: StatusChange): Promise<void> {
-    if (this.#isClosed) return; // another agent may drive the task by now
+    if (this.#isClosed) return; // Another agent may drive the task by now.
     const status = advanceStatus(this.status, change, this.#deps.clock.epochMs());
     this.#record = { ...this.#record, status };
     await this.#save();
     this.#deps.report(status);
   }
 
-  /** Stores the record as it is then. A full disk must not stop tasks: it is logged only. */
+  /**
+   * Queues a save of the task's latest record. A failure is only logged, because a full disk must
+   * not stop tasks.
+   */
   #save(): Promise<void> {
     const save = () => this.#deps.store.save(this.#record);
     this.#saved = this.#saved.then(async () => {

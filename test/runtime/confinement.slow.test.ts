@@ -20,11 +20,11 @@ import {
 } from './fixtures.ts';
 
 if (process.getuid?.() !== 0) {
-  test('ProcessRuntime: limits and files', { skip: 'needs root' }, (t) => t.end());
+  test('ProcessRuntime applies limits and mounts files', { skip: 'needs root' }, (t) => t.end());
   process.exit();
 }
 
-/** What secrets and configs hold, by id. */
+/** Data of the test secrets and configs, by id. */
 const CONTENTS = new Map<string, Uint8Array>([
   ['password', Buffer.from('hunter2\n')],
   ['large', Buffer.alloc(500 * 1024, 'x')],
@@ -53,7 +53,7 @@ function file(path: string, overrides: Partial<FileAssignment> = {}): FileAssign
   return { kind: 'secret', contentId: 'password', name: 'password', path, ...owner, ...overrides };
 }
 
-/** Runs a task to its end. @returns what it wrote to standard output, and how it ended */
+/** Runs a task until it exits. Returns its stdout lines, stderr lines and exit status. */
 async function runToEnd(runtime: ProcessRuntime, task: TaskAssignment) {
   await runtime.prepare(task);
   await runtime.start(task);
@@ -65,7 +65,7 @@ async function runToEnd(runtime: ProcessRuntime, task: TaskAssignment) {
   return { lines: lines('stdout'), errors: lines('stderr'), exit };
 }
 
-/** Whether a path of the host exists. */
+/** Checks whether a path exists on the host. */
 async function exists(path: string): Promise<boolean> {
   return await stat(path).then(
     () => true,
@@ -73,7 +73,7 @@ async function exists(path: string): Promise<boolean> {
   );
 }
 
-test('a task sees its files, with owner and mode, and the host does not', async (t) => {
+test('secrets and configs appear in the task with their owner and mode, but not on the host', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const before = await readdir('/');
   const { directory } = place;
@@ -106,7 +106,7 @@ test('a task sees its files, with owner and mode, and the host does not', async 
   t.same(await readdir('/'), before);
 });
 
-test('files belong to their user, and a config can be the command', async (t) => {
+test('only its owner can read a private secret, and a config can be the command', async (t) => {
   const { runtime } = await openRuntime(t);
   const umask = process.umask(0o077);
   t.teardown(() => process.umask(umask));
@@ -125,7 +125,7 @@ test('files belong to their user, and a config can be the command', async (t) =>
   t.same((await runToEnd(runtime, command)).lines, ['run by /weft-test-entry.sh']);
 });
 
-test('a thousand configs and large secrets', async (t) => {
+test('a task can read 1,000 small and 20 large secrets', async (t) => {
   const { runtime } = await openRuntime(t);
   const configs = Array.from({ length: 1_000 }, (_, index) =>
     file(index % 2 === 0 ? `/weft-test-${index}` : `/etc/weft-test/${index}`),
@@ -138,7 +138,7 @@ test('a thousand configs and large secrets', async (t) => {
   t.same((await runToEnd(runtime, task)).lines, ['1000', String(20 * 500 * 1024)]);
 });
 
-test('prepare() says what limits and files cannot be', async (t) => {
+test('prepare() rejects invalid limits and file paths with the reason', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const { directory } = place;
   await symlink('/no/such/place', join(directory, 'dangling'));
@@ -185,7 +185,7 @@ test('prepare() says what limits and files cannot be', async (t) => {
   t.same(mountsBelow(directory), []);
 });
 
-test('limits hold: processes, memory, processor time, and ulimits', async (t) => {
+test('a task gets its pid, memory and CPU limits and its ulimits', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const ulimits = [
     { name: 'nofile', soft: 100, hard: 200 },
@@ -219,7 +219,7 @@ test('limits hold: processes, memory, processor time, and ulimits', async (t) =>
   t.same(controlGroups(place.netnsPrefix), [], 'release() removes the groups');
 });
 
-test('a task that uses too much memory is killed, and its end says so, to the next agent as well', async (t) => {
+test('an OOM kill is reported in the exit status, also after an agent restart', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const limits = { memoryBytes: 32 * 1024 * 1024 };
   const hog = shellTask('exec tail /dev/zero', { limits });
@@ -242,7 +242,7 @@ test('a task that uses too much memory is killed, and its end says so, to the ne
   t.same(controlGroups(place.netnsPrefix), []);
 });
 
-test('a fork bomb stays within its number of processes, and all of it is killed', async (t) => {
+test('a fork bomb stays within the pid limit, and stop() kills all its processes', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const bomb =
     'bomb() { sleep 1000 & bomb & bomb & }; echo ready; bomb; wait; while :; do sleep 1; done';
@@ -258,7 +258,7 @@ test('a fork bomb stays within its number of processes, and all of it is killed'
   t.same(controlGroups(place.netnsPrefix), []);
 });
 
-test('health checks run beside the task: its network, files, user, directory and limits', async (t) => {
+test('health checks share the network, files, user, directory and limits of their task', async (t) => {
   const { runtime } = await openRuntime(t);
   const script = `[ "$(id -u)" = 65534 ] && [ "$(pwd)" = /usr ] && [ "$NAME" = value ] &&
     grep -q hunter2 /run/secrets/password && [ "$(ulimit -n)" = 99 ] &&
@@ -286,20 +286,20 @@ test('health checks run beside the task: its network, files, user, directory and
   await runtime.start(task);
   const health = runtime.watchHealth(task, false);
   const first = await Promise.race([health?.healthy, health?.unhealthy]);
-  t.same(first, undefined, 'it is healthy');
+  t.same(first, undefined, 'the task is healthy');
   health?.close();
 
   const argv = ['sh', '-c', 'echo no answer; stat -Lc %i /proc/self/ns/net; exit 2'];
   const failing = { ...task, healthCheck: { ...healthCheck, argv } };
-  const ill = runtime.watchHealth(failing, true);
-  await ill?.healthy;
-  const { output = '', results } = (await ill?.unhealthy) ?? {};
+  const failingWatch = runtime.watchHealth(failing, true);
+  await failingWatch?.healthy;
+  const { output = '', results } = (await failingWatch?.unhealthy) ?? {};
   t.same(output.trim().split('\n'), ['no answer', String((await stat(netns)).ino)]);
   t.match(results, [{ exitCode: 2 }]);
   await runtime.stop(task);
 });
 
-test('nothing stays of a task with files and limits, and another agent sweeps what did', async (t) => {
+test('remove() leaves no cgroups or mounts, and adopt() removes orphaned cgroups', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const task = shellTask('echo ready; while :; do sleep 1; done', {
     files: [file('/run/secrets/password')],
@@ -310,7 +310,7 @@ test('nothing stays of a task with files and limits, and another agent sweeps wh
   await runtime.start(task);
   await untilLogged(runtime, task.id, 'ready');
   await runtime.close();
-  t.ok(controlGroups(place.netnsPrefix).length > 0, 'it runs on');
+  t.ok(controlGroups(place.netnsPrefix).length > 0, 'the task outlives the runtime');
   const next = newRuntime(place);
   t.teardown(() => next.close());
   t.match(await next.adopt(), [{ taskId: task.id, state: 'running' }]);
@@ -320,7 +320,7 @@ test('nothing stays of a task with files and limits, and another agent sweeps wh
   t.same(mountsBelow(place.directory), []);
   t.same(await readdir(join(place.directory, 'tasks')), []);
 
-  // A group whose task has no directory: nothing of weft leaves one, an operator may.
+  // An operator may delete a task's directory and so orphan its cgroup. weft never does.
   await next.prepare(task);
   await next.close();
   await rm(join(place.directory, 'tasks', task.id), { recursive: true });
@@ -330,11 +330,11 @@ test('nothing stays of a task with files and limits, and another agent sweeps wh
   t.same(controlGroups(place.netnsPrefix), []);
 });
 
-test('a task has a resolv.conf of its own, its health check too, and the host keeps its own', async (t) => {
+test('a task and its health check get their own resolv.conf, and the host file is unchanged', async (t) => {
   const before = await readFile('/etc/resolv.conf', 'utf8').catch(() => undefined);
-  const told: string[] = [];
+  const requested: string[] = [];
   const { runtime } = await openRuntime(t, async ({ id }) => {
-    told.push(id);
+    requested.push(id);
     return 'nameserver 10.0.1.1\n';
   });
   const script = 'cat /etc/resolv.conf; ls /run/systemd/resolve 2>/dev/null; echo up; sleep 60';
@@ -346,16 +346,20 @@ test('a task has a resolv.conf of its own, its health check too, and the host ke
   await runtime.start(task);
   await untilLogged(runtime, task.id, 'up');
   const lines = (await logRecords(runtime, task.id)).map(({ line }) => line);
-  t.same(lines, ['nameserver 10.0.1.1', 'up'], "the host's own resolver is not there, either");
+  t.same(lines, ['nameserver 10.0.1.1', 'up'], 'systemd-resolved is hidden from the task');
   const health = runtime.watchHealth(task, false);
-  t.equal(await Promise.race([health?.healthy, health?.unhealthy]), undefined, 'it is healthy');
+  t.equal(
+    await Promise.race([health?.healthy, health?.unhealthy]),
+    undefined,
+    'the task is healthy',
+  );
   health?.close();
   t.equal(await readFile('/etc/resolv.conf', 'utf8').catch(() => undefined), before);
-  t.same(told, [task.id]);
+  t.same(requested, [task.id]);
   await runtime.remove(task.id);
 });
 
-test('a resolv.conf that a service brings along wins, and a task may have the one of the host', async (t) => {
+test('a secret can override resolv.conf, and a task without one has the mounts of the host', async (t) => {
   const { runtime } = await openRuntime(t, async ({ slot }) =>
     slot === 1 ? 'nameserver 10.0.1.1\n' : undefined,
   );

@@ -22,19 +22,19 @@ const ATTACHMENTS = [
   { networkId: 'n2', address: '10.0.2.9' },
 ];
 
-/** What the engine is asked for. */
-function asked(
+/** Builds the container create request for a test task. */
+function requestFor(
   container: Parameters<typeof dockerTask>[0],
   overrides: Parameters<typeof dockerTask>[1] = {},
   place: Partial<ContainerPlace> = {},
 ) {
   const task = dockerTask(container, { id: 't1', name: 'web.1.t1', ...overrides });
-  if (task.container === undefined) throw new Error('it has a container');
+  if (task.container === undefined) throw new Error('expected a container task');
   return containerRequest(task, task.container, { ...PLACE, ...place });
 }
 
-test('a task that asks for nothing gets what the image has, on the default bridge', (t) => {
-  t.same(asked({}), {
+test('a minimal task uses the image defaults and the default bridge', (t) => {
+  t.same(requestFor({}), {
     Image: 'busybox:latest',
     Env: [
       'WEFT_TASK_ID=t1',
@@ -66,14 +66,14 @@ test('a task that asks for nothing gets what the image has, on the default bridg
   t.end();
 });
 
-test('every field of a task reaches the engine', (t) => {
+test('the create request carries every field of a task', (t) => {
   const healthCheck = { Test: ['CMD', 'true'], Interval: 1e9, Retries: 2 };
   const mounts = [
     { Type: 'bind', Source: '/srv', Target: '/srv', BindOptions: { Propagation: 'rslave' } },
     { Type: 'volume', Source: 'data', Target: '/data', VolumeOptions: { NoCopy: true } },
     { Type: 'tmpfs', Target: '/tmp', TmpfsOptions: { SizeBytes: 4_096, Mode: 0o1777 } },
   ] as const;
-  const request = asked(
+  const request = requestFor(
     {
       image: 'registry:5000/team/app:2',
       command: ['/entry'],
@@ -192,7 +192,7 @@ test('every field of a task reaches the engine', (t) => {
   t.end();
 });
 
-test('a container is made on its first network, and put on the others', (t) => {
+test('each additional network gets an endpoint with its own IP and MAC address', (t) => {
   const task = dockerTask({}, { attachments: ATTACHMENTS });
   t.same(taskEndpoints(task, { networks: NETWORKS }).slice(1), [
     {
@@ -203,38 +203,46 @@ test('a container is made on its first network, and put on the others', (t) => {
   t.end();
 });
 
-test('what stands for a default says nothing, and what is impossible is not asked for', (t) => {
-  const { HostConfig } = asked({ privileges: {}, hosts: [], dns: undefined } as object);
+test('the create request omits defaults and adjusts values that the engine would refuse', (t) => {
+  const { HostConfig } = requestFor({ privileges: {}, hosts: [], dns: undefined } as object);
   t.same(HostConfig.SecurityOpt, undefined);
   const plain = { Seccomp: { Mode: 'default' }, AppArmor: { Mode: 'default' } };
-  t.same(asked({ privileges: plain }).HostConfig.SecurityOpt, undefined);
+  t.same(requestFor({ privileges: plain }).HostConfig.SecurityOpt, undefined);
   const open = { Seccomp: { Mode: 'unconfined' }, SELinuxContext: { Disable: true } };
-  t.same(asked({ privileges: open }).HostConfig.SecurityOpt, [
+  t.same(requestFor({ privileges: open }).HostConfig.SecurityOpt, [
     'label=disable',
     'seccomp=unconfined',
   ]);
   const limits = { memoryBytes: 100 };
-  t.equal(asked({ reservedMemoryBytes: 200 }, { limits }).HostConfig.MemoryReservation, 100);
-  t.equal(asked({ swapBytes: -1 }, { limits }).HostConfig.MemorySwap, -1, 'no limit');
-  t.equal(asked({ swapBytes: 5 }).HostConfig.MemorySwap, undefined, 'nothing to add it to');
-  t.same(asked({ args: ['x'] }).Cmd, ['x']);
-  t.equal('Entrypoint' in asked({ args: ['x'] }), false, 'the image’s');
-  t.same(asked({ command: ['x'] }).Cmd, [], 'arguments of the image go with its entry point');
+  t.equal(requestFor({ reservedMemoryBytes: 200 }, { limits }).HostConfig.MemoryReservation, 100);
+  t.equal(requestFor({ swapBytes: -1 }, { limits }).HostConfig.MemorySwap, -1, 'no limit');
+  t.equal(
+    requestFor({ swapBytes: 5 }).HostConfig.MemorySwap,
+    undefined,
+    'swap needs a memory limit',
+  );
+  t.same(requestFor({ args: ['x'] }).Cmd, ['x']);
+  t.equal(
+    'Entrypoint' in requestFor({ args: ['x'] }),
+    false,
+    'arguments alone keep the image entrypoint',
+  );
+  t.same(requestFor({ command: ['x'] }).Cmd, [], 'a command also clears the image arguments');
   t.end();
 });
 
-test('servers that a service names are asked instead of the cluster’s', (t) => {
+test('DNS servers in the service spec replace those of the cluster', (t) => {
   const dns = { nameservers: ['192.0.2.53'], search: ['example.com'], options: ['ndots:2'] };
-  const own = asked({ dns }, { attachments: ATTACHMENTS }, { networks: NETWORKS }).HostConfig;
+  const own = requestFor({ dns }, { attachments: ATTACHMENTS }, { networks: NETWORKS }).HostConfig;
   t.same(own.Dns, ['192.0.2.53']);
   t.same([own.DnsSearch, own.DnsOptions], [['example.com'], ['ndots:2']]);
   const search = { ...dns, nameservers: [] };
-  const mixed = asked({ dns: search }, { attachments: ATTACHMENTS }, { networks: NETWORKS });
+  const mixed = requestFor({ dns: search }, { attachments: ATTACHMENTS }, { networks: NETWORKS });
   t.same(mixed.HostConfig.Dns, ['10.0.1.1', 'fd00::1', '10.0.2.1']);
   t.end();
 });
 
-test('names of images', (t) => {
+test('image references are split into repository and tag or digest', (t) => {
   const digest = `sha256:${'a'.repeat(64)}`;
   const cases: readonly [string, string, object | undefined, boolean][] = [
     ['busybox', 'busybox:latest', { name: 'busybox', tag: 'latest' }, false],

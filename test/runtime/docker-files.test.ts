@@ -15,7 +15,7 @@ function file(contentId: string, overrides: Partial<FileAssignment> = {}): FileA
   return { kind: 'secret', contentId, name: contentId, ...place, ...overrides };
 }
 
-test('files of containers lie in memory, until their task is over', {
+test('secrets and configs of a container stay on a tmpfs until its task is removed', {
   skip: process.getuid?.() !== 0 && 'needs root',
 }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'weft-files-'));
@@ -39,7 +39,7 @@ test('files of containers lie in memory, until their task is over', {
   const task = dockerTask({}, { files: [file('a'), odd] });
   const other = dockerTask({}, { files: [file('c')] });
   const paths = await files.write(task);
-  t.same(await files.write(task), paths, 'again');
+  t.same(await files.write(task), paths, 'write() is idempotent');
   const [otherPath = ''] = await files.write(other);
   t.same(paths, [join(directory, task.id, '0'), join(directory, task.id, '1')]);
   t.same(
@@ -54,6 +54,6 @@ test('files of containers lie in memory, until their task is over', {
   t.notOk(existsSync(join(directory, task.id)));
   t.ok(existsSync(otherPath));
   await new DockerFiles(deps, directory).sweep(new Set());
-  t.notOk(existsSync(directory), 'what an earlier agent left is swept');
+  t.notOk(existsSync(directory), 'sweep() removes the files of a previous agent');
   await files.remove(task.id);
 });

@@ -18,30 +18,33 @@ import type { DockerOwner } from '../../src/runtime/docker-tasks.ts';
 import { FakeDocker } from '../support/fake-docker.ts';
 import { SYSTEM_CLOCK, shellTask } from './fixtures.ts';
 
-/** Whose tasks the tests' are. */
+/** Cluster and node that own the test tasks. */
 export const OWNER: DockerOwner = { clusterId: 'cluster1', nodeId: 'node1' };
-/** What marks containers of {@link OWNER}. */
+/** Labels that identify the containers of {@link OWNER}. */
 export const OWNER_LABELS: Readonly<Record<string, string>> = {
   'weft.cluster': OWNER.clusterId,
   'com.docker.swarm.node.id': OWNER.nodeId,
 };
 
-/** A fake engine, and what runs tasks on it. */
+/** A fake engine with a client, a watcher and a factory for runtimes. */
 export interface DockerWorld {
   readonly docker: FakeDocker;
   readonly client: RunClient;
-  /** Networks that the engine was made to know, and made to forget. */
+  /** Log of network calls: `+id` for `ensure` and `-id` for `release`. */
   readonly networks: string[];
-  /** Makes another agent's runtime on the same engine: close the one before. */
+  /**
+   * Creates a runtime on the same engine, as a restarted agent would. Close the previous runtime
+   * first.
+   */
   runtime(): DockerRuntime;
-  /** The last runtime follows the engine from here on. */
+  /** Watcher that delivers the engine's events to the runtimes. */
   readonly watcher: EngineWatcher;
 }
 
 /**
- * Makes a world with an engine that answers; all of it ends with the test.
+ * Starts a fake engine with its client and watcher. The test's teardown stops them.
  *
- * @param apiVersion - The engine's newest one.
+ * @param apiVersion - Highest API version that the engine supports.
  */
 export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerWorld> {
   const folder = mkdtempSync(join(tmpdir(), 'weft-docker-'));
@@ -92,7 +95,7 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
   return { docker, client, networks, runtime, watcher };
 }
 
-/** A task of the image busybox. */
+/** Returns a container task with the image busybox. */
 export function dockerTask(
   container: Partial<ContainerAssignment> = {},
   overrides: Partial<TaskAssignment> = {},
@@ -106,5 +109,5 @@ export function dockerTask(
   };
 }
 
-/** Never aborted. */
-export const WANTED: AbortSignal = new AbortController().signal;
+/** Signal that never aborts. */
+export const NEVER_ABORTED: AbortSignal = new AbortController().signal;

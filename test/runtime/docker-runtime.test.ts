@@ -5,8 +5,8 @@ import {
   type DockerWorld,
   dockerTask,
   dockerWorld,
+  NEVER_ABORTED,
   OWNER_LABELS,
-  WANTED,
 } from './docker-fixtures.ts';
 import { logRecords } from './fixtures.ts';
 
@@ -15,7 +15,7 @@ const ATTACHMENTS = [
   { networkId: 'n2', address: '10.0.2.7' },
 ];
 
-/** A runtime that knows of no task yet, on an engine that answers. */
+/** Creates a runtime without tasks on a running fake engine. */
 async function fresh(t: Test): Promise<DockerWorld & { readonly tasks: DockerRuntime }> {
   const world = await dockerWorld(t);
   const tasks = world.runtime();
@@ -24,15 +24,15 @@ async function fresh(t: Test): Promise<DockerWorld & { readonly tasks: DockerRun
 }
 
 async function started(tasks: DockerRuntime, task: TaskAssignment): Promise<number> {
-  await tasks.prepare(task, WANTED);
+  await tasks.prepare(task, NEVER_ABORTED);
   return await tasks.start(task);
 }
 
-test('a task is a container of its name, from its preparation to its removal', async (t) => {
+test('a container with the name of the task exists from prepare() until remove()', async (t) => {
   const { docker, tasks, networks } = await fresh(t);
   const attachments = ATTACHMENTS;
   const task = dockerTask({}, { attachments });
-  t.equal(await tasks.prepare(task, WANTED), undefined, 'the engine makes its namespace');
+  t.equal(await tasks.prepare(task, NEVER_ABORTED), undefined, 'the engine creates the namespace');
   const container = docker.named(task.name);
   t.match(container.request, { Image: 'busybox:latest', HostConfig: { NetworkMode: 'engine-n1' } });
   t.same(docker.pulls, ['busybox latest'], 'the image may have changed');
@@ -50,27 +50,27 @@ test('a task is a container of its name, from its preparation to its removal', a
   await tasks.remove(task.id);
 });
 
-test('every network of a task gets its MAC address, by what the engine understands', async (t) => {
+test('sends MAC addresses in the form that the API version of the engine supports', async (t) => {
   const MacAddress = '02:42:0a:00:02:07';
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({}, { attachments: ATTACHMENTS });
-  await tasks.prepare(task, WANTED);
+  await tasks.prepare(task, NEVER_ABORTED);
   const { request, connected } = docker.named(task.name);
   t.match(request, { NetworkingConfig: { EndpointsConfig: { 'engine-n2': { MacAddress } } } });
   t.same(connected, [], 'connect would ignore the address');
-  t.notOk('MacAddress' in request, 'the whole container has none');
+  t.notOk('MacAddress' in request, 'no container-wide MAC address is set');
 
   const old = await dockerWorld(t, '1.43');
   const runtime = old.runtime();
   await runtime.adopt([]);
-  await runtime.prepare(task, WANTED);
+  await runtime.prepare(task, NEVER_ABORTED);
   const made = old.docker.named(task.name);
   t.match(made.request, { MacAddress: '02:42:0a:00:01:07' });
   t.notMatch(made.request, { NetworkingConfig: { EndpointsConfig: { 'engine-n2': {} } } });
   t.match(made.connected, [{ request: 'POST /networks/engine-n2/connect' }]);
 });
 
-test('a pull fails with the reason of the registry, in the old and the new field', async (t) => {
+test('a failed pull reports the registry error from either `error` or `errorDetail`', async (t) => {
   const { docker, client } = await dockerWorld(t);
   for (const line of [
     { error: 'no route to the registry' },
@@ -86,7 +86,7 @@ test('a pull fails with the reason of the registry, in the old and the new field
   await t.resolves(client.pull({ name: 'busybox', tag: 'latest' }, undefined));
 });
 
-test('what the engine says of an end reaches the task', async (t) => {
+test('wait() reports the exit of an OOM-killed, removed or restarted container', async (t) => {
   const { docker, tasks } = await fresh(t);
   const [killed, dropped, again] = [dockerTask(), dockerTask(), dockerTask()];
   for (const task of [killed, dropped, again]) await started(tasks, task);
@@ -96,42 +96,42 @@ test('what the engine says of an end reaches the task', async (t) => {
   t.match(await tasks.wait(killed.id), { exitCode: 137, outOfMemory: true });
   docker.drop(docker.named(dropped.name));
   t.match(await tasks.wait(dropped.id), { exitCode: 137 });
-  // docker restart: it runs again when its end is looked at.
+  // As after `docker restart`, the container is running again when the runtime inspects it.
   const restarted = docker.named(again.name);
   docker.happened('die', restarted, { exitCode: '0' });
   t.match(await tasks.wait(again.id), { exitCode: 0 });
   await tasks.release(again.id);
-  t.equal(restarted.status, 'exited', 'what runs is not the task');
+  t.equal(restarted.status, 'exited', 'release() kills the restarted container');
 });
 
-test('a stop has the task’s signal and grace', async (t) => {
+test('stop() rounds the grace period up, and ignores a task that is not running', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ stopSignal: 'SIGQUIT' }, { stopGraceMs: 2_500 });
   await started(tasks, task);
   docker.exitCodeOfStop = 131;
   await tasks.stop(task);
-  t.same(docker.stops, ['3'], 'not less than it may have');
+  t.same(docker.stops, ['3'], '2.5 s is rounded up');
   t.match(await tasks.wait(task.id), { exitCode: 131 });
   await tasks.stop(task);
   await tasks.stop(dockerTask());
-  t.equal(docker.stops.length, 1, 'what does not run is left alone');
+  t.equal(docker.stops.length, 1, 'an exited or unknown task is not stopped');
 });
 
-test('refusals have the engine’s words', async (t) => {
+test('prepare() and start() reject with the reason, quoting the engine verbatim', async (t) => {
   const { docker, tasks } = await fresh(t);
   const refused = (message: string | RegExp) => ({ name: 'RuntimeError', message });
   const missing = dockerTask({ image: 'nothing:1' });
-  await t.rejects(tasks.prepare(missing, WANTED), refused('No such image: nothing:1'));
+  await t.rejects(tasks.prepare(missing, NEVER_ABORTED), refused('No such image: nothing:1'));
   const task = dockerTask();
-  await tasks.prepare(task, WANTED);
+  await tasks.prepare(task, NEVER_ABORTED);
   docker.refuse = (request) =>
     request.endsWith('/start') ? [400, { message: 'no such command' }] : undefined;
   await t.rejects(tasks.start(task), refused('starting container failed: no such command'));
   docker.refuse = () => undefined;
   await tasks.remove(task.id);
   await t.rejects(
-    tasks.prepare({ ...task, container: undefined } as object as TaskAssignment, WANTED),
-    /of which image/,
+    tasks.prepare({ ...task, container: undefined } as object as TaskAssignment, NEVER_ABORTED),
+    /names no image/,
   );
   const file = {
     kind: 'secret',
@@ -142,22 +142,22 @@ test('refusals have the engine’s words', async (t) => {
     gid: 0,
     mode: 0,
   } as const;
-  const untold = dockerTask({}, { files: [file] });
-  await t.rejects(tasks.prepare(untold, WANTED), refused(/secret pw not found/));
+  const withoutSecret = dockerTask({}, { files: [file] });
+  await t.rejects(tasks.prepare(withoutSecret, NEVER_ABORTED), refused(/secret pw not found/));
 });
 
-test('an image that cannot change is pulled only if it is not there', async (t) => {
+test('an image with a digest is pulled only if it is missing', async (t) => {
   const { docker, tasks } = await fresh(t);
   const image = `busybox@sha256:${'a'.repeat(64)}`;
   docker.images.add(image);
-  await tasks.prepare(dockerTask({ image }), WANTED);
+  await tasks.prepare(dockerTask({ image }), NEVER_ABORTED);
   t.same(docker.pulls, []);
   docker.images.delete(image);
-  await t.rejects(tasks.prepare(dockerTask({ image }), WANTED), /No such image/);
+  await t.rejects(tasks.prepare(dockerTask({ image }), NEVER_ABORTED), /No such image/);
   t.same(docker.pulls, [`busybox sha256:${'a'.repeat(64)}`]);
 });
 
-test('volumes of a driver are made with its options', async (t) => {
+test('a volume that specifies a driver is created with the driver options', async (t) => {
   const { docker, tasks } = await fresh(t);
   const DriverConfig = { Name: 'local', Options: { type: 'tmpfs' } };
   const mounts = [
@@ -170,20 +170,20 @@ test('volumes of a driver are made with its options', async (t) => {
     },
     { Type: 'bind', Source: '/', Target: '/c' },
   ] as const;
-  await tasks.prepare(dockerTask({ mounts }), WANTED);
+  await tasks.prepare(dockerTask({ mounts }), NEVER_ABORTED);
   t.same(docker.volumes, [
     { Name: 'own', Driver: 'local', DriverOpts: { type: 'tmpfs' }, Labels: { a: 'b' } },
   ]);
 });
 
-test('there is never a second container of a task, nor is another one touched', async (t) => {
+test('never creates a second container for a task, and never touches a foreign container', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask();
   docker.add(task.name, { Image: 'busybox', Labels: {} }, 'running');
-  await t.rejects(tasks.prepare(task, WANTED), /already in use/);
+  await t.rejects(tasks.prepare(task, NEVER_ABORTED), /already in use/);
   await tasks.release(task.id);
   await tasks.remove(task.id);
-  t.equal(docker.named(task.name).status, 'running', 'somebody else’s');
+  t.equal(docker.named(task.name).status, 'running', 'the foreign container still runs');
 
   const lost = dockerTask();
   let isFirst = true;
@@ -191,7 +191,7 @@ test('there is never a second container of a task, nor is another one touched', 
   docker.refuse = (request) => {
     if (request !== create || !isFirst) return undefined;
     isFirst = false;
-    // It is made, and the answer is lost.
+    // The engine creates the container, but the response is lost.
     docker.add(lost.name, { Image: 'busybox', Labels: { ...OWNER_LABELS, 'weft.task': lost.id } });
     void docker.stop().then(() => docker.start());
     return [500, undefined];
@@ -202,7 +202,7 @@ test('there is never a second container of a task, nor is another one touched', 
   t.equal(made[0]?.status, 'running');
 });
 
-test('health is what the engine says of it', async (t) => {
+test('watchHealth() follows the health status that the engine reports', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ healthCheck: { Test: ['CMD', 'check'] } });
   await started(tasks, task);
@@ -218,7 +218,7 @@ test('health is what the engine says of it', async (t) => {
   health?.close();
 });
 
-test('tasks go on while the engine is away, and what it says afterwards counts', async (t) => {
+test('task states are refreshed from the engine after an outage', async (t) => {
   const { docker, tasks } = await fresh(t);
   const [runs, ended, gone] = [dockerTask(), dockerTask(), dockerTask()];
   for (const task of [runs, ended, gone]) await started(tasks, task);
@@ -240,7 +240,7 @@ test('tasks go on while the engine is away, and what it says afterwards counts',
   t.equal(hasEnded, true, 'a stop waits for the engine');
 });
 
-test('a task is prepared when the engine is back', async (t) => {
+test('prepare() waits for an unreachable engine to return', async (t) => {
   const { docker, tasks } = await fresh(t);
   await docker.stop();
   const task = dockerTask();
@@ -249,13 +249,13 @@ test('a task is prepared when the engine is back', async (t) => {
   t.equal(await running, docker.named(task.name).pid);
 });
 
-test('an agent that starts anew finds its tasks, and ends those that nobody remembers', async (t) => {
+test('a restarted agent adopts its containers and removes those of unknown tasks', async (t) => {
   const world = await fresh(t);
   const { docker, tasks } = world;
   const [runs, ended, made, gone, unknown] = Array.from({ length: 5 }, () => dockerTask());
   if (!(runs && ended && made && gone && unknown)) throw new Error('five tasks');
   for (const task of [runs, ended, gone, unknown]) await started(tasks, task);
-  await tasks.prepare(made, WANTED);
+  await tasks.prepare(made, NEVER_ABORTED);
   const foreign = docker.add('other', {
     Image: 'busybox',
     Labels: { ...OWNER_LABELS, 'weft.cluster': 'cluster2', 'weft.task': 'x' },
@@ -277,13 +277,13 @@ test('an agent that starts anew finds its tasks, and ends those that nobody reme
   docker.end(docker.named(runs.name), 0);
   t.match(await next.wait(runs.id), { exitCode: 0 });
   const names = [...docker.containers.values()].map(({ name }) => name);
-  t.equal(names.includes(unknown.name), false, 'nobody remembers it');
-  t.ok(docker.containers.has(foreign.id), 'of another cluster');
+  t.equal(names.includes(unknown.name), false, 'the unknown container is removed');
+  t.ok(docker.containers.has(foreign.id), 'the container of another cluster remains');
   await started(next, made);
   t.equal(docker.named(made.name).status, 'running');
 });
 
-test('an agent that starts while the engine is away takes for true what it remembers', async (t) => {
+test('an agent that starts during an engine outage trusts its saved task states', async (t) => {
   const world = await fresh(t);
   const { docker, tasks } = world;
   const [runs, ended, never] = [dockerTask(), dockerTask(), dockerTask()];
@@ -310,7 +310,7 @@ test('an agent that starts while the engine is away takes for true what it remem
   health?.close();
 });
 
-test('what is released while the engine is away is killed when it is back', async (t) => {
+test('a task released during an engine outage is removed after the reconnect', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask();
   await started(tasks, task);
@@ -324,7 +324,7 @@ test('what is released while the engine is away is killed when it is back', asyn
   t.equal(docker.containers.size, 0);
 });
 
-test('a task that is not wanted any more waits for no pull', async (t) => {
+test('aborting prepare() ends the wait for the image pull', async (t) => {
   const { docker, tasks } = await fresh(t);
   const unwanted = new AbortController();
   docker.refuse = (request) => {
@@ -338,7 +338,7 @@ test('a task that is not wanted any more waits for no pull', async (t) => {
   t.equal(docker.containers.size, 0);
 });
 
-test('a log is the engine’s', async (t) => {
+test('logs() returns the container log, or the error of the engine', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ tty: true });
   await started(tasks, task);
@@ -355,18 +355,18 @@ test('a log is the engine’s', async (t) => {
   });
 });
 
-test('the log of a task that is to start begins with its start', async (t) => {
+test('following the log of a prepared task waits for the task to start', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ tty: true });
-  await tasks.prepare(task, WANTED);
+  await tasks.prepare(task, NEVER_ABORTED);
   docker.logBytes = Buffer.from('2026-01-02T03:04:05Z hello\r\n');
   const read = logRecords(tasks, task.id, { follow: true });
   await tasks.start(task);
   t.match(await read, [{ line: 'hello' }]);
   const never = dockerTask();
   docker.logBytes = new Uint8Array();
-  await tasks.prepare(never, WANTED);
+  await tasks.prepare(never, NEVER_ABORTED);
   const empty = logRecords(tasks, never.id, { follow: true });
   await tasks.remove(never.id);
-  t.same(await empty, [], 'it never starts');
+  t.same(await empty, [], 'remove() ends the wait');
 });

@@ -4,57 +4,57 @@ import { EngineAvailability } from '../../src/runtime/engine-availability.ts';
 
 const away = () => new EngineError({ code: 'ENGINE_AWAY' }, 'away');
 
-test('calls wait for the engine, and are made again when it went away', async (t) => {
-  const gate = new EngineAvailability();
+test('a call waits for the engine and is retried after an outage', async (t) => {
+  const availability = new EngineAvailability();
   let calls = 0;
-  const result = gate.through(async () => {
+  const result = availability.call(async () => {
     calls += 1;
     if (calls === 1) {
-      gate.set(false);
+      availability.set(false);
       throw away();
     }
     return 'done';
   });
   t.equal(calls, 0);
-  gate.set(true);
+  availability.set(true);
   await new Promise((resolve) => setImmediate(resolve));
   t.equal(calls, 1);
-  gate.set(true);
+  availability.set(true);
   t.equal(await result, 'done');
   t.equal(calls, 2);
 });
 
-test('patience ends, by time, by signal and by a close', async (t) => {
-  const gate = new EngineAvailability();
+test('the wait for the engine ends on timeout, abort or close', async (t) => {
+  const availability = new EngineAvailability();
   await t.rejects(
-    gate.through(async () => 1, { boundMs: 1 }),
+    availability.call(async () => 1, { timeoutMs: 1 }),
     { name: 'EngineError' },
   );
-  t.equal(await gate.opens(1), false);
-  await gate.isClosedFor(1);
+  t.equal(await availability.waitUntilAvailable(1), false);
+  await availability.waitForOutage(1);
   const stopped = new AbortController();
-  const waiting = gate.through(async () => 1, { signal: stopped.signal });
+  const waiting = availability.call(async () => 1, { signal: stopped.signal });
   stopped.abort();
   await t.rejects(waiting, { name: 'AbortError' });
-  gate.set(true);
-  t.equal(await gate.opens(1), true);
+  availability.set(true);
+  t.equal(await availability.waitUntilAvailable(1), true);
   let calls = 0;
   const never = async () => {
     calls += 1;
     throw away();
   };
   await t.rejects(
-    gate.through(never, { boundMs: 1 }),
+    availability.call(never, { timeoutMs: 1 }),
     /away/,
-    'it is said to answer, and does not',
+    'the timeout also applies while the outage is undetected',
   );
   t.equal(calls, 1);
   await t.rejects(
-    gate.through(async () => Promise.reject(new RangeError('no'))),
+    availability.call(async () => Promise.reject(new RangeError('no'))),
     RangeError,
   );
-  gate.set(false);
-  const closed = gate.through(async () => 1);
-  gate.close();
+  availability.set(false);
+  const closed = availability.call(async () => 1);
+  availability.close();
   await t.rejects(closed, { name: 'EngineError' });
 });

@@ -11,13 +11,16 @@ import { removeControlGroups, unmountBelow } from '../support/leftovers.ts';
 
 export const SYSTEM_CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
 
-/** A place for one test: a directory and a prefix for namespaces, both removed with all in them. */
+/** Temporary directory and namespace prefix of one test. */
 export interface Scratch {
   readonly directory: string;
   readonly netnsPrefix: string;
 }
 
-/** Makes a scratch; everything that lives in its namespaces is killed when the test ends. */
+/**
+ * Creates a {@link Scratch}. The test's teardown kills the processes in its namespaces, then
+ * removes its namespaces, cgroups, mounts and files.
+ */
 export async function scratch(t: { teardown(fn: () => Promise<void>): void }): Promise<Scratch> {
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   const netnsPrefix = `weft-t${randomBytes(4).toString('hex')}-`;
@@ -35,7 +38,7 @@ export async function scratch(t: { teardown(fn: () => Promise<void>): void }): P
 
 let lastTask = 0;
 
-/** A task that runs a shell script. */
+/** Returns a task that runs a shell script. */
 export function shellTask(script: string, overrides: Partial<TaskAssignment> = {}): TaskAssignment {
   lastTask += 1;
   const id = `task${lastTask}`;
@@ -56,7 +59,7 @@ export function shellTask(script: string, overrides: Partial<TaskAssignment> = {
   };
 }
 
-/** All that a task wrote so far. */
+/** Collects a task's log records into an array. */
 export async function logRecords(
   runtime: TaskRuntime,
   taskId: string,
@@ -67,7 +70,7 @@ export async function logRecords(
   return records;
 }
 
-/** Waits until a task writes `line` to standard output. */
+/** Waits until `line` appears in a task's log. */
 export async function untilLogged(
   runtime: TaskRuntime,
   taskId: string,

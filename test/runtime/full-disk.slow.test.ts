@@ -18,13 +18,16 @@ import {
 } from './fixtures.ts';
 
 if (process.getuid?.() !== 0) {
-  test('tasks on a full disk', { skip: 'needs root' }, (t) => t.end());
+  test('tasks survive a full disk', { skip: 'needs root' }, (t) => t.end());
   process.exit();
 }
 
-const LOOK_MS = 20;
+const POLL_INTERVAL_MS = 20;
 
-/** A runtime whose state directory is on a disk of 16 MB, and what the runtime logs. */
+/**
+ * Creates a runtime whose state directory is on a 16 MB tmpfs, and captures the runtime's log
+ * messages.
+ */
 async function openSmallDisk(t: Test) {
   const place = await scratch(t);
   const disk = join(place.directory, 'disk');
@@ -48,16 +51,16 @@ function newRuntime({ directory, netnsPrefix }: Scratch, log: Log): ProcessRunti
   return new ProcessRuntime(deps, { stateDirectory, netnsPrefix, logLimits });
 }
 
-/** Waits until `condition` holds. The test's own deadline ends it. */
+/** Polls until `condition` holds. Only the test's timeout limits the wait. */
 async function until(condition: () => Promise<boolean> | boolean): Promise<void> {
-  while (!(await condition())) await delay(LOOK_MS);
+  while (!(await condition())) await delay(POLL_INTERVAL_MS);
 }
 
-test('a task can write while the disk is full, and its log goes on when there is room', async (t) => {
+test('a task can write while the disk is full, and its log resumes when space is freed', async (t) => {
   const { place, runtime, log, messages, fill, free } = await openSmallDisk(t);
   const counter = join(place.directory, 'writes');
   const line = 'x'.repeat(4_000);
-  // Ends with an error if a write is refused.
+  // The script exits with 9 if a write fails.
   const script = `n=0; while [ ! -e ${place.directory}/stop ]; do n=$((n + 1))
     echo "line $n ${line}" && echo "line $n ${line}" >&2 || exit 9
     echo $n >${counter}.new; mv ${counter}.new ${counter}; sleep 0.03; done; echo last; exit 3`;
@@ -71,7 +74,7 @@ test('a task can write while the disk is full, and its log goes on when there is
     messages.includes('output of a task is dropped: the disk is full or read-only'),
   );
   const before = await written();
-  // More than the pipes take.
+  // Fifty lines exceed the capacity of the pipes.
   await until(async () => (await written()) > before + 50);
   t.pass('writes succeed');
   t.ok((await logRecords(runtime, task.id)).length > 0, 'the log can be read');
@@ -95,10 +98,10 @@ test('a task can write while the disk is full, and its log goes on when there is
       line: 'last',
     },
   );
-  t.ok(messages.includes('output of a task was dropped, and is kept again'));
+  t.ok(messages.includes('output of a task was dropped, and is saved again'));
 });
 
-test('a task that ends while the disk is full keeps its exit code, and is released', async (t) => {
+test('a task that exits while the disk is full reports its exit code and is released', async (t) => {
   const { place, runtime, fill, free } = await openSmallDisk(t);
   const go = join(place.directory, 'go');
   const task = shellTask(`echo first; until [ -e ${go} ]; do sleep 0.02; done; echo last; exit 7`);

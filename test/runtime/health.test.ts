@@ -17,57 +17,57 @@ function check(overrides: Partial<HealthCheckAssignment> = {}): HealthCheckAssig
   return { argv, ...times, retries: 3, ...overrides };
 }
 
-/** A state, and a way to tell it of checks at given times. */
+/** Creates a health state and a function that records a check result at a given time. */
 function started(overrides: Partial<HealthCheckAssignment> = {}, isHealthy = false) {
   const state = new HealthState(check(overrides), 1_000, isHealthy);
-  const tell = (exitCode: number | undefined, startedAtMs: number): string => {
+  const record = (exitCode: number | undefined, startedAtMs: number): string => {
     state.record({ exitCode, output: '', startedAtMs });
     return state.health;
   };
-  return { state, tell };
+  return { state, record };
 }
 
-test('failures in a row make a task unhealthy, and a success begins anew', (t) => {
-  const { tell } = started({ retries: 2 });
-  t.equal(tell(1, 2_000), 'starting');
-  t.equal(tell(0, 3_000), 'healthy');
-  t.equal(tell(1, 4_000), 'healthy');
-  t.equal(tell(0, 5_000), 'healthy');
-  t.equal(tell(1, 6_000), 'healthy');
-  t.equal(tell(undefined, 7_000), 'unhealthy', 'a check that did not end has failed');
+test('consecutive failures mark a task unhealthy, and a success resets the count', (t) => {
+  const { record } = started({ retries: 2 });
+  t.equal(record(1, 2_000), 'starting');
+  t.equal(record(0, 3_000), 'healthy');
+  t.equal(record(1, 4_000), 'healthy');
+  t.equal(record(0, 5_000), 'healthy');
+  t.equal(record(1, 6_000), 'healthy');
+  t.equal(record(undefined, 7_000), 'unhealthy', 'a check that did not end has failed');
   t.end();
 });
 
-test('in the start period failures do not count, checks are closer, and a success ends it', (t) => {
-  const { state, tell } = started({ retries: 1, startPeriodMs: 10_000 });
+test('the start period ignores failures, uses the start interval and ends at the first success', (t) => {
+  const { state, record } = started({ retries: 1, startPeriodMs: 10_000 });
   t.equal(state.intervalMs(1_000), 5_000);
-  t.equal(tell(1, 10_999), 'starting');
+  t.equal(record(1, 10_999), 'starting');
   t.equal(state.intervalMs(10_999), 5_000);
-  t.equal(state.intervalMs(11_000), 30_000, 'it is over');
-  t.equal(tell(1, 11_000), 'unhealthy');
+  t.equal(state.intervalMs(11_000), 30_000, 'the start period is over');
+  t.equal(record(1, 11_000), 'unhealthy');
 
   const early = started({ retries: 1, startPeriodMs: 10_000 });
-  t.equal(early.tell(0, 2_000), 'healthy');
+  t.equal(early.record(0, 2_000), 'healthy');
   t.equal(early.state.intervalMs(2_000), 30_000);
-  t.equal(early.tell(1, 3_000), 'unhealthy', 'after a success failures count');
+  t.equal(early.record(1, 3_000), 'unhealthy', 'after a success failures count');
 
   const adopted = started({ retries: 1, startPeriodMs: 10_000 }, true);
   t.equal(adopted.state.health, 'healthy');
-  t.equal(adopted.tell(1, 3_000), 'unhealthy');
+  t.equal(adopted.record(1, 3_000), 'unhealthy');
   t.end();
 });
 
-test('a task is unhealthy when its last checks failed, whatever was before', (t) => {
+test('a task is unhealthy exactly when its last `retries` checks failed', (t) => {
   const results = fc.array(fc.integer({ min: 0, max: 1 }), { maxLength: 30 });
   fc.assert(
     fc.property(results, fc.integer({ min: 1, max: 5 }), (codes, retries) => {
-      const { state, tell } = started({ retries });
+      const { state, record } = started({ retries });
       for (const [index, code] of codes.entries()) {
-        const health = tell(code, 2_000 + index);
+        const health = record(code, 2_000 + index);
         const last = codes.slice(0, index + 1).slice(-retries);
         const mustFail = last.length === retries && last.every((one) => one === 1);
         if (mustFail !== (health === 'unhealthy')) return false;
-        if (mustFail) break; // nobody asks any more
+        if (mustFail) break; // Checks stop once a task is unhealthy.
       }
       return state.results.length <= 5;
     }),
@@ -84,7 +84,7 @@ function run(script: string, timeoutMs = 60_000) {
   });
 }
 
-test('runBounded() returns what a command wrote, no more than is wanted, and how it ended', async (t) => {
+test('runBounded() returns the exit code and the truncated output of a command', async (t) => {
   t.same(await (await run('echo out; echo err >&2; exit 3')).ended, {
     exitCode: 3,
     output: 'out\nerr\n',
@@ -98,7 +98,7 @@ test('runBounded() returns what a command wrote, no more than is wanted, and how
 
 const RUN_OPTIONS = { directory: '/', env: {}, timeoutMs: 60_000, outputBytesMax: 10 };
 
-/** Resolves when there is no such process any more; the test's own deadline ends the wait. */
+/** Waits until a process has exited. Only the test's timeout limits the wait. */
 async function untilDead(pid: string | undefined): Promise<void> {
   for (;;) {
     const stat = await readFile(`/proc/${pid}/stat`, 'utf8').catch(() => '');
@@ -107,7 +107,7 @@ async function untilDead(pid: string | undefined): Promise<void> {
   }
 }
 
-test('runBounded() kills what takes too long with all its children, and what a command leaves', async (t) => {
+test('runBounded() kills a command on timeout, and kills its leftover children', async (t) => {
   const late = await run(
     "trap '' TERM INT HUP; sleep 1000 & echo $!; while :; do sleep 1; done",
     200,
@@ -119,17 +119,17 @@ test('runBounded() kills what takes too long with all its children, and what a c
 
   const forking = await run('for i in 1 2 3; do sleep 1000 & echo $!; done');
   const { exitCode, output } = await forking.ended;
-  t.equal(exitCode, 0, 'children that hold its output do not hold it up');
+  t.equal(exitCode, 0, 'children that hold the output open do not delay the result');
   const pids = output.trim().split('\n');
   t.equal(pids.length, 3);
   await Promise.all(pids.map(untilDead));
 
   const fled = await (await run('setsid sleep 1000 & echo $!')).ended;
-  t.equal(fled.exitCode, 0, 'neither does one that left the session');
+  t.equal(fled.exitCode, 0, 'a child in another session does not delay the result');
   process.kill(Number(fled.output.trim()));
 });
 
-test('HealthWatch tells of health once, and of the last checks when it gives up', async (t) => {
+test('HealthWatch reports the first success, then the latest results when the task is unhealthy', async (t) => {
   const codes = [1, 0, 1, 1];
   const probe = async () => {
     const exitCode = codes.shift() ?? 0;
@@ -153,16 +153,16 @@ test('HealthWatch tells of health once, and of the last checks when it gives up'
       kill: () => {},
     }),
   ];
-  const said: string[] = [];
+  const outputs: string[] = [];
   for (const probeOnce of failing) {
     const once = new HealthState(check({ intervalMs: 1, retries: 1 }), 0, true);
     const deps = { clock: SYSTEM_CLOCK, probe: probeOnce, timeoutMs: 1_500 };
-    said.push((await new HealthWatch(deps, once).unhealthy).output);
+    outputs.push((await new HealthWatch(deps, once).unhealthy).output);
   }
-  t.same(said, ['no such program', 'Health check exceeded timeout (1.5s): busy']);
+  t.same(outputs, ['no such program', 'Health check exceeded timeout (1.5s): busy']);
 });
 
-test('a HealthWatch that is closed kills the check that is under way', async (t) => {
+test('closing a HealthWatch kills the running check', async (t) => {
   let kill: () => void = () => {};
   const killed = new Promise<void>((resolve) => {
     kill = resolve;
@@ -177,5 +177,5 @@ test('a HealthWatch that is closed kills the check that is under way', async (t)
   await begun.promise;
   watch.close();
   await killed;
-  t.same(state.results, [], 'what it says does not matter any more');
+  t.same(state.results, [], 'the result of the killed check is ignored');
 });

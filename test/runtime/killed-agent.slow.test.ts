@@ -19,13 +19,18 @@ import { controlGroups, mountsBelow } from '../support/leftovers.ts';
 import { type Scratch, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
 
 if (process.getuid?.() !== 0) {
-  test('an agent that is killed', { skip: 'needs root' }, (t) => t.end());
+  test('a restarted agent recovers the tasks of a killed agent', { skip: 'needs root' }, (t) =>
+    t.end(),
+  );
   process.exit();
 }
 
 const DOOMED = new URL('../support/crashing-executor.ts', import.meta.url).pathname;
 
-/** A task with all that a task can have; it writes down each time that it is started. */
+/**
+ * Returns a task with a secret, a health check and limits. The task appends a line to `starts` on
+ * every start.
+ */
 function wholeTask({ directory }: Scratch): TaskAssignment {
   const owner = { uid: 0, gid: 0, mode: 0o400 };
   return shellTask(`cat /run/secrets/password >>${directory}/starts; exec sleep 1000`, {
@@ -52,7 +57,7 @@ function wholeTask({ directory }: Scratch): TaskAssignment {
   });
 }
 
-/** The executor of an agent that starts anew, without a manager. */
+/** Creates the executor of a restarted agent that has no manager. */
 async function nextAgent(place: Scratch, report: (status: TaskStatusReport) => void) {
   const { directory, netnsPrefix } = place;
   const deps = { log: SILENT_LOG, run: runCommand };
@@ -73,9 +78,9 @@ async function nextAgent(place: Scratch, report: (status: TaskStatusReport) => v
   return { runtime, executor, contents };
 }
 
-// accepted, preparing, ready, starting, starting with a process, running
+// The six statuses are accepted, preparing, ready, starting, starting with a pid, and running.
 for (const statuses of [1, 2, 3, 4, 5, 6]) {
-  test(`an agent is killed after ${statuses} statuses of a task: the next one goes on`, async (t) => {
+  test(`a restarted agent recovers a task whose agent was killed after ${statuses} statuses`, async (t) => {
     const place = await scratch(t);
     const task = wholeTask(place);
     const args = [DOOMED, place.directory, place.netnsPrefix, JSON.stringify(task)];
@@ -96,7 +101,7 @@ for (const statuses of [1, 2, 3, 4, 5, 6]) {
     await executor.restore();
     const { state, error } = await settled;
     if (statuses === 4) {
-      t.equal(state, 'failed', 'whether it ran is not known: it is not started a second time');
+      t.equal(state, 'failed', 'a task that may have run is not started again');
       t.match(error, /its exit code is lost/);
     } else {
       t.equal(state, 'running');
@@ -115,7 +120,7 @@ for (const statuses of [1, 2, 3, 4, 5, 6]) {
   });
 }
 
-test('a secret is in no file of the state directory, and a task holds no namespace of others', async (t) => {
+test('secrets never reach the state directory, and a task does not pin other network namespaces', async (t) => {
   const place = await scratch(t);
   const other = `${place.netnsPrefix}other`;
   await createNetns(other);
@@ -139,9 +144,9 @@ test('a secret is in no file of the state directory, and a task holds no namespa
     await t.rejects(found, /exit code 1/, `${secret} is nowhere`);
   }
   const mounts = () => readFile(`/proc/${pid}/mountinfo`, 'utf8');
-  t.match(await mounts(), other, 'namespaces of before are mounted there as well');
+  t.match(await mounts(), other, 'the task inherits the mount of an existing namespace');
   await deleteNetns(other);
-  t.notMatch(await mounts(), other, 'and gone when they are gone on the host');
+  t.notMatch(await mounts(), other, 'the mount disappears when the host deletes the namespace');
   await runtime.stop(task);
   await runtime.remove(task.id);
   await contents.take([], new Set());

@@ -7,7 +7,10 @@ import { spawnDetached } from '../../src/io/process.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { logRecords, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
 
-/** The supervisor of weft 0.1.0 before tasks wrote into pipes. Tasks that it started may run for years. */
+/**
+ * Supervisor script of weft 0.1.0, whose tasks write directly to the output files. Such tasks may
+ * run for years.
+ */
 const SCRIPT = `umask 022
 (shift; exec "$@") &
 task=$! state=$1
@@ -32,7 +35,7 @@ echo "$code" >"$state/exit.new"
 mv "$state/exit.new" "$state/exit"
 `;
 
-test('a task with a supervisor of an older agent is adopted, and nothing of its output is lost', {
+test('a task under an older supervisor is adopted without losing output', {
   skip: process.getuid?.() !== 0 && 'needs root',
 }, async (t) => {
   const { directory, netnsPrefix } = await scratch(t);

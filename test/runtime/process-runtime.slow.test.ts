@@ -16,7 +16,11 @@ import {
 } from './fixtures.ts';
 
 if (process.getuid?.() !== 0) {
-  test('ProcessRuntime', { skip: 'needs root for network namespaces' }, (t) => t.end());
+  test(
+    'ProcessRuntime runs tasks as host processes',
+    { skip: 'needs root for network namespaces' },
+    (t) => t.end(),
+  );
   process.exit();
 }
 
@@ -38,7 +42,7 @@ async function run(runtime: ProcessRuntime, task: ReturnType<typeof shellTask>):
   return await runtime.start(task);
 }
 
-test('a task runs in its own namespace with a clean environment, and its exit code is kept', async (t) => {
+test('a task runs in its own namespace with a clean environment, and reports its exit code', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const script = 'env; pwd; cat /sys/class/net/lo/address; readlink /proc/self/ns/net; exit 7';
   const task = shellTask(script, {
@@ -54,7 +58,7 @@ test('a task runs in its own namespace with a clean environment, and its exit co
   const lines = (await logRecords(runtime, task.id)).map((record) => record.line);
   for (const line of [
     'GREETING=hello = world',
-    'task=1', // names that the supervisor uses itself
+    'task=1', // The supervisor script also uses the names `task` and `state`.
     'state=2',
     'HOME=/root',
     'HOSTNAME=host-a',
@@ -87,7 +91,7 @@ test('a task runs in its own namespace with a clean environment, and its exit co
   }
 });
 
-test('the task gets its own user, groups and descriptors', async (t) => {
+test('a task runs as the specified user and group, and can reopen /dev/stdout', async (t) => {
   const { runtime } = await openRuntime(t);
   for (const [user, expected] of [
     ['nobody', '65534 65534'],
@@ -103,7 +107,7 @@ test('the task gets its own user, groups and descriptors', async (t) => {
   }
 });
 
-test('stop() sends the stop signal to the first process, and waits for it', async (t) => {
+test('stop() sends the stop signal to the main process and waits for the exit', async (t) => {
   const { runtime } = await openRuntime(t);
   for (const stopSignal of ['SIGTERM', 'SIGINT', 'SIGQUIT']) {
     const name = stopSignal.slice(3);
@@ -118,7 +122,7 @@ test('stop() sends the stop signal to the first process, and waits for it', asyn
   }
 });
 
-test('the log of a task that a signal ended has its own lines alone', async (t) => {
+test('the supervisor adds nothing to the log of a task that a signal kills', async (t) => {
   const { runtime } = await openRuntime(t);
   for (const signal of ['TERM', 'KILL', 'SEGV']) {
     const task = shellTask(`echo ready; kill -s ${signal} $$`);
@@ -129,7 +133,7 @@ test('the log of a task that a signal ended has its own lines alone', async (t) 
   }
 });
 
-test('stop() kills what ignores the signal or has left the session, after the grace period', async (t) => {
+test('stop() kills processes that ignore the signal or left the session, after the grace period', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const script = `trap '' TERM; setsid sh -c 'trap "" TERM; echo child; while :; do sleep 1; done' &
     wait; while :; do sleep 1; done`;
@@ -143,7 +147,7 @@ test('stop() kills what ignores the signal or has left the session, after the gr
   t.pass('stop() of a task that ended does nothing');
 });
 
-test('release() kills children that outlive the first process', async (t) => {
+test('release() kills children that outlive the main process', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const task = shellTask('setsid sleep 1000 & echo started');
   await run(runtime, task);
@@ -152,7 +156,7 @@ test('release() kills children that outlive the first process', async (t) => {
   t.same(await processesInNetns(`${place.netnsPrefix}${task.id}`), []);
 });
 
-test('prepare() and start() name what is wrong', async (t) => {
+test('an invalid command, directory, user or signal is reported with its cause', async (t) => {
   const { runtime, place } = await openRuntime(t);
   for (const [overrides, detail] of [
     [{ argv: ['no-such-command'] }, { code: 'COMMAND_NOT_FOUND', command: 'no-such-command' }],
@@ -179,7 +183,7 @@ test('prepare() and start() name what is wrong', async (t) => {
   t.match(record, { stream: 'stderr', line: /env: .*broken.*: No such file/ });
 });
 
-test('a full disk is named before a task starts, and ends one that nobody could know of', async (t) => {
+test('prepare() and start() fail on a full disk and leave no process behind', async (t) => {
   const place = await scratch(t);
   const state = join(place.directory, 'tasks');
   await mkdir(state);
@@ -192,17 +196,17 @@ test('a full disk is named before a task starts, and ends one that nobody could 
   await runtime.prepare(task);
   await fill();
   await t.rejects(runtime.start(task), {
-    message: 'Cannot start the task: its supervisor ended at once',
+    message: 'Cannot start the task: its supervisor exited early',
   });
   await runtime.remove(task.id);
   t.same(await processesInNetns(`${place.netnsPrefix}${task.id}`), []);
   await fill();
   await t.rejects(runtime.prepare(shellTask('true')), {
-    message: `Cannot start the task: its state cannot be kept in ${state} (ENOSPC)`,
+    message: `Cannot start the task: its state cannot be saved in ${state} (ENOSPC)`,
   });
 });
 
-/** An agent in a process of its own that starts `tasks`, tells, and waits to be killed. */
+/** Starts `tasks` from an agent in a child process, then kills that agent with SIGKILL. */
 async function startAndKillAgent(place: Scratch, tasks: unknown): Promise<void> {
   const source = `
     import { ProcessRuntime } from '${import.meta.resolve('../../src/runtime/process-runtime.ts')}';
@@ -261,16 +265,16 @@ test('tasks survive SIGKILL of the agent, and the next agent adopts them', async
   t.match(await runtime.wait(stays.id), { exitCode: 5 }, 'an adopted task stops with its signal');
 
   const stat = await readFile(`/proc/${orphanPid}/stat`, 'utf8');
-  killProcess(Number(stat.slice(stat.lastIndexOf(')')).split(' ')[2])); // its supervisor
+  killProcess(Number(stat.slice(stat.lastIndexOf(')')).split(' ')[2])); // This field is the parent pid, the supervisor.
   killProcess(orphanPid);
   t.match(
     await runtime.wait(orphan.id),
     { exitCode: undefined },
-    'a task without a supervisor is not waited for for ever',
+    'the exit of a task without a supervisor is detected',
   );
 });
 
-test('adopt() takes no other process for the task, and tells what ended meanwhile', async (t) => {
+test('adopt() reports exited tasks, and detects pid reuse and reboots', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const done = shellTask('exit 4');
   const reused = shellTask('sleep 1000');
@@ -280,7 +284,7 @@ test('adopt() takes no other process for the task, and tells what ended meanwhil
   for (const task of [done, reused, rebooted]) await run(runtime, task);
   await runtime.wait(done.id);
   for (const [task, field, value] of [
-    [reused, 1, '1'], // the start time
+    [reused, 1, '1'], // Field 1 is the start time of the process.
     [rebooted, 2, 'another-boot'],
   ] as const) {
     const file = join(place.directory, 'tasks', task.id, 'process');
@@ -307,7 +311,7 @@ test('adopt() takes no other process for the task, and tells what ended meanwhil
   }
 });
 
-test('the supervisor passes signals on, and then keeps the exit code', async (t) => {
+test('the supervisor forwards a signal to the task and saves the exit code', async (t) => {
   const { runtime } = await openRuntime(t);
   const script =
     "trap 'echo got; exit 6' TERM; echo $PPID; echo ready; while :; do sleep 0.05; done";

@@ -18,14 +18,14 @@ function textOf(store: SecretStore, id: string): string | undefined {
   return data === undefined ? undefined : Buffer.from(data).toString();
 }
 
-/** A directory in memory. */
+/** Returns the path of a store directory on a tmpfs. */
 async function memory(t: Test): Promise<string> {
   const directory = await mkdtemp('/dev/shm/weft-test-');
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   return join(directory, 'contents');
 }
 
-test('contents are there for the next agent, and gone when no task uses them', async (t) => {
+test('secrets survive an agent restart, and are deleted when no task uses them', async (t) => {
   const directory = await memory(t);
   const store = new SecretStore(deps, directory);
   await store.take(
@@ -40,18 +40,18 @@ test('contents are there for the next agent, and gone when no task uses them', a
   const next = new SecretStore(deps, directory);
   await next.recall();
   t.equal(textOf(next, 'a'), 'one');
-  t.equal(textOf(next, 'd.new'), undefined, 'what is half-written is nothing');
+  t.equal(textOf(next, 'd.new'), undefined, 'a half-written file is ignored');
   await next.take([], new Set('b'));
   t.equal(textOf(next, 'a'), undefined);
-  t.equal(textOf(next, 'b'), 'two', 'what is known need not be told again');
+  t.equal(textOf(next, 'b'), 'two', 'a known secret need not be sent again');
   await next.take([content('b', 'three')], new Set('b'));
-  t.equal(textOf(next, 'b'), 'two', 'a content never changes');
+  t.equal(textOf(next, 'b'), 'two', 'the data of an id never changes');
   await next.take([], new Set());
-  t.notOk(await exists(directory), 'nor does what was half-written stay');
+  t.notOk(await exists(directory), 'the half-written file is deleted too');
   await next.take([content('a', 'again')], new Set('a'));
   t.equal(await readFile(join(directory, 'a'), 'utf8'), 'again');
   await next.take([content('../x', 'out')], new Set(['../x']));
-  t.notOk(await exists(join(directory, '..', 'x')), 'an id is a word');
+  t.notOk(await exists(join(directory, '..', 'x')), 'an id with a path is ignored');
   t.notOk(await exists(directory), 'the directory is removed a second time');
 });
 
@@ -62,7 +62,7 @@ async function exists(path: string): Promise<boolean> {
   );
 }
 
-test('what cannot be written is known all the same', async (t) => {
+test('a secret stays available in memory if its file cannot be written', async (t) => {
   const errors: unknown[] = [];
   const log = { ...SILENT_LOG, error: (fields: unknown) => void errors.push(fields) };
   const directory = join(await memory(t), 'x'.repeat(300));
@@ -73,7 +73,7 @@ test('what cannot be written is known all the same', async (t) => {
   t.notMatch(JSON.stringify(errors), /secret|c2VjcmV0/);
 });
 
-test('a directory on a disk is covered by a tmpfs as long as there is something in it', {
+test('a tmpfs covers a directory on disk while the store holds secrets', {
   skip: process.getuid?.() !== 0 && 'needs root to mount',
 }, async (t) => {
   const { directory: place } = await scratch(t);

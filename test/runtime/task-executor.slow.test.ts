@@ -24,7 +24,7 @@ import { hasEnded, nextStep } from '../../src/runtime/task-steps.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { logRecords, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
 
-test('nextStep() maps state and desired state', (t) => {
+test('nextStep() chooses the step for each observed and desired state', (t) => {
   for (const [state, running, shutdown] of [
     ['assigned', 'accept', 'stop'],
     ['accepted', 'prepare', 'stop'],
@@ -43,7 +43,7 @@ test('nextStep() maps state and desired state', (t) => {
   t.end();
 });
 
-/** A runtime and a network that write down what is asked of them. */
+/** Fake runtime and network that record the calls they receive. */
 class FakeNode implements TaskRuntime {
   readonly calls: string[] = [];
   readonly failures = new Map<string, Error>();
@@ -71,7 +71,7 @@ class FakeNode implements TaskRuntime {
   async adopt(): Promise<readonly AdoptedTask[]> {
     return this.found;
   }
-  /** Prepares a task until it is not wanted any more. */
+  /** True if `prepare` blocks until its signal aborts. */
   isSlow = false;
   async prepare(task: TaskAssignment, signal: AbortSignal): Promise<string> {
     await this.#call('prepare');
@@ -127,7 +127,7 @@ interface Bench {
   readonly node: FakeNode;
   readonly executor: TaskExecutor;
   readonly directory: string;
-  /** Statuses as `state: message [error]`. */
+  /** Reported statuses, formatted as `state: message, error, pid N, exit N`. */
   readonly reported: string[];
   until(state: TaskState): Promise<void>;
 }
@@ -185,7 +185,11 @@ test('a task runs, is drained, stopped and removed, in this order', async (t) =>
   await until('shutdown');
   t.same(reported, [...STARTED, 'shutdown: shutdown, pid 42, exit 143']);
   executor.assign([task]);
-  t.match(executor.statuses(), [{ taskId: task.id, state: 'shutdown' }], 'a task never goes back');
+  t.match(
+    executor.statuses(),
+    [{ taskId: task.id, state: 'shutdown' }],
+    'a stopped task never restarts',
+  );
   t.same(await readdir(directory), [`${task.id}.json`]);
   await executor.removeAll();
   t.same(node.calls, [
@@ -196,12 +200,12 @@ test('a task runs, is drained, stopped and removed, in this order', async (t) =>
   t.same(await readdir(directory), []);
 });
 
-test('an end is reported with its reason, after the interfaces are gone', async (t) => {
+test('an exit is reported with its reason, after the interfaces are removed', async (t) => {
   for (const [exitCode, expected] of [
     [0, 'complete: finished, pid 42, exit 0'],
     [3, 'failed: started, task: non-zero exit (3), pid 42, exit 3'],
     [127, 'failed: started, task: non-zero exit (127): exec: no, pid 42, exit 127'],
-    [undefined, 'failed: started, task: ended while nobody watched, its exit code is lost, pid 42'],
+    [undefined, 'failed: started, task: exited while unsupervised, its exit code is lost, pid 42'],
   ] as const) {
     const { node, executor, reported, until } = await openBench(t);
     const task = shellTask('');
@@ -214,7 +218,7 @@ test('an end is reported with its reason, after the interfaces are gone', async 
   }
 });
 
-test('an error that repeats something long is cut: a manager takes no novels', async (t) => {
+test('a long error is shortened to 1,024 characters and retains its end', async (t) => {
   const { node, executor, until } = await openBench(t);
   const task = shellTask('');
   node.failures.set('prepare', new Error(`Cannot start ${'x'.repeat(100_000)}: no such file`));
@@ -244,7 +248,7 @@ test('a task that cannot run is rejected or failed with the reason, and cleaned 
   t.match(reported.at(-1), /this node has no docker runtime/);
 });
 
-test('failing steps of an end do not hold it up', async (t) => {
+test('a failure to drain, detach or release does not block the shutdown', async (t) => {
   const { node, executor, until } = await openBench(t);
   for (const call of ['drain', 'detach', 'release']) node.failures.set(call, new Error('no'));
   const task = shellTask('');
@@ -255,14 +259,18 @@ test('failing steps of an end do not hold it up', async (t) => {
   t.same(node.calls.slice(-4), ['drain', 'stop', 'detach', 'release']);
 });
 
-test('a task that is to stop before it started never starts', async (t) => {
+test('a task that is assigned for removal never starts', async (t) => {
   const { node, executor, reported, until } = await openBench(t);
   const task = shellTask('', { desiredState: 'remove' });
   executor.assign([task]);
   await until('shutdown');
   t.same(reported, ['shutdown: shutdown']);
   t.notOk(node.calls.includes('start'));
-  t.match(executor.statuses(), [{ state: 'shutdown' }], 'known for as long as it is assigned');
+  t.match(
+    executor.statuses(),
+    [{ state: 'shutdown' }],
+    'the status remains while the task is assigned',
+  );
 });
 
 const CHECK = {
@@ -274,12 +282,12 @@ const CHECK = {
   startIntervalMs: 1,
 };
 
-/** What a check says that gives a task up. */
-function ill(output: string): UnhealthyTask {
+/** Returns the details of an unhealthy task whose last check wrote `output`. */
+function unhealthyTask(output: string): UnhealthyTask {
   return { output, results: [{ exitCode: 1, output }] };
 }
 
-test('a task that is not wanted any more does not wait for what it needs', async (t) => {
+test('a shutdown aborts the preparation of a task', async (t) => {
   const { node, executor, until, reported } = await openBench(t);
   node.isSlow = true;
   const task = shellTask('');
@@ -287,7 +295,7 @@ test('a task that is not wanted any more does not wait for what it needs', async
   await until('preparing');
   executor.assign([{ ...task, desiredState: 'shutdown' }]);
   await until('shutdown');
-  t.equal(reported.at(-1), 'shutdown: shutdown', 'which is no failure');
+  t.equal(reported.at(-1), 'shutdown: shutdown', 'the abort is not a failure');
 });
 
 test('a task with a health check is starting until it is healthy', async (t) => {
@@ -296,7 +304,7 @@ test('a task with a health check is starting until it is healthy', async (t) => 
   executor.assign([task]);
   await until('starting');
   while (!node.calls.includes('check starting')) await setImmediate();
-  executor.assign([task]); // what wakes it must not start it again
+  executor.assign([task]); // A repeated assignment must not start the task again.
   node.healthy.resolve();
   await until('running');
   t.same(reported, [
@@ -304,7 +312,7 @@ test('a task with a health check is starting until it is healthy', async (t) => 
     'starting: starting, pid 42',
     'running: started, pid 42',
   ]);
-  node.unhealthy.resolve(ill('\n HTTP 500 \nmore\n'));
+  node.unhealthy.resolve(unhealthyTask('\n HTTP 500 \nmore\n'));
   await until('failed');
   t.equal(
     reported.at(-1),
@@ -316,11 +324,11 @@ test('a task with a health check is starting until it is healthy', async (t) => 
   ]);
 });
 
-test('a task that never becomes healthy fails without having had flows', async (t) => {
+test('a task that never becomes healthy fails without being drained', async (t) => {
   const { node, executor, reported, until } = await openBench(t);
   executor.assign([shellTask('', { healthCheck: CHECK })]);
   await until('starting');
-  node.unhealthy.resolve(ill(''));
+  node.unhealthy.resolve(unhealthyTask(''));
   await until('failed');
   t.match(reported.at(-1), /^failed: starting, .*\(143\): dockerexec: unhealthy container, pid/);
   t.notOk(node.calls.includes('drain'));
@@ -335,7 +343,7 @@ test('a task that never becomes healthy fails without having had flows', async (
   t.match(ended.reported.at(-1), 'failed: starting, task: non-zero exit (3)');
 });
 
-test('a task that is to stop while it is not healthy yet is stopped', async (t) => {
+test('a shutdown stops a task that is not healthy yet', async (t) => {
   const { node, executor, reported, until } = await openBench(t);
   const task = shellTask('', { healthCheck: CHECK });
   executor.assign([task]);
@@ -347,7 +355,7 @@ test('a task that is to stop while it is not healthy yet is stopped', async (t) 
   t.same(node.calls.slice(-5), ['close check', 'stop', 'close check', 'detach', 'release']);
 });
 
-test('restore() checks on: a task that was running stays so, one that was starting is waited for', async (t) => {
+test('restore() resumes health checks and preserves the running or starting state', async (t) => {
   for (const wasHealthy of [true, false]) {
     const before = await openBench(t);
     const task = shellTask('', { healthCheck: CHECK });
@@ -374,7 +382,7 @@ test('restore() checks on: a task that was running stays so, one that was starti
   }
 });
 
-/** Runs one task to `running`, and leaves as a killed agent does. */
+/** Drives one task to `running`, then closes the executor without cleanup, like a killed agent. */
 async function leaveRunning(t: Test): Promise<{ task: TaskAssignment; directory: string }> {
   const { executor, until, directory } = await openBench(t);
   const task = shellTask('');
@@ -384,7 +392,7 @@ async function leaveRunning(t: Test): Promise<{ task: TaskAssignment; directory:
   return { task, directory };
 }
 
-test('restore() goes on with what an earlier agent left', async (t) => {
+test('restore() reports the state of a task from a previous agent without restarting the task', async (t) => {
   for (const [found, expected, calls] of [
     [{ state: 'running', pid: 43 }, 'running: started, pid 43', ['attach task']],
     [
@@ -394,7 +402,7 @@ test('restore() goes on with what an earlier agent left', async (t) => {
     ],
     [
       { state: 'prepared' },
-      'failed: started, task: ended while nobody watched, its exit code is lost, pid 42',
+      'failed: started, task: exited while unsupervised, its exit code is lost, pid 42',
       ['detach', 'release'],
     ],
   ] as const) {
@@ -409,7 +417,7 @@ test('restore() goes on with what an earlier agent left', async (t) => {
   }
 });
 
-test('restore() removes tasks that nobody remembers, and survives unreadable records', async (t) => {
+test('restore() skips unreadable records and removes tasks without a record', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   await writeFile(join(directory, 'broken.json'), '{"assignment":');
@@ -423,7 +431,7 @@ test('restore() removes tasks that nobody remembers, and survives unreadable rec
   t.same(executor.statuses(), []);
 });
 
-test('TaskExecutor over ProcessRuntime', {
+test('TaskExecutor starts, fails and stops real processes through ProcessRuntime', {
   skip: process.getuid?.() !== 0 && 'needs root',
 }, async (t) => {
   const { directory, netnsPrefix } = await scratch(t);

@@ -39,7 +39,7 @@ function read(log: TaskLog, options: LogOptions = { follow: false }): Promise<Lo
 
 const text = (records: readonly LogRecord[]): string[] => records.map(({ line }) => line);
 
-test('splitLines() keeps every byte, in pieces of at most 16 KiB, however the input is cut', (t) => {
+test('splitLines() preserves every byte, in pieces of at most 16 KiB, for any chunking', (t) => {
   const line = fc.oneof(
     fc.string({ unit: 'binary-ascii', maxLength: 20 }),
     fc.nat(40_000).map((length) => 'x'.repeat(length)),
@@ -70,7 +70,7 @@ test('splitLines() keeps every byte, in pieces of at most 16 KiB, however the in
   t.end();
 });
 
-test('records carry stream and time; an unfinished line waits for its end', async (t) => {
+test('records carry stream and time, and an unfinished line is held back until the task exits', async (t) => {
   const path = await directory(t);
   const log = await openLog(path);
   t.teardown(() => log.close());
@@ -91,13 +91,13 @@ test('records carry stream and time; an unfinished line waits for its end', asyn
   t.same(await readdir(path), ['log.1.jsonl'], 'finish() deletes the output files');
 });
 
-test('a killed agent loses and repeats nothing', async (t) => {
+test('a restarted agent neither loses nor repeats log lines', async (t) => {
   const path = await directory(t);
   const first = await openLog(path);
   await writeFile(join(path, 'stdout'), 'a\nb\npart');
   await writeFile(join(path, 'stderr'), 'x\n');
-  await first.pump(); // and no close(), as after SIGKILL
-  await appendFile(join(path, 'log.1.jsonl'), '{"timestampMs":1,"stream":"std'); // cut off
+  await first.pump(); // The test omits close() to simulate SIGKILL.
+  await appendFile(join(path, 'log.1.jsonl'), '{"timestampMs":1,"stream":"std'); // This record is incomplete.
   await appendFile(join(path, 'stdout'), 'ial\nc\n');
   await appendFile(join(path, 'stderr'), 'y\n');
   const second = await openLog(path);
@@ -105,7 +105,7 @@ test('a killed agent loses and repeats nothing', async (t) => {
   t.same(text(await read(second)), ['a', 'b', 'x', 'partial', 'c', 'y']);
 });
 
-test('the log is bounded in segments, and `tail` counts from the end across them', async (t) => {
+test('the log rotates its segments, and `tail` counts records across segments', async (t) => {
   const path = await directory(t);
   const log = await openLog(path, { segmentBytesMax: 1_000, segmentsMax: 2 });
   t.teardown(() => log.close());
@@ -125,7 +125,7 @@ test('the log is bounded in segments, and `tail` counts from the end across them
   }
 });
 
-test('what was read is punched out of the output file while the task goes on writing', async (t) => {
+test('consumed output is deallocated while the task continues to write', async (t) => {
   const path = await directory(t);
   const log = await openLog(path);
   t.teardown(() => log.close());
@@ -142,7 +142,7 @@ test('what was read is punched out of the output file while the task goes on wri
   t.same(text(await read(log, { follow: false, tail: 1 })), ['last']);
 });
 
-test('a file system without holes, and a task that truncates its output', async (t) => {
+test('the log survives a file system without hole punching, and truncation by the task', async (t) => {
   const path = await directory(t);
   const refuse = () => {
     const detail = { code: 'COMMAND_FAILED', exitCode: 1, stderr: 'not supported' } as const;
@@ -153,7 +153,7 @@ test('a file system without holes, and a task that truncates its output', async 
   const stdout = join(path, 'stdout');
   await writeFile(stdout, `${'z'.repeat(1023)}\n`.repeat(5 * 1024));
   await log.pump();
-  t.equal((await stat(stdout)).size, 0, 'the file starts anew');
+  t.equal((await stat(stdout)).size, 0, 'the file is truncated');
   await appendFile(stdout, 'after\nmore');
   t.same(text(await read(log, { follow: false, tail: 1 })), ['after']);
   await truncate(stdout, 0);
@@ -161,13 +161,13 @@ test('a file system without holes, and a task that truncates its output', async 
   t.same(text(await read(log, { follow: false, tail: 1 })), ['anew']);
 });
 
-test('a backlog that is too long is skipped up to its newest output', async (t) => {
+test('an oversized backlog is dropped except for the newest output', async (t) => {
   const path = await directory(t);
   const log = await openLog(path);
   t.teardown(() => log.close());
   const stdout = join(path, 'stdout');
   await writeFile(stdout, 'old\n');
-  await truncate(stdout, 80 * 1024 * 1024); // a hole: costs neither time nor room
+  await truncate(stdout, 80 * 1024 * 1024); // A sparse file costs neither time nor disk space.
   await appendFile(stdout, '\nnew\n');
   const lines = text(await read(log));
   t.equal(lines.at(-1), 'new');
@@ -175,7 +175,7 @@ test('a backlog that is too long is skipped up to its newest output', async (t) 
   t.ok(lines.length < 10, `${lines.length} records`);
 });
 
-test('followers see every record across segments, and end with the task or their signal', async (t) => {
+test('followers receive every record across segments until the task ends or their signal aborts', async (t) => {
   const path = await directory(t);
   const log = await openLog(path, { segmentBytesMax: 200, segmentsMax: 50 });
   t.teardown(() => log.close());
@@ -193,12 +193,12 @@ test('followers see every record across segments, and end with the task or their
     }
     return seen;
   })();
-  const poked = fromEnd.next(); // waits
+  const poked = fromEnd.next(); // This read blocks until the next line arrives.
   for (let line = 2; line < 30; line += 1) {
     await appendFile(join(path, 'stdout'), `${line}\n`);
     if (line === 2) {
       log.poke();
-      t.match(await poked, { value: { line: '2' } }, 'poke() has it read');
+      t.match(await poked, { value: { line: '2' } }, 'poke() triggers a read');
     } else {
       await log.pump();
     }

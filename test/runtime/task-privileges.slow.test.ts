@@ -20,18 +20,21 @@ import { findSupervisorTools } from '../../src/runtime/task-environment.ts';
 import { logRecords, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
 
 if (process.getuid?.() !== 0) {
-  test('privileges of tasks', { skip: 'needs root' }, (t) => t.end());
+  test('tasks cannot influence programs that run as root', { skip: 'needs root' }, (t) => t.end());
   process.exit();
 }
 
 const NOBODY = 65_534;
-/** Programs that the agent runs as root for a task, and some that they might run. */
+/** Names of the programs that the agent or its helpers may run as root for a task. */
 const PROGRAMS =
   'sh bash mv setsid nsenter env prlimit setpriv timeout getent id true kill echo cat rm mount umount ip nft fallocate ls'.split(
     ' ',
   );
 
-/** Writes a program that notes its name and user in `directory`, then becomes the real one. */
+/**
+ * Writes a wrapper script that appends its name and uid to `directory`/ran, then executes the real
+ * program.
+ */
 async function writeRecorder(directory: string, name: string, real: string): Promise<Buffer> {
   const note = `echo "${name} $(/usr/bin/id -u)" >>${directory}/ran`;
   const text = Buffer.from(`#!/bin/sh\n${note}\nexec ${real} "$@"\n`);
@@ -39,7 +42,7 @@ async function writeRecorder(directory: string, name: string, real: string): Pro
   return text;
 }
 
-/** A directory of the user nobody with programs of all names, and the runtime of a test. */
+/** Creates a runtime and a directory that belongs to uid 65534. */
 async function openPlace(t: Test, contents: ReadonlyMap<string, Uint8Array> = new Map()) {
   const { directory, netnsPrefix } = await scratch(t);
   await chmod(directory, 0o755);
@@ -63,13 +66,13 @@ async function openPlace(t: Test, contents: ReadonlyMap<string, Uint8Array> = ne
   return { runtime, own, ran, stateDirectory: join(directory, 'tasks') };
 }
 
-test('nothing in the environment or directory of a task influences a program that is root', async (t) => {
+test('the environment and directory of a task cannot influence programs that run as root', async (t) => {
   const { runtime, own, ran, stateDirectory } = await openPlace(t);
   for (const name of PROGRAMS) await writeRecorder(own, name, `/usr/bin/${name}`);
   await writeRecorder(own, 'startup', 'true');
   const hostile = {
     PATH: `${own}::.:/usr/bin:/bin`,
-    // Every program that the dynamic linker starts with these leaves a file of its user.
+    // With these variables, every dynamically linked program writes a file that reveals its user.
     LD_DEBUG: 'files',
     LD_DEBUG_OUTPUT: join(own, 'linker'),
     LD_LIBRARY_PATH: own,
@@ -119,14 +122,14 @@ test('nothing in the environment or directory of a task influences a program tha
   t.same(
     programs.filter((line) => !line.endsWith(` ${NOBODY}`)),
     [],
-    'nobody else does',
+    'no other user runs the programs of the task',
   );
   const linked = (await readdir(own)).filter((name) => name.startsWith('linker.'));
   t.ok(linked.length > 0, 'the variables reach the task');
   for (const name of linked) t.equal((await stat(join(own, name))).uid, NOBODY, name);
 });
 
-test('files of a service cover programs of the host for its own user alone', async (t) => {
+test('configs that shadow host programs run only as the user of the task', async (t) => {
   const contents = new Map<string, Uint8Array>();
   const { runtime, own, ran } = await openPlace(t, contents);
   const names = ['env', 'prlimit', 'setpriv', 'nsenter', 'setsid', 'mv'];
@@ -151,7 +154,7 @@ test('files of a service cover programs of the host for its own user alone', asy
   );
 });
 
-test('a task gets its variables as they are, and no command line shows them', async (t) => {
+test('a task receives its variables unchanged, and no command line shows them', async (t) => {
   const { runtime, own } = await openPlace(t);
   const variables = [
     `spring.datasource.url=jdbc:x?a=b&c=\${WEFT_0}`,
@@ -161,7 +164,7 @@ test('a task gets its variables as they are, and no command line shows them', as
     'A B=c',
     'BYTES=\u0001\u0081\u007f\u{1f600}é',
     'PATH=/nowhere',
-    `LARGE=${'é'.repeat(65_532)}`, // 128 KiB with its name and end: the most that Linux takes
+    `LARGE=${'é'.repeat(65_532)}`, // With name and NUL, this variable nears the Linux limit of 128 KiB.
     ...Array.from({ length: 2_000 }, (_, index) => `MANY_${index}=${'m'.repeat(index % 200)}`),
   ];
   const copy = join(own, 'environ');
@@ -175,7 +178,7 @@ test('a task gets its variables as they are, and no command line shows them', as
   for (const variable of variables) {
     if (!seen.has(variable)) t.fail(`the task lacks ${variable.slice(0, 80)}`);
   }
-  t.equal(seen.size, variables.length + 8, 'and gets eight of weft, with the end of the list');
+  t.equal(seen.size, variables.length + 8, 'weft adds seven variables, and the list ends with NUL');
 
   const { argv: line } = confinedLaunch(await findSupervisorTools(), {
     netnsPath: '/run/netns/x',
@@ -190,7 +193,7 @@ test('a task gets its variables as they are, and no command line shows them', as
   t.notMatch(line.join(' '), /hunter2|password/i);
 });
 
-test('a program may have a = in its name', async (t) => {
+test('the name of a program may contain =', async (t) => {
   const { runtime, own } = await openPlace(t);
   const program = join(own, 'a=b');
   await writeFile(program, '#!/bin/sh\necho "run: $0 $NAME"\n', { mode: 0o755 });
@@ -204,7 +207,7 @@ test('a program may have a = in its name', async (t) => {
   }
 });
 
-test('a working directory that its user cannot enter is entered by root, unless the user made it so', async (t) => {
+test('root enters an inaccessible working directory, unless the user controls the path', async (t) => {
   const { runtime, own } = await openPlace(t);
   const closed = join(dirname(own), 'closed');
   const inner = join(closed, 'inner');
