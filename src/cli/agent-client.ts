@@ -37,25 +37,28 @@ import type { Filters } from './filters.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 
-/** Time that a command waits for an agent that starts. */
-const START_PATIENCE_MS = 60_000;
-/** Timeout of `init` and `join`. The agent's own timeouts end earlier, so that its reason arrives. */
-const ENTRY_TIMEOUT_MS = 240_000;
+/** Timeout for waiting until a starting agent serves its API. */
+const START_TIMEOUT_MS = 60_000;
+/**
+ * Timeout of `init` and `join`. The agent's own timeouts are shorter, so the user sees the agent's
+ * error.
+ */
+const INIT_JOIN_TIMEOUT_MS = 240_000;
 
-/** What an update of the cluster can replace, as the API has it. */
+/** Secret that a cluster update can rotate, by its name in the API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
 
-/** What to ask of a log. */
+/** Parameters of a request for the logs of a service or task. */
 export interface LogsQuery {
   readonly follow: boolean;
   readonly timestamps: boolean;
-  /** A number of lines, or `all`. */
+  /** Number of lines to return from the end of each log, or `all`. */
   readonly tail: string;
-  /** Seconds since the Unix epoch. */
+  /** Time of the oldest line to return, in seconds since the Unix epoch. */
   readonly since?: number;
 }
 
-/** What to capture. */
+/** Filters and limits of a packet capture. */
 export interface CaptureQuery {
   readonly network: string;
   readonly peer: string | undefined;
@@ -65,17 +68,17 @@ export interface CaptureQuery {
   readonly durationMs: number | undefined;
 }
 
-/** Which flows to list. */
+/** Filters and paging parameters of a request for flows. */
 export interface FlowsQuery {
   readonly network: string | undefined;
   readonly task: string | undefined;
   readonly service: string | undefined;
   readonly limit: number;
-  /** What the last answer said; 0 to begin with. */
+  /** Value of `next` in the previous response, or 0 for the first page. */
   readonly cursor: number;
 }
 
-/** Which endpoints to list. */
+/** Filters of a request for endpoints. */
 export interface EndpointsQuery {
   readonly network: string | undefined;
   readonly service: string | undefined;
@@ -83,10 +86,10 @@ export interface EndpointsQuery {
 }
 
 /**
- * The agent's API as functions. Answers are taken as the agent gives them: it is trusted, and every
- * field of what is read is optional.
+ * Client of the agent's HTTP API. The client trusts the agent and does not validate responses, so
+ * every response field is optional.
  *
- * All throw {@link HttpError} if the agent is unreachable or refuses.
+ * All methods throw {@link HttpError} if the agent is unreachable or refuses the request.
  */
 export class AgentClient {
   readonly #http: HttpClient;
@@ -95,7 +98,7 @@ export class AgentClient {
   constructor(address: HttpAddress, onWait: () => void) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
-      patienceMs: START_PATIENCE_MS,
+      patienceMs: START_TIMEOUT_MS,
       isStarting: () => isStarting(address),
       onWait,
     });
@@ -106,15 +109,15 @@ export class AgentClient {
   }
 
   /**
-   * Frames of a network, as pcapng, until the capture ends.
+   * Streams the frames of a network as pcapng until the capture ends.
    *
-   * @param id - Names it in {@link endCapture}.
+   * @param id - ID that identifies the capture in {@link endCapture}.
    */
   capture(id: string, query: CaptureQuery): Promise<AsyncIterable<Uint8Array>> {
     return this.#http.stream('GET', '/weft/capture', { query: { id, ...query } });
   }
 
-  /** Ends a capture in good order: what it has seen until now still comes. */
+  /** Ends a capture gracefully. The agent still sends the frames that it has captured so far. */
   async endCapture(id: string): Promise<void> {
     await this.#http.json('POST', `/weft/capture/${id}/end`);
   }
@@ -123,15 +126,16 @@ export class AgentClient {
     return this.#object('/weft/flows', { ...query });
   }
 
-  /** @param query - Names or ids. */
+  /** Lists the endpoints that the agent knows. The filters accept names or IDs. */
   endpoints(query: EndpointsQuery): Promise<{ readonly endpoints?: readonly Endpoint[] }> {
     return this.#object('/weft/endpoints', { ...query });
   }
 
   /**
-   * Waits until all nodes balance by the endpoints of a service, for a few seconds at most.
+   * Waits until all nodes load-balance to the current endpoints of a service, for a few seconds at
+   * most.
    *
-   * @returns the nodes that have not confirmed it
+   * @returns the nodes that have not confirmed the endpoints
    */
   async confirmEndpoints(service: string): Promise<{ readonly missing?: readonly string[] }> {
     return asObject(
@@ -147,7 +151,7 @@ export class AgentClient {
     return this.#object('/weft/names');
   }
 
-  /** @param query - `network` is a name or an id. */
+  /** Resolves a name through the agent's DNS server. `query.network` is a network name or ID. */
   lookUp(query: {
     readonly name: string;
     readonly network?: string | undefined;
@@ -160,12 +164,14 @@ export class AgentClient {
     return this.#object('/weft/gossip/members');
   }
 
-  /** @param withSecrets - Whether the keys themselves are asked for. */
+  /**
+   * Lists the gossip keys. The response includes the key material only if `withSecrets` is true.
+   */
   gossipKeys(withSecrets: boolean): Promise<GossipKeys> {
     return this.#object('/weft/gossip/keys', { secret: flag(withSecrets) });
   }
 
-  /** @returns the id of the new key, here and below that of the one that changes */
+  /** Replaces the primary gossip key and returns the ID of the new key. */
   async rotateGossipKey(): Promise<{ readonly id?: string }> {
     return asObject(await this.#http.json('POST', '/weft/gossip/keys/rotate'));
   }
@@ -194,20 +200,23 @@ export class AgentClient {
     return this.#object('/swarm');
   }
 
-  /** @returns the id of this node */
+  /** Initializes a cluster and returns the ID of this node. */
   async initSwarm(request: InitRequest): Promise<string> {
     return String(
-      await this.#http.json('POST', '/swarm/init', { body: request, timeoutMs: ENTRY_TIMEOUT_MS }),
+      await this.#http.json('POST', '/swarm/init', {
+        body: request,
+        timeoutMs: INIT_JOIN_TIMEOUT_MS,
+      }),
     );
   }
 
-  /** @param rotated - What is to be replaced by a new one. */
+  /** Replaces the cluster's spec, and rotates the secret that `rotated` names. */
   async updateSwarm(swarm: Swarm, spec: SwarmSpec, rotated?: RotatedSecret): Promise<void> {
     const query = rotated === undefined ? {} : { [`rotate${rotated}`]: 1 };
     await this.#update('the cluster', '/swarm', swarm, { query, body: spec });
   }
 
-  /** @returns nothing if managers are not locked */
+  /** Returns the unlock key, or an empty string if autolock is off. */
   async unlockKey(): Promise<string> {
     const { UnlockKey: key = '' } = await this.#object<{ readonly UnlockKey?: string }>(
       '/swarm/unlockkey',
@@ -227,14 +236,21 @@ export class AgentClient {
     await this.#http.json('POST', '/weft/store/migrate', { body: state });
   }
 
-  /** @param secret - What is to open it; by default the unlock key, if there is one. */
+  /**
+   * Writes a backup of the cluster state to a file on the agent's host.
+   *
+   * @param secret - Passphrase that encrypts the backup. The default is the unlock key, if set.
+   */
   async backUpStore(file: string, secret: string | undefined): Promise<void> {
     const body = { Path: file, ...(secret === undefined ? {} : { Secret: secret }) };
     await this.#http.json('POST', '/weft/store/backup', { body });
   }
 
   async joinSwarm(request: SwarmJoinRequest): Promise<void> {
-    await this.#http.json('POST', '/swarm/join', { body: request, timeoutMs: ENTRY_TIMEOUT_MS });
+    await this.#http.json('POST', '/swarm/join', {
+      body: request,
+      timeoutMs: INIT_JOIN_TIMEOUT_MS,
+    });
   }
 
   async leaveSwarm(force: boolean): Promise<void> {
@@ -266,7 +282,7 @@ export class AgentClient {
     return this.#object(path('networks', reference));
   }
 
-  /** @returns its id, and a warning that may be empty */
+  /** Creates a network. Returns the network's ID and a warning, which may be empty. */
   async createNetwork(
     request: NetworkCreateRequest,
   ): Promise<{ readonly Id?: string; readonly Warning?: string }> {
@@ -286,8 +302,9 @@ export class AgentClient {
   }
 
   /**
-   * @param registryAuth - Login for the image's registry, as the header has it.
-   * @returns its id, and warnings
+   * Creates a service. Returns the service's ID and any warnings.
+   *
+   * @param registryAuth - Registry credentials, encoded for the `X-Registry-Auth` header.
    */
   async createService(
     spec: ServiceSpec,
@@ -297,7 +314,10 @@ export class AgentClient {
     return asObject(await this.#http.json('POST', '/services/create', options));
   }
 
-  /** Replaces the spec, if the service is still the one that was read. */
+  /**
+   * Replaces the spec of a service, unless another writer has changed the spec since `service` was
+   * read.
+   */
   async updateService(
     service: Service,
     spec: ServiceSpec,
@@ -308,7 +328,7 @@ export class AgentClient {
     return asObject(await this.#update(`service ${service.Spec?.Name}`, url, service, options));
   }
 
-  /** Gives a service the spec back that it had before its last update. */
+  /** Reverts a service to the spec that it had before its last update. */
   async rollBackService(
     service: Service,
   ): Promise<{ readonly Warnings?: readonly string[] | null }> {
@@ -329,12 +349,12 @@ export class AgentClient {
     return this.#object(path(`${kind}s`, reference));
   }
 
-  /** @returns its id */
+  /** Creates a secret or config and returns its ID. */
   async createContent(kind: ContentKind, spec: ContentSpec): Promise<{ readonly ID?: string }> {
     return asObject(await this.#http.json('POST', `/${kind}s/create`, { body: spec }));
   }
 
-  /** Replaces the labels; the agent refuses other data. */
+  /** Replaces the labels of a secret or config. The agent refuses changes to the data. */
   async updateContent(kind: ContentKind, content: Content, spec: ContentSpec): Promise<void> {
     const url = path(`${kind}s`, content.ID ?? '');
     await this.#update(`${kind} ${content.Spec?.Name}`, url, content, { body: spec });
@@ -352,7 +372,10 @@ export class AgentClient {
     return this.#object(path('tasks', reference));
   }
 
-  /** The multiplexed log of a service or task, every line with the context of its task. */
+  /**
+   * Streams the multiplexed log of a service or task. Each line includes the IDs of its task and
+   * node.
+   */
   logs(
     kind: 'services' | 'tasks',
     id: string,
@@ -371,7 +394,11 @@ export class AgentClient {
     });
   }
 
-  /** Updates the object at `url`. @throws {CliError} CONFLICT if the spec is not that of `seen` any more */
+  /**
+   * Updates the object at `url`.
+   *
+   * @throws {CliError} CONFLICT if the object's spec differs from the spec in `seen`
+   */
   #update(
     subject: string,
     url: string,
@@ -410,13 +437,14 @@ export class AgentClient {
   }
 }
 
-/** Where the agent listens unless told otherwise. */
+/** Default address of the agent's API. */
 const HOST_DEFAULT = 'unix:///run/weft/weft.sock';
 
 /**
- * A client of the agent that the user means: `--host`, else `WEFT_HOST`, else this machine's.
+ * Creates a client for the agent at `--host`, or else at `WEFT_HOST`, or else at the default
+ * socket.
  *
- * @throws {CliError} if that is no address
+ * @throws {CliError} if the address is invalid
  */
 export function connect(
   host: string | undefined,
@@ -446,17 +474,17 @@ function parseAgentHost(text: string): HttpAddress | undefined {
   return tcp === undefined ? undefined : { kind: 'tcp', ...tcp };
 }
 
-/** Whether the agent answered that there is no such object. */
+/** Checks whether the agent responded that the object does not exist. */
 export function isNotFound(error: unknown): boolean {
   return hasStatus(error, 404);
 }
 
-/** Whether the agent answered that it is no manager. */
+/** Checks whether the agent responded with status 503, as a node that is not a manager does. */
 export function isUnavailable(error: unknown): boolean {
   return hasStatus(error, 503);
 }
 
-/** Tells whether the agent answered that an object of that name exists. */
+/** Checks whether the agent responded that an object with that name already exists. */
 export function isNameTaken(error: unknown): boolean {
   return hasStatus(error, 409);
 }
@@ -468,12 +496,13 @@ function hasStatus(error: unknown, status: number): boolean {
 }
 
 function path(family: string, reference: string): string {
-  // An empty reference would name the family's list.
-  if (reference === '') throw refused(`Cannot look up one of ${family}: expected a name or an ID`);
+  // An empty reference would produce the URL that lists all objects.
+  if (reference === '')
+    throw refused(`Cannot look up ${family} by an empty name: expected a name or an ID`);
   return `/${family}/${encodeURIComponent(reference)}`;
 }
 
-/** A boolean as Docker's client writes it. */
+/** Encodes a boolean query parameter as Docker's client does: 1 for true, omitted for false. */
 function flag(value: boolean): 1 | undefined {
   return value ? 1 : undefined;
 }
@@ -482,7 +511,10 @@ function authHeader(registryAuth: string | undefined) {
   return registryAuth === undefined ? {} : { headers: { 'x-registry-auth': registryAuth } };
 }
 
-/** The answer as an object; every field of `T` is optional, so that an empty one is one too. */
+/**
+ * Casts a response to `T`. Non-object values become `{}`, which is valid because all fields
+ * of `T` are optional.
+ */
 function asObject<T extends object>(answer: unknown): T {
   return (typeof answer === 'object' && answer !== null ? answer : {}) as T;
 }

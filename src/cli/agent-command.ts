@@ -3,13 +3,14 @@ import { refused } from './cli-error.ts';
 import { type Cli, repeatable, type WeftCommand } from './command.ts';
 import { pair } from './values.ts';
 
-/** Runs an agent until it is told to stop. */
+/** Function that runs an agent until the agent is stopped. */
 export type RunAgent = (options: AgentOptions) => Promise<void>;
 
 /**
- * What fills `agent`. The checks of its flags are loaded when it runs: its help needs none of them.
+ * Returns the function that defines `weft agent`. Flag validation loads only when the command runs,
+ * which keeps `--help` fast.
  *
- * @param runAgent - Called with what the flags say.
+ * @param runAgent - Function that receives the validated options.
  */
 export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cli) => void {
   return (command, cli) => fillAgent(command, cli, runAgent);
@@ -17,59 +18,98 @@ export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cl
 
 function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
   command
-    .option('--state-dir <path>', 'State that survives restarts', '/var/lib/weft')
-    .option('--run-dir <path>', 'State of this boot', '/run/weft')
-    .option('--socket <path>', 'Unix socket of the API (default weft.sock in the run directory)')
-    .option('--engine-socket <path>', "The Docker engine's socket, or auto, or none", 'auto')
+    .option('--state-dir <path>', 'Directory for persistent state', '/var/lib/weft')
+    .option('--run-dir <path>', 'Directory for runtime state', '/run/weft')
+    .option('--socket <path>', 'Unix socket of the API (default: weft.sock in --run-dir)')
     .option(
-      '--docker-plugin-socket <path>',
-      'Where the engine finds its network driver, or none',
-      '/run/docker/plugins/weft.sock',
-    )
-    .option(
-      '--advertise-addr <ip|interface>',
-      "Address for other nodes (default the default route's)",
-    )
-    .option('--listen-addr <host:port>', 'Where a manager takes sessions', '0.0.0.0:2377')
-    .option('--gossip-port <port>', 'UDP and TCP port of gossip', '7946')
-    .option('--data-path-port <port>', 'UDP port of VXLAN, for a cluster started here', '4789')
-    .option(
-      '--packet-threads <number>',
-      "Threads that handle packets (default by the machine's cores)",
-    )
-    .option(
-      '--udp-segmentation <auto|off>',
-      'off: send UDP to other nodes and to interfaces one datagram at a time',
+      '--engine-socket <path>',
+      'Socket of the Docker Engine; auto uses /var/run/docker.sock, none runs without Docker',
       'auto',
     )
-    .option('--metrics-addr <host:port>', 'Where /metrics is served, or none', '127.0.0.1:9477')
-    .option('--dns <on|off>', 'Whether this node answers for names', 'on')
-    .option('--dns-stub <ip[:port]>', "Where this host's programs ask, or none", '127.0.0.89')
+    .option(
+      '--docker-plugin-socket <path>',
+      'Socket of the network plugin for Docker; none disables the plugin',
+      '/run/docker/plugins/weft.sock',
+    );
+  addNetworkFlags(command);
+  command
+    .option(
+      '--log-level <level>',
+      'Logging level: trace, debug, info, warn, error, fatal or silent',
+      'info',
+    )
+    .option('--hostname <name>', 'Hostname of this node in the cluster', cli.terminal.hostname)
     .addOption(
       repeatable(
-        '--dns-upstream <ip[:port]>',
-        "Who is asked for other names (default the host's resolvers)",
-        String,
+        '--label <name=value>',
+        'Set a label that engine.labels constraints can match',
+        pair,
       ),
     )
-    .option('--log-level <level>', 'trace, debug, info, warn, error, fatal or silent', 'info')
-    .option(
-      '--hostname <name>',
-      "Name of this node (default this machine's)",
-      cli.terminal.hostname,
-    )
-    .addOption(repeatable('--label <name=value>', 'Label for engine.labels constraints', pair))
     .addOption(
-      repeatable('--generic-resource <kind=value>', 'A number or a name that tasks reserve', pair),
+      repeatable(
+        '--generic-resource <kind=value>',
+        'Advertise a resource that tasks can reserve, such as gpu=2 or gpu=UUID1',
+        pair,
+      ),
     )
-    .option('--netns-prefix <prefix>', "Start of the names of tasks' network namespaces", 'weft-')
+    .option('--netns-prefix <prefix>', "Name prefix of the tasks' network namespaces", 'weft-')
     .action(async (flags: Readonly<Record<string, unknown>>) => {
       const { toAgentOptions } = await import('./agent-flags.ts');
       await runAgent(toAgentOptions(flags)).catch(rethrow);
     });
 }
 
-/** A refusal reads `Cannot …` throughout weft; a plain error has nothing else to tell by. */
+function addNetworkFlags(command: WeftCommand): void {
+  command
+    .option(
+      '--advertise-addr <ip|interface>',
+      'Address advertised to other nodes (default: source address of the default route)',
+    )
+    .option(
+      '--listen-addr <host:port>',
+      'Address on which a manager listens for nodes',
+      '0.0.0.0:2377',
+    )
+    .option('--gossip-port <port>', 'UDP and TCP port for gossip', '7946')
+    .option(
+      '--data-path-port <port>',
+      'UDP port for VXLAN traffic, if this node initializes the cluster',
+      '4789',
+    )
+    .option(
+      '--packet-threads <number>',
+      'Number of packet threads (default: depends on the number of CPU cores)',
+    )
+    .option(
+      '--udp-segmentation <auto|off>',
+      'UDP segmentation offload; off sends one datagram at a time',
+      'auto',
+    )
+    .option(
+      '--metrics-addr <host:port>',
+      'Address of the Prometheus metrics endpoint; none disables it',
+      '127.0.0.1:9477',
+    )
+    .option('--dns <on|off>', 'Enable or disable the embedded DNS server', 'on')
+    .option(
+      '--dns-stub <ip[:port]>',
+      'Address of the DNS server for programs on this host; none disables it',
+      '127.0.0.89',
+    )
+    .addOption(
+      repeatable(
+        '--dns-upstream <ip[:port]>',
+        "Upstream resolver for names outside the cluster (default: the host's resolvers)",
+        String,
+      ),
+    );
+}
+
+/**
+ * Rethrows a plain `Error` that starts with "Cannot " as a {@link CliError}. Only that prefix
+ * distinguishes expected failures from bugs.
+ */
 function rethrow(error: unknown): never {
   const isRefusal =
     error instanceof Error && error.name === 'Error' && error.message.startsWith('Cannot ');

@@ -10,25 +10,33 @@ import { parseIp } from '../core/ip.ts';
 import { usageError } from './cli-error.ts';
 import { type Pair, PORT_MAX, parseHostAndPort } from './values.ts';
 
-/** Name of a socket within the run directory when `--socket` is not given. */
+/** Default file name of the API socket in the run directory. */
 const SOCKET_NAME = 'weft.sock';
-/** sun_path of unix(7), less its terminating zero. */
+/** Maximum length of a socket path: `sun_path` of unix(7) without the terminating zero. */
 const SOCKET_PATH_BYTES_MAX = 107;
-/** Where a Docker engine is, unless it was told otherwise. */
+/** Default socket of the Docker Engine. */
 const ENGINE_SOCKET_PATH = '/var/run/docker.sock';
-/** RFC 1123 section 2.1: labels of letters, digits and hyphens, joined by dots. */
+/** Pattern of one hostname label: letters, digits and hyphens (RFC 1123, section 2.1). */
 const HOSTNAME_LABEL = '[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?';
 const HOSTNAME = new RegExp(`^(?=.{1,253}$)${HOSTNAME_LABEL}(\\.${HOSTNAME_LABEL})*$`);
-/** An address of either family, or an interface name: at most 15 bytes (IFNAMSIZ), no slash. */
+/** Pattern of an IPv4 or IPv6 address, or of an interface name (at most 15 bytes, IFNAMSIZ). */
 const IP_OR_INTERFACE = /^([0-9a-fA-F:.]{2,39}|[^\s/:]{1,15})$/;
-/** A sender spreads its flows four ways: more threads than that serve hosts with many peers. */
+/**
+ * Maximum number of packet threads. A sender spreads its flows four ways, so more than four threads
+ * help only hosts with many peers.
+ */
 const PACKET_THREADS_MAX = 8;
-/** weft touches only namespaces that start so; with a task's id after it, it stays readable. */
+/**
+ * Pattern of `--netns-prefix`. weft manages only namespaces with this prefix. The length limit
+ * keeps namespace names readable.
+ */
 const NETNS_PREFIX = /^weft-[a-z0-9-]{0,20}$/;
 
-/** Kinds and names of generic resources: such as NVIDIA-GPU and GPU-4be8. */
+/** Pattern of the kind or name of a generic resource, such as NVIDIA-GPU or GPU-4be8. */
 const RESOURCE_WORD = /^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$/;
-/** Labels and resources travel with each description of the node. */
+/**
+ * Maximum number of labels, and of generic resources. Every node description carries all of them.
+ */
 const LABELS_MAX = 256;
 
 const pair: z.ZodType<Pair> = z.tuple([z.string(), z.string()]);
@@ -52,9 +60,9 @@ const listenAddress = z.string().transform((text, context): ListenAddress => {
   return z.NEVER;
 });
 
-/** The port of DNS (RFC 1035, section 4.2). */
+/** Default DNS port (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
-/** Resolvers know a few: glibc asks three. */
+/** Maximum number of upstream resolvers. For comparison, glibc uses at most three. */
 const UPSTREAMS_MAX = 8;
 
 const dnsAddress = z.string().transform((text, context): ListenAddress => {
@@ -129,7 +137,7 @@ const agentFlags = z.object({
       if (resources !== undefined) return resources;
       context.addIssue({
         code: 'custom',
-        message: 'one number for each kind, or names that differ',
+        message: 'either one number or distinct names for each kind',
       });
       return z.NEVER;
     })
@@ -156,10 +164,10 @@ function isResource(value: string): boolean {
 }
 
 /**
- * Checks the flags of `weft agent`.
+ * Validates the flags of `weft agent` and converts them to the agent's options.
  *
- * @param flags - Texts under the flags' names in camel case, with the defaults of those not given.
- * @throws {CliError} naming every flag that is wrong, what was given and what is expected
+ * @param flags - Flag values by camel-case flag name, with defaults applied.
+ * @throws {CliError} with one line per invalid flag, which names the given and the expected value
  */
 export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentOptions {
   const socket = flags.socket ?? `${String(flags.runDir).replace(/\/+$/, '')}/${SOCKET_NAME}`;
@@ -175,7 +183,7 @@ export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentO
   const { data } = checked;
   if (flags.engineSocket === data.socket) {
     throw usageError(
-      `Cannot use --engine-socket ${JSON.stringify(data.socket)}: expected another socket than the agent's own`,
+      `Cannot use --engine-socket ${JSON.stringify(data.socket)}: expected a socket other than the agent's own`,
     );
   }
   return {
@@ -211,22 +219,23 @@ function dnsOptions(flags: {
 }
 
 /**
- * Reads resources as dockerd's `node-generic-resources` has them (swarmkit
- * `api/genericresource/parse.go`): one `kind=number`, or any number of `kind=name`.
+ * Parses generic resources like dockerd's `node-generic-resources` (swarmkit
+ * `api/genericresource/parse.go`). Each kind has either one `kind=number` or any number of
+ * `kind=name`.
  *
- * @returns undefined if one kind is given as both, as two numbers, or as one name twice
+ * @returns undefined if a kind has both forms, two numbers, or a duplicate name
  */
 function toResources(pairs: readonly Pair[]): readonly NodeResource[] | undefined {
   const resources = pairs.map(([kind, value]): NodeResource => {
     return /^\d+$/.test(value) ? { kind, count: Number(value) } : { kind, name: value };
   });
   const counted = resources.filter((resource) => 'count' in resource);
-  const isTwofold = counted.some(({ kind }) => pairs.filter(([one]) => one === kind).length > 1);
+  const isAmbiguous = counted.some(({ kind }) => pairs.filter(([one]) => one === kind).length > 1);
   const distinct = new Set(pairs.map(([kind, value]) => `${kind}=${value}`));
-  return isTwofold || distinct.size < pairs.length ? undefined : resources;
+  return isAmbiguous || distinct.size < pairs.length ? undefined : resources;
 }
 
-/** A flag's value as it was on the command line. */
+/** Formats a flag's value as the user typed it on the command line. */
 function asGiven(value: unknown): unknown {
   if (!Array.isArray(value)) return value ?? '';
   return value.map((one) => (Array.isArray(one) ? one.join('=') : one)).join(' ');

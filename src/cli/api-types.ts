@@ -5,13 +5,13 @@
 
 import type { SwarmInitRequest } from '../core/docker-api.ts';
 
-/** weft's own, of `POST /swarm/init` and `/weft/store/migrate`: where the cluster's state is to be. */
+/** Choice of the cluster store, in `POST /swarm/init` and `POST /weft/store/migrate`. */
 export interface StateRequest {
   readonly HighlyAvailable?: boolean;
   readonly Etcd?: {
     readonly Endpoints: readonly string[];
     readonly Prefix?: string;
-    /** PEM, like the next two. */
+    /** CA certificate in PEM format. `Certificate` and `Key` are PEM too. */
     readonly Ca?: string;
     readonly Certificate?: string;
     readonly Key?: string;
@@ -30,19 +30,22 @@ export interface InitRequest extends SwarmInitRequest {
     readonly Profile?: string;
     readonly Compression?: boolean;
     readonly Label?: string;
-    /** Base64. */
+    /** First gossip key, in base64. */
     readonly Key?: string;
-    /** Nanoseconds; 0 is never. */
+    /** Interval of key rotation in nanoseconds. 0 disables rotation. */
     readonly KeyRotation?: number;
   };
 }
 
-/** `GET /weft/status`: what one agent knows about itself, cluster or not. */
+/** Response of `GET /weft/status`: the agent's own state, inside or outside a cluster. */
 export interface AgentStatus {
   readonly version?: string;
-  /** Faults of the state directory, with the command or event that ends them. */
+  /**
+   * Problems with the state directory. Each text names the command or event that resolves the
+   * problem.
+   */
   readonly problems?: readonly string[];
-  /** Last recovery of the cluster, and this host's losses by it. */
+  /** Last recovery of the cluster, with the tasks and changes that this host lost in it. */
   readonly recovery?: {
     readonly description?: string;
     readonly tasks?: readonly string[];
@@ -55,20 +58,20 @@ export interface AgentStatus {
     readonly hostname?: string;
     readonly role?: string;
     readonly advertiseAddress?: string;
-    /** No interface of this host has the address. */
+    /** True if no interface of this host has the advertise address. */
     readonly isAddressMissing?: boolean;
   };
-  /** What the node proves itself with. */
+  /** TLS certificate of the node. */
   readonly certificate?: {
     readonly role?: string;
-    /** RFC 3339. */
+    /** Expiry time in RFC 3339 format. */
     readonly notAfter?: string;
-    /** SHA-256 of its public key. */
+    /** SHA-256 hash of the issuer's public key. */
     readonly issuer?: string;
   };
-  /** Absent on workers. */
+  /** State of this node's manager. Absent on workers. */
   readonly manager?: ManagerCondition;
-  /** Absent while the node is in no cluster. */
+  /** Cluster membership. Absent while the node is in no cluster. */
   readonly cluster?: {
     readonly id?: string;
     readonly managers?: readonly string[];
@@ -77,29 +80,29 @@ export interface AgentStatus {
     readonly reason?: string;
   } | null;
   readonly dataPlane?: {
-    /** Threads that handle packets. */
+    /** Number of packet threads. */
     readonly threads?: number;
     readonly ports?: number;
     readonly vteps?: number;
     readonly networks?: number;
     readonly endpoints?: number;
     readonly services?: number;
-    /** Entries of the flow table by protocol. */
+    /** Number of flow table entries by protocol. */
     readonly flows?: Readonly<Record<string, number>>;
     readonly mtuBytes?: number;
-    /** What seals and opens the datagrams of encrypted networks. */
+    /** AEAD implementation that encrypts and decrypts the datagrams of encrypted networks. */
     readonly aead?: string;
-    /** Offloads of the kernel. */
+    /** Kernel offloads, both enabled and disabled. */
     readonly offloads?: readonly {
       readonly offload?: string;
       readonly device?: string;
       readonly enabled?: boolean;
-      /** Absent if it is enabled. */
+      /** Reason why the offload is disabled. Absent if the offload is enabled. */
       readonly reason?: string;
     }[];
-    /** Counters by name. */
+    /** Packet counters by name. */
     readonly packets?: Readonly<Record<string, number>>;
-    /** Counters by reason. */
+    /** Number of dropped packets by reason. */
     readonly drops?: Readonly<Record<string, number>>;
   };
   /** Paths to the other nodes' VTEPs. */
@@ -107,12 +110,14 @@ export interface AgentStatus {
     readonly node?: string;
     readonly address?: string;
     readonly state?: string;
-    /** The largest outer packet that is sent there. */
+    /** Size of the largest outer packet that this node sends on the path. */
     readonly mtuBytes?: number;
-    /** Smoothed and lowest round-trip time; absent while no probe was answered. */
+    /**
+     * Smoothed round-trip time; `rttMinMs` is the lowest. Both are absent until a probe succeeds.
+     */
     readonly rttMs?: number;
     readonly rttMinMs?: number;
-    /** Share of the last probes that were lost. */
+    /** Fraction of the recent probes that were lost. */
     readonly lossRatio?: number;
   }[];
   /** Encrypted channels to the other nodes. */
@@ -120,7 +125,7 @@ export interface AgentStatus {
     readonly node?: string;
     readonly address?: string;
     readonly state?: string;
-    /** Of the session that data is sent by. */
+    /** Age of the session that encrypts outgoing data. */
     readonly ageSeconds?: number;
   }[];
   readonly gossip?: {
@@ -146,7 +151,7 @@ export interface AgentStatus {
     readonly error?: string;
     readonly closedPorts?: readonly string[];
   }[];
-  /** Containers whose labels name a service. */
+  /** Discovered containers: containers that join a service through their `weft.*` labels. */
   readonly labelled?: readonly {
     readonly id?: string;
     readonly name?: string;
@@ -161,7 +166,7 @@ export interface AgentStatus {
     readonly port?: number;
     readonly holder?: string;
   }[];
-  /** Repairs of the host's network state that fail. */
+  /** Parts of the host's network configuration that the agent fails to restore. */
   readonly failedRepairs?: readonly {
     readonly part?: string;
     readonly error?: string;
@@ -176,19 +181,19 @@ export interface AgentStatus {
   readonly names?: readonly NamesAddress[];
 }
 
-/** How a host's manager stands. */
+/** State of a host's manager. */
 export interface ManagerCondition {
-  /** `leading`, `following`, `starting`, `waiting` or `locked`. */
+  /** One of `leading`, `following`, `starting`, `waiting` and `locked`. */
   readonly state?: string;
-  /** What it waits for. */
+  /** Reason why the manager is waiting. */
   readonly reason?: string;
 }
 
-/** `GET /weft/store`. */
+/** Response of `GET /weft/store`. */
 export interface StoreStatus {
-  /** `file`, `members` or `etcd`. */
+  /** Kind of cluster store: `file` (SQLite), `members` (managed etcd) or `etcd` (external etcd). */
   readonly kind?: string;
-  /** Of etcd that others run. */
+  /** Client URLs of the external etcd. */
   readonly endpoints?: readonly string[];
   readonly prefix?: string;
   readonly manager?: ManagerCondition;
@@ -197,30 +202,33 @@ export interface StoreStatus {
     readonly hostname?: string;
     readonly address?: string;
     readonly isLeader?: boolean;
-    /** `reachable`, `unreachable` or `unknown`. */
+    /** One of `reachable`, `unreachable` and `unknown`. */
     readonly reachability?: string;
     readonly state?: string;
   }[];
 }
 
-/** An address where names are asked for: of a network, or of the host. */
+/** Listen address of the agent's DNS server, for one network or for the host. */
 export interface NamesAddress {
   readonly address?: string;
   readonly network?: string;
   readonly failure?: string;
 }
 
-/** `GET /weft/names`. */
+/** Response of `GET /weft/names`. */
 export interface NamesReport {
   readonly addresses?: readonly NamesAddress[];
   readonly host?: {
     readonly nameservers?: readonly string[];
-    /** `systemd-resolved`, `NetworkManager`, `dnsmasq`, `docker`. */
+    /**
+     * DNS-related software on the host: `systemd-resolved`, `NetworkManager`, `dnsmasq` or
+     * `docker`.
+     */
     readonly has?: readonly string[];
   };
 }
 
-/** An answer of `GET /weft/names/lookup`. */
+/** One DNS response in the result of `GET /weft/names/lookup`. */
 export interface NameAnswer {
   readonly server?: string;
   readonly from?: string;
@@ -238,13 +246,13 @@ export interface NameAnswer {
   }[];
 }
 
-/** What came from another node, and what went to it. */
+/** Pair of counters for the traffic from a peer (`in`) and to that peer (`out`). */
 export interface Directions {
   readonly in?: number;
   readonly out?: number;
 }
 
-/** A flow of `GET /weft/flows`. */
+/** Flow in the response of `GET /weft/flows`. */
 export interface Flow {
   readonly way?: string;
   readonly protocol?: string;
@@ -262,13 +270,13 @@ export interface Flow {
   readonly idleMs?: number;
 }
 
-/** Some flows, and the cursor of the next request if there may be more. */
+/** One page of flows. `next` is the cursor of the next page, if more flows may follow. */
 export interface FlowPage {
   readonly flows?: readonly Flow[];
   readonly next?: number;
 }
 
-/** An endpoint of `GET /weft/endpoints`. */
+/** Endpoint in the response of `GET /weft/endpoints`. */
 export interface Endpoint {
   readonly network?: string;
   readonly address?: string;
@@ -282,14 +290,17 @@ export interface Endpoint {
   readonly closedPorts?: readonly string[];
 }
 
-/** A line of `GET /weft/endpoints/digest`; the last one has no network, and is about all. */
+/**
+ * Digest of one network's endpoints (`GET /weft/endpoints/digest`). The last entry has no network
+ * and covers all networks.
+ */
 export interface EndpointDigest {
   readonly network?: string;
   readonly endpoints?: number;
   readonly digest?: string;
 }
 
-/** A member of `GET /weft/gossip/members`. */
+/** Member in the response of `GET /weft/gossip/members`. */
 export interface GossipMember {
   readonly name?: string;
   readonly id?: string;
@@ -300,26 +311,26 @@ export interface GossipMember {
   readonly tags?: Readonly<Record<string, string>>;
 }
 
-/** A node that a change of keys is about. */
+/** Node that takes part in a change of the gossip keys. */
 export interface KeyNode {
   readonly id?: string;
   readonly name?: string;
 }
 
-/** `GET /weft/gossip/keys`. */
+/** Response of `GET /weft/gossip/keys`. */
 export interface GossipKeys {
-  /** `off`, `accept`, `seal` or `strict`. */
+  /** Encryption mode of gossip: `off`, `accept`, `seal` or `strict`. */
   readonly mode?: string;
   readonly changing?: boolean;
-  /** Nodes that are not down. */
+  /** Number of nodes that are not down. */
   readonly nodes?: number;
-  /** Those of them that have not confirmed the keys as they are now. */
+  /** Nodes that are not down and have not confirmed the current keys. */
   readonly waiting?: readonly KeyNode[];
   readonly down?: readonly KeyNode[];
   readonly keys?: readonly {
     readonly id?: string;
     readonly state?: string;
-    /** RFC 3339. */
+    /** Creation time in RFC 3339 format. */
     readonly createdAt?: string;
     readonly nodes?: number;
     readonly confirmed?: number;

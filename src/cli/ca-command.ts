@@ -7,7 +7,7 @@ import { readPem } from './input-file.ts';
 import type { Terminal } from './terminal.ts';
 import { nonEmpty } from './values.ts';
 
-/** Pause between two looks at the nodes, in milliseconds. */
+/** Interval between polls of the nodes during a root CA rotation. */
 const POLL_MS = 250;
 
 interface CaOptions {
@@ -17,13 +17,17 @@ interface CaOptions {
   readonly detach?: boolean;
 }
 
-/** Fills `ca`. */
+/** Defines `weft ca`. */
 export function fillCa(command: WeftCommand, cli: Cli): void {
   command
-    .option('--rotate', 'Replace the root certificate, and the certificates of all nodes')
-    .option('--ca-cert <file>', 'Root certificate to change over to (default a new one)', nonEmpty)
-    .option('--ca-key <file>', 'Key of that certificate', nonEmpty)
-    .option('-d, --detach', 'Exit at once, and do not wait for the nodes')
+    .option('--rotate', 'Rotate the root CA and reissue the certificates of all nodes')
+    .option(
+      '--ca-cert <file>',
+      'PEM file of the new root CA certificate (default: generate one)',
+      nonEmpty,
+    )
+    .option('--ca-key <file>', 'PEM file of the new root CA key', nonEmpty)
+    .option('-d, --detach', 'Exit immediately instead of waiting for the root rotation to converge')
     .action((options: CaOptions) =>
       options.rotate === true ? rotateRoot(cli, options) : showRoot(cli, options),
     );
@@ -38,7 +42,7 @@ async function showRoot({ terminal, client }: Cli, options: CaOptions): Promise<
   const swarm = await agent.swarm();
   terminal.write(rootOf(swarm));
   if (swarm.RootRotationInProgress !== true) return;
-  terminal.writeError(`A change of the root is under way: ${describe(swarm, await agent.nodes())}`);
+  terminal.writeError(`Root CA rotation in progress: ${describe(swarm, await agent.nodes())}`);
 }
 
 async function rotateRoot({ terminal, client }: Cli, options: CaOptions): Promise<void> {
@@ -46,12 +50,15 @@ async function rotateRoot({ terminal, client }: Cli, options: CaOptions): Promis
   const agent = client();
   const swarm = await agent.swarm();
   const config = swarm.Spec?.CAConfig ?? {};
-  const wish = root ?? { ForceRotate: (config.ForceRotate ?? 0) + 1 };
-  await agent.updateSwarm(swarm, { ...swarm.Spec, CAConfig: { ...config, ...wish } });
+  const rotation = root ?? { ForceRotate: (config.ForceRotate ?? 0) + 1 };
+  await agent.updateSwarm(swarm, { ...swarm.Spec, CAConfig: { ...config, ...rotation } });
   if (options.detach !== true) await waitForNodes(agent, terminal);
 }
 
-/** @returns undefined if the cluster is to make one */
+/**
+ * Reads the root CA from `--ca-cert` and `--ca-key`. Returns undefined if the user gave neither
+ * flag.
+ */
 async function givenRoot(
   terminal: Terminal,
   { caCert, caKey }: CaOptions,
@@ -63,10 +70,13 @@ async function givenRoot(
       SigningCAKey: await readPem(terminal, caKey),
     };
   }
-  throw usageError('Cannot use one of --ca-cert and --ca-key: expected both, or none');
+  throw usageError('Cannot use only one of --ca-cert and --ca-key: expected both, or none');
 }
 
-/** Prints the new root when all nodes have changed over. Ctrl-C ends the wait, not the change. */
+/**
+ * Waits until all nodes use the new root CA, then prints its certificate. Ctrl-C stops waiting; the
+ * rotation continues.
+ */
 async function waitForNodes(agent: AgentClient, terminal: Terminal): Promise<void> {
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());
@@ -92,10 +102,13 @@ async function waitForNodes(agent: AgentClient, terminal: Terminal): Promise<voi
   }
 }
 
-/** How many nodes have certificates of the root that is wanted. Those that are down are waited for, too. */
-function describe({ TLSInfo: wanted }: Swarm, nodes: readonly Node[]): string {
+/**
+ * Formats a progress line: the number of nodes with a certificate from the new root CA. The total
+ * includes nodes that are down.
+ */
+function describe({ TLSInfo: desired }: Swarm, nodes: readonly Node[]): string {
   const others = nodes.filter(
-    ({ Description: node }) => node?.TLSInfo?.CertIssuerPublicKey !== wanted?.CertIssuerPublicKey,
+    ({ Description: node }) => node?.TLSInfo?.CertIssuerPublicKey !== desired?.CertIssuerPublicKey,
   );
   const down = others.filter(({ Status: status }) => status?.State === 'down');
   const names = down.map((node) => node.Description?.Hostname ?? node.ID ?? '').join(', ');
@@ -106,5 +119,5 @@ function describe({ TLSInfo: wanted }: Swarm, nodes: readonly Node[]): string {
 function rootOf({ TLSInfo: tls }: Swarm): string {
   const root = tls?.TrustRoot?.trim() ?? '';
   if (root !== '') return `${root}\n`;
-  throw refused('Cannot show the root certificate: the agent gave none');
+  throw refused('Cannot show the root certificate: the agent returned none');
 }

@@ -4,7 +4,7 @@ import { refused, usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { duration, integer, nonEmpty } from './values.ts';
 
-/** What the agent keeps of a frame, in bytes: an Ethernet header at least, a superframe at most. */
+/** Minimum snapshot length in bytes: one Ethernet header. The maximum is one superframe. */
 const SNAPLEN_MIN = 14;
 const SNAPLEN_MAX = 262_144;
 
@@ -13,19 +13,23 @@ interface CaptureOptions {
   readonly task?: string;
   readonly snaplen?: number;
   readonly count?: number;
-  /** Nanoseconds. */
+  /** Duration of the capture in nanoseconds. */
   readonly duration?: number;
 }
 
-/** Fills `capture`. */
+/** Defines `weft capture`. */
 export function fillCapture(command: WeftCommand, cli: Cli): void {
   command
-    .argument('<network>', 'Name or ID of the network')
-    .option('--peer <node|address>', 'Only what crosses to or from this node', nonEmpty)
-    .option('--task <task>', 'Only what this task of this host sends and gets', nonEmpty)
-    .option('-s, --snaplen <bytes>', 'Keep this much of a frame', integer(SNAPLEN_MIN, SNAPLEN_MAX))
-    .option('-c, --count <n>', 'End after so many frames', integer(1))
-    .option('--duration <time>', 'End after this time, such as 30s', duration)
+    .argument('<network>', 'Network name or ID')
+    .option('--peer <node|address>', 'Capture only frames to or from this node', nonEmpty)
+    .option('--task <task>', 'Capture only frames that this local task sends or receives', nonEmpty)
+    .option(
+      '-s, --snaplen <bytes>',
+      'Capture at most this many bytes of each frame',
+      integer(SNAPLEN_MIN, SNAPLEN_MAX),
+    )
+    .option('-c, --count <n>', 'Stop after this many frames', integer(1))
+    .option('--duration <time>', 'Stop after this time, such as 30s', duration)
     .addHelpText(
       'after',
       '\nWrites pcapng to standard output: weft capture web | wireshark -k -i -\n',
@@ -46,8 +50,8 @@ async function capture(cli: Cli, network: string, options: CaptureOptions): Prom
   const blocks = new CaptureBlocks();
   const chunks = await client.capture(id, toQuery(network, options));
   const restore = terminal.onInterrupt(() => {
-    restore(); // a second Ctrl-C does not wait for the agent
-    client.endCapture(id).catch(() => {}); // a capture that has ended is what was asked for
+    restore(); // A second Ctrl-C exits without waiting for the agent.
+    client.endCapture(id).catch(() => {}); // The request may fail if the capture has ended.
   });
   try {
     for await (const chunk of chunks) {
@@ -70,29 +74,35 @@ function toQuery(network: string, options: CaptureOptions): CaptureQuery {
   return { network, peer, task, snaplen, count, durationMs };
 }
 
-// The blocks and options of pcapng that are looked at here; all is little-endian, as the agent writes it.
+// Block types and option codes of pcapng that the CLI reads. The agent writes pcapng in
+// little-endian byte order.
 const ENHANCED_PACKET = 6;
 const INTERFACE_STATISTICS = 5;
 const ISB_IFDROP = 5;
-/** Type and length. */
+/** Size of a block's type and length fields. */
 const BLOCK_HEADER_BYTES = 8;
-/** Block header, interface, time. */
+/**
+ * Offset of the options in a statistics block, after the block header, interface ID and timestamp.
+ */
 const STATISTICS_OPTIONS = 20;
 const OPTION_HEADER_BYTES = 4;
 
 /**
- * Cuts a stream of pcapng into whole blocks, so that a capture that breaks off is still a file that can be read,
- * and counts what is in it.
+ * Splitter that cuts a pcapng stream into whole blocks and counts frames and drops. An interrupted
+ * capture therefore still yields a readable file.
  */
 export class CaptureBlocks {
-  /** Frames in all blocks until now. */
+  /** Number of frames in the blocks so far. */
   frames = 0;
-  /** Frames that the agent had no room for. Known at the end of a capture. */
+  /**
+   * Number of frames that the agent dropped for lack of buffer space. The agent reports it when the
+   * capture ends.
+   */
   dropped = 0;
-  /** BOUNDED by one block: a frame and its options. */
+  /** Bytes of the incomplete last block. BOUNDED by one block: a frame and its options. */
   #rest = new Uint8Array(0);
 
-  /** Adds what came. @returns the blocks that are whole now */
+  /** Appends a chunk of the stream and returns the blocks that are now complete. */
   push(chunk: Uint8Array): Uint8Array {
     const bytes = this.#rest.length === 0 ? chunk : concatenate(this.#rest, chunk);
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);

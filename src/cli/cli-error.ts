@@ -1,15 +1,15 @@
-/** Why a command ended without doing what it was asked for. */
+/** Reason why a command failed. */
 export type CliErrorDetail =
-  /** The command line cannot be right. `command` is the command whose help explains it. */
+  /** The command line is invalid. The user should read the help of `command`. */
   | { readonly code: 'USAGE'; readonly command?: string }
-  /** What was asked for is not there, or not in a state that allows it. */
+  /** The object does not exist, or its state does not allow the operation. */
   | { readonly code: 'REFUSED' }
-  /** Another writer has changed the object since the command read the object. */
+  /** Another writer changed the object after the command read it. */
   | { readonly code: 'CONFLICT' }
-  /** Several targets, some of which failed: the message has a line for each. */
+  /** The command failed for several of its targets. The message has one line per failure. */
   | { readonly code: 'TARGETS' };
 
-/** A failure that the user can do something about: its message is all that is shown. */
+/** Failure that the user can act on. The CLI prints the message without a stack trace. */
 export class CliError extends Error {
   override readonly name = 'CliError';
   readonly detail: CliErrorDetail;
@@ -21,29 +21,30 @@ export class CliError extends Error {
 }
 
 /**
- * A command line that cannot be right.
+ * Creates the error for an invalid command line.
  *
- * @param message - What was refused, what was given, what is expected.
+ * @param message - Text that names the flag, the given value and the expected value.
  */
 export function usageError(message: string): CliError {
   return new CliError({ code: 'USAGE' }, message);
 }
 
-/** Something asked for that cannot be done. */
+/** Creates the error for a valid command that cannot be carried out. */
 export function refused(message: string, options?: ErrorOptions): CliError {
   return new CliError({ code: 'REFUSED' }, message, options);
 }
 
-/** What the Docker Engine API has in front of some messages. */
+/** Prefix that the Docker Engine API adds to some error messages. */
 const GRPC_PREFIX = /rpc error: code = \w+ desc = /g;
 
-/** What the API calls, in the engine's words, a command that weft has as well. */
+/** Pattern of the `docker swarm` commands in API messages that have a `weft` equivalent. */
 const DOCKER_COMMAND = /\bdocker swarm(?= (?:init|join|leave|unlock)\b)/g;
 
 /**
- * What standard error says about a failure: its message, and what to do next.
+ * Formats a failure for standard error: the message, followed by advice on what to do next.
  *
- * @param running - Full name of the command that was running; absent if none was reached.
+ * @param running - Full name of the running command. Undefined if parsing failed before any command
+ *   ran.
  */
 export function describeFailure(error: ExpectedError, running: string | undefined): string {
   const message = error.message.replaceAll(GRPC_PREFIX, '').replaceAll(DOCKER_COMMAND, 'weft');
@@ -54,15 +55,18 @@ export function describeFailure(error: ExpectedError, running: string | undefine
   return lines.map((line) => `${line}\n`).join('');
 }
 
-/** By name: loading the client for its class would cost every `--help` some milliseconds. */
+/**
+ * Returns advice for an unreachable agent. Checks the error's name, because importing `HttpError`
+ * would slow down every `--help`.
+ */
 function adviceFor(error: ExpectedError): string {
   if (error.name !== 'HttpError' || error.detail.code !== 'UNREACHABLE') return '';
   return error.detail.systemCode === 'EACCES' || error.detail.systemCode === 'EPERM'
-    ? "; the agent's socket is root's alone, use sudo"
+    ? "; only root can use the agent's socket, use sudo"
     : '; is it running? Start it with "weft agent"';
 }
 
-/** An error with a typed detail. */
+/** Error with a machine-readable `detail.code`. */
 export type ExpectedError = Error & {
   readonly detail: {
     readonly code: string;
@@ -72,8 +76,8 @@ export type ExpectedError = Error & {
 };
 
 /**
- * Whether `error` is one that the user can act on: all of weft's own have a `detail.code`. Others
- * are bugs and show a stack trace.
+ * Checks whether the user can act on `error`. All such errors have a `detail.code`. Other errors
+ * are bugs and print a stack trace.
  */
 export function isExpected(error: unknown): error is ExpectedError {
   if (!(error instanceof Error) || !('detail' in error)) return false;

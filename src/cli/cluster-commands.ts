@@ -7,7 +7,7 @@ import type { Cli, WeftCommand } from './command.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 import { addressOrInterface, hostAndPort, nonEmpty, parseHostAndPort } from './values.ts';
 
-/** Where managers listen unless told otherwise (Docker Swarm's port). */
+/** Default port of managers, the same as in Docker Swarm. */
 const MANAGER_PORT = 2_377;
 
 interface JoinOptions {
@@ -17,11 +17,11 @@ interface JoinOptions {
   readonly availability?: NodeAvailability;
 }
 
-/** Fills `update`. */
+/** Defines `weft update`. */
 export function fillUpdate(command: WeftCommand, cli: Cli): void {
   command
     .addOption(
-      new Option('--autolock [true|false]', 'Whether managers that start anew need an unlock key')
+      new Option('--autolock [true|false]', 'Require an unlock key when a manager restarts')
         .choices(['true', 'false'])
         .preset('true'),
     )
@@ -42,7 +42,7 @@ interface Autolock {
 async function updateCluster(cli: Cli, settings: ClusterSettings): Promise<void> {
   if (Object.keys(settings).length === 0) {
     throw usageError(
-      'Cannot update the cluster: nothing was given, expected --autolock, --cert-expiry or --host-reach',
+      'Cannot update the cluster: no flag was given, expected --autolock, --cert-expiry or --host-reach',
     );
   }
   const client = cli.client();
@@ -55,15 +55,19 @@ async function updateCluster(cli: Cli, settings: ClusterSettings): Promise<void>
   }
 }
 
-/** Fills `join`. */
+/** Defines `weft join`. */
 export function fillJoin(command: WeftCommand, cli: Cli): void {
   command
-    .argument('<host:port>', 'Address of a manager', managerAddress)
-    .requiredOption('--token <token>', 'Token of the cluster, from "weft join-token"', nonEmpty)
+    .argument('<host:port>', `Address of a manager (default port: ${MANAGER_PORT})`, managerAddress)
+    .requiredOption(
+      '--token <token>',
+      'Join token of the cluster, from "weft join-token"',
+      nonEmpty,
+    )
     .addOption(advertiseAddr())
     .addOption(listenAddr())
     .addOption(
-      new Option('--availability <mode>', 'Whether this node takes tasks').choices([
+      new Option('--availability <mode>', 'Availability of the node').choices([
         'active',
         'pause',
         'drain',
@@ -72,10 +76,13 @@ export function fillJoin(command: WeftCommand, cli: Cli): void {
     .action((address: string, options: JoinOptions) => joinCluster(cli, address, options));
 }
 
-/** Fills `leave`. */
+/** Defines `weft leave`. */
 export function fillLeave(command: WeftCommand, cli: Cli): void {
   command
-    .option('-f, --force', 'Leave even when this is a manager; the cluster ends with the last one')
+    .option(
+      '-f, --force',
+      'Leave even if this node is a manager. If it is the last manager, the cluster is deleted',
+    )
     .action(async (options: { readonly force?: boolean }) => {
       await cli.client().leaveSwarm(options.force === true);
       cli.terminal.write('Node left the cluster.\n');
@@ -87,11 +94,11 @@ interface TokenOptions {
   readonly quiet?: boolean;
 }
 
-/** Fills `join-token`. */
+/** Defines `weft join-token`. */
 export function fillJoinToken(command: WeftCommand, cli: Cli): void {
   command
     .addArgument(new Argument('<role>', 'Role of the new node').choices(['worker', 'manager']))
-    .option('--rotate', 'Replace the token by a new one; nodes that have joined stay')
+    .option('--rotate', 'Replace the join token. Nodes in the cluster are not affected')
     .option('-q, --quiet', 'Only display the token')
     .action((role: 'worker' | 'manager', options: TokenOptions) =>
       showJoinToken(cli, role, options),
@@ -101,18 +108,21 @@ export function fillJoinToken(command: WeftCommand, cli: Cli): void {
 export function advertiseAddr(): Option {
   return new Option(
     '--advertise-addr <ip|interface>',
-    "Address at which other nodes reach this one (default the agent's)",
+    "Address advertised to other nodes (default: the agent's --advertise-addr)",
   ).argParser(addressOrInterface);
 }
 
 export function listenAddr(): Option {
   return new Option(
     '--listen-addr <host:port>',
-    "Address at which managers listen (default the agent's)",
+    "Address on which this node listens as a manager (default: the agent's --listen-addr)",
   ).argParser(hostAndPort);
 }
 
-/** The port may be left out, and then the brackets of an IPv6 address, too. */
+/**
+ * Parses a manager's address and adds the default port if needed. An IPv6 address without a port
+ * needs no brackets.
+ */
 function managerAddress(text: string): string {
   if (parseHostAndPort(text) !== undefined) return text;
   const host = /^\[[^\]]*\]$/.test(text) ? text.slice(1, -1) : text;
@@ -130,7 +140,7 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
     ...(options.availability === undefined ? {} : { Availability: options.availability }),
   };
   await client.joinSwarm(request);
-  // Not Docker's /info: that is about the cluster, of which a worker's agent tells nothing.
+  // Read the role from the agent's status, because a worker does not serve Docker's /info.
   const { node } = await client.status();
   cli.terminal.write(`This node joined a cluster as a ${node?.role ?? 'worker'}.\n`);
 }
@@ -156,7 +166,9 @@ async function showJoinToken(
   terminal.write(`To add a ${role} to this cluster, run the following command:\n\n    ${join}\n\n`);
 }
 
-/** The command line that makes another host a member, with this node as the manager to ask. */
+/**
+ * Builds the `weft join` command line that joins another host to the cluster through this manager.
+ */
 export async function joinCommand(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const token = await joinToken(cli, role);
   const { Swarm: swarm } = await cli.client().info();
@@ -169,7 +181,9 @@ async function joinToken(cli: Cli, role: 'worker' | 'manager'): Promise<string> 
   const { JoinTokens: tokens } = await cli.client().swarm();
   const token = role === 'worker' ? tokens?.Worker : tokens?.Manager;
   if (token === undefined) {
-    throw refused(`Cannot show a ${role} token: the agent gave none, ask a manager of the cluster`);
+    throw refused(
+      `Cannot show a ${role} token: the agent returned none, run this command on a manager`,
+    );
   }
   return token;
 }

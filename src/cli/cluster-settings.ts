@@ -2,28 +2,28 @@ import { Option } from 'commander';
 import type { SwarmSpec } from '../core/docker-api.ts';
 import { duration } from './values.ts';
 
-/** The label of a cluster that says whether hosts reach its networks. */
+/** Cluster label that controls whether hosts can reach addresses on the overlay networks. */
 const HOST_REACH_LABEL = 'weft.host-reach';
 
-/** What can be set when a cluster is made, and later. */
+/** Cluster settings that both `weft init` and `weft update` accept. */
 export interface ClusterSettings {
   readonly hostReach?: 'on' | 'off';
   readonly autolock?: boolean;
-  /** Nanoseconds. */
+  /** Validity of node certificates in nanoseconds. */
   readonly certExpiry?: number;
 }
 
 export function hostReach(): Option {
-  const description = 'Whether hosts reach tasks and services by their addresses on networks';
+  const description = 'Allow hosts to reach tasks and services at their overlay addresses';
   return new Option('--host-reach <on|off>', description).choices(['on', 'off']);
 }
 
 export function certExpiry(): Option {
-  const description = 'How long certificates of nodes are good for (default 2160h)';
+  const description = 'Validity period for node certificates (default: 2160h)';
   return new Option('--cert-expiry <duration>', description).argParser(duration);
 }
 
-/** `spec` with what `settings` say. */
+/** Returns a copy of the cluster's spec with `settings` applied. */
 export function withSettings(spec: SwarmSpec, settings: ClusterSettings): SwarmSpec {
   const { hostReach: reach, autolock, certExpiry: expiry } = settings;
   return {

@@ -4,15 +4,21 @@ import { CliError, isExpected } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 import { collect, type Parse } from './values.ts';
 
-/** What every command is given. */
+/** Context that every command receives. */
 export interface Cli {
   readonly terminal: Terminal;
-  /** The agent that `--host` or `WEFT_HOST` names. @throws {CliError} if that is no address */
+  /**
+   * Returns a client for the agent at `--host` or `WEFT_HOST`.
+   *
+   * @throws {CliError} if the address is invalid
+   */
   client(): AgentClient;
 }
 
-/** Commands of weft by what users of Docker, Swarm and systemd type at the first level. */
-const KNOWN_ELSEWHERE: Readonly<Record<string, string>> = {
+/**
+ * Suggested weft commands for top-level commands that users know from Docker, Swarm and systemd.
+ */
+const SUGGESTIONS: Readonly<Record<string, string>> = {
   backup: 'store backup',
   demote: 'node demote',
   deploy: 'stack deploy',
@@ -37,7 +43,9 @@ const KNOWN_ELSEWHERE: Readonly<Record<string, string>> = {
   top: 'status',
 };
 
-/** A command that reports a wrong command line by throwing, and knows its own full name. */
+/**
+ * Commander command that throws a {@link CliError} for an invalid command line instead of exiting.
+ */
 export class WeftCommand extends Command {
   override createCommand(name?: string): WeftCommand {
     return new WeftCommand(name).helpOption('-h, --help', 'Show this help').helpCommand(false);
@@ -47,7 +55,11 @@ export class WeftCommand extends Command {
     return Object.assign(new WeftHelp(), this.configureHelp());
   }
 
-  /** @throws {CliError} always, in weft's form of commander's message */
+  /**
+   * Rewrites commander's error message in weft's style and adds suggestions.
+   *
+   * @throws {CliError} always
+   */
   override error(message: string): never {
     const sentence = message
       .replace(/^error: /, '')
@@ -62,8 +74,8 @@ export class WeftCommand extends Command {
             : whole,
       )
       .replace(/^(unknown command '(\S+)').*$/s, (whole, start: string, name: string) =>
-        this.parent === null && Object.hasOwn(KNOWN_ELSEWHERE, name)
-          ? `${start}, did you mean ${KNOWN_ELSEWHERE[name]}?`
+        this.parent === null && Object.hasOwn(SUGGESTIONS, name)
+          ? `${start}, did you mean ${SUGGESTIONS[name]}?`
           : whole,
       );
     throw new CliError(
@@ -73,7 +85,10 @@ export class WeftCommand extends Command {
   }
 }
 
-/** Commander's help with less noise: commands by name, no default of flags that start as a list. */
+/**
+ * Help formatter that lists subcommands by name only and omits the empty default of repeatable
+ * flags.
+ */
 class WeftHelp extends Help {
   override subcommandTerm(command: Command): string {
     return command.name();
@@ -82,25 +97,27 @@ class WeftHelp extends Help {
   override optionDescription(option: Option): string {
     const { defaultValue } = option;
     const isEmptyList = Array.isArray(defaultValue) && defaultValue.length === 0;
-    return isEmptyList ? option.description : super.optionDescription(option);
+    const text = isEmptyList ? option.description : super.optionDescription(option);
+    // Merge adjacent notes into one pair of parentheses: (default: vip; choices: …).
+    return text.replaceAll(/\) \((?=choices|repeatable)/g, '; ');
   }
 }
 
-/** `weft service create`. */
+/** Returns the name of a command with its parents, such as `weft service create`. */
 export function fullName(command: Command): string {
   const parent = command.parent === null ? '' : `${fullName(command.parent)} `;
   return parent + command.name();
 }
 
-/** A flag that may be given several times; its values make a list. */
+/** Creates a flag that the user can repeat. The values are collected in a list. */
 export function repeatable<T>(flags: string, description: string, parse: Parse<T>): Option {
   return new Option(flags, `${description} (repeatable)`).argParser(collect(parse)).default([]);
 }
 
 /**
- * Adds a flag without a value that also takes `=true` and `=false`, as Docker's flags do.
+ * Adds a boolean flag that also accepts `=true` and `=false`, as Docker's flags do.
  *
- * @param flags - Such as `-t, --tty`.
+ * @param flags - Short and long name, such as `-t, --tty`.
  */
 export function addSwitch(command: Command, flags: string, description: string): void {
   const option = new Option(flags, description);
@@ -111,34 +128,43 @@ export function addSwitch(command: Command, flags: string, description: string):
   }
 }
 
-/** Flags of commands that wait for services. */
+/** Flags of commands that wait for services to converge. */
 export interface WaitFlags {
   readonly detach?: boolean;
   readonly quiet?: boolean;
 }
 
-/** Flags of commands that send the name of an image. */
+/** Flags of commands that send an image name. */
 export interface ImageFlags {
   readonly withRegistryAuth?: boolean;
 }
 
-/** Adds the flags of {@link ImageFlags}. */
+/** Adds `--with-registry-auth` and `--no-resolve-image` to a command. */
 export function addImageFlags(command: Command): void {
-  addSwitch(command, '--with-registry-auth', "Pass the login of 'docker login' on to the nodes");
-  // Scripts for Docker have it. The nodes resolve images here, so it changes nothing.
+  addSwitch(
+    command,
+    '--with-registry-auth',
+    'Send the registry credentials from "docker login" to the nodes',
+  );
+  // Scripts written for Docker pass this flag. It has no effect, because weft's nodes resolve
+  // images themselves.
   command.addOption(new Option('--no-resolve-image').hideHelp());
 }
 
-/** Adds the flags of {@link WaitFlags}. */
+/** Adds `--detach` and `--quiet` to a command. */
 export function addWaitFlags(command: Command): void {
-  addSwitch(command, '-d, --detach', 'Do not wait until the tasks run');
-  addSwitch(command, '-q, --quiet', 'Do not show progress');
+  addSwitch(
+    command,
+    '-d, --detach',
+    'Exit immediately instead of waiting for the service to converge',
+  );
+  addSwitch(command, '-q, --quiet', 'Suppress progress output');
 }
 
 /**
- * Does `act` for each of `targets` in turn, and goes on when one fails.
+ * Calls `act` for each target in order, and continues after a target fails.
  *
- * @throws {CliError} at the end, with the messages of all that failed
+ * @throws {CliError} after the last target, with the messages of all failures
  */
 export async function forEachTarget(
   targets: readonly string[],
@@ -151,7 +177,7 @@ export async function forEachTarget(
     } catch (error) {
       if (!isExpected(error)) throw error;
       failures.push(error);
-      if (error.detail.code === 'UNREACHABLE') break; // the others would say the same
+      if (error.detail.code === 'UNREACHABLE') break; // The other targets would fail too.
     }
   }
   const [first, ...more] = failures;

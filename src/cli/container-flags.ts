@@ -6,14 +6,14 @@ import type { ContainerSpec, TaskSpec } from './docker-types.ts';
 import { duration, label, nonEmpty, type Pair, type Parse } from './values.ts';
 import { splitWords } from './words.ts';
 
-/** The flags of a container that `service create` and `service update` share, parsed. */
+/** Parsed container flags that `service create` and `service update` share. */
 export interface ContainerFlags {
   readonly user?: string;
   readonly workdir?: string;
   readonly hostname?: string;
   readonly entrypoint?: readonly string[];
   readonly stopSignal?: string;
-  /** Nanoseconds. */
+  /** Time between the stop signal and SIGKILL, in nanoseconds. */
   readonly stopGracePeriod?: number;
   readonly init?: boolean;
   readonly readOnly?: boolean;
@@ -26,31 +26,36 @@ export interface ContainerFlags {
 }
 
 /**
- * Adds the flags of {@link ContainerFlags}.
+ * Adds the container flags that `service create` and `service update` share.
  *
- * @param text - Reads texts: `service update` takes an empty one, which restores the default.
+ * @param text - Parser for string values. `service update` accepts an empty string, which restores
+ *   the default.
  */
 export function addContainerFlags(command: Command, text: Parse<string>): void {
   command
-    .option('-u, --user <user>', 'User name, or uid[:gid]', text)
-    .option('-w, --workdir <directory>', 'Working directory of the command', text)
-    .option('--hostname <name>', 'Host name of the tasks', text)
-    .option('--entrypoint <command line>', "Program in place of the image's", splitWords)
-    .option('--stop-signal <signal>', 'Signal that asks a task to end (default SIGTERM)', text)
+    .option('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])', text)
+    .option('-w, --workdir <directory>', 'Working directory of the tasks', text)
+    .option('--hostname <name>', 'Hostname of the tasks', text)
+    .option(
+      '--entrypoint <command line>',
+      'Overwrite the default ENTRYPOINT of the image',
+      splitWords,
+    )
+    .option('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)', text)
     .option(
       '--stop-grace-period <duration>',
-      'Time between the stop signal and SIGKILL (default 10s)',
+      'Time between the stop signal and SIGKILL (default: 10s)',
       duration,
     );
   addSwitch(command, '--init', 'Run an init process that forwards signals and reaps processes');
-  addSwitch(command, '--read-only', "Mount the container's root file system as read only");
+  addSwitch(command, '--read-only', "Mount the container's root filesystem as read only");
   addSwitch(command, '-t, --tty', 'Allocate a pseudo-TTY');
   command
-    .option('--oom-score-adj <n>', 'Adjustment of the OOM score, -1000 to 1000', oomScore)
+    .option('--oom-score-adj <n>', "Tune the container's OOM preferences (-1000 to 1000)", oomScore)
     .addOption(repeatable('--cap-add <capability>', 'Add a Linux capability', nonEmpty))
     .addOption(repeatable('--cap-drop <capability>', 'Drop a Linux capability', nonEmpty))
-    .option('--log-driver <driver>', "Logging driver of the tasks' containers", nonEmpty)
-    .addOption(repeatable('--log-opt <name=value>', 'Option of the logging driver', label))
+    .option('--log-driver <driver>', 'Logging driver for the service', nonEmpty)
+    .addOption(repeatable('--log-opt <name=value>', 'Logging driver option', label))
     .addOption(windowsOnly('--isolation <mode>'))
     .addOption(windowsOnly('--credential-spec <spec>'));
 }
@@ -61,15 +66,20 @@ function oomScore(text: string): number {
   throw new InvalidArgumentError('expected a whole number from -1000 to 1000');
 }
 
-/** A flag that scripts may have with a value that asks for nothing. */
+/**
+ * Creates a hidden flag for a Windows-only Docker option. The flag accepts only `default` or an
+ * empty value.
+ */
 function windowsOnly(flags: string): Option {
   return new Option(flags).hideHelp().argParser((text) => {
     if (text === '' || text === 'default') return text;
-    throw new InvalidArgumentError('it is for containers of Windows, and nodes are Linux hosts');
+    throw new InvalidArgumentError(
+      'this flag is for Windows containers, and weft runs only on Linux',
+    );
   });
 }
 
-/** Changes a container's spec as the flags ask for; the caller applies `--entrypoint`. */
+/** Returns a container spec with the flags applied. The caller applies `--entrypoint`. */
 export function withContainerFlags(container: ContainerSpec, flags: ContainerFlags): ContainerSpec {
   const { capAdd = [], capDrop = [] } = flags;
   return {
@@ -90,9 +100,10 @@ export function withContainerFlags(container: ContainerSpec, flags: ContainerFla
 }
 
 /**
- * A task's spec with the logging driver that the flags ask for. Its options replace those of before.
+ * Returns a task spec with `--log-driver` applied. The `--log-opt` values replace all previous
+ * options.
  *
- * @throws {CliError} if there are options without a driver
+ * @throws {CliError} if `--log-opt` is given without `--log-driver`
  */
 export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSpec {
   const { logDriver: name, logOpt: options = [] } = flags;
@@ -104,23 +115,25 @@ export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSp
 }
 
 const ALL = 'ALL';
-/** A value of `--cap-add` or `--cap-drop` that empties the list of the service first. */
+/**
+ * Special value of `--cap-add` or `--cap-drop` that first clears the service's corresponding list.
+ */
 const RESET = 'RESET';
 
 /**
- * Adds and drops capabilities of a service as Docker does: one that the service dropped before is first
- * taken off that list, and is added by a second `--cap-add`. The same holds the other way round. What is both
- * added and dropped is added.
+ * Adds and drops capabilities of a service as Docker does. Adding a previously dropped capability
+ * only removes it from the drop list; a second `--cap-add` adds it. Dropping works the same way. If
+ * one command adds and drops the same capability, adding wins.
  */
 export function changeCapabilities(
   { CapabilityAdd, CapabilityDrop }: ContainerSpec,
   added: readonly string[],
   dropped: readonly string[],
 ): Pick<ContainerSpec, 'CapabilityAdd' | 'CapabilityDrop'> {
-  const toAdd = new Set(added.map(normalise));
-  const toDrop = new Set(dropped.map(normalise));
-  const adds = new Set(toAdd.delete(RESET) ? [] : (CapabilityAdd ?? []).map(normalise));
-  const drops = new Set(toDrop.delete(RESET) ? [] : (CapabilityDrop ?? []).map(normalise));
+  const toAdd = new Set(added.map(normalize));
+  const toDrop = new Set(dropped.map(normalize));
+  const adds = new Set(toAdd.delete(RESET) ? [] : (CapabilityAdd ?? []).map(normalize));
+  const drops = new Set(toDrop.delete(RESET) ? [] : (CapabilityDrop ?? []).map(normalize));
   for (const name of toDrop) {
     if (!toAdd.has(name) && !adds.delete(name)) drops.add(name);
   }
@@ -130,7 +143,7 @@ export function changeCapabilities(
   return { CapabilityAdd: toList(adds), CapabilityDrop: toList(drops) };
 }
 
-function normalise(name: string): string {
+function normalize(name: string): string {
   const upper = name.trim().toUpperCase();
   return upper === ALL || upper === RESET || upper.startsWith('CAP_') ? upper : `CAP_${upper}`;
 }

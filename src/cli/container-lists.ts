@@ -7,7 +7,7 @@ import type { ContainerSpec } from './docker-types.ts';
 import { mountFlag } from './mount-flag.ts';
 import { ipAddress, label, nonEmpty, type Pair, type Parse, pair } from './values.ts';
 
-/** Lists of a container's spec by their flag, with the type of an item. */
+/** Item type of each list in a container spec, keyed by the flag's camel-case name. */
 interface Lists {
   readonly containerLabel: Pair;
   readonly mount: Mount;
@@ -21,18 +21,23 @@ interface Lists {
 }
 type ListName = keyof Lists;
 
-/** `mount` of `service create`, `mountAdd` and `mountRm` of `service update`, and so on; parsed. */
+/**
+ * Parsed list flags, such as `mount` of `service create`, and `mountAdd` and `mountRm` of `service
+ * update`.
+ */
 export type ContainerListFlags = {
   readonly [Name in ListName as Name | `${Name}Add`]?: readonly Lists[Name][];
 } & { readonly [Name in `${ListName}Rm`]?: readonly string[] };
 
 interface ListFlag<T> {
   readonly flag: string;
-  /** Name of the value in the help. */
+  /** Placeholder for the flag's value in the help. */
   readonly value: string;
-  readonly what: string;
+  /** Name of one list item in the help. */
+  readonly noun: string;
+  readonly example?: string;
   readonly parse: Parse<T>;
-  /** Name of the value that removes an item. */
+  /** Placeholder for the value of the `-rm` flag in the help. */
   readonly key: string;
 }
 
@@ -41,84 +46,95 @@ const LIST_FLAGS: { readonly [Name in ListName]: ListFlag<Lists[Name]> } = {
     flag: 'container-label',
     value: 'name=value',
     key: 'name',
-    what: 'label of the tasks',
+    noun: 'container label',
     parse: label,
   },
   mount: {
     flag: 'mount',
     value: 'mount',
     key: 'target path',
-    what: 'mount, such as type=volume,source=data,target=/data',
+    noun: 'filesystem mount',
+    example: 'type=volume,source=data,target=/data',
     parse: mountFlag,
   },
   group: {
     flag: 'group',
     value: 'group',
     key: 'group',
-    what: 'supplementary group of the user',
+    noun: 'supplementary user group',
     parse: nonEmpty,
   },
   host: {
     flag: 'host',
     value: 'name:address',
     key: 'name[:address]',
-    what: 'line of /etc/hosts',
+    noun: 'custom host-to-IP mapping',
     parse: hostEntry,
   },
   dns: {
     flag: 'dns',
     value: 'address',
     key: 'address',
-    what: "DNS server, in place of the network's",
+    noun: "DNS server that replaces the network's server",
     parse: ipAddress,
   },
   dnsSearch: {
     flag: 'dns-search',
     value: 'domain',
     key: 'domain',
-    what: 'DNS search domain',
+    noun: 'custom DNS search domain',
     parse: nonEmpty,
   },
   dnsOption: {
     flag: 'dns-option',
     value: 'option',
     key: 'option',
-    what: 'option of resolv.conf, such as ndots:2',
+    noun: 'DNS option',
+    example: 'ndots:2',
     parse: nonEmpty,
   },
   sysctl: {
     flag: 'sysctl',
     value: 'name=value',
     key: 'name',
-    what: 'kernel parameter of the container',
+    noun: 'sysctl option',
     parse: pair,
   },
   ulimit: {
     flag: 'ulimit',
     value: 'name=soft[:hard]',
     key: 'name',
-    what: 'resource limit, such as nofile=1024:2048',
+    noun: 'ulimit option',
+    example: 'nofile=1024:2048',
     parse: ulimit,
   },
 };
 
-/** Adds `--mount` and the like to `service create`. */
+/** Adds the list flags, such as `--mount`, to `service create`. */
 export function addListFlags(create: Command): void {
-  for (const { flag, value, what, parse } of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
-    create.addOption(repeatable(`--${flag} <${value}>`, `Add a ${what}`, parse));
+  for (const list of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
+    const { flag, value, parse } = list;
+    create.addOption(repeatable(`--${flag} <${value}>`, `Add a ${withExample(list)}`, parse));
   }
 }
 
-/** Adds `--mount-add`, `--mount-rm` and the like to `service update`. */
+/** Adds the list flags, such as `--mount-add` and `--mount-rm`, to `service update`. */
 export function addListChangeFlags(update: Command): void {
-  for (const { flag, value, what, parse, key } of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
+  for (const list of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
+    const { flag, value, noun, parse, key } = list;
     update
-      .addOption(repeatable(`--${flag}-add <${value}>`, `Add or change a ${what}`, parse))
-      .addOption(repeatable(`--${flag}-rm <${key}>`, `Remove a ${what}`, nonEmpty));
+      .addOption(
+        repeatable(`--${flag}-add <${value}>`, `Add or update a ${withExample(list)}`, parse),
+      )
+      .addOption(repeatable(`--${flag}-rm <${key}>`, `Remove a ${noun}`, nonEmpty));
   }
 }
 
-/** `name:address` or `name=address`. @returns `address name`, as a line of /etc/hosts */
+function withExample({ noun, example }: ListFlag<unknown>): string {
+  return example === undefined ? noun : `${noun}, such as ${example}`;
+}
+
+/** Parses `name:address` or `name=address` and returns the /etc/hosts line `address name`. */
 function hostEntry(text: string): string {
   const [, name, given = ''] = /^([^\s:=]+)[:=](\S+)$/.exec(text) ?? [];
   if (name === undefined) {
@@ -128,7 +144,7 @@ function hostEntry(text: string): string {
   return `${address === 'host-gateway' ? address : ipAddress(address)} ${name}`;
 }
 
-/** Limits of setrlimit(2) that engines know (go-units `ulimit.go`). */
+/** Names of the setrlimit(2) limits that Docker supports (go-units `ulimit.go`). */
 const LIMITS: readonly string[] = [
   ...['core', 'cpu', 'data', 'fsize', 'locks', 'memlock', 'msgqueue', 'nice', 'nofile', 'nproc'],
   ...['rss', 'rtprio', 'rttime', 'sigpending', 'stack'],
@@ -144,15 +160,16 @@ function ulimit(text: string): Ulimit {
     );
   }
   if (limit.Hard !== -1 && (limit.Soft === -1 || limit.Soft > limit.Hard)) {
-    throw new InvalidArgumentError('expected a soft limit of at most the hard one');
+    throw new InvalidArgumentError('expected a soft limit that does not exceed the hard limit');
   }
   return limit;
 }
 
 /**
- * Changes the lists of a container's spec as the flags ask for. What is removed and added is replaced.
+ * Returns a container spec with the list flags applied. An item that is both removed and added is
+ * replaced.
  *
- * @param directory - The directory that relative sources of bind mounts begin in; absolute.
+ * @param directory - Absolute base directory for relative bind mount sources.
  */
 export function withContainerLists(
   container: ContainerSpec,
@@ -189,12 +206,12 @@ function additions<Name extends ListName>(
   flags: ContainerListFlags,
   name: Name,
 ): readonly Lists[Name][] {
-  // TypeScript does not see that a mapped type has these keys for every name.
+  // TypeScript cannot infer that the mapped type has these keys for every `Name`.
   const lists = flags as Readonly<Record<string, readonly Lists[Name][] | undefined>>;
   return [...(lists[name] ?? []), ...(lists[`${name}Add`] ?? [])];
 }
 
-/** @returns undefined if no flag changes the list */
+/** Applies the add and remove flags to one list. Returns undefined if no flag changes the list. */
 function changed<Name extends ListName>(
   current: readonly Lists[Name][] | undefined,
   flags: ContainerListFlags,
@@ -219,7 +236,10 @@ function changedRecord(
   return pairs && Object.fromEntries(pairs);
 }
 
-/** A line may have several names; `name:address` removes the name from lines of that address alone. */
+/**
+ * Applies the host flags to the /etc/hosts lines. A line may have several names. `--host-rm
+ * name:address` removes the name only from lines with that address.
+ */
 function changedHosts(
   current: readonly string[] | undefined,
   flags: ContainerListFlags,

@@ -19,10 +19,13 @@ import {
 } from './output.ts';
 import { label, nonEmpty, type Pair } from './values.ts';
 
-/** Twice what a secret may have: the agent says what it takes (docker/cli `secret/create.go`). */
+/**
+ * Maximum size of the input file (docker/cli `secret/create.go`). The limit is generous, so that
+ * the agent reports the real one.
+ */
 const BYTES_MAX = 2 * 1_000 * 1_024;
 
-/** Docker's columns; ids are shown whole. */
+/** Columns of `secret ls` and `config ls`, as in Docker. IDs are not truncated. */
 const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
   secret: [
     ['ID', 'ID'],
@@ -39,12 +42,12 @@ const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
   ],
 };
 
-/** Fills `secret`: `create|inspect|ls|rm`. */
+/** Defines `weft secret` and its subcommands. */
 export function fillSecret(command: WeftCommand, cli: Cli): void {
   fill('secret', command, cli);
 }
 
-/** Fills `config`: `create|inspect|ls|rm`. */
+/** Defines `weft config` and its subcommands. */
 export function fillConfig(command: WeftCommand, cli: Cli): void {
   fill('config', command, cli);
 }
@@ -88,10 +91,10 @@ function fill(kind: ContentKind, command: Command, cli: Cli): void {
 function addCreateCommand(kind: ContentKind, command: Command, cli: Cli): void {
   command
     .command('create')
-    .description(`Create a ${kind} of a file, or of standard input`)
+    .description(`Create a ${kind} from a file or standard input`)
     .argument('<name>', `Name of the ${kind}`, nonEmpty)
-    .argument('<file>', 'File that has the content, or - for standard input', nonEmpty)
-    .addOption(repeatable('-l, --label <name=value>', 'Metadata', label))
+    .argument('<file>', 'File with the content, or - for standard input', nonEmpty)
+    .addOption(repeatable('-l, --label <name=value>', `Set a label on the ${kind}`, label))
     .action(async (name: string, file: string, options: { readonly label: readonly Pair[] }) => {
       const data = await readContent(cli, file);
       const { ID: id } = await cli.client().createContent(kind, {

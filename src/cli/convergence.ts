@@ -3,21 +3,24 @@ import type { Service, Task } from './docker-types.ts';
 import { compareNames } from './output.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 
-/** Where one replica stands, or one node of a global service. */
+/** Progress of one slot of a replicated service, or of one node of a global service. */
 export interface SlotProgress {
-  /** The slot's number, or the node's id. */
+  /** Slot number, or node ID for a global service. */
   readonly name: string;
   readonly state: string;
-  /** Why its latest attempt failed or cannot go on; may be empty. */
+  /** Error of the slot's latest failed or blocked task. Empty if there is none. */
   readonly error: string;
   readonly isDone: boolean;
-  /** It failed and nothing takes its place. Right after the failure that is so for a moment. */
+  /**
+   * True if the slot's task failed and has no replacement. This is briefly true after every
+   * failure.
+   */
   readonly isLost: boolean;
-  /** Ids of its tasks that ended by themselves, of this spec. */
+  /** IDs of the slot's tasks with the current spec that failed, were rejected or completed. */
   readonly ended: readonly string[];
 }
 
-/** How far the tasks of a service are from what it asks for. */
+/** Progress of a service's tasks toward its desired state. */
 export interface Convergence {
   readonly desired: number;
   readonly done: number;
@@ -25,19 +28,19 @@ export interface Convergence {
   readonly slots: readonly SlotProgress[];
 }
 
-/** Desired states of tasks that are there to run, or will be. */
+/** Desired states of tasks that run or are about to run. */
 const ACTIVE_STATES: ReadonlySet<string> = new Set(['ready', 'running']);
 const FAILED_STATES: ReadonlySet<string> = new Set(['failed', 'rejected']);
 const ENDED_STATES: ReadonlySet<string> = new Set([...FAILED_STATES, 'complete']);
 
 /**
  * Compares the tasks of a service with its spec. A slot is done when its task runs, or has
- * completed with none to follow it; a job's, when its task has completed.
+ * completed without a successor. A job's slot is done only when its task has completed.
  *
- * @param tasks - All of the service, past ones included.
+ * @param tasks - All tasks of the service, including the task history.
  */
 export function assessConvergence(service: Service, tasks: readonly Task[]): Convergence {
-  const everywhere = isGlobal(service.Spec);
+  const isGlobalMode = isGlobal(service.Spec);
   const current = isJob(service.Spec) ? tasks.filter((task) => isOfThisRun(service, task)) : tasks;
   const groups = [...groupBySlot(current)].map(([name, history]) => ({
     name,
@@ -45,28 +48,31 @@ export function assessConvergence(service: Service, tasks: readonly Task[]): Con
     progress: slotProgress(service, name, history),
   }));
   const active = groups.filter((group) => group.isActive);
-  // A slot whose task failed for good has no active one, and must be seen all the same.
+  // A slot whose task failed permanently has no active task, but must still be reported.
   const chosen =
-    everywhere && !isJob(service.Spec)
+    isGlobalMode && !isJob(service.Spec)
       ? active
       : [...active, ...groups.filter((group) => !group.isActive)].slice(
           0,
-          everywhere ? groups.length : replicasOf(service.Spec),
+          isGlobalMode ? groups.length : replicasOf(service.Spec),
         );
   const slots = chosen.map((group) => group.progress).sort((a, b) => compareNames(a.name, b.name));
   const done = slots.filter((slot) => slot.isDone).length;
-  const desired = everywhere ? slots.length : replicasOf(service.Spec);
-  // A global service without any task has not been looked at yet.
-  return { desired, done, isConverged: done === desired && (desired > 0 || !everywhere), slots };
+  const desired = isGlobalMode ? slots.length : replicasOf(service.Spec);
+  // A global service without tasks has not converged: the orchestrator has not processed it yet.
+  return { desired, done, isConverged: done === desired && (desired > 0 || !isGlobalMode), slots };
 }
 
-/** A job that was updated begins anew: what its former runs completed does not count. */
+/**
+ * Checks whether a task belongs to the job's current iteration. An update starts a new iteration,
+ * so earlier completions do not count.
+ */
 function isOfThisRun(service: Service, task: Task): boolean {
-  const wanted = service.JobStatus?.JobIteration?.Index ?? 0;
-  return (task.JobIteration?.Index ?? 0) === wanted;
+  const desired = service.JobStatus?.JobIteration?.Index ?? 0;
+  return (task.JobIteration?.Index ?? 0) === desired;
 }
 
-/** The tasks of each slot (each node of a global service), newest first. */
+/** Groups tasks by slot, or by node for a global service. Each group has the newest task first. */
 function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   const groups = new Map<string, Task[]>(); // BOUNDED by the tasks of one service
   const newestFirst = tasks.toSorted((a, b) =>
@@ -104,12 +110,15 @@ function slotProgress(service: Service, name: string, history: readonly Task[]):
   };
 }
 
-/** A task of the spec before an update is to be replaced: it is not enough that it runs. */
+/**
+ * Checks whether a task has the service's current spec. A running task with an older spec still
+ * awaits replacement.
+ */
 function isUpToDate(service: Service, task: Task): boolean {
-  const wanted = service.Spec?.TaskTemplate;
+  const desired = service.Spec?.TaskTemplate;
   if (task.Spec === undefined) return true;
   return (
-    isDeepStrictEqual(task.Spec.ContainerSpec, wanted?.ContainerSpec) &&
-    (task.Spec.ForceUpdate ?? 0) === (wanted?.ForceUpdate ?? 0)
+    isDeepStrictEqual(task.Spec.ContainerSpec, desired?.ContainerSpec) &&
+    (task.Spec.ForceUpdate ?? 0) === (desired?.ForceUpdate ?? 0)
   );
 }

@@ -8,10 +8,10 @@ import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from '
 import { type ModeFlags, toMode } from './service-mode.ts';
 import type { Pair } from './values.ts';
 
-/** The label by which a service asks for a runtime other than `docker`. */
+/** Service label that selects a runtime other than `docker`. */
 export const RUNTIME_LABEL = 'weft.runtime';
 
-/** The flags of `service create`, parsed. Durations are in nanoseconds. */
+/** Parsed flags of `service create`. Durations are in nanoseconds. */
 export interface CreateFlags
   extends ModeFlags,
     ResourceFlags,
@@ -21,46 +21,50 @@ export interface CreateFlags
     RestartFlags,
     RolloutFlags {
   readonly name?: string;
-  /** One entry per flag; a range makes several ports. */
+  /** Published ports, with one inner list per flag. A port range yields several ports. */
   readonly publish: readonly (readonly PortConfig[])[];
   readonly env: readonly string[];
   readonly label: readonly Pair[];
   readonly constraint: readonly string[];
-  /** Labels to spread over. */
+  /** Labels over whose values the scheduler spreads the tasks. */
   readonly placementPref: readonly string[];
   readonly runtime?: 'process' | 'docker';
   readonly endpointMode?: 'vip' | 'dnsrr';
 }
 
-/** What comes from elsewhere than the flags. */
-export interface SpecSurroundings {
-  /** `IMAGE [COMMAND] [ARG...]`, or the argument vector of a process. */
+/** Inputs of a service spec other than the flags. */
+export interface SpecContext {
+  /** Positional arguments: `IMAGE [COMMAND] [ARG...]`, or the command line of a process task. */
   readonly argv: readonly string[];
-  /** Where `--env NAME` without a value takes it from. */
+  /** Environment that supplies the value for `--env NAME` without a value. */
   readonly environment: Readonly<Record<string, string | undefined>>;
-  /** The directory that relative sources of bind mounts begin in; absolute. */
+  /** Absolute base directory for relative bind mount sources. */
   readonly directory: string;
 }
 
-/** Whether the tasks are plain processes: no image, the positional arguments are the command. */
+/**
+ * Checks whether the tasks are plain processes. Such tasks have no image, and the positional
+ * arguments are the command.
+ */
 export function isProcessRuntime(flags: Pick<CreateFlags, 'runtime' | 'label'>): boolean {
   if (flags.runtime !== undefined) return flags.runtime === 'process';
   return flags.label.some(([name, value]) => name === RUNTIME_LABEL && value === 'process');
 }
 
 /**
- * Builds the spec of a new service. Only what was given is in it: the defaults are the cluster's.
+ * Builds the spec of a new service. The spec omits what the user did not set, so the cluster's
+ * defaults apply.
  *
  * @throws {CliError} if flags contradict each other
  */
-export function toServiceSpec(flags: CreateFlags, surroundings: SpecSurroundings): ServiceSpec {
+export function toServiceSpec(flags: CreateFlags, context: SpecContext): ServiceSpec {
   checkFlags(flags);
   const labels = new Map(flags.label);
   if (flags.runtime === 'process') labels.set(RUNTIME_LABEL, 'process');
   const spec = {
     ...(flags.name === undefined ? {} : { Name: flags.name }),
     Labels: Object.fromEntries(labels),
-    TaskTemplate: toTaskSpec(flags, surroundings),
+    TaskTemplate: toTaskSpec(flags, context),
     Mode: toMode(flags),
     EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports: flags.publish.flat() },
   };
@@ -77,10 +81,10 @@ function checkFlags(flags: CreateFlags): void {
   }
 }
 
-function toTaskSpec(flags: CreateFlags, surroundings: SpecSurroundings): TaskSpec {
+function toTaskSpec(flags: CreateFlags, context: SpecContext): TaskSpec {
   const placement = toPlacement(flags);
   const template: TaskSpec = {
-    ContainerSpec: toContainerSpec(flags, surroundings),
+    ContainerSpec: toContainerSpec(flags, context),
     ...(Object.keys(placement).length === 0 ? {} : { Placement: placement }),
     ForceUpdate: 0,
   };
@@ -97,13 +101,13 @@ function toPlacement(flags: CreateFlags): NonNullable<TaskSpec['Placement']> {
   };
 }
 
-function toContainerSpec(flags: CreateFlags, surroundings: SpecSurroundings): ContainerSpec {
+function toContainerSpec(flags: CreateFlags, context: SpecContext): ContainerSpec {
   const { entrypoint = [] } = flags;
-  const [image = '', ...args] = surroundings.argv;
-  const env = toEnvironment(flags.env, surroundings.environment);
+  const [image = '', ...args] = context.argv;
+  const env = toEnvironment(flags.env, context.environment);
   const container: ContainerSpec = {
     ...(isProcessRuntime(flags)
-      ? { Command: [...entrypoint, ...surroundings.argv] }
+      ? { Command: [...entrypoint, ...context.argv] }
       : {
           Image: image,
           ...(entrypoint.length === 0 ? {} : { Command: entrypoint }),
@@ -112,12 +116,12 @@ function toContainerSpec(flags: CreateFlags, surroundings: SpecSurroundings): Co
     ...(env.length === 0 ? {} : { Env: env }),
   };
   const whole = withContainerFlags(container, flags);
-  return withHealth(withContainerLists(whole, flags, surroundings.directory), flags);
+  return withHealth(withContainerLists(whole, flags, context.directory), flags);
 }
 
 /**
- * Gives every `NAME` without a value the one of `environment`; without one there it is left out. Of
- * several values for one name the last counts.
+ * Converts `--env` values to `NAME=value` entries. A bare `NAME` takes its value from
+ * `environment`, and is omitted if unset there. The last value for a name wins.
  */
 export function toEnvironment(
   given: readonly string[],

@@ -1,6 +1,6 @@
 import { InvalidArgumentError } from 'commander';
 
-/** A field of CSV (RFC 4180) and the comma or end behind it. */
+/** Pattern of one CSV field (RFC 4180) and the following comma or end of text. */
 const FIELD = /(?:"((?:[^"]|"")*)"|([^",][^,]*)?)(,|$)/y;
 
 /**
@@ -20,7 +20,7 @@ export function csvFields(text: string): string[] {
   }
 }
 
-/** Splits `key=value` at its first `=`; a key alone has no value. */
+/** Splits `key=value` at the first `=`. The value is undefined if there is no `=`. */
 export function keyAndValue(field: string): readonly [key: string, value: string | undefined] {
   const split = field.indexOf('=');
   return split < 0 ? [field, undefined] : [field.slice(0, split), field.slice(split + 1)];

@@ -13,17 +13,22 @@ interface DnsFlags {
   readonly json?: boolean;
 }
 
-/** Fills `dns`. */
+/** Defines `weft dns`. */
 export function fillDns(command: WeftCommand, cli: Cli): void {
   command
-    .argument('[query]', 'A name, or an address to find the name of')
+    .argument(
+      '[query]',
+      'Name to resolve, or IP address for a reverse lookup; omit it to show the DNS setup for this host',
+    )
     .option(
       '--network <network>',
-      'Ask as what is on this network (default as this host)',
+      "Query the DNS server of this network (default: the agent's DNS server for this host)",
       nonEmpty,
     )
-    .addOption(new Option('--type <type>', 'Type of the records').argParser(recordType))
-    .option('--json', 'Print one JSON object for each answer')
+    .addOption(
+      new Option('--type <type>', `Record type: ${TYPES.join(', ')}`).argParser(recordType),
+    )
+    .option('--json', 'Print one JSON object per response')
     .action(async (query: string | undefined, flags: DnsFlags) => {
       if (query !== undefined) await showAnswers(cli, query, flags);
       else await showGuide(cli, flags);
@@ -65,9 +70,9 @@ function heading({
   result = '',
   isOwn,
 }: NameAnswer): string {
-  const asker = from === undefined ? 'this host' : `network ${from}`;
-  const whose = isOwn === true ? '' : ', by another server';
-  return `${name} ${type}: ${result}${whose} (${asker} asks ${server})\n`;
+  const client = from === undefined ? 'this host' : `network ${from}`;
+  const origin = isOwn === true ? '' : ', from an upstream resolver';
+  return `${name} ${type}: ${result}${origin} (${client} queries ${server})\n`;
 }
 
 function recordTable({ records = [] }: NameAnswer): string {
@@ -80,19 +85,20 @@ function recordTable({ records = [] }: NameAnswer): string {
   return formatTable(['NAME', 'TTL', 'TYPE', 'DATA', 'NETWORK', 'OF'], rows);
 }
 
-/** The port of DNS (RFC 1035, section 4.2). */
+/** Default DNS port (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
 
-/** Where the host's programs are to ask. */
+/** Address of the DNS server that the agent runs for programs on the host. */
 interface Stub {
   readonly host: string;
   readonly port: number;
 }
 
 /**
- * How to point a host at the names of weft, for what there is on it.
+ * Returns instructions that make the host resolve weft names, tailored to the DNS software on the
+ * host.
  *
- * @param report - What its agent says.
+ * @param report - Response of `GET /weft/names`.
  */
 export function dnsGuide({ addresses = [], host = {} }: NamesReport): string {
   const own = addresses.find(({ network }) => network === undefined);
@@ -100,8 +106,8 @@ export function dnsGuide({ addresses = [], host = {} }: NamesReport): string {
   const { has = [], nameservers = [] } = host;
   if (own === undefined || stub === undefined) {
     return (
-      'This host asks nobody for the names of weft: its agent runs without --dns-stub.\n' +
-      `Tasks and containers on weft's networks find them without.\n`
+      'Programs on this host cannot resolve weft names: the agent runs without --dns-stub.\n' +
+      `Tasks and containers on weft's networks do not need --dns-stub.\n`
     );
   }
   const isUsed = nameservers.includes(stub.host);
@@ -112,25 +118,26 @@ export function dnsGuide({ addresses = [], host = {} }: NamesReport): string {
   ];
   return [
     intro(own.address ?? '', own.failure),
-    ...(isUsed ? ['This host asks there already: its /etc/resolv.conf names it.\n'] : []),
+    ...(isUsed ? ['This host already uses that server: /etc/resolv.conf lists it.\n'] : []),
     ...(found.length > 0 ? found : [plain(stub)]),
     ...(has.includes('docker') ? [docker()] : []),
   ].join('\n');
 }
 
 function intro(address: string, failure: string | undefined): string {
-  const what = `Programs of this host find the names of weft by asking ${address}: services, tasks and
-containers by NAME.NETWORK.weft, nodes by HOST.weft. Other names are asked of the host's own servers.
-Tasks and containers on weft's networks need none of what follows.
+  const text = `Programs on this host can resolve weft names with the DNS server at ${address}.
+Services, tasks and containers are NAME.NETWORK.weft, and nodes are HOST.weft.
+The server forwards other names to the upstream resolvers.
+Tasks and containers on weft's networks need no setup.
 `;
-  if (failure === undefined) return what;
-  return `${what}\nNobody answers there now: ${failure}. Free the address, or give the agent another --dns-stub.\n`;
+  if (failure === undefined) return text;
+  return `${text}\nThe agent cannot listen on that address: ${failure}. Free the address, or start the agent with another --dns-stub.\n`;
 }
 
 /**
- * Renders commands for resolvectl(1). The DNS server belongs to the interface weft0: systemd-resolved would ask a global
- * one for all names. A unit repeats the commands whenever the agent makes the interface. `~` routes a domain without
- * completing names by it.
+ * Returns instructions for systemd-resolved (see resolvectl(1)). They set the DNS server on weft0,
+ * because a global server would receive all queries. A unit repeats the commands whenever the agent
+ * creates the interface. The `~` prefix makes `weft` a routing domain instead of a search domain.
  */
 function resolved(stub: Stub): string {
   const commands = [
@@ -151,7 +158,7 @@ function resolved(stub: Stub): string {
     '[Install]',
     `WantedBy=${device}`,
   ];
-  return `systemd-resolved, which then asks weft for names below weft alone:
+  return `To make systemd-resolved send only .weft queries to weft, run:
     cat >/etc/systemd/system/weft-dns.service <<'END'
 ${unit.join('\n')}
 END
@@ -161,15 +168,18 @@ END
 }
 
 function networkManager(stub: Stub): string {
-  return `NetworkManager with dns=dnsmasq:
+  return `If NetworkManager is configured with dns=dnsmasq, run:
     echo 'server=/weft/${withPort(stub, '#')}' >/etc/NetworkManager/dnsmasq.d/weft.conf
     systemctl reload NetworkManager
 `;
 }
 
-/** See dnsmasq(8): with bind-interfaces it takes no address but those of its interfaces. */
+/**
+ * Returns instructions for dnsmasq(8). `bind-dynamic` stops dnsmasq from binding the wildcard
+ * address, which would conflict with the agent's DNS server.
+ */
 function dnsmasq(stub: Stub): string {
-  return `dnsmasq, which must leave the address of weft alone:
+  return `To make dnsmasq forward .weft queries and leave weft's address free, run:
     printf 'server=/weft/${withPort(stub, '#')}\\nbind-dynamic\\n' >/etc/dnsmasq.d/weft.conf
     systemctl restart dnsmasq
 `;
@@ -177,17 +187,17 @@ function dnsmasq(stub: Stub): string {
 
 function plain(stub: Stub): string {
   if (stub.port !== DNS_PORT) {
-    return `/etc/resolv.conf names no ports: give the agent --dns-stub ${stub.host} with nothing after it.\n`;
+    return `/etc/resolv.conf does not support ports: start the agent with --dns-stub ${stub.host}, without a port.\n`;
   }
-  return `/etc/resolv.conf, where nothing else writes it; the servers after the first line are asked for other names:
+  return `If no program manages /etc/resolv.conf, add weft as its first server. The other servers still resolve all other names:
     printf 'nameserver ${stub.host}\\n%s\\n' "$(cat /etc/resolv.conf)" >/etc/resolv.conf
 `;
 }
 
 function docker(): string {
-  return `Docker, for containers that are on no network of weft: they reach no loopback address of the host, so the
-  agent is to answer at that of Docker's bridge, for example --dns-stub 172.17.0.1, and /etc/docker/daemon.json
-  is to name it:
+  return `Docker containers outside weft's networks cannot reach the host's loopback addresses.
+For them, start the agent with the address of Docker's bridge, such as --dns-stub 172.17.0.1,
+and add that address to /etc/docker/daemon.json:
     {"dns": ["172.17.0.1"]}
 `;
 }

@@ -13,17 +13,24 @@ interface CreateOptions extends PluginOptions {
   readonly name: string;
 }
 
-/** Fills `docker-plugin`: `create` and `print`. */
+/** Defines `weft docker-plugin` and its subcommands. */
 export function fillDockerPlugin(plugin: WeftCommand, cli: Cli): void {
   addSocketOption(
     plugin
       .command('create')
-      .description('Make the plugin in the Docker engine of this host')
-      .option('--engine-socket <path>', "The engine's socket", nonEmpty, '/var/run/docker.sock')
-      .option('--name <name>', 'What the engine is to call the driver', nonEmpty, 'weft'),
+      .description("Create the plugin in this host's Docker Engine")
+      .option(
+        '--engine-socket <path>',
+        'Socket of the Docker Engine',
+        nonEmpty,
+        '/var/run/docker.sock',
+      )
+      .option('--name <name>', 'Name of the driver in Docker', nonEmpty, 'weft'),
   ).action((options: CreateOptions) => create(cli, options));
   addSocketOption(
-    plugin.command('print').description("Print the plugin's config.json, and make nothing"),
+    plugin
+      .command('print')
+      .description("Print the plugin's config.json without creating the plugin"),
   ).action(({ dockerPluginSocket }: PluginOptions) => {
     cli.terminal.write(`${JSON.stringify(pluginConfig(dockerPluginSocket), null, 2)}\n`);
   });
@@ -32,7 +39,7 @@ export function fillDockerPlugin(plugin: WeftCommand, cli: Cli): void {
 function addSocketOption(command: WeftCommand): WeftCommand {
   return command.option(
     '--docker-plugin-socket <path>',
-    "The agent's, as the engine sees it",
+    "Path of the agent's plugin socket, as the Docker Engine sees it",
     nonEmpty,
     '/run/docker/plugins/weft.sock',
   );
@@ -48,6 +55,6 @@ async function create(cli: Cli, options: CreateOptions): Promise<void> {
   }
   const driver = name.includes(':') ? name : `${name}:latest`;
   cli.terminal.write(
-    `${name}\nTo use it: docker plugin enable ${name}, and then networks with -d ${driver} --ipam-driver ${driver}\n`,
+    `${name}\nTo use it: docker plugin enable ${name}, then create networks with -d ${driver} --ipam-driver ${driver}\n`,
   );
 }

@@ -7,7 +7,9 @@ import type * as Container from '../core/container-spec.ts';
 import type * as Api from '../core/docker-api.ts';
 import type * as Spec from '../core/service-spec.ts';
 
-/** `T` with optional fields at each depth. Maps, such as labels, keep their type. */
+/**
+ * Variant of `T` whose fields are optional at every depth. Maps, such as labels, keep their type.
+ */
 type DeepPartial<T> = T extends readonly (infer Item)[]
   ? readonly DeepPartial<Item>[]
   : T extends object

@@ -13,16 +13,19 @@ interface EndpointsOptions {
   readonly format?: string;
 }
 
-/** What the line about everything has for a network. */
+/** Text in the NETWORK column for the digest that covers all networks. */
 const ALL = '(all)';
 
-/** Fills `endpoints`. */
+/** Defines `weft endpoints`. */
 export function fillEndpoints(command: WeftCommand, cli: Cli): void {
   command
-    .option('--network <network>', 'Only those on this network', nonEmpty)
-    .option('--service <service>', 'Only those of this service', nonEmpty)
-    .option('--node <node>', 'Only those on this node', nonEmpty)
-    .option('--digest', 'One line for each network: the same on nodes that know the same')
+    .option('--network <network>', 'Show only endpoints on this network', nonEmpty)
+    .option('--service <service>', 'Show only endpoints of this service', nonEmpty)
+    .option('--node <node>', 'Show only endpoints on this node', nonEmpty)
+    .option(
+      '--digest',
+      'Show one digest per network; nodes that know the same endpoints show the same digests',
+    )
     .addOption(listFormat())
     .action((options: EndpointsOptions) => showEndpoints(cli, options));
 }
@@ -30,7 +33,9 @@ export function fillEndpoints(command: WeftCommand, cli: Cli): void {
 async function showEndpoints(cli: Cli, options: EndpointsOptions): Promise<void> {
   const { network, service, node, digest = false, format } = options;
   if (digest && (network ?? service ?? node) !== undefined) {
-    throw usageError('Cannot use --digest with --network, --service or --node: it is about all');
+    throw usageError(
+      'Cannot use --digest with --network, --service or --node: digests cover all endpoints',
+    );
   }
   const client = cli.client();
   if (digest) {

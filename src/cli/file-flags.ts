@@ -7,7 +7,10 @@ import type { ContainerSpec } from './docker-types.ts';
 import { shortId } from './output.ts';
 import { nonEmpty } from './values.ts';
 
-/** A secret or config that tasks find in a file: its name, and what is said of the file. */
+/**
+ * Parsed `--secret` or `--config`: the object's name, and the path, owner and mode of its file in
+ * the task.
+ */
 export interface FileFlag {
   readonly name: string;
   readonly target: string;
@@ -16,18 +19,18 @@ export interface FileFlag {
   readonly mode: number;
 }
 
-/** Secrets and configs to give to tasks, and names or ids of those to remove. */
+/** Secrets and configs to add to a service, and the names or IDs of those to remove. */
 export interface FileFlags {
   readonly add: Readonly<Record<ContentKind, readonly FileFlag[]>>;
   readonly remove: Readonly<Record<ContentKind, readonly string[]>>;
 }
 
-/** Of a file whose flag does not say (docker/cli `opts/secret.go`). */
+/** Default file mode of a secret or config (docker/cli `opts/secret.go`). */
 const MODE = 0o444;
 const EXPECTED =
-  'expected a name, or source=name,target=file with uid=n, gid=n and mode=0400 as wanted';
+  'expected a name, or source=name,target=file with optional uid=n, gid=n and mode=0400';
 
-/** Reads one `--secret` or `--config`, in either of Docker's forms. */
+/** Parses one `--secret` or `--config` in Docker's short or long syntax. */
 export function fileFlag(text: string): FileFlag {
   if (!text.includes('=')) return toFlag(new Map([['source', nonEmpty(text)]]));
   const fields = new Map<string, string>(); // BOUNDED by the length of the flag
@@ -35,7 +38,7 @@ export function fileFlag(text: string): FileFlag {
     const [, key, value] = /^(source|src|target|uid|gid|mode)=(.+)$/.exec(field) ?? [];
     const name = key === 'src' ? 'source' : key;
     if (name === undefined || value === undefined || fields.has(name)) {
-      throw new InvalidArgumentError(`${JSON.stringify(field)} is no part of it: ${EXPECTED}`);
+      throw new InvalidArgumentError(`${JSON.stringify(field)} is not a valid field: ${EXPECTED}`);
     }
     fields.set(name, value);
   }
@@ -56,18 +59,20 @@ function toFlag(fields: ReadonlyMap<string, string>): FileFlag {
 
 function userId(text: string): string {
   if (/^\d{1,10}$/.test(text)) return text;
-  throw new InvalidArgumentError(`${JSON.stringify(text)} is no uid or gid: expected a number`);
+  throw new InvalidArgumentError(`${JSON.stringify(text)} is not a UID or GID: expected a number`);
 }
 
 function toMode(text: string | undefined): number {
   if (text === undefined) return MODE;
   if (/^0?[0-7]{3,4}$/.test(text)) return Number.parseInt(text, 8);
-  throw new InvalidArgumentError(`${JSON.stringify(text)} is no mode: expected one such as 0400`);
+  throw new InvalidArgumentError(
+    `${JSON.stringify(text)} is not a file mode: expected an octal number such as 0400`,
+  );
 }
 
 /**
- * A container's spec with the files that the flags ask for. Names become ids: what is not there is
- * refused before anything is made.
+ * Returns a container spec with secrets and configs added and removed. Resolves names to IDs, so an
+ * unknown name fails before anything is created.
  *
  * @throws {CliError} if a secret or config does not exist
  */

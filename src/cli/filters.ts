@@ -1,13 +1,15 @@
 import { InvalidArgumentError } from 'commander';
 import { type Pair, type Parse, pair } from './values.ts';
 
-/** The API's filters: every key must match, one of its values is enough. */
+/**
+ * Filters of a list request. An object must match every key, and at least one value of each key.
+ */
 export type Filters = Readonly<Record<string, readonly string[]>>;
 
 /**
- * Reads one `--filter key=value`.
+ * Returns a parser for one `--filter key=value`.
  *
- * @param keys - Those that the command's API call knows.
+ * @param keys - Filter keys that the command's API request supports.
  */
 export function filter(keys: readonly string[]): Parse<Pair> {
   return (text) => {

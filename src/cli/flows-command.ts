@@ -5,9 +5,9 @@ import { listFormat, printRecords, shortId } from './output.ts';
 import { formatTable } from './table.ts';
 import { integer, nonEmpty } from './values.ts';
 
-/** Flows that are shown unless more are asked for. */
+/** Default value of `--limit`. */
 const LIMIT_DEFAULT = 1_000;
-/** Flows that the agent gives in one answer, at most. */
+/** Maximum number of flows in one response of the agent. */
 const PAGE_MAX = 1_000;
 
 interface FlowsOptions {
@@ -19,15 +19,15 @@ interface FlowsOptions {
   readonly json?: boolean;
 }
 
-/** Fills `flows`. */
+/** Defines `weft flows`. */
 export function fillFlows(command: WeftCommand, cli: Cli): void {
   command
-    .option('--network <network>', 'Only those on this network', nonEmpty)
-    .option('--task <task>', 'Only those that this task is an end of', nonEmpty)
-    .option('--service <service>', 'Only those to this service', nonEmpty)
-    .option('-n, --limit <n>', 'Show so many at most', integer(1), LIMIT_DEFAULT)
+    .option('--network <network>', 'Show only flows on this network', nonEmpty)
+    .option('--task <task>', 'Show only flows from or to this task', nonEmpty)
+    .option('--service <service>', 'Show only flows to this service', nonEmpty)
+    .option('-n, --limit <n>', 'Maximum number of flows to show', integer(1), LIMIT_DEFAULT)
     .addOption(listFormat())
-    .option('--json', 'The same as --format json')
+    .option('--json', 'Same as --format json')
     .action((options: FlowsOptions) => showFlows(cli, options));
 }
 
@@ -39,11 +39,14 @@ async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
   const format = options.json === true ? 'json' : options.format;
   await printRecords(terminal, shown, format, formatFlows);
   if (flows.length > limit) {
-    terminal.writeError(`There are more than ${limit} flows: see --limit, or ask for fewer\n`);
+    terminal.writeError(`There are more than ${limit} flows: raise --limit, or add a filter\n`);
   }
 }
 
-/** One more than the limit, if there are so many. Each answer is a part of the agent's table. */
+/**
+ * Reads the agent's flow table page by page. Reads one flow beyond the limit, so the caller can
+ * detect truncation.
+ */
 async function readFlows(cli: Cli, options: FlowsOptions): Promise<Flow[]> {
   const { network, task, service, limit } = options;
   const client = cli.client();

@@ -8,16 +8,19 @@ import { usageError } from './cli-error.ts';
 import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Flags of `--format` for commands without `--filter`, as in Docker. */
+/**
+ * Names of the `--format` flag with the short form `-f`. As in Docker, only commands without
+ * `--filter` have the short form.
+ */
 export const SHORT_FORMAT = '-f, --format <format>';
-/** Start of a `--format` that prints a table. */
+/** Prefix of a `--format` template that prints a table. */
 const TABLE = /^table(?=\s|\{\{)/;
 
 /**
- * `--format` of a command.
+ * Creates the `--format` flag of a command.
  *
- * @param words - The formats that the command has beside templates, such as `json`.
- * @param flags - With `-f` where Docker's command has that.
+ * @param words - Named formats that the command supports besides templates, such as `json`.
+ * @param flags - Names of the flag. Include `-f` if the equivalent Docker command does.
  */
 export function formatOption(
   words: readonly string[],
@@ -25,7 +28,7 @@ export function formatOption(
   flags = '--format <format>',
 ): Option {
   const expected = `expected ${words.join(', ')}, or a Go template such as '{{.ID}}'`;
-  return new Option(flags, `${description}; or a Go template`).argParser((text) => {
+  return new Option(flags, `Output format: ${description}, or a Go template`).argParser((text) => {
     if (words.includes(text)) return text;
     if (!text.includes('{{')) throw new InvalidArgumentError(expected);
     if (TABLE.test(text) && !words.includes('table')) throw new InvalidArgumentError(expected);
@@ -35,7 +38,7 @@ export function formatOption(
   });
 }
 
-/** Finds the error in a template; undefined if there is none. */
+/** Returns the syntax error in a template, or undefined if the template is valid. */
 function faultOf(text: string): string | undefined {
   try {
     new GoTemplate(text, { functions: DOCKER_FUNCTIONS });
@@ -46,16 +49,19 @@ function faultOf(text: string): string | undefined {
   }
 }
 
-/** The template in a format. Shells pass `\t` and `\n` on as they are written. */
+/**
+ * Extracts the template from a `--format` value. Expands `\t` and `\n`, which shells pass on
+ * literally.
+ */
 function templateOf(format: string): string {
   return format.replace(TABLE, '').trim().replaceAll('\\t', '\t').replaceAll('\\n', '\n');
 }
 
 /**
- * Writes the rows of a list by a template: a line for each, or a table.
+ * Prints the rows of a list with a template, as one line per row or as a table.
  *
- * @param headings - Headings by the fields of rows; others follow from the fields' names.
- * @throws {CliError} if rows have no such field
+ * @param headings - Column headings by field name. Other headings are derived from the field names.
+ * @throws {CliError} if the template uses a field that the rows lack
  */
 export function writeRows(
   terminal: Terminal,
@@ -77,7 +83,7 @@ export function writeRows(
   });
 }
 
-/** `.Label "name"`, as Docker's rows have it. */
+/** Returns the template method `.Label "name"` for a row with labels, as in Docker. */
 function methodsOf({ Labels: labels }: Readonly<Record<string, string | boolean>>): object {
   if (typeof labels !== 'string') return {};
   const pairs = new Map(
@@ -87,9 +93,9 @@ function methodsOf({ Labels: labels }: Readonly<Record<string, string | boolean>
 }
 
 /**
- * Writes objects of the API by a template. A field that an object leaves out is empty.
+ * Prints API objects with a template. A field that an object omits prints as empty.
  *
- * @throws {CliError} if no object of the API has a field of that name
+ * @throws {CliError} if the template uses a field that no type in the API has
  */
 export async function writeObjects(
   terminal: Terminal,
@@ -100,7 +106,7 @@ export async function writeObjects(
   const template = makeTemplate(format, {
     functions: DOCKER_FUNCTIONS,
     missingField: (name, fields) => {
-      // Docker's templates name the fields of Go, whose letters' case differs: ID, Id.
+      // Docker's templates use Go field names, whose case can differ from the JSON names (ID, Id).
       const key = Object.keys(fields).find((one) => one.toLowerCase() === name.toLowerCase());
       if (key === undefined) missing.add(name);
       return key === undefined ? undefined : fields[key];
@@ -129,7 +135,11 @@ function makeTemplate(format: string, options: TemplateOptions): GoTemplate {
   return new GoTemplate(templateOf(format), options);
 }
 
-/** @throws {CliError} if the data do not fit the template */
+/**
+ * Executes a template.
+ *
+ * @throws {CliError} if the data does not fit the template
+ */
 function execute(template: GoTemplate, data: unknown): string {
   try {
     return template.execute(data);
@@ -152,12 +162,12 @@ function write(terminal: Terminal, { format, lines, headings }: Written): void {
     return;
   }
   const text = lines.map((line) => `${line}\n`).join('');
-  // A program gets the values as they are, as from Docker; a person's terminal is not to be controlled.
+  // Programs get the raw values, as from Docker. A terminal gets control characters escaped.
   if (terminal.isInteractive) terminal.write(text);
   else terminal.writeRaw(text);
 }
 
-/** The heading is what the template makes of the headings of its fields. */
+/** Builds a table's heading line by executing the template with column headings as field values. */
 function headingOf(format: string, headings: ReadonlyMap<string, string>): string {
   const template = new GoTemplate(templateOf(format), {
     functions: HEADING_FUNCTIONS,
@@ -167,7 +177,7 @@ function headingOf(format: string, headings: ReadonlyMap<string, string>): strin
   return execute(template, { Label: (name: unknown) => String(name) });
 }
 
-/** In a heading a function stands for its first value. */
+/** Template functions for the heading line. Each function returns its first argument unchanged. */
 const HEADING_FUNCTIONS: TemplateFunctions = {
   ...Object.fromEntries(Object.keys(DOCKER_FUNCTIONS).map((name) => [name, (value) => value])),
 };

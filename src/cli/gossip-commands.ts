@@ -12,12 +12,12 @@ const MEMBER_COLUMNS: readonly Column[] = [
   ['TAGS', 'Tags'],
 ];
 
-/** Fills `gossip`: `members`, and `key` with its commands. */
+/** Defines `weft gossip` and its subcommands. */
 export function fillGossip(gossip: WeftCommand, cli: Cli): void {
   addListOptions(
-    gossip.command('members').description('List the members as gossip on this host sees them'),
+    gossip.command('members').description('List the gossip members that this node knows'),
   ).action((options: ListOptions) => listMembers(cli, options));
-  const key = gossip.command('key').description('Manage the keys that gossip is encrypted by');
+  const key = gossip.command('key').description('Manage gossip encryption keys');
   fillGossipKey(key as WeftCommand, cli);
 }
 

@@ -7,7 +7,7 @@ import { addListOptions, type Column, type ListOptions, printList, type Row } fr
 import type { Terminal } from './terminal.ts';
 import { gossipKey, nonEmpty } from './values.ts';
 
-/** Pause between two looks at the keys, in milliseconds. */
+/** Interval between polls of the key status during a key change. */
 const POLL_MS = 250;
 
 const KEY_COLUMNS: readonly Column[] = [
@@ -26,26 +26,26 @@ interface ChangeOptions {
   readonly detach?: boolean;
 }
 
-/** Fills `gossip key`: `list|rotate|install|use|remove`. */
+/** Defines the subcommands of `weft gossip key`. */
 export function fillGossipKey(key: WeftCommand, cli: Cli): void {
-  addListOptions(key.command('list').alias('ls').description('List the keys of the cluster'))
-    .option('--show-keys', 'Show the keys themselves, as a serf agent needs them')
+  addListOptions(key.command('list').alias('ls').description('List gossip encryption keys'))
+    .option('--show-keys', 'Also show the secret keys, in the format that serf agents use')
     .action((options: KeyListOptions) => listKeys(cli, options));
-  addChange(key, 'rotate', 'Replace the primary key by a new one').action(
+  addChange(key, 'rotate', 'Replace the primary key with a new random key').action(
     (options: ChangeOptions) => change(cli, options, (client) => client.rotateGossipKey()),
   );
-  addChange(key, 'install', 'Add a key that nodes accept, and do not use')
-    .argument('<key>', '16, 24 or 32 bytes in base64')
+  addChange(key, 'install', 'Add a key that nodes accept, but do not encrypt with')
+    .argument('<key>', 'Key of 16, 24 or 32 bytes, in base64')
     .action((text: string, options: ChangeOptions) => {
       const given = gossipKey(text, 'the key');
       return change(cli, options, (client) => client.installGossipKey(given));
     });
-  addChange(key, 'use', 'Make an installed key the primary one')
+  addChange(key, 'use', 'Make an installed key the primary key, which nodes encrypt with')
     .argument('<id>', 'ID of the key', nonEmpty)
     .action((id: string, options: ChangeOptions) =>
       change(cli, options, (client) => client.useGossipKey(id)),
     );
-  addChange(key, 'remove', 'Remove a key that is not the primary one')
+  addChange(key, 'remove', 'Remove a key other than the primary key')
     .alias('rm')
     .argument('<id>', 'ID of the key', nonEmpty)
     .action((id: string, options: ChangeOptions) =>
@@ -56,7 +56,7 @@ export function fillGossipKey(key: WeftCommand, cli: Cli): void {
 function addChange(key: WeftCommand, name: string, description: string): WeftCommand {
   const command = key.command(name) as WeftCommand;
   command.description(description);
-  command.option('-d, --detach', 'Exit at once, and do not wait for the nodes');
+  command.option('-d, --detach', 'Exit immediately instead of waiting for all nodes to confirm');
   return command;
 }
 
@@ -77,25 +77,31 @@ async function listKeys(cli: Cli, options: KeyListOptions): Promise<void> {
   const columns = options.showKeys === true ? [...KEY_COLUMNS, SECRET_COLUMN] : KEY_COLUMNS;
   printList(terminal, columns, rows, options);
   if (keys.mode === 'off' || keys.mode === 'accept') {
-    terminal.writeError('Gossip is not encrypted: "weft gossip key rotate" makes it so\n');
+    terminal.writeError(
+      'Gossip is not encrypted: run "weft gossip key rotate" to enable encryption\n',
+    );
   }
-  if (keys.changing === true) terminal.writeError(`A change is under way: ${missing(keys)}\n`);
+  if (keys.changing === true) terminal.writeError(`Key change in progress: ${missing(keys)}\n`);
 }
 
-/** Asks for a change, and waits until it has taken effect on all nodes. */
+/** Requests a key change and, unless `--detach` is set, waits until all nodes have applied it. */
 async function change(
   cli: Cli,
   options: ChangeOptions,
-  ask: (client: AgentClient) => Promise<{ readonly id?: string }>,
+  request: (client: AgentClient) => Promise<{ readonly id?: string }>,
 ): Promise<void> {
   const { terminal } = cli;
   const client = cli.client();
-  const { id = '' } = await ask(client);
+  const { id = '' } = await request(client);
   terminal.write(`${id}\n`);
   if (options.detach !== true) await waitForKeys(client, terminal);
 }
 
-/** Ctrl-C ends the wait, not the change. @throws {CliError} naming the nodes that it has not reached */
+/**
+ * Waits until a key change has finished. Ctrl-C stops waiting; the change continues.
+ *
+ * @throws {CliError} with the names of the nodes that did not confirm the change
+ */
 async function waitForKeys(client: AgentClient, terminal: Terminal): Promise<void> {
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());

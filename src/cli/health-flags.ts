@@ -5,7 +5,7 @@ import { definedFields } from './defined-fields.ts';
 import type { ContainerSpec } from './docker-types.ts';
 import { duration, integer } from './values.ts';
 
-/** How a task's health is checked, parsed. Durations are in nanoseconds. */
+/** Parsed health check flags. Durations are in nanoseconds. */
 export interface HealthFlags {
   readonly healthCmd?: string;
   readonly healthInterval?: number;
@@ -13,37 +13,45 @@ export interface HealthFlags {
   readonly healthRetries?: number;
   readonly healthStartPeriod?: number;
   readonly healthStartInterval?: number;
-  /** Commander's name for `--no-healthcheck`: false if that is given. */
+  /** False if `--no-healthcheck` is set. Commander drops the `no-` prefix from the name. */
   readonly healthcheck?: boolean;
 }
 
-/** Adds the flags of health checks. */
+/** Adds the health check flags to a command. */
 export function addHealthFlags(command: Command): void {
   command
     .option(
       '--health-cmd <command line>',
-      "Command whose exit code 0 says healthy; '' for the image's",
+      "Command to run to check health; '' uses the image's command",
     )
-    .option('--health-interval <duration>', 'Pause between checks (default 30s)', duration)
-    .option('--health-timeout <duration>', 'Longest time for a check (default 30s)', duration)
-    .option('--health-retries <n>', 'Failures in a row that are too many (default 3)', integer(1))
+    .option('--health-interval <duration>', 'Time between health checks (default: 30s)', duration)
+    .option(
+      '--health-timeout <duration>',
+      'Maximum time to allow one check to run (default: 30s)',
+      duration,
+    )
+    .option(
+      '--health-retries <n>',
+      'Consecutive failures after which a task is unhealthy (default: 3)',
+      integer(1),
+    )
     .option(
       '--health-start-period <duration>',
-      'Time after the start in which failures do not count (default 0s)',
+      'Start period during which failed checks do not count (default: 0s)',
       duration,
     )
     .option(
       '--health-start-interval <duration>',
-      'Pause between checks of that time (default 5s)',
+      'Time between health checks during the start period (default: 5s)',
       duration,
     )
-    .option('--no-healthcheck', 'Do not check the health of tasks');
+    .option('--no-healthcheck', 'Disable any container-specified HEALTHCHECK');
 }
 
 /**
- * A container's spec with the check that the flags ask for.
+ * Returns a container spec with the health check flags applied.
  *
- * @throws {CliError} if they contradict each other
+ * @throws {CliError} if `--no-healthcheck` is combined with another health check flag
  */
 export function withHealth(container: ContainerSpec, flags: HealthFlags): ContainerSpec {
   const changes = definedFields<Required<HealthConfig>>({

@@ -9,7 +9,10 @@ import { addStateOptions, STATE_FLAGS, type StateOptions, stateRequest } from '.
 import { unlockAdvice } from './unlock-commands.ts';
 import { gossipKey, gossipLabel, integer, keyRotation, nonEmpty, port, subnet } from './values.ts';
 
-/** The Engine API's limit: a smaller subnet holds no gateway, VIP and task. */
+/**
+ * Maximum prefix length, as in the Engine API. A smaller subnet cannot hold a gateway, a VIP and a
+ * task.
+ */
 const SUBNET_PREFIX_MAX = 29;
 
 interface InitOptions extends StateOptions, ClusterSettings {
@@ -29,61 +32,68 @@ interface InitOptions extends StateOptions, ClusterSettings {
   readonly unlockKey?: string;
 }
 
-/** Fills `init`. */
+/** Defines `weft init`. */
 export function fillInit(command: WeftCommand, cli: Cli): void {
   command
     .addOption(advertiseAddr())
     .addOption(listenAddr())
-    .option('--data-path-port <port>', 'UDP port of the VXLAN data path (default 4789)', port)
+    .option(
+      '--data-path-port <port>',
+      "UDP port for VXLAN traffic (default: the agent's --data-path-port, normally 4789)",
+      port,
+    )
     .addOption(
       repeatable(
         '--default-addr-pool <cidr>',
-        'Pool that networks get their subnets from (default 10.0.0.0/8, and a random fd00::/8 prefix)',
+        'Address pool for the subnets of networks (default: 10.0.0.0/8 and a random prefix in fd00::/8)',
         subnet,
       ),
     )
     .option(
       '--default-addr-pool-mask-length <bits>',
-      'Prefix length of IPv4 subnets (default 24; IPv6 ones are /64)',
+      'Prefix length of IPv4 subnets from the pool; IPv6 subnets are always /64 (default: 24)',
       integer(1, SUBNET_PREFIX_MAX),
     );
   addGossipOptions(command);
   command
     .addOption(hostReach())
-    .option('--autolock', 'Managers that start anew need an unlock key')
+    .option('--autolock', 'Require an unlock key when a manager restarts')
     .addOption(certExpiry());
   addStateOptions(command)
-    .option('--restore <file>', 'Go on with the cluster that this backup has', nonEmpty)
-    .option('--unlock-key <key>', 'What opens the backup, or - to be asked for it')
-    .option('--force-new-cluster', 'Go on with this manager alone, when too few others are left')
+    .option('--restore <file>', 'Restore the cluster from this backup', nonEmpty)
+    .option('--unlock-key <key>', 'Passphrase or unlock key of the backup; - prompts for it')
+    .option('--force-new-cluster', 'Recover from a lost quorum with this manager as the only one')
     .action((options: InitOptions) => initCluster(cli, command, options));
 }
 
 function addGossipOptions(command: Command): void {
   command
-    .addOption(onOrOff('--gossip-encryption', 'Whether gossip is encrypted'))
+    .addOption(onOrOff('--gossip-encryption', 'Encrypt gossip traffic'))
     .addOption(
-      new Option('--gossip-profile <profile>', 'Timing of gossip (default lan)').choices([
-        'lan',
-        'wan',
-        'local',
-      ]),
+      new Option(
+        '--gossip-profile <profile>',
+        'Timing profile for gossip and failure detection (default: lan)',
+      ).choices(['lan', 'wan', 'local']),
     )
-    .addOption(onOrOff('--gossip-compression', 'Whether gossip is compressed'))
-    .option('--gossip-label <text>', 'Label of all gossip packets (default none)', gossipLabel)
+    .addOption(onOrOff('--gossip-compression', 'Compress gossip traffic'))
+    .option(
+      '--gossip-label <text>',
+      'Label that every gossip packet must carry (default: none)',
+      gossipLabel,
+    )
     .option(
       '--gossip-key <base64>',
-      'First key, of 16, 24 or 32 bytes, to share gossip with serf agents (default a random one)',
+      'Initial gossip key of 16, 24 or 32 bytes, for sharing with serf agents (default: random)',
     )
     .option(
       '--gossip-key-rotation <duration>',
-      'How long a key is used, 0 for ever (default 12h)',
+      'Interval between gossip key rotations; 0 disables rotation (default: 12h)',
       keyRotation,
     );
 }
 
 function onOrOff(flag: string, description: string): Option {
-  return new Option(`${flag} <on|off>`, `${description} (default on)`).choices(['on', 'off']);
+  return new Option(`${flag} <on|off>`, `${description} (default: on)`).choices(['on', 'off']);
 }
 
 async function initCluster(cli: Cli, command: Command, options: InitOptions): Promise<void> {
@@ -94,7 +104,7 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
   const nodeId = await client.initSwarm(request);
   const join = await joinCommand(cli, 'worker');
   terminal.write(
-    `Cluster initialised: current node (${nodeId}) is now a manager.\n\n` +
+    `Cluster initialized: current node (${nodeId}) is now a manager.\n\n` +
       `To add a worker to this cluster, run the following command:\n\n    ${join}\n`,
   );
   if (request.State !== undefined) {
@@ -105,17 +115,18 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
   if (options.autolock === true) terminal.write(`\n${unlockAdvice(await client.unlockKey())}`);
 }
 
-/** A cluster that there has been already has its settings: flags that would not count are refused. */
+/**
+ * Rejects flags that a recovery would ignore, because the recovered cluster keeps its settings.
+ * Also rejects `--unlock-key` without `--restore`.
+ */
 function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: InitOptions): void {
   const given = command.options
     .filter((option) => command.getOptionValueSource(option.attributeName()) === 'cli')
     .map(({ long }) => long ?? '');
-  const refuseOthers = (flag: string, allowed: readonly string[], whose: string): void => {
+  const refuseOthers = (flag: string, allowed: readonly string[], owner: string): void => {
     const other = given.find((name) => name !== flag && !allowed.includes(name));
     if (other === undefined) return;
-    throw usageError(
-      `Cannot use ${other} with ${flag}: the cluster goes on with ${whose} settings`,
-    );
+    throw usageError(`Cannot use ${other} with ${flag}: the cluster keeps ${owner} settings`);
   };
   if (forceNewCluster === true && restore === undefined)
     refuseOthers('--force-new-cluster', [], 'its');
@@ -123,7 +134,7 @@ function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: I
     const own = ['--unlock-key', '--advertise-addr', '--listen-addr', '--force-new-cluster'];
     refuseOthers('--restore', [...own, ...STATE_FLAGS], "the backup's");
   } else if (unlockKey !== undefined) {
-    throw usageError('Cannot use --unlock-key without --restore: expected a backup that it opens');
+    throw usageError('Cannot use --unlock-key without --restore: expected a backup to decrypt');
   }
 }
 
@@ -157,7 +168,7 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Ini
   };
 }
 
-/** What was said about gossip; nothing if nothing was. */
+/** Builds the `Gossip` field of the init request. Omits the field if no gossip flag is set. */
 function gossipRequest(options: InitOptions): Pick<InitRequest, 'Gossip'> {
   const { gossipEncryption, gossipProfile, gossipCompression, gossipLabel: label } = options;
   const { gossipKeyRotation: rotation } = options;

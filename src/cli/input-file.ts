@@ -1,15 +1,15 @@
 import { refused } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
-/** `file` as others find it, too: relative paths begin where the command runs. */
+/** Resolves `file` against the command's working directory, so that other processes can find it. */
 export function absolutePath({ directory }: Pick<Terminal, 'directory'>, file: string): string {
   return file.startsWith('/') ? file : `${directory}/${file}`;
 }
 
 /**
- * Reads a file that was named on the command line, or standard input for `-`.
+ * Reads a file named on the command line, or standard input for `-`.
  *
- * @throws {CliError} if it cannot be read, or has more than `bytesMax`
+ * @throws {CliError} if the file is missing, unreadable, or larger than `bytesMax`
  */
 export async function readInputFile(
   terminal: Terminal,
@@ -26,10 +26,14 @@ export async function readInputFile(
   return data;
 }
 
-/** Certificates and keys are shorter. */
+/** Maximum size of a PEM file. Real certificates and keys are much smaller. */
 const PEM_BYTES_MAX = 1024 * 1024;
 
-/** Reads a certificate or a key. @throws {CliError} if the file has none */
+/**
+ * Reads a certificate or key in PEM format.
+ *
+ * @throws {CliError} if the file contains no PEM block
+ */
 export async function readPem(terminal: Terminal, file: string): Promise<string> {
   const text = new TextDecoder().decode(await readInputFile(terminal, file, PEM_BYTES_MAX));
   if (text.includes('-----BEGIN ')) return text;
@@ -37,18 +41,21 @@ export async function readPem(terminal: Terminal, file: string): Promise<string>
 }
 
 /**
- * Asks for a secret.
+ * Prompts the user for a secret.
  *
- * @param what - It is asked for: `unlock key`.
- * @throws {CliError} if nothing is given
+ * @param what - Name of the secret in the prompt, such as `unlock key`.
+ * @throws {CliError} if the input is empty
  */
 export async function askFor(terminal: Terminal, what: string): Promise<string> {
   const secret = (await terminal.readSecret(`Please enter ${what}: `)).trim();
   if (secret !== '') return secret;
-  throw refused(`Cannot go on without the ${what}: nothing was given`);
+  throw refused(`Cannot continue without the ${what}: the input was empty`);
 }
 
-/** The secret that a flag has, or that is asked for if it is `-`: the command line is seen by all of the host. */
+/**
+ * Returns a flag's secret value, or prompts for the secret if the value is `-`. A prompt keeps the
+ * secret out of the host's process list.
+ */
 export async function secretOf(terminal: Terminal, given: string, what: string): Promise<string> {
   return given === '-' ? await askFor(terminal, what) : given;
 }

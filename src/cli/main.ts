@@ -11,10 +11,10 @@ import {
   type Terminal,
 } from './terminal.ts';
 
-/** Gives a command its flags, its subcommands and what it does. */
+/** Function that defines a command's flags, subcommands and action. */
 type Fill = (command: WeftCommand, cli: Cli) => void;
 
-/** A command of the first level; the rest of it is loaded when it is the one that is run. */
+/** Top-level command. Its definition is loaded only when the user runs the command. */
 interface Family {
   readonly name: string;
   readonly description: string;
@@ -22,10 +22,10 @@ interface Family {
 }
 
 /**
- * Runs one command line of this process, and sets its exit code.
+ * Runs this process's command line and sets the exit code.
  *
- * @param argv - Without the interpreter and the script.
- * @param env - The process's environment variables.
+ * @param argv - Arguments without the interpreter and the script.
+ * @param env - Environment variables of the process.
  */
 export async function runProcess(
   argv: readonly string[],
@@ -35,12 +35,12 @@ export async function runProcess(
 }
 
 /**
- * Runs one command line to its end.
+ * Runs one command line to completion.
  *
- * @param argv - Without the interpreter and the script.
- * @param runAgent - What `weft agent` starts.
- * @returns the exit code: 0, or 1 with a reason on standard error
- * @throws whatever is a bug of weft
+ * @param argv - Arguments without the interpreter and the script.
+ * @param runAgent - Function that `weft agent` calls.
+ * @returns the exit code: 0, or 1 after printing the reason to standard error
+ * @throws any unexpected error, which indicates a bug in weft
  */
 export async function main(
   argv: readonly string[],
@@ -54,12 +54,12 @@ export async function main(
     running = fullName(command);
   });
   try {
-    // `weft help service create` is `weft service create --help`.
+    // Treat `weft help service create` as `weft service create --help`.
     const [first, ...rest] = argv;
     await program.parseAsync(first === 'help' ? [...rest, '--help'] : [...argv], { from: 'user' });
     return 0;
   } catch (error) {
-    // Help and the version end by an exception, too. They have been printed.
+    // Commander also throws after it has printed the help or the version.
     if (error instanceof CommanderError) return error.exitCode;
     if (!isExpected(error)) throw error;
     terminal.writeError(describeFailure(error, running));
@@ -67,7 +67,9 @@ export async function main(
   }
 }
 
-/** Loaded on demand: other commands must not pay for what an agent needs. */
+/**
+ * Loads the agent's modules and runs the agent. Loading on demand keeps the other commands fast.
+ */
 async function runRealAgent(...parameters: Parameters<RunAgent>): Promise<void> {
   const agent = await import('../agent.ts');
   await agent.runAgent(...parameters);
@@ -80,10 +82,10 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
     .addOption(
       new Option(
         '-H, --host <url>',
-        'Where the agent listens (default $WEFT_HOST, or unix:///run/weft/weft.sock)',
+        'Agent socket to connect to (default: $WEFT_HOST, or unix:///run/weft/weft.sock)',
       ),
     )
-    .version(packageVersion(), '-v, --version', 'Show the version of this program')
+    .version(packageVersion(), '-v, --version', 'Print version information and quit')
     .helpOption('-h, --help', 'Show this help')
     .helpCommand(false)
     .enablePositionalOptions()
@@ -92,7 +94,7 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
       writeOut: (text) => terminal.write(text),
       writeErr: (text) => terminal.writeError(text),
     });
-  const families = new Map<unknown, Family>(); // BOUNDED by the list
+  const families = new Map<unknown, Family>(); // BOUNDED by the top-level commands
   for (const family of listFamilies(runAgent)) {
     families.set(program.command(family.name).description(family.description), family);
   }
@@ -114,7 +116,7 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
 function listFamilies(runAgent: RunAgent): readonly Family[] {
   const agent: Family = {
     name: 'agent',
-    description: 'Run the agent of this host, in the foreground',
+    description: 'Run the weft agent in the foreground',
     load: async () => (await import('./agent-command.ts')).agentCommand(runAgent),
   };
   return [agent, ...CLUSTER_FAMILIES, ...HOST_FAMILIES, ...OBJECT_FAMILIES];
@@ -124,11 +126,11 @@ const cluster = () => import('./cluster-commands.ts');
 const unlock = () => import('./unlock-commands.ts');
 const status = () => import('./status-commands.ts');
 
-/** What makes and changes a cluster. */
+/** Commands that create, join and configure a cluster. */
 const CLUSTER_FAMILIES: readonly Family[] = [
   {
     name: 'init',
-    description: 'Start a cluster with this node as its manager',
+    description: 'Initialize a cluster with this node as its first manager',
     load: async () => (await import('./init-command.ts')).fillInit,
   },
   {
@@ -138,90 +140,90 @@ const CLUSTER_FAMILIES: readonly Family[] = [
   },
   {
     name: 'leave',
-    description: 'Leave the cluster, and stop its tasks on this node',
+    description: "Leave the cluster and stop this node's tasks",
     load: async () => (await cluster()).fillLeave,
   },
   {
     name: 'join-token',
-    description: 'Show how to join the cluster as a worker or manager',
+    description: 'Display or rotate the join token for workers or managers',
     load: async () => (await cluster()).fillJoinToken,
   },
   {
     name: 'update',
-    description: 'Change settings of the cluster',
+    description: 'Update the cluster settings',
     load: async () => (await cluster()).fillUpdate,
   },
   {
     name: 'unlock',
-    description: 'Unlock the manager of this host',
+    description: 'Unlock this manager with the unlock key',
     load: async () => (await unlock()).fillUnlock,
   },
   {
     name: 'unlock-key',
-    description: 'Show or replace the key that unlocks managers',
+    description: 'Display or rotate the unlock key',
     load: async () => (await unlock()).fillUnlockKey,
   },
   {
     name: 'ca',
-    description: 'Show or replace the root certificate of the cluster',
+    description: 'Display or rotate the root CA',
     load: async () => (await import('./ca-command.ts')).fillCa,
   },
   {
     name: 'store',
-    description: "Look at the cluster's state, move it and back it up",
+    description: 'Inspect, migrate or back up the cluster store',
     load: async () => (await import('./store-commands.ts')).fillStore,
   },
 ];
 
-/** What shows one host. */
+/** Commands that inspect or set up one host. */
 const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'status',
-    description: 'Show what the agent on this host is doing',
+    description: "Show the status of this host's agent",
     load: async () => (await status()).fillStatus,
   },
   {
     name: 'capture',
-    description: "Write a network's packets on this host as pcapng, for Wireshark",
+    description: "Capture a network's traffic on this host as pcapng",
     load: async () => (await import('./capture-command.ts')).fillCapture,
   },
   {
     name: 'flows',
-    description: 'List the flows that this host balances',
+    description: 'List the load-balanced connections on this host',
     load: async () => (await import('./flows-command.ts')).fillFlows,
   },
   {
     name: 'endpoints',
-    description: 'List the endpoints that this host knows, or compare them by a digest',
+    description: 'List the network endpoints that this node knows',
     load: async () => (await import('./endpoints-command.ts')).fillEndpoints,
   },
   {
     name: 'dns',
-    description: 'Look up a name, or show how this host finds the names of weft',
+    description: 'Look up a name, or show how to set up DNS on this host',
     load: async () => (await import('./dns-command.ts')).fillDns,
   },
   {
     name: 'gossip',
-    description: 'Look at gossip, and manage its keys',
+    description: 'List gossip members and manage gossip keys',
     load: async () => (await import('./gossip-commands.ts')).fillGossip,
   },
   {
     name: 'docker-plugin',
-    description: "Make the agent a managed plugin of this host's Docker engine",
+    description: 'Register weft as a managed Docker plugin on this host',
     load: async () => (await import('./docker-plugin-commands.ts')).fillDockerPlugin,
   },
   {
     name: 'version',
-    description: 'Show the versions of this program and of the agent',
+    description: 'Show the versions of the client and the agent',
     load: async () => (await status()).fillVersion,
   },
 ];
 
-/** What manages the cluster's objects. */
+/** Commands that manage the cluster's objects. */
 const OBJECT_FAMILIES: readonly Family[] = [
   {
     name: 'node',
-    description: 'Manage the nodes of the cluster',
+    description: 'Manage nodes',
     load: async () => (await import('./node-commands.ts')).fillNode,
   },
   {
@@ -236,7 +238,7 @@ const OBJECT_FAMILIES: readonly Family[] = [
   },
   {
     name: 'stack',
-    description: 'Manage stacks: the services of Compose files',
+    description: 'Manage stacks deployed from Compose files',
     load: async () => (await import('./stack-commands.ts')).fillStack,
   },
   {

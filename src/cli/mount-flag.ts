@@ -8,7 +8,7 @@ const EXPECTED =
 
 type Options = 'BindOptions' | 'VolumeOptions' | 'TmpfsOptions' | 'ImageOptions';
 
-/** The type of mount that each group of options belongs to. */
+/** Mount type that each group of options requires. */
 const TYPE_OF: Readonly<Record<Options, string>> = {
   BindOptions: 'bind',
   VolumeOptions: 'volume',
@@ -16,7 +16,7 @@ const TYPE_OF: Readonly<Record<Options, string>> = {
   ImageOptions: 'image',
 };
 
-/** Applies one field of a mount. */
+/** Function that applies one `key=value` field to a mount. */
 type Apply = (mount: Mount, value: string) => Mount;
 
 const BIND_RECURSION: Readonly<Record<string, NonNullable<Mount['BindOptions']>>> = {
@@ -26,7 +26,7 @@ const BIND_RECURSION: Readonly<Record<string, NonNullable<Mount['BindOptions']>>
   readonly: { ReadOnlyForceRecursive: true },
 };
 
-/** The fields of Docker's `--mount`. */
+/** Fields of Docker's `--mount` flag. */
 const FIELDS: Readonly<Record<string, Apply>> = {
   type: (mount, value) => ({ ...mount, Type: toType(value) }),
   source: (mount, value) => ({ ...mount, Source: value }),
@@ -63,7 +63,7 @@ const ALIASES: Readonly<Record<string, string>> = {
   destination: 'target',
   ro: 'readonly',
 };
-/** Fields that mean `true` without a value. */
+/** Boolean fields, which mean `true` when given without a value. */
 const SWITCHES: readonly string[] = [
   'readonly',
   'volume-nocopy',
@@ -72,9 +72,9 @@ const SWITCHES: readonly string[] = [
 ];
 
 /**
- * Reads one `--mount`, in Docker's form.
+ * Parses one `--mount` in Docker's syntax.
  *
- * @throws {InvalidArgumentError} saying what is expected
+ * @throws {InvalidArgumentError} with the expected syntax
  */
 export function mountFlag(text: string): Mount {
   let mount: Mount = { Type: 'volume' };
@@ -148,5 +148,7 @@ function toRecord(value: string): Readonly<Record<string, string>> {
 
 function octal(value: string): number {
   if (/^[0-7]{1,5}$/.test(value)) return Number.parseInt(value, 8);
-  throw new InvalidArgumentError(`${JSON.stringify(value)} is no mode: expected one such as 1777`);
+  throw new InvalidArgumentError(
+    `${JSON.stringify(value)} is not a file mode: expected an octal number such as 1777`,
+  );
 }

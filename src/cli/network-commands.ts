@@ -45,7 +45,7 @@ interface NetworkListOptions extends ListOptions {
   readonly trunc: boolean;
 }
 
-/** Fills `network`: `create|ls|inspect|rm`. */
+/** Defines `weft network` and its subcommands. */
 export function fillNetwork(network: WeftCommand, cli: Cli): void {
   addCreateCommand(network, cli);
   addListOptions(network.command('ls').alias('list').description('List networks'))
@@ -56,7 +56,7 @@ export function fillNetwork(network: WeftCommand, cli: Cli): void {
         filter(['driver', 'id', 'label', 'name', 'scope']),
       ),
     )
-    .option('--no-trunc', 'Show whole IDs')
+    .option('--no-trunc', 'Do not truncate IDs')
     .action((options: NetworkListOptions) => listNetworks(cli, options));
   addInspectOptions(
     network
@@ -86,26 +86,42 @@ function addCreateCommand(network: Command, cli: Cli): void {
     .command('create')
     .description('Create a network')
     .argument('<name>', 'Name of the network', nonEmpty)
-    .option('-d, --driver <driver>', 'Driver of the network', nonEmpty, 'overlay')
-    .option('--ipv6', 'Give tasks and services an IPv6 address, too')
+    .option('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay')
+    .option('--ipv6', 'Enable IPv6 in addition to IPv4')
     .addOption(
       repeatable(
         '--subnet <cidr>',
-        'Subnet; one of each family with --ipv6 (default one of the pool)',
+        'Subnet in CIDR format, one per address family (default: allocated from the address pool)',
         subnet,
       ),
     )
     .addOption(
-      repeatable('--gateway <ip>', 'Gateway of a subnet (default its first address)', ipAddress),
+      repeatable(
+        '--gateway <ip>',
+        'IPv4 or IPv6 gateway for a subnet (default: its first address)',
+        ipAddress,
+      ),
     )
-    .addOption(repeatable('--ip-range <cidr>', 'Part of a subnet that addresses come from', subnet))
-    .addOption(repeatable('--aux-address <name=ip>', 'Address that is not given away', auxAddress))
-    .option('--attachable', 'Let containers that are no tasks attach')
-    .option('--internal', 'Keep the network from reaching outside')
-    .option('--ingress', 'Make it the network of the routing mesh')
-    .addOption(repeatable('--label <name=value>', 'Metadata', label))
     .addOption(
-      repeatable('-o, --opt <name=value>', 'Option of the driver, such as encrypted', label),
+      repeatable('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
+    )
+    .addOption(
+      repeatable(
+        '--aux-address <name=ip>',
+        'Reserved address that weft does not assign',
+        auxAddress,
+      ),
+    )
+    .option('--attachable', 'Allow standalone containers to attach')
+    .option('--internal', 'Restrict external access to the network')
+    .option('--ingress', 'Create the routing-mesh network')
+    .addOption(repeatable('--label <name=value>', 'Set a label on the network', label))
+    .addOption(
+      repeatable(
+        '-o, --opt <name=value>',
+        'Set a driver-specific option, such as encrypted',
+        label,
+      ),
     )
     .action(async (name: string, options: CreateOptions) => {
       const { Id: id, Warning: warning } = await cli
@@ -135,7 +151,10 @@ function toNetworkRequest(name: string, options: CreateOptions): NetworkCreateRe
   };
 }
 
-/** Puts every gateway, range and auxiliary address with the one subnet that holds it. */
+/**
+ * Builds one IPAM config per subnet. Assigns each gateway, range and auxiliary address to the
+ * subnet that contains it.
+ */
 function toIpamConfigs(options: CreateOptions): IpamConfig[] {
   const configs: IpamConfig[] = options.subnet.map((text) => ({ Subnet: text }));
   const subnet6 = options.subnet.find((text) => isIpv6Cidr(parseIpCidr(text)));
@@ -148,7 +167,7 @@ function toIpamConfigs(options: CreateOptions): IpamConfig[] {
     if (index >= 0) return index;
     const expected =
       options.subnet.length === 0
-        ? 'expected a --subnet that holds it'
+        ? 'expected a --subnet that contains it'
         : `expected an address of ${options.subnet.join(' or ')}`;
     throw usageError(`Cannot use ${flag} ${given}: ${expected}`);
   };
@@ -156,7 +175,7 @@ function toIpamConfigs(options: CreateOptions): IpamConfig[] {
     const config = configs[index];
     if (config?.[field] !== undefined) {
       throw usageError(
-        `Cannot use ${flag} ${given}: subnet ${config.Subnet} has ${config[field]}, expected one`,
+        `Cannot use ${flag} ${given}: subnet ${config.Subnet} already has ${config[field]}, expected only one`,
       );
     }
     configs[index] = { ...config, [field]: given };

@@ -5,14 +5,17 @@ import { csvFields, keyAndValue } from './csv-fields.ts';
 import type { TaskSpec } from './docker-types.ts';
 import { nonEmpty, type Pair, pair } from './values.ts';
 
-/** A network to attach to: its name or id, and the names by which others find the service there. */
+/**
+ * Parsed `--network`: the network's name or ID, the service's aliases on that network, and driver
+ * options.
+ */
 export interface NetworkFlag {
   readonly target: string;
   readonly aliases: readonly string[];
   readonly driverOptions: readonly Pair[];
 }
 
-/** Reads `backend`, or `name=backend,alias=db,driver-opt=key=value`. */
+/** Parses one `--network`, such as `backend` or `name=backend,alias=db,driver-opt=key=value`. */
 export function networkFlag(text: string): NetworkFlag {
   if (!text.includes('=')) return { target: nonEmpty(text), aliases: [], driverOptions: [] };
   let target = '';
@@ -33,11 +36,11 @@ export function networkFlag(text: string): NetworkFlag {
 }
 
 /**
- * Adds and removes networks of a task's spec. Names become ids: a network that is not there is refused before
- * anything is made.
+ * Returns a task spec with networks added and removed. Resolves names to IDs, so an unknown network
+ * fails before anything is created.
  *
- * @param remove - Names or ids.
- * @throws {CliError} if a network is there already
+ * @param remove - Names or IDs of the networks to remove.
+ * @throws {CliError} if the service is already attached to an added network
  */
 export async function withNetworks(
   client: AgentClient,

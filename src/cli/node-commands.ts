@@ -10,7 +10,7 @@ import {
   addInspectOptions,
   addListOptions,
   type Column,
-  capitalise,
+  capitalize,
   compareNames,
   inspectEach,
   type ListOptions,
@@ -22,7 +22,7 @@ import { label, nonEmpty, type Pair } from './values.ts';
 import { changeSpec } from './version-conflicts.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
-  // Two spaces keep the ids of other nodes in line with the one that carries the star.
+  // Two spaces pad the other IDs to the width of this node's ID and its asterisk.
   ['ID', (row) => `${row.ID}${row.Self === true ? ' *' : '  '}`],
   ['HOSTNAME', 'Hostname'],
   ['STATUS', 'Status'],
@@ -43,7 +43,7 @@ interface TasksOptions extends ListOptions {
   readonly resolve: boolean;
 }
 
-/** Fills `node`: `ls|inspect|ps|rm|update|promote|demote`. */
+/** Defines `weft node` and its subcommands. */
 export function fillNode(node: WeftCommand, cli: Cli): void {
   addListOptions(node.command('ls').alias('list').description('List nodes'))
     .addOption(
@@ -60,7 +60,7 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
     node
       .command('inspect')
       .description('Display detailed information on one or more nodes')
-      .argument('<node...>', 'Host name or ID; "self" is this node'),
+      .argument('<node...>', 'Hostname or ID, or "self" for this node'),
   ).action((references: string[], options: { readonly format?: string }) =>
     inspectNodes(cli, references, options.format),
   );
@@ -68,7 +68,7 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
     node
       .command('ps')
       .description('List tasks running on one or more nodes')
-      .argument('[node...]', 'Host name or ID; this node when left out'),
+      .argument('[node...]', 'Hostname or ID (default: this node)'),
   )
     .addOption(
       repeatable(
@@ -77,15 +77,15 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
         filter(['desired-state', 'id', 'label', 'name', 'service']),
       ),
     )
-    .option('--no-resolve', 'Show IDs in place of names')
-    .option('--no-trunc', 'Show whole IDs')
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs')
     .action((references: string[], options: TasksOptions) => listTasks(cli, references, options));
   node
     .command('rm')
     .alias('remove')
     .description('Remove one or more nodes from the cluster')
-    .argument('<node...>', 'Host name or ID')
-    .option('-f, --force', 'Remove a node that is not down')
+    .argument('<node...>', 'Hostname or ID')
+    .option('-f, --force', 'Remove the node even if it is not down')
     .action((references: string[], options: { readonly force?: boolean }) =>
       forEachTarget(references, async (reference) => {
         const client = cli.client();
@@ -109,8 +109,8 @@ function addRoleCommand(
 ): void {
   node
     .command(name)
-    .description(`Make ${role}s of one or more nodes`)
-    .argument('<node...>', 'Host name or ID; "self" is this node')
+    .description(`${capitalize(name)} one or more nodes to ${role}`)
+    .argument('<node...>', 'Hostname or ID, or "self" for this node')
     .action((references: string[]) =>
       forEachTarget(references, async (reference) => {
         const client = cli.client();
@@ -133,16 +133,16 @@ function addUpdateCommand(node: Command, cli: Cli): void {
   node
     .command('update')
     .description('Update a node')
-    .argument('<node>', 'Host name or ID; "self" is this node')
+    .argument('<node>', 'Hostname or ID, or "self" for this node')
     .addOption(
-      new Option('--availability <mode>', 'Whether the node takes tasks').choices([
+      new Option('--availability <mode>', 'Availability of the node').choices([
         'active',
         'pause',
         'drain',
       ]),
     )
-    .addOption(repeatable('--label-add <name=value>', 'Add or change a label', label))
-    .addOption(repeatable('--label-rm <name>', 'Remove a label', nonEmpty))
+    .addOption(repeatable('--label-add <name=value>', 'Add or update a node label', label))
+    .addOption(repeatable('--label-rm <name>', 'Remove a node label', nonEmpty))
     .action(async (reference: string, options: UpdateOptions) => {
       const client = cli.client();
       const current = await client.node(await resolveSelf(client, reference));
@@ -181,7 +181,7 @@ async function listNodes(
 
 function nodeRow(node: Node, selfId: string | undefined): Row {
   return {
-    Availability: capitalise(node.Spec?.Availability ?? ''),
+    Availability: capitalize(node.Spec?.Availability ?? ''),
     EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
     Hostname: node.Description?.Hostname ?? '',
     ID: node.ID ?? '',
@@ -192,13 +192,13 @@ function nodeRow(node: Node, selfId: string | undefined): Row {
 }
 
 function nodeState({ Status: status }: Node): string {
-  const state = capitalise(status?.State ?? 'unknown');
+  const state = capitalize(status?.State ?? 'unknown');
   return status?.AddrMissing === true ? `${state}, lacks ${status.Addr}` : state;
 }
 
 function managerStatus({ ManagerStatus: status }: Node): string {
   if (status === undefined || status === null) return '';
-  return status.Leader === true ? 'Leader' : capitalise(status.State ?? status.Reachability ?? '');
+  return status.Leader === true ? 'Leader' : capitalize(status.State ?? status.Reachability ?? '');
 }
 
 async function inspectNodes(
@@ -229,7 +229,10 @@ async function listTasks(
   printList(cli.terminal, TASK_COLUMNS, rows, options);
 }
 
-/** Docker's word for the node that answers. */
+/**
+ * Resolves `self` to the ID of the agent's node, as Docker does. Returns other references
+ * unchanged.
+ */
 async function resolveSelf(client: AgentClient, reference: string): Promise<string> {
   if (reference !== 'self') return reference;
   const id = (await client.info()).Swarm?.NodeID;
@@ -239,7 +242,7 @@ async function resolveSelf(client: AgentClient, reference: string): Promise<stri
   return id;
 }
 
-/** Changes the spec of a node, and keeps concurrent changes of other fields. */
+/** Changes the spec of a node and preserves concurrent changes to other fields. */
 export async function changeNode(
   client: AgentClient,
   node: Node,
@@ -253,10 +256,11 @@ export async function changeNode(
 }
 
 /**
- * Finds the node that is to get `role`. A replaced host is listed twice under one name.
- * A demotion then means the manager that is down, and a promotion means the worker that is ready.
+ * Finds the node to promote or demote to `role`. After a host is replaced, two nodes have the same
+ * hostname. A demotion then selects the manager that is down, and a promotion selects the worker
+ * that is ready.
  *
- * @throws {HttpError} if the reference fits no node, or stays ambiguous
+ * @throws {HttpError} if the reference matches no node or remains ambiguous
  */
 export async function findNodeForRole(
   client: AgentClient,
@@ -269,7 +273,7 @@ export async function findNodeForRole(
     if (!hasWords(error, ' is ambiguous (')) throw error;
     const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
     const changeable = named.filter((node) => node.Spec?.Role !== role);
-    // Any node will do if all have the role: the command changes nothing.
+    // If all matching nodes already have the role, return any of them: the command changes nothing.
     if (changeable.length === 0 && named[0] !== undefined) return named[0];
     const state = role === 'manager' ? 'ready' : 'down';
     const [only, other] = changeable.filter((node) => node.Status?.State === state);
@@ -278,7 +282,10 @@ export async function findNodeForRole(
   }
 }
 
-/** Rewords Docker's refusal to remove a node, with the given name and the next step. */
+/**
+ * Rewrites the API's refusal to remove a node. The new message uses the name that the user typed
+ * and suggests a command.
+ */
 export function explainRemoval(error: unknown, name: string): unknown {
   const wait = 'if its host is lost, wait until "weft node ls" shows Down';
   const force = `weft node rm --force ${name}`;
@@ -291,7 +298,7 @@ export function explainRemoval(error: unknown, name: string): unknown {
   return refusal('it is a manager and is not down', `weft node demote ${name} && ${force}`);
 }
 
-/** Recognises a refusal by Docker's words: the API has no codes. */
+/** Checks whether an API error contains `words`. The Docker API has no error codes to compare. */
 function hasWords(error: unknown, words: string): boolean {
   return error instanceof HttpError && error.message.includes(words);
 }

@@ -4,20 +4,23 @@ import { formatOption, SHORT_FORMAT, writeObjects, writeRows } from './format-fl
 import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
 
-/** How a list is shown. */
+/** Output flags of a command that prints a list. */
 export interface ListOptions {
-  /** `table`, `json` or a template. */
+  /** Output format: `table`, `json` or a Go template. */
   readonly format?: string;
   readonly quiet?: boolean;
 }
 
-/** One object as Docker's `{{json .}}` shows it: texts as in the table, under Docker's names. */
+/**
+ * One row of a list, as Docker's `{{json .}}` prints it: the table's texts under Docker's field
+ * names.
+ */
 export type Row = Readonly<Record<string, string | boolean>> & { readonly ID?: string };
 
-/** A table column: its heading, and the field of the row or a function of it. */
+/** Table column: a heading, and either a field name or a function that computes the cell. */
 export type Column = readonly [heading: string, cell: string | ((row: Row) => string)];
 
-/** Prints a list as a table, as one JSON object per line, by a template, or as ids only. */
+/** Prints a list as a table, as one JSON object per line, with a template, or as IDs only. */
 export function printList(
   terminal: Terminal,
   columns: readonly Column[],
@@ -46,7 +49,10 @@ export function printList(
   }
 }
 
-/** Prints whole objects: an indented array as Docker does, one JSON object per line, or by a template. */
+/**
+ * Prints whole objects as an indented array (like Docker), as one JSON object per line, or with a
+ * template.
+ */
 export async function printObjects(
   terminal: Terminal,
   objects: readonly unknown[],
@@ -64,7 +70,7 @@ export async function printObjects(
 /**
  * Reads and prints the objects that `references` name.
  *
- * @throws {CliError} at the end, if some are not there
+ * @throws {CliError} after printing, if some objects do not exist
  */
 export async function inspectEach(
   terminal: Terminal,
@@ -83,9 +89,10 @@ export async function inspectEach(
 }
 
 /**
- * Prints records of the agent as one JSON object per line, by a template, or as the table that `toTable` makes.
+ * Prints the agent's records as one JSON object per line, with a template, or as the table from
+ * `toTable`.
  *
- * @param format - `table`, `json` or a template.
+ * @param format - Output format: `table`, `json` or a Go template.
  */
 export async function printRecords<T>(
   terminal: Terminal,
@@ -97,41 +104,35 @@ export async function printRecords<T>(
   else await printObjects(terminal, records, format);
 }
 
-/** Adds the flags of {@link ListOptions} to a command. */
+/** Adds `--quiet` and `--format` to a command that prints a list. */
 export function addListOptions(command: Command): Command {
   return command.option('-q, --quiet', 'Only display IDs').addOption(listFormat());
 }
 
-/** `--format` of a command that prints a list. */
+/** Creates the `--format` flag of a command that prints a list. */
 export function listFormat(): Option {
-  return formatOption(['table', 'json'], 'Print a table, or one JSON object per line (json)');
+  return formatOption(['table', 'json'], 'table, json (one object per line)');
 }
 
 /** Adds `--format` to a command that prints whole objects. */
 export function addInspectOptions(command: Command): Command {
-  return command.addOption(
-    formatOption(
-      ['json'],
-      'Print one JSON object per line (json), not an indented array',
-      SHORT_FORMAT,
-    ),
-  );
+  return command.addOption(formatOption(['json'], 'json (one object per line)', SHORT_FORMAT));
 }
 
-/** Characters of an id that tables show (Docker's `stringid.TruncateID`). */
+/** Number of ID characters that tables show (Docker's `stringid.TruncateID`). */
 const SHORT_ID_LENGTH = 12;
 
-/** The first characters of an id: enough to name the object on this cluster. */
+/** Truncates an ID to a prefix that is long enough to identify the object in a cluster. */
 export function shortId(id: string): string {
   return id.slice(0, SHORT_ID_LENGTH);
 }
 
-/** `running` as `Running`. */
-export function capitalise(text: string): string {
+/** Converts the first letter to upper case. */
+export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** Orders names as people count: `web.2` before `web.10`. */
+/** Compares names in natural order, so `web.2` sorts before `web.10`. */
 export function compareNames(a: string, b: string): number {
   return NAME_ORDER.compare(a, b);
 }

@@ -3,20 +3,26 @@ import type { Endpoint } from './api-types.ts';
 import type { Service } from './docker-types.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 
-/** Pause between two looks at the endpoints, in milliseconds. */
+/** Interval between polls of a service's endpoints. */
 const POLL_MS = 250;
-/** Maximum number of looks while no task takes connections: 15 s. */
+/** Maximum number of polls while no task accepts connections (15 s). */
 const FIRST_POLLS = 60;
-/** Maximum number of looks for the other ports, once one of them answers: 3 s. */
+/** Maximum number of polls for the remaining ports after the first port has a listener (3 s). */
 const REST_POLLS = 12;
 
-/** Names the published ports on which a task does not listen; empty if there are none. */
+/**
+ * Describes the published ports on which a task does not listen. Returns an empty string if there
+ * are none.
+ */
 export function closedPortsText(ports: readonly string[] = []): string {
   if (ports.length === 0) return '';
   return `no listener on port ${ports.join(', ')}/tcp`;
 }
 
-/** Reads the published ports without a listener of the tasks of some services, by task id. */
+/**
+ * Returns the published ports without a listener for each task of the given services, keyed by task
+ * ID.
+ */
 export async function readClosedPorts(
   client: AgentClient,
   services: readonly string[],
@@ -30,11 +36,12 @@ export async function readClosedPorts(
 }
 
 /**
- * Waits until every node answers on the published ports of a service whose tasks run. The wait is bounded: a
- * port on which no task listens holds up nobody for long.
+ * Waits until every node serves the published ports of a running service. The wait is bounded, so a
+ * port without a listener delays the command only briefly.
  *
- * @param pause - Resolves after so many milliseconds; false if the user has ended the wait.
- * @returns a sentence for each port and node that is not ready
+ * @param pause - Function that sleeps for `ms`. Resolves to false if the user has interrupted the
+ *   wait.
+ * @returns one message for each port and node that is not ready
  */
 export async function waitForPorts(
   client: AgentClient,
@@ -50,7 +57,7 @@ export async function waitForPorts(
   let closed: readonly number[] = targets;
   for (let polls = 0, restPolls = 0; ; polls += 1) {
     const endpoints = await readEndpoints(client, id);
-    if (endpoints === undefined) return []; // an agent that does not say
+    if (endpoints === undefined) return []; // The agent does not report endpoints.
     const active = endpoints.filter(({ state }) => state === 'active');
     closed = targets.filter((port) => active.every((endpoint) => isClosed(endpoint, port)));
     if (active.length > 0 && closed.length === 0) break;
@@ -70,7 +77,7 @@ function isClosed({ closedPorts = [] }: Endpoint, port: number): boolean {
   });
 }
 
-/** Reads the endpoints of a service; undefined if the agent knows of none. */
+/** Reads the endpoints of a service. Returns undefined if the agent cannot report them. */
 async function readEndpoints(
   client: AgentClient,
   service: string,
@@ -80,7 +87,10 @@ async function readEndpoints(
   return answer?.endpoints;
 }
 
-/** An earlier agent lacks a route, or does not know the service. */
+/**
+ * Ignores status 404 and 503, and rethrows other errors. An older agent may lack the route, and an
+ * agent may not know the service.
+ */
 function ignoreAbsence(error: unknown): undefined {
   if (isNotFound(error) || isUnavailable(error)) return undefined;
   throw error;

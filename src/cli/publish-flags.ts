@@ -8,10 +8,11 @@ const EXPECTED =
   'or target=80,published=8080,protocol=tcp,mode=ingress';
 
 /**
- * Reads one `--publish`, in either of Docker's forms. A target alone gets a port from the cluster.
+ * Parses one `--publish` in Docker's short or long syntax. Without a published port, the cluster
+ * assigns one.
  *
  * @returns one entry per port of a range
- * @throws {InvalidArgumentError} saying what is expected
+ * @throws {InvalidArgumentError} with the expected syntax
  */
 export function publishedPorts(text: string): PortConfig[] {
   return text.includes('target=') || text.includes(',') ? [longForm(text)] : shortForm(text);
@@ -42,7 +43,7 @@ function shortForm(text: string): PortConfig[] {
       'expected as many published ports as target ports, or one target port',
     );
   }
-  // Several published ports may lead to one target port.
+  // Several published ports may map to one target port.
   return published.map((port, index) => toConfig(targets[index] ?? toPort(targetFrom), port));
 }
 
@@ -93,28 +94,33 @@ function toPort(text: string | undefined): number {
   return value;
 }
 
-/** Reads a protocol in upper or lower case, as Docker's client does. */
+/** Parses a protocol name case-insensitively, as Docker's client does. */
 function toProtocol(text: string): 'tcp' | 'udp' {
   const protocol = text.toLowerCase();
   if (protocol === 'tcp' || protocol === 'udp') return protocol;
   throw new InvalidArgumentError(`${JSON.stringify(text)} is not a protocol: expected tcp or udp`);
 }
 
-/** Ports to remove. Without a protocol or mode TCP ports of the routing mesh are meant, if there are any. */
+/**
+ * Parsed `--publish-rm`. A bare port number selects the TCP ingress ports with that target. If none
+ * exists, the number selects any port with that target.
+ */
 export interface PortRemoval {
   readonly ports: readonly PortConfig[];
-  /** True if the flag names a protocol or mode. */
+  /** True if the flag is more than a bare port number, so protocol and mode must match. */
   readonly isExact: boolean;
 }
 
-/** Reads one `--publish-rm`: `80`, `53/udp` or `8080:80`, of which the target port counts. */
+/**
+ * Parses one `--publish-rm`, such as `80`, `53/udp` or `8080:80`. The published port is ignored.
+ */
 export function removedPorts(text: string): PortRemoval {
   return { ports: publishedPorts(text), isExact: /[/:=]/.test(text) };
 }
 
 /**
- * Adds and removes published ports. A port that is added replaces the one with the same published port and
- * protocol; all others stay.
+ * Adds and removes published ports. An added port replaces only the entry with the same published
+ * port and protocol.
  */
 export function changePorts(
   current: readonly PortConfig[],
@@ -126,7 +132,7 @@ export function changePorts(
       (other) =>
         (other.Protocol ?? 'tcp') === (port.Protocol ?? 'tcp') &&
         (other.PublishedPort ?? 0) === (port.PublishedPort ?? 0) &&
-        // Ports that the cluster chooses are different ones.
+        // Ports that the cluster assigns (0) are distinct unless their targets match.
         (other.PublishedPort !== 0 || isSameTarget(other, port)),
     );
   const gone = new Set(removed.flatMap((removal) => findRemoved(current, removal)));
@@ -149,17 +155,20 @@ function isSameTarget(a: PortConfig, b: PortConfig): boolean {
   );
 }
 
-/** Consecutive published ports that lead to one target port, or to consecutive ones. */
+/** Consecutive published ports that map to one target port or to consecutive target ports. */
 interface PortRange {
   readonly protocol: string;
   readonly published: number;
   readonly target: number;
   readonly length: number;
-  /** From one target port to the next: 0 or 1. Unknown for a single port. */
+  /** Difference between successive target ports: 0 or 1. Undefined for a single port. */
   readonly step: number | undefined;
 }
 
-/** Ports as tables show them, those of `mode` only: `*:8080->80/tcp`, `*:8080-8082->80-82/tcp`. */
+/**
+ * Formats the ports of one publish mode for a table, such as `*:8080->80/tcp` or
+ * `*:8080-8082->80-82/tcp`.
+ */
 export function formatPorts(ports: readonly PortConfig[], mode: 'ingress' | 'host'): string {
   const ranges: PortRange[] = []; // BOUNDED by the ports
   const chosen = ports

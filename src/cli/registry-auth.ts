@@ -2,13 +2,13 @@ import { parseBase64, toBase64 } from '../core/base64.ts';
 import { refused } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Maximum size of the file; `docker login` writes less. */
+/** Maximum size of Docker's `config.json`. The file that `docker login` writes is much smaller. */
 const CONFIG_BYTES_MAX = 1024 * 1024;
 const DOCKER_HUB = 'docker.io';
-/** The name under which `docker login` keeps the login of Docker Hub. */
+/** Registry name under which `docker login` saves the credentials for Docker Hub. */
 const DOCKER_HUB_KEY = 'index.docker.io';
 
-/** The parts of Docker's `config.json` that concern logins. */
+/** Fields of Docker's `config.json` that concern registry credentials. */
 interface DockerConfig {
   readonly auths?: Readonly<Record<string, Login>>;
   readonly credsStore?: string;
@@ -16,16 +16,17 @@ interface DockerConfig {
 }
 
 interface Login {
-  /** `user:password` in base64. */
+  /** Credentials as `user:password` in base64. */
   readonly auth?: string;
   readonly identitytoken?: string;
 }
 
 /**
- * Reads the login for an image's registry that `docker login` left.
+ * Reads the credentials that `docker login` saved for an image's registry.
  *
- * @returns the value of an `X-Registry-Auth` header; without a login it has empty fields
- * @throws {CliError} if the login is kept by a credential helper
+ * @returns the value for the `X-Registry-Auth` header, with empty fields if there are no
+ *   credentials
+ * @throws {CliError} if a credential helper stores the credentials
  */
 export async function readRegistryAuth(terminal: Terminal, image: string): Promise<string> {
   const { env } = terminal;
@@ -61,19 +62,25 @@ function parseConfig(file: string, data: Uint8Array | undefined): DockerConfig {
     const config: unknown = JSON.parse(new TextDecoder().decode(data));
     if (typeof config === 'object' && config !== null) return config;
   } catch {
-    // The error quotes what was read, which may be a password.
+    // Discard the parser's error, because it quotes the file and could reveal a password.
   }
   throw refused(`Cannot read ${file}: expected a JSON object`);
 }
 
-/** The first part of an image's name is a registry if it has a dot or port, or is `localhost`. */
+/**
+ * Returns an image's registry. The first path component is a registry if it has a dot or port, or
+ * is `localhost`.
+ */
 function registryOf(image: string): string {
   const [first = '', ...rest] = image.split('/');
   const isRegistry = rest.length > 0 && (/[.:]/.test(first) || first === 'localhost');
   return isRegistry ? first : DOCKER_HUB;
 }
 
-/** `https://registry.example.com/v1/` as `registry.example.com`. */
+/**
+ * Extracts the host from a registry key: `https://registry.example.com/v1/` yields
+ * `registry.example.com`.
+ */
 function hostOf(key: string): string {
   return key.replace(/^https?:\/\//, '').replace(/\/.*$/, '');
 }

@@ -8,54 +8,64 @@ import { bytes, cpus, integer, nonEmpty, type Parse } from './values.ts';
 type Limits = Required<NonNullable<ResourceRequirements['Limits']>>;
 type Reservations = Required<NonNullable<ResourceRequirements['Reservations']>>;
 
-/** What tasks may use at most, and what is kept for them; parsed. */
+/** Parsed flags for the resource limits and reservations of tasks. */
 export interface ResourceFlags {
-  /** 10^9 is one processor. */
+  /** CPU limit in billionths of a CPU. */
   readonly limitCpu?: number;
   readonly limitMemory?: number;
   readonly limitPids?: number;
   readonly reserveCpu?: number;
   readonly reserveMemory?: number;
-  /** -1 is no limit. */
+  /** Swap limit in bytes, or -1 for no limit. */
   readonly memorySwap?: number;
-  /** 0 to 100; -1 is the host's. */
+  /** Swappiness from 0 to 100, or -1 for the host's setting. */
   readonly memorySwappiness?: number;
-  /** Reservations of `service create`. */
+  /** Generic resources that `service create` reserves. */
   readonly genericResource?: readonly GenericResourceSpec[];
-  /** Reservations that `service update` adds; the next field has those that it removes. */
+  /** Generic resources that `service update` adds. */
   readonly genericResourceAdd?: readonly GenericResourceSpec[];
-  /** Kinds. */
+  /** Kinds of the generic resources that `service update` removes. */
   readonly genericResourceRm?: readonly string[];
 }
 
 /**
- * Adds the flags of limits and reservations.
+ * Adds the flags for resource limits and reservations to a command.
  *
- * @param processors - Reads a number of processors.
+ * @param processors - Parser for a number of CPUs.
  */
 export function addResourceFlags(command: Command, processors: Parse<number> = cpus): void {
   command
-    .option('--limit-cpu <number>', 'Most processors a task uses, such as 0.5', processors)
-    .option('--limit-memory <bytes>', 'Most memory a task uses, such as 512m', bytes)
-    .option('--limit-pids <n>', 'Most processes of a task, 0 for no limit', integer(0))
+    .option('--limit-cpu <number>', 'CPU limit of a task, such as 0.5', processors)
+    .option('--limit-memory <bytes>', 'Memory limit of a task, such as 512m', bytes)
     .option(
-      '--reserve-cpu <number>',
-      'Processors that a node must have left for a task',
-      processors,
+      '--limit-pids <n>',
+      'Maximum number of processes in a task (0 for unlimited)',
+      integer(0),
     )
-    .option('--reserve-memory <bytes>', 'Memory that a node must have left for a task', bytes)
-    .option('--memory-swap <bytes>', 'Swap space of a task, -1 for no limit', swapBytes)
-    .option('--memory-swappiness <n>', "Swappiness, 0 to 100; -1 for the host's", swappiness);
+    .option('--reserve-cpu <number>', 'CPU reservation of a task', processors)
+    .option('--reserve-memory <bytes>', 'Memory reservation of a task', bytes)
+    .option('--memory-swap <bytes>', 'Swap limit of a task (-1 for unlimited)', swapBytes)
+    .option(
+      '--memory-swappiness <n>',
+      "Tune memory swappiness (0 to 100, or -1 for the host's setting)",
+      swappiness,
+    );
 }
 
-/** Adds `--limit-cpu` and the others to `service update`, where 0 removes a limit. */
+/** Adds the resource flags to `service update`, where a value of 0 removes a limit. */
 export function addResourceChangeFlags(command: Command): void {
   addResourceFlags(command, (text) => (/^0+$/.test(text) ? 0 : cpus(text)));
   command
     .addOption(
-      repeatable('--generic-resource-add <kind=n>', 'Add or change a reservation', genericResource),
+      repeatable(
+        '--generic-resource-add <kind=n>',
+        'Add or update a generic resource reservation',
+        genericResource,
+      ),
     )
-    .addOption(repeatable('--generic-resource-rm <kind>', 'Remove a reservation', nonEmpty));
+    .addOption(
+      repeatable('--generic-resource-rm <kind>', 'Remove a generic resource reservation', nonEmpty),
+    );
 }
 
 function swapBytes(text: string): number {
@@ -66,12 +76,12 @@ function swappiness(text: string): number {
   return text === '-1' ? -1 : integer(0, 100)(text);
 }
 
-/** Adds `--generic-resource gpu=2` to `service create`. */
+/** Adds `--generic-resource` to `service create`. */
 export function addGenericResourceFlag(command: Command): void {
   command.addOption(
     repeatable(
       '--generic-resource <kind=n>',
-      'What else a node must have left for a task, such as gpu=2',
+      'Generic resources reserved for a task, such as gpu=2',
       genericResource,
     ),
   );
@@ -84,9 +94,9 @@ function genericResource(text: string): GenericResourceSpec {
 }
 
 /**
- * A task's spec with the resources that the flags ask for.
+ * Returns a task spec with the resource flags applied.
  *
- * @throws {CliError} if a generic resource that is to be removed is not there
+ * @throws {CliError} if the service does not reserve a generic resource that the flags remove
  */
 export function withResources(template: TaskSpec, flags: ResourceFlags): TaskSpec {
   const { Resources: current = {} } = template;
@@ -109,7 +119,10 @@ export function withResources(template: TaskSpec, flags: ResourceFlags): TaskSpe
   return changes === undefined ? template : { ...template, Resources: { ...current, ...changes } };
 }
 
-/** @returns undefined if no flag changes them */
+/**
+ * Applies the generic resource flags to the current reservations. Returns undefined if no such flag
+ * is set.
+ */
 function changedKinds(
   current: readonly GenericResourceSpec[] | undefined,
   flags: ResourceFlags,
@@ -120,7 +133,7 @@ function changedKinds(
   const kinds = new Map((current ?? []).map((resource) => [kindOf(resource), resource])); // BOUNDED by the spec
   for (const kind of removed) {
     if (!kinds.delete(kind)) {
-      throw refused(`Cannot remove generic resource ${kind}: the service reserves none of it`);
+      throw refused(`Cannot remove generic resource ${kind}: the service does not reserve it`);
     }
   }
   for (const resource of added) kinds.set(kindOf(resource), resource);

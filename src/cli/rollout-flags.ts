@@ -4,19 +4,21 @@ import { definedFields, type Undefinable } from './defined-fields.ts';
 import type { ServiceSpec, TaskSpec } from './docker-types.ts';
 import { duration, integer, ratio } from './values.ts';
 
-/** An update, and the way back from one. */
-type Way = 'update' | 'rollback';
+/** Kind of rollout, which is also the prefix of its flags. */
+type RolloutKind = 'update' | 'rollback';
 
-/** `updateParallelism`, `rollbackDelay`, …, parsed. Durations are in nanoseconds. */
+/** Parsed update and rollback flags, such as `updateParallelism`. Durations are in nanoseconds. */
 export type RolloutFlags = {
-  readonly [Name in `${Way}${'Parallelism' | 'Delay' | 'Monitor' | 'MaxFailureRatio'}`]?: number;
+  readonly [Name in `${RolloutKind}${'Parallelism' | 'Delay' | 'Monitor' | 'MaxFailureRatio'}`]?: number;
 } & {
-  readonly [Name in 'Order' | 'FailureAction' as `${Way}${Name}`]?: Required<UpdateConfig>[Name];
+  readonly [Name in
+    | 'Order'
+    | 'FailureAction' as `${RolloutKind}${Name}`]?: Required<UpdateConfig>[Name];
 };
 
 /**
- * What a policy is that somebody sets one flag of (swarmkit `api/defaults/service.go`): in the API a
- * field that is left out would be 0.
+ * Default update and rollback policy (swarmkit `api/defaults/service.go`). The CLI sends all
+ * fields, because the API reads an omitted field as 0.
  */
 const DEFAULTS: UpdateConfig = {
   Parallelism: 1,
@@ -27,45 +29,50 @@ const DEFAULTS: UpdateConfig = {
   Order: 'stop-first',
 };
 
-/** Adds the flags of both policies. */
+/** Adds the flags of the update policy and the rollback policy to a command. */
 export function addRolloutFlags(command: Command): void {
-  addWay(command, 'update', 'an update', ['pause', 'continue', 'rollback']);
-  addWay(command, 'rollback', 'a rollback', ['pause', 'continue']);
+  addPolicyFlags(command, 'update', 'an update', ['pause', 'continue', 'rollback']);
+  addPolicyFlags(command, 'rollback', 'a rollback', ['pause', 'continue']);
 }
 
-function addWay(command: Command, way: Way, what: string, actions: readonly string[]): void {
+function addPolicyFlags(
+  command: Command,
+  kind: RolloutKind,
+  noun: string,
+  actions: readonly string[],
+): void {
   command
     .option(
-      `--${way}-parallelism <n>`,
-      `Tasks that ${what} replaces at a time, 0 for all (default 1)`,
+      `--${kind}-parallelism <n>`,
+      `Maximum number of tasks that ${noun} replaces simultaneously; 0 for all (default: 1)`,
       integer(0),
     )
-    .option(`--${way}-delay <duration>`, `Pause of ${what} between tasks (default 0s)`, duration)
+    .option(`--${kind}-delay <duration>`, `Delay between task ${kind}s (default: 0s)`, duration)
     .option(
-      `--${way}-monitor <duration>`,
-      `How long ${what} watches a new task for failure (default 5s)`,
+      `--${kind}-monitor <duration>`,
+      `Duration after each task ${kind} to monitor for failure (default: 5s)`,
       duration,
     )
     .option(
-      `--${way}-max-failure-ratio <ratio>`,
-      `Share of failed tasks, 0 to 1, that ${what} tolerates (default 0)`,
+      `--${kind}-max-failure-ratio <ratio>`,
+      `Failure rate to tolerate during ${noun}, from 0 to 1 (default: 0)`,
       ratio,
     )
     .addOption(
       new Option(
-        `--${way}-failure-action <action>`,
-        `What ${what} does on failure (default pause)`,
+        `--${kind}-failure-action <action>`,
+        `Action on ${kind} failure (default: pause)`,
       ).choices(actions),
     )
     .addOption(
       new Option(
-        `--${way}-order <order>`,
-        `Whether ${what} stops the old task or starts the new one first (default stop-first)`,
+        `--${kind}-order <order>`,
+        `Order in which ${noun} stops the old task and starts the new task (default: stop-first)`,
       ).choices(['stop-first', 'start-first']),
     );
 }
 
-/** The spec with the policies that the flags ask for. */
+/** Returns a service spec with the update and rollback flags applied. */
 export function withRollout(spec: ServiceSpec, flags: RolloutFlags): ServiceSpec {
   const update = policyOf(spec.UpdateConfig, {
     Parallelism: flags.updateParallelism,
@@ -92,13 +99,13 @@ export function withRollout(spec: ServiceSpec, flags: RolloutFlags): ServiceSpec
 
 function policyOf(
   current: UpdateConfig | undefined,
-  asked: Undefinable<Required<UpdateConfig>>,
+  requested: Undefinable<Required<UpdateConfig>>,
 ): UpdateConfig | undefined {
-  const given = definedFields(asked);
+  const given = definedFields(requested);
   return given && { ...(current ?? DEFAULTS), ...given };
 }
 
-/** When a task that ended is started again, parsed. Durations are in nanoseconds. */
+/** Parsed flags of the restart policy. Durations are in nanoseconds. */
 export interface RestartFlags {
   readonly restartCondition?: Required<RestartPolicy>['Condition'];
   readonly restartDelay?: number;
@@ -106,23 +113,35 @@ export interface RestartFlags {
   readonly restartWindow?: number;
 }
 
-/** The policy of a service whose flags set a part of one (swarmkit `api/defaults/service.go`). */
+/**
+ * Default restart policy, which supplies the fields that the flags leave unset (swarmkit
+ * `api/defaults/service.go`).
+ */
 const RESTART_DEFAULTS: RestartPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 };
 
 /** Adds the flags of the restart policy. */
 export function addRestartFlags(command: Command): void {
   command
     .addOption(
-      new Option('--restart-condition <condition>', 'When to restart a task (default any)').choices(
-        ['none', 'on-failure', 'any'],
-      ),
+      new Option(
+        '--restart-condition <condition>',
+        'Restart a task when this condition is met (default: any)',
+      ).choices(['none', 'on-failure', 'any']),
     )
-    .option('--restart-delay <duration>', 'Pause before a restart (default 5s)', duration)
-    .option('--restart-max-attempts <n>', 'Most restarts (default no limit)', integer(0))
-    .option('--restart-window <duration>', 'Time in which restarts are counted', duration);
+    .option('--restart-delay <duration>', 'Delay between restart attempts (default: 5s)', duration)
+    .option(
+      '--restart-max-attempts <n>',
+      'Maximum number of restarts before giving up (default: unlimited)',
+      integer(0),
+    )
+    .option(
+      '--restart-window <duration>',
+      'Window in which restarts count toward --restart-max-attempts',
+      duration,
+    );
 }
 
-/** A task's spec with the restart policy that the flags ask for. */
+/** Returns a task spec with the restart flags applied. */
 export function withRestart(template: TaskSpec, flags: RestartFlags): TaskSpec {
   const changes = definedFields<Required<RestartPolicy>>({
     Condition: flags.restartCondition,

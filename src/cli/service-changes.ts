@@ -12,7 +12,7 @@ import {
   type ContainerListFlags,
   withContainerLists,
 } from './container-lists.ts';
-import { type SpecSurroundings, toEnvironment } from './create-spec.ts';
+import { type SpecContext, toEnvironment } from './create-spec.ts';
 import { definedFields } from './defined-fields.ts';
 import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './docker-types.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
@@ -30,7 +30,7 @@ import { withReplicas } from './service-mode.ts';
 import { constraint, integer, label, nonEmpty, type Pair, spread } from './values.ts';
 import { splitWords } from './words.ts';
 
-/** The flags of `service update` that change a spec without a look at other objects, parsed. */
+/** Parsed flags of `service update` that need no lookup of other objects. */
 export interface ChangeFlags
   extends ContainerFlags,
     ContainerListFlags,
@@ -57,38 +57,52 @@ export interface ChangeFlags
   readonly force?: boolean;
 }
 
-/** Adds the flags of {@link ChangeFlags}. */
+/** Adds the flags of `service update` that need no lookup of other objects. */
 export function addChangeFlags(update: Command): void {
   update
     .option('--replicas <n>', 'Number of tasks', integer(0))
-    .option('--max-concurrent <n>', 'Most tasks of a job at one time', integer(1))
-    .option('--image <image>', 'Image of the tasks', nonEmpty)
+    .option('--max-concurrent <n>', 'Number of job tasks to run concurrently', integer(1))
+    .option('--image <image>', 'Service image tag', nonEmpty)
     .option(
       '--args <command line>',
-      "Arguments without the program, which stays: '-m http.server 80'",
+      "Replace the command's arguments, such as '-m http.server 80'",
       splitWords,
     )
-    .addOption(repeatable('--env-add <name=value>', 'Add or change a variable', nonEmpty))
-    .addOption(repeatable('--env-rm <name>', 'Remove a variable', nonEmpty))
-    .addOption(repeatable('--label-add <name=value>', 'Add or change a label', label))
-    .addOption(repeatable('--label-rm <name>', 'Remove a label', nonEmpty))
-    .addOption(repeatable('--constraint-add <expression>', 'Add a constraint', constraint))
-    .addOption(repeatable('--constraint-rm <expression>', 'Remove a constraint', nonEmpty))
-    .addOption(repeatable('--placement-pref-add <preference>', 'Add a preference', spread))
-    .addOption(repeatable('--placement-pref-rm <preference>', 'Remove a preference', spread))
-    .option('--replicas-max-per-node <n>', 'Most tasks on one node, 0 for no limit', integer(0))
-    .addOption(repeatable('--publish-add <port>', 'Add a published port', publishedPorts))
+    .addOption(
+      repeatable('--env-add <name=value>', 'Add or update an environment variable', nonEmpty),
+    )
+    .addOption(repeatable('--env-rm <name>', 'Remove an environment variable', nonEmpty))
+    .addOption(repeatable('--label-add <name=value>', 'Add or update a service label', label))
+    .addOption(repeatable('--label-rm <name>', 'Remove a service label', nonEmpty))
+    .addOption(
+      repeatable('--constraint-add <expression>', 'Add a placement constraint', constraint),
+    )
+    .addOption(
+      repeatable('--constraint-rm <expression>', 'Remove a placement constraint', nonEmpty),
+    )
+    .addOption(
+      repeatable('--placement-pref-add <preference>', 'Add a placement preference', spread),
+    )
+    .addOption(
+      repeatable('--placement-pref-rm <preference>', 'Remove a placement preference', spread),
+    )
+    .option(
+      '--replicas-max-per-node <n>',
+      'Maximum number of tasks per node (0 for unlimited)',
+      integer(0),
+    )
+    .addOption(repeatable('--publish-add <port>', 'Add or update a published port', publishedPorts))
     .addOption(
       repeatable(
         '--publish-rm <target port>',
-        'Remove a published port: 80, 53/udp or 8080:80',
+        'Remove a published port by its target port, such as 80 or 53/udp',
         removedPorts,
       ),
     )
     .addOption(
       new Option(
         '--endpoint-mode <mode>',
-        'Whether the service name resolves to the VIP or to the tasks (dnsrr)',
+        'Resolve the service name to a virtual IP, or with dnsrr to the tasks',
       ).choices(['vip', 'dnsrr']),
     );
   addContainerFlags(update, (text) => text);
@@ -97,25 +111,25 @@ export function addChangeFlags(update: Command): void {
   addResourceChangeFlags(update);
   addHealthFlags(update);
   addRolloutFlags(update);
-  update.option('--force', 'Replace the tasks even if nothing changed');
+  update.option('--force', 'Replace the tasks even if no changes require it');
 }
 
 /**
- * The spec with the flags applied; what no flag names stays.
+ * Returns a service spec with the flags applied. Fields without a flag keep their value.
  *
- * @throws {CliError} if a flag does not fit this service
+ * @throws {CliError} if a flag does not apply to this service
  */
 export function changeServiceSpec(
   spec: ServiceSpec,
   flags: ChangeFlags,
-  surroundings: Omit<SpecSurroundings, 'argv'>,
+  context: Omit<SpecContext, 'argv'>,
 ): ServiceSpec {
   const template = spec.TaskTemplate ?? {};
   const scaled = flags.replicas === undefined ? spec : withReplicas(spec, flags.replicas);
   const changed = {
     ...withConcurrency(scaled, flags.maxConcurrent),
     Labels: withLabels(spec.Labels ?? {}, flags),
-    TaskTemplate: changeTaskSpec(template, flags, surroundings),
+    TaskTemplate: changeTaskSpec(template, flags, context),
     ...withEndpoint(spec.EndpointSpec, flags),
   };
   return withRollout(changed, flags);
@@ -126,7 +140,7 @@ function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): 
   const job = spec.Mode?.ReplicatedJob;
   if (job === undefined) {
     throw refused(
-      `Cannot use --max-concurrent ${maxConcurrent} for service ${spec.Name}: expected one of the mode replicated-job`,
+      `Cannot use --max-concurrent ${maxConcurrent} for service ${spec.Name}: expected a service in replicated-job mode`,
     );
   }
   return { ...spec, Mode: { ReplicatedJob: { ...job, MaxConcurrent: maxConcurrent } } };
@@ -135,7 +149,7 @@ function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): 
 function changeTaskSpec(
   template: TaskSpec,
   flags: ChangeFlags,
-  { environment, directory }: Omit<SpecSurroundings, 'argv'>,
+  { environment, directory }: Omit<SpecContext, 'argv'>,
 ): TaskSpec {
   const container = template.ContainerSpec ?? {};
   const changed = withContainerFlags(
@@ -163,7 +177,10 @@ function withLabels(labels: Readonly<Record<string, string>>, flags: ChangeFlags
   return Object.fromEntries(result);
 }
 
-/** A process task has its whole command line in Command: its program, then the arguments. */
+/**
+ * Applies `--entrypoint` and `--args`. A process task stores its program and all arguments in
+ * `Command`.
+ */
 function withCommand(
   container: ContainerSpec,
   { args, entrypoint }: ChangeFlags,
@@ -190,9 +207,9 @@ function withPlacement(placement: TaskSpec['Placement'], flags: ChangeFlags) {
   const { replicasMaxPerNode: MaxReplicas } = flags;
   const changes = [constraintAdd, constraintRm, placementPrefAdd, placementPrefRm];
   if (changes.every((list) => list.length === 0) && MaxReplicas === undefined) return {};
-  const removed = new Set(constraintRm.map(normalise));
+  const removed = new Set(constraintRm.map(normalize));
   const constraints = (placement?.Constraints ?? []).filter(
-    (text) => !removed.has(normalise(text)),
+    (text) => !removed.has(normalize(text)),
   );
   const { Preferences: known = [], ...rest } = placement ?? {};
   const preferences = known.filter(
@@ -211,8 +228,8 @@ function withPlacement(placement: TaskSpec['Placement'], flags: ChangeFlags) {
   };
 }
 
-/** `node.role == worker` and `node.role==worker` are one constraint. */
-function normalise(expression: string): string {
+/** Removes whitespace from a constraint, so `node.role == worker` equals `node.role==worker`. */
+function normalize(expression: string): string {
   return expression.replaceAll(/\s+/g, '');
 }
 

@@ -40,7 +40,7 @@ interface TasksOptions extends ServiceListOptions {
   readonly resolve: boolean;
 }
 
-/** Fills `service`: `create|inspect|logs|ls|ps|rm|scale|update`. */
+/** Defines `weft service` and its subcommands. */
 export function fillService(service: WeftCommand, cli: Cli): void {
   addCreateCommand(service, cli);
   addListCommands(service, cli);
@@ -78,7 +78,7 @@ function addListCommands(service: Command, cli: Cli): void {
         filter(['id', 'label', 'mode', 'name']),
       ),
     )
-    .option('--no-trunc', 'Show whole IDs')
+    .option('--no-trunc', 'Do not truncate IDs')
     .action((options: ServiceListOptions) => listServices(cli, options));
   addListOptions(
     service
@@ -93,8 +93,8 @@ function addListCommands(service: Command, cli: Cli): void {
         filter(['desired-state', 'id', 'name', 'node']),
       ),
     )
-    .option('--no-resolve', 'Show IDs in place of names')
-    .option('--no-trunc', 'Show whole IDs')
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs')
     .action((references: string[], options: TasksOptions) => listTasks(cli, references, options));
 }
 
@@ -103,14 +103,14 @@ async function listServices(cli: Cli, options: ServiceListOptions): Promise<void
   await showServices(cli, services, options);
 }
 
-/** Prints services as Docker does, with how many of their tasks run. */
+/** Prints a list of services with their numbers of running and desired tasks, as Docker does. */
 export async function showServices(
   cli: Cli,
   services: readonly Service[],
   options: ListOptions & { readonly trunc: boolean },
 ): Promise<void> {
   const client = cli.client();
-  // A manager that keeps no count (Engine API before 1.41) leaves it to its clients.
+  // Before Engine API 1.41, managers report no task counts, so the client must count.
   const isCounted = services.every((service) => service.ServiceStatus !== undefined);
   const tasks = isCounted ? [] : await client.tasks({ 'desired-state': ['running'] });
   const rows = services
@@ -155,7 +155,7 @@ function formatReplicas(service: Service, status: ServiceStatus): string {
   return max > 0 ? `${count} (max ${max} per node)` : count;
 }
 
-/** Tasks of the services that exist; those that do not are reported after the table. */
+/** Prints the tasks of the given services. Reports unknown services after the table. */
 async function listTasks(
   cli: Cli,
   references: readonly string[],

@@ -31,16 +31,16 @@ interface CreateOptions extends CreateFlags, ImageFlags, WaitFlags {
   readonly config: readonly FileFlag[];
 }
 
-/** Adds `service create`. */
+/** Defines `weft service create`. */
 export function addCreateCommand(service: Command, cli: Cli): void {
   const create = service
     .command('create')
-    .description('Create a service')
+    .description('Create a new service')
     .usage(
       '[options] IMAGE [COMMAND] [ARG...]\n' +
         '       weft service create [options] --runtime process COMMAND [ARG...]',
     )
-    .argument('[argv...]', 'Image and command; with --runtime process the command alone')
+    .argument('[argv...]', 'Image and optional command; with --runtime process, only the command')
     .passThroughOptions();
   addServiceFlags(create);
   addTaskFlags(create);
@@ -53,44 +53,52 @@ export function addCreateCommand(service: Command, cli: Cli): void {
 
 function addServiceFlags(create: Command): void {
   create
-    .option('--name <name>', 'Name of the service (default a random one)', nonEmpty)
-    .option('--replicas <n>', 'Number of tasks (default 1)', integer(0))
+    .option('--name <name>', 'Service name (default: a random name)', nonEmpty)
+    .option('--replicas <n>', 'Number of tasks (default: 1)', integer(0))
     .addOption(
-      new Option('--mode <mode>', 'As many tasks as asked for, or one on every node')
+      new Option('--mode <mode>', 'Service mode; the global modes run one task on every node')
         .choices(SERVICE_MODES)
         .default('replicated'),
     )
-    .option('--max-concurrent <n>', 'Most tasks of a job at one time (default all)', integer(1))
-    .addOption(repeatable('--network <network>', 'Network to attach to', networkFlag))
+    .option(
+      '--max-concurrent <n>',
+      'Number of job tasks to run concurrently (default: equal to --replicas)',
+      integer(1),
+    )
+    .addOption(repeatable('--network <network>', 'Attach the service to a network', networkFlag))
     .addOption(
       repeatable(
         '-p, --publish <port>',
-        'Publish a port: 8080:80[/udp], or published=8080,target=80,protocol=udp,mode=host',
+        'Publish a port, such as 8080:80, 53:53/udp or published=8080,target=80,protocol=udp,mode=host',
         publishedPorts,
       ),
     )
     .addOption(
-      new Option('--endpoint-mode <mode>', 'What the name resolves to (default vip)').choices([
-        'vip',
-        'dnsrr',
-      ]),
+      new Option(
+        '--endpoint-mode <mode>',
+        'Resolve the service name to a virtual IP, or with dnsrr to the tasks (default: vip)',
+      ).choices(['vip', 'dnsrr']),
     )
-    .addOption(repeatable('-l, --label <name=value>', 'Label of the service', label))
+    .addOption(repeatable('-l, --label <name=value>', 'Set a label on the service', label))
     .addOption(
       repeatable(
         '--constraint <expression>',
-        'Where tasks may run, such as node.role==worker',
+        'Placement constraint, such as node.role==worker',
         constraint,
       ),
     )
     .addOption(
       repeatable(
         '--placement-pref <preference>',
-        'Spread tasks over a label: spread=node.labels.zone',
+        'Placement preference, such as spread=node.labels.zone',
         spread,
       ),
     )
-    .option('--replicas-max-per-node <n>', 'Most tasks on one node (default no limit)', integer(0));
+    .option(
+      '--replicas-max-per-node <n>',
+      'Maximum number of tasks per node (default: unlimited)',
+      integer(0),
+    );
   addImageFlags(create);
   addWaitFlags(create);
 }
@@ -98,21 +106,21 @@ function addServiceFlags(create: Command): void {
 function addTaskFlags(create: Command): void {
   create
     .addOption(
-      new Option('--runtime <runtime>', 'What runs the tasks (default docker)').choices([
-        'process',
-        'docker',
-      ]),
+      new Option(
+        '--runtime <runtime>',
+        'Run tasks as Docker containers or as plain processes (default: docker)',
+      ).choices(['process', 'docker']),
     )
     .addOption(
       repeatable(
         '-e, --env <name=value>',
-        'Environment variable; NAME alone takes its value from here',
+        'Set an environment variable; a name alone takes the value from your environment',
         environmentVariable,
       ),
     )
-    .addOption(repeatable('--env-file <file>', 'File of environment variables', nonEmpty))
-    .addOption(repeatable('--secret <secret>', 'Secret that tasks find in a file', fileFlag))
-    .addOption(repeatable('--config <config>', 'Config that tasks find in a file', fileFlag));
+    .addOption(repeatable('--env-file <file>', 'Read in a file of environment variables', nonEmpty))
+    .addOption(repeatable('--secret <secret>', 'Expose a secret to the tasks as a file', fileFlag))
+    .addOption(repeatable('--config <config>', 'Expose a config to the tasks as a file', fileFlag));
   addContainerFlags(create, nonEmpty);
   addListFlags(create);
   addRestartFlags(create);
@@ -135,8 +143,8 @@ async function createService(
   if (argv.length === 0) {
     throw usageError(
       isProcessRuntime(options)
-        ? 'Cannot create a service of no command: expected COMMAND [ARG...] after the flags'
-        : 'Cannot create a service of no image: expected IMAGE [COMMAND] [ARG...] after the flags, ' +
+        ? 'No command given: expected COMMAND [ARG...] after the flags'
+        : 'No image given: expected IMAGE [COMMAND] [ARG...] after the flags, ' +
             'or --runtime process COMMAND [ARG...]',
     );
   }
@@ -162,10 +170,10 @@ async function createService(
   }
 }
 
-/** More than any kernel lets a program have. */
+/** Maximum size of an `--env-file`. Linux limits a program's environment to less. */
 const ENVIRONMENT_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Reads files of `NAME=value` lines; empty ones and those that begin with # are comments. */
+/** Reads files of `NAME=value` lines. Skips empty lines and lines that begin with `#`. */
 async function readEnvironmentFiles(
   terminal: Terminal,
   files: readonly string[],

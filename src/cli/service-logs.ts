@@ -20,24 +20,29 @@ interface LogsOptions {
   readonly raw?: boolean;
 }
 
-/** Adds `service logs`. */
+/** Defines `weft service logs`. */
 export function addLogsCommand(service: Command, cli: Cli): void {
   service
     .command('logs')
     .description('Fetch the logs of a service or task')
     .argument('<service|task>', 'Name or ID')
-    .option('-f, --follow', 'Go on with what is logged from now on')
-    .option('-n, --tail <n>', 'Lines to show from the end of each log, or all', tail, 'all')
+    .option('-f, --follow', 'Follow the log output')
+    .option(
+      '-n, --tail <n>',
+      "Number of lines to show from the end of each task's log",
+      tail,
+      'all',
+    )
     .option(
       '--since <time>',
-      'Only lines since an RFC 3339 time, or for a duration such as 10m',
+      'Show logs since a timestamp (such as 2026-01-31T12:00:00Z) or a relative time (such as 10m)',
       since,
     )
-    .option('-t, --timestamps', 'Show the time of each line')
-    .option('--no-task-ids', 'Leave task IDs out of the prefix')
-    .option('--no-resolve', 'Show IDs in place of names')
-    .option('--no-trunc', 'Show whole IDs')
-    .option('--raw', 'Show the lines without a prefix')
+    .option('-t, --timestamps', 'Show timestamps')
+    .option('--no-task-ids', 'Do not include task IDs in the output')
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs')
+    .option('--raw', 'Do not prefix lines with the task and node')
     .action((reference: string, options: LogsOptions) => showLogs(cli, reference, options));
 }
 
@@ -74,7 +79,7 @@ async function showLogs(cli: Cli, reference: string, options: LogsOptions): Prom
   for await (const chunk of chunks) {
     for (const frame of demultiplexer.push(chunk)) {
       const text = await prefixes.format(frame);
-      // As `docker logs` does: colours and cursor movements of a program are part of its output.
+      // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
       if (frame.stream === 'stdout') cli.terminal.writeRaw(text);
       else cli.terminal.writeRawError(text);
     }
@@ -100,12 +105,12 @@ async function findSource(
   }
 }
 
-/** Puts `name.slot.id@node    | ` in front of each line, as Docker does. */
+/** Formatter that prefixes each log line with `name.slot.id@node    | `, as Docker does. */
 class LinePrefixes {
   readonly #client: AgentClient;
   readonly #names: Names;
   readonly #options: LogsOptions;
-  /** BOUNDED by the tasks that write to this log while it is shown. */
+  /** Prefixes by task ID. BOUNDED by the tasks that write to this log while it is shown. */
   readonly #prefixes = new Map<string, string>();
 
   constructor(client: AgentClient, names: Names, options: LogsOptions) {
@@ -114,7 +119,7 @@ class LinePrefixes {
     this.#options = options;
   }
 
-  /** The line of `frame` as it is shown, with its newline. */
+  /** Formats the line in `frame` for output, including the newline. */
   async format(frame: LogFrame): Promise<string> {
     const text = frame.text.endsWith('\n') ? frame.text : `${frame.text}\n`;
     const line = parseLogLine(text, this.#options.timestamps === true);
@@ -141,7 +146,9 @@ class LinePrefixes {
     return this.#options.taskIds ? `${name}.${id}` : name;
   }
 
-  /** Undefined if it has been reaped meanwhile: its lines are still worth showing. */
+  /**
+   * Reads a task. Returns undefined if the task has been reaped, so that its lines are still shown.
+   */
   async #task(taskId: string): Promise<Task | undefined> {
     try {
       return await this.#client.task(taskId);
@@ -152,9 +159,15 @@ class LinePrefixes {
   }
 }
 
-/** Frame header: stream type, three zeros, payload length big-endian (Engine API, "attach"). */
+/**
+ * Size of a frame header: stream type, three zero bytes, and big-endian payload length (Engine API,
+ * "attach").
+ */
 const FRAME_HEADER_BYTES = 8;
-/** Docker's own frames hold a line of at most 16 KiB; a longer one is not a log stream. */
+/**
+ * Maximum payload of a frame. Docker's frames hold at most 16 KiB, so a far larger length indicates
+ * another format.
+ */
 const FRAME_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024;
 const STREAMS: ReadonlyMap<number, LogStream> = new Map([
   [0, 'stdout'],
@@ -164,29 +177,31 @@ const STREAMS: ReadonlyMap<number, LogStream> = new Map([
 
 export type LogStream = 'stdout' | 'stderr';
 
-/** One write of a task. */
+/** One frame of a log stream, which holds one write of a task. */
 export interface LogFrame {
   readonly stream: LogStream;
   readonly text: string;
 }
 
-/** A byte stream that is not Docker's multiplexed format. */
+/** Error for a byte stream that is not in Docker's multiplexed format. */
 export class LogFrameError extends Error {
   override readonly name = 'LogFrameError';
   readonly detail: { readonly code: 'BAD_LOG_FRAME' } = { code: 'BAD_LOG_FRAME' };
 }
 
-/** Takes frames out of a multiplexed stream, however its chunks are cut. */
+/**
+ * Parser that extracts frames from Docker's multiplexed log stream, regardless of chunk boundaries.
+ */
 export class LogDemultiplexer {
-  /** What is not a whole frame yet. BOUNDED by one frame and one chunk. */
+  /** Bytes of the incomplete last frame. BOUNDED by one frame and one chunk. */
   #pending: Uint8Array = new Uint8Array();
   readonly #decoder = new TextDecoder();
 
   /**
-   * Takes the next chunk.
+   * Appends the next chunk of the stream.
    *
-   * @returns the frames that it completes, in order
-   * @throws {LogFrameError} if these bytes are no frames
+   * @returns the frames that the chunk completes, in order
+   * @throws {LogFrameError} if a frame header is invalid
    */
   push(chunk: Uint8Array): LogFrame[] {
     const bytes = concat(this.#pending, chunk);
@@ -213,9 +228,9 @@ export class LogDemultiplexer {
   }
 
   /**
-   * Says that the stream has ended.
+   * Marks the end of the stream.
    *
-   * @throws {LogFrameError} if that was in the middle of a frame
+   * @throws {LogFrameError} if the stream ended in the middle of a frame
    */
   end(): void {
     if (this.#pending.length > 0) {
@@ -232,9 +247,9 @@ function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
   return bytes;
 }
 
-/** A line of a service's log, taken apart. */
+/** Parsed line of a service's log. */
 export interface LogLine {
-  /** RFC 3339; empty unless asked for. */
+  /** Time in RFC 3339 format. Empty unless the request asked for timestamps. */
   readonly timestamp: string;
   readonly taskId: string;
   readonly nodeId: string;
@@ -242,9 +257,9 @@ export interface LogLine {
 }
 
 /**
- * Takes a line apart that was asked for with `details`: `[timestamp ]key=value,key=value message`.
+ * Parses a log line that was requested with `details`: `[timestamp ]key=value,key=value message`.
  *
- * @returns undefined if it does not name a task
+ * @returns undefined if the line has no task ID
  */
 export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | undefined {
   const timestampLength = hasTimestamp ? text.indexOf(' ') : 0;
@@ -264,11 +279,11 @@ export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | und
   return { timestamp, taskId, nodeId, message: rest.slice(split + 1) };
 }
 
-/** Keys and values are query-escaped, as Docker's client reads them (`ParseLogDetails`). */
+/** Decodes a query-escaped key or value, as Docker's client does (`ParseLogDetails`). */
 function decode(text: string): string {
   try {
     return decodeURIComponent(text.replaceAll('+', ' '));
   } catch {
-    return text; // a stray % is itself
+    return text; // Keep a text with a stray % unchanged.
   }
 }

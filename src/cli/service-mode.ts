@@ -1,12 +1,11 @@
 import { refused, usageError } from './cli-error.ts';
 import type { ServiceSpec } from './docker-types.ts';
 
-/** The modes of a service, as flags and tables name them. */
+/** Service modes, by their names in flags and tables. */
 export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
-/** One of {@link SERVICE_MODES}. */
 export type ServiceMode = (typeof SERVICE_MODES)[number];
 
-/** The flags of `service create` that make a service's mode, parsed. */
+/** Parsed flags of `service create` that determine the service's mode. */
 export interface ModeFlags {
   readonly mode: ServiceMode;
   readonly replicas?: number;
@@ -14,7 +13,7 @@ export interface ModeFlags {
   readonly replicasMaxPerNode?: number;
 }
 
-/** A service's mode. */
+/** Returns the mode of a service. The default is `replicated`. */
 export function modeOf(spec: ServiceSpec | undefined): ServiceMode {
   const { Global, GlobalJob, ReplicatedJob } = spec?.Mode ?? {};
   if (GlobalJob !== undefined) return 'global-job';
@@ -22,17 +21,20 @@ export function modeOf(spec: ServiceSpec | undefined): ServiceMode {
   return Global === undefined ? 'replicated' : 'global';
 }
 
-/** Whether a service has a task on every node. */
+/** Checks whether a service runs one task on every node. */
 export function isGlobal(spec: ServiceSpec | undefined): boolean {
   return modeOf(spec).startsWith('global');
 }
 
-/** Whether a service's tasks run to their end. */
+/** Checks whether a service is a job, whose tasks run to completion. */
 export function isJob(spec: ServiceSpec | undefined): boolean {
   return modeOf(spec).endsWith('-job');
 }
 
-/** How many tasks a service that is not global asks for: to run, or to complete. */
+/**
+ * Returns the desired number of tasks of a replicated service, or the total completions of a
+ * replicated job.
+ */
 export function replicasOf(spec: ServiceSpec | undefined): number {
   const job = spec?.Mode?.ReplicatedJob;
   if (job !== undefined) return job.TotalCompletions ?? job.MaxConcurrent ?? 1;
@@ -40,9 +42,9 @@ export function replicasOf(spec: ServiceSpec | undefined): number {
 }
 
 /**
- * The mode that the flags ask for.
+ * Builds the `Mode` field of a service spec from the flags.
  *
- * @throws {CliError} if they contradict each other
+ * @throws {CliError} if the flags contradict each other
  */
 export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
   const { mode, replicas, maxConcurrent } = flags;
@@ -71,7 +73,7 @@ export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
 }
 
 /**
- * The spec with another number of tasks.
+ * Returns a service spec with the given number of replicas.
  *
  * @throws {CliError} if the service is global
  */

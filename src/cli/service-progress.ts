@@ -6,26 +6,31 @@ import { waitForPorts } from './port-progress.ts';
 import { isJob } from './service-mode.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Pause between two looks at the tasks, in milliseconds. */
+/** Interval between polls of a service's tasks. */
 const POLL_MS = 250;
-/** A service counts as running when it was so this often in a row: for about a second. */
+/**
+ * Minimum number of consecutive converged polls (about a second) before a service counts as stable.
+ */
 const STABLE_POLLS = 4;
-/** A failed task that nothing replaced for this many looks (2 s) will not be replaced any more. */
+/** Maximum number of polls (2 s) to wait for the replacement of a failed task. */
 const LOST_POLLS = 8;
-/** More tasks than this are shown as a sum only (Docker's `maxProgressBars`). */
+/**
+ * Maximum number of per-task progress lines. Larger services show only the total (Docker's
+ * `maxProgressBars`).
+ */
 const TASK_LINES_MAX = 20;
 
-/** How a wait is shown. */
+/** Output options for the wait until a service converges. */
 export interface WaitOptions {
   readonly quiet: boolean;
 }
 
 /**
- * Waits until the tasks of a service run as its spec says and its published ports answer, and shows how far
- * they are. Ctrl-C ends the wait, not the service.
+ * Waits until a service's tasks match its spec and its published ports accept connections, and
+ * shows the progress. Ctrl-C stops waiting and leaves the service running.
  *
- * @param id - Of the service.
- * @throws {CliError} if a task failed and is not restarted, or ends again and again
+ * @param id - ID of the service.
+ * @throws {CliError} if a task failed and is not restarted, or keeps exiting
  */
 export async function waitForService(
   client: AgentClient,
@@ -53,10 +58,10 @@ export async function waitForService(
       if (lost !== undefined && lostPolls >= LOST_POLLS) {
         throw notConverged(service, lost, `${lost.state}: ${lost.error || 'no reason given'}`);
       }
-      const looping = loops.look(progress.slots, isJob(service.Spec));
+      const looping = loops.record(progress.slots, isJob(service.Spec));
       if (looping !== undefined) {
         const reason = looping.error === '' ? '' : `: ${looping.error}`;
-        throw notConverged(service, looping, `ends at each start${reason}`);
+        throw notConverged(service, looping, `exits after every start${reason}`);
       }
       stablePolls = progress.isConverged ? stablePolls + 1 : 0;
       if (stablePolls < STABLE_POLLS) await terminal.sleep(POLL_MS, interrupt.signal);
@@ -86,9 +91,9 @@ function notConverged({ ID, Spec }: Service, slot: SlotProgress, what: string): 
 }
 
 /**
- * Ends the wait for an update that does not go on (docker/cli `progress.go`).
+ * Ends the wait if the service's update or rollback is paused (docker/cli `progress.go`).
  *
- * @throws {CliError} if it is paused
+ * @throws {CliError} if the update or rollback is paused
  */
 function refuseIfStopped(service: Service): void {
   const { State: state = '', Message: message = '' } = service.UpdateStatus ?? {};
@@ -96,7 +101,7 @@ function refuseIfStopped(service: Service): void {
   if (state === 'rollback_paused') throw refused(`Service rollback paused: ${message}`);
 }
 
-/** Shows progress: redrawn in place on a terminal, a line per change elsewhere. */
+/** Progress output. A terminal is redrawn in place; other outputs get one line per change. */
 class ProgressDisplay {
   readonly #terminal: Terminal;
   readonly #isQuiet: boolean;
@@ -115,7 +120,10 @@ class ProgressDisplay {
     else this.#append(progress);
   }
 
-  /** Shows that an update has failed and is rolled back, in the words of Docker's client (`progress.go`). */
+  /**
+   * Reports that a failed update is being rolled back, with the wording of Docker's client
+   * (`progress.go`).
+   */
   noteRollback({ UpdateStatus }: Service): void {
     const { State = '', Message = '' } = UpdateStatus ?? {};
     const message = State.startsWith('rollback_')
@@ -169,37 +177,51 @@ function taskLines(progress: Convergence): string[] {
   );
 }
 
-/** Minimum number of looks before a service counts as one that does not start: five minutes, for slow databases. */
-const LOOKS_MIN = 1_200;
-/** Minimum number of tasks of one slot that have ended meanwhile. */
+/**
+ * Minimum number of polls before a restart loop is reported. Five minutes leave time for slow
+ * databases.
+ */
+const POLLS_MIN = 1_200;
+/**
+ * Minimum number of tasks that must exit in one slot during the wait to count as a restart loop.
+ */
 const ENDED_MIN = 3;
-/** The same of a job, which may need several long attempts. */
+/**
+ * Minimum number of exited tasks per five minutes for a job's restart loop. A job may need several
+ * long attempts.
+ */
 const ENDED_MIN_OF_JOB = 15;
 
-/** Recognises slots whose tasks end at each start. The restart policy may replace such tasks forever. */
+/**
+ * Detector of slots whose tasks exit after every start. The restart policy may replace such tasks
+ * forever.
+ */
 export class RestartLoops {
-  #looks = 0;
-  /** Tasks that had ended before the wait began. */
+  #polls = 0;
+  /** IDs of the tasks that had exited before the wait began. */
   #earlier: ReadonlySet<string> | undefined;
-  /** Tasks that have ended since, by slot. The manager forgets old ones. */
+  /**
+   * IDs of the tasks that exited during the wait, by slot. The manager's task history is too short
+   * for counting.
+   */
   readonly #ended = new Map<string, Set<string>>(); // BOUNDED by the tasks of one service during a wait
 
   /**
-   * Takes note of one look.
+   * Records the result of one poll.
    *
-   * @param isJob - Only a quick succession of failures counts for a job.
-   * @returns a slot whose tasks end at each start, after five minutes
+   * @param isJob - True for a job, where only failures in quick succession count.
+   * @returns a slot in a restart loop, after five minutes at the earliest
    */
-  look(slots: readonly SlotProgress[], isJob: boolean): SlotProgress | undefined {
-    this.#looks += 1;
+  record(slots: readonly SlotProgress[], isJob: boolean): SlotProgress | undefined {
+    this.#polls += 1;
     this.#earlier ??= new Set(slots.flatMap(({ ended }) => ended));
     for (const { name, ended } of slots) {
       const known = this.#ended.get(name) ?? new Set();
       for (const id of ended) if (!this.#earlier.has(id)) known.add(id);
       this.#ended.set(name, known);
     }
-    if (this.#looks < LOOKS_MIN) return undefined;
-    const endedMin = isJob ? (ENDED_MIN_OF_JOB * this.#looks) / LOOKS_MIN : ENDED_MIN;
+    if (this.#polls < POLLS_MIN) return undefined;
+    const endedMin = isJob ? (ENDED_MIN_OF_JOB * this.#polls) / POLLS_MIN : ENDED_MIN;
     return slots.find(
       ({ name, isDone }) => !isDone && (this.#ended.get(name)?.size ?? 0) >= endedMin,
     );

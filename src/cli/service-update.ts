@@ -19,7 +19,7 @@ import { waitForService } from './service-progress.ts';
 import { integer, nonEmpty } from './values.ts';
 import { changeSpec } from './version-conflicts.ts';
 
-/** The flags of `service update` that name other objects of the cluster, parsed. */
+/** Parsed flags of `service update` that refer to networks, secrets and configs. */
 interface ReferenceFlags {
   readonly networkAdd: readonly NetworkFlag[];
   readonly networkRm: readonly string[];
@@ -33,13 +33,17 @@ interface UpdateOptions extends ChangeFlags, ReferenceFlags, ImageFlags, WaitFla
   readonly rollback?: boolean;
 }
 
-/** Adds `service update`, `service scale` and `service rollback`. */
+/** Defines `weft service update`, `weft service scale` and `weft service rollback`. */
 export function addUpdateCommands(service: Command, cli: Cli): void {
   addUpdateCommand(service, cli);
   const scale = service
     .command('scale')
-    .description('Change the number of tasks of one or more services')
-    .argument('<service=replicas...>', 'Name or ID, and number of tasks', collectScales)
+    .description('Scale one or more replicated services')
+    .argument(
+      '<service=replicas...>',
+      'Service name or ID, and number of tasks, such as web=3',
+      collectScales,
+    )
     .action((scales: readonly Scale[], options: WaitFlags) => scaleServices(cli, scales, options));
   addWaitFlags(scale);
   const rollback = service
@@ -53,10 +57,12 @@ export function addUpdateCommands(service: Command, cli: Cli): void {
 function addUpdateCommand(service: Command, cli: Cli): void {
   const update = service
     .command('update')
-    .description('Change a service')
+    .description('Update a service')
     .argument('<service>', 'Name or ID')
-    .addOption(repeatable('--network-add <network>', 'Attach to a network', networkFlag))
-    .addOption(repeatable('--network-rm <network>', 'Detach from a network', nonEmpty))
+    .addOption(
+      repeatable('--network-add <network>', 'Attach the service to a network', networkFlag),
+    )
+    .addOption(repeatable('--network-rm <network>', 'Detach the service from a network', nonEmpty))
     .addOption(repeatable('--secret-add <secret>', 'Add a secret to the tasks', fileFlag))
     .addOption(repeatable('--secret-rm <name>', 'Remove a secret from the tasks', nonEmpty))
     .addOption(repeatable('--config-add <config>', 'Add a config to the tasks', fileFlag))
@@ -72,7 +78,7 @@ function addUpdateCommand(service: Command, cli: Cli): void {
       return;
     }
     const change = (spec: ServiceSpec) =>
-      withReferences(cli, changeServiceSpec(spec, options, surroundingsOf(cli)), options);
+      withReferences(cli, changeServiceSpec(spec, options, contextOf(cli)), options);
     const id = await changeService(cli, reference, change, options);
     cli.terminal.write(`${reference}\n`);
     await waitUnlessDetached(cli, id, options);
@@ -90,7 +96,7 @@ function refuseOtherFlags(update: Command): void {
   }
 }
 
-function surroundingsOf({ terminal }: Cli) {
+function contextOf({ terminal }: Cli) {
   return { environment: terminal.env, directory: terminal.directory };
 }
 
@@ -99,7 +105,10 @@ interface Scale {
   readonly replicas: number;
 }
 
-/** Commander starts a repeated argument from undefined. */
+/**
+ * Parses one `service=replicas` argument and appends it to the list. Commander passes undefined as
+ * the initial list.
+ */
 function collectScales(text: string, previous: readonly Scale[] | undefined): Scale[] {
   const split = text.lastIndexOf('=');
   const replicas = integer(0)(split < 1 ? '' : text.slice(split + 1));
@@ -122,7 +131,7 @@ async function scaleServices(
   for (const id of ids) await waitUnlessDetached(cli, id, options);
 }
 
-/** Reads a service, changes its spec and writes it back. @returns its id */
+/** Reads a service, changes its spec and writes the spec back. Returns the service's ID. */
 async function changeService(
   cli: Cli,
   reference: string,
@@ -145,7 +154,7 @@ async function changeService(
   return id;
 }
 
-/** The spec with the networks, secrets and configs that the flags ask for. */
+/** Returns a service spec with the network, secret and config flags applied. */
 async function withReferences(
   cli: Cli,
   spec: ServiceSpec,

@@ -7,7 +7,7 @@ import type { AgentClient } from './agent-client.ts';
 import { refused } from './cli-error.ts';
 import type { Content, Network, Service } from './docker-types.ts';
 
-/** What is in the cluster, by name. */
+/** Existing networks, services, secrets and configs of the cluster, by name. */
 export interface Found {
   readonly networks: ReadonlyMap<string, Network>;
   readonly services: ReadonlyMap<string, Service>;
@@ -15,7 +15,7 @@ export interface Found {
   readonly configs: ReadonlyMap<string, Content>;
 }
 
-/** Asks for all that a stack may refer to or collide with. */
+/** Reads all objects of the cluster that a stack may refer to or collide with. */
 export async function findObjects(client: AgentClient): Promise<Found> {
   const [networks, services, secrets, configs] = await Promise.all([
     client.networks(),
@@ -33,7 +33,7 @@ export async function findObjects(client: AgentClient): Promise<Found> {
   };
 }
 
-/** Tells whether anything of a stack exists. */
+/** Checks whether any object of a stack exists. */
 export function hasStack(stack: string, found: Found): boolean {
   const { networks, services, secrets, configs } = found;
   const labels = [
@@ -44,21 +44,21 @@ export function hasStack(stack: string, found: Found): boolean {
   return labels.some((each) => ownerOf(each) === stack);
 }
 
-/** The services of a stack that its files no longer have. */
+/** Returns the stack's existing services that the Compose files no longer define. */
 export function outdatedServices(plan: StackPlan, found: Found): Service[] {
-  const wanted = new Set(plan.services.map(({ spec }) => spec.Name));
+  const desired = new Set(plan.services.map(({ spec }) => spec.Name));
   return [...found.services.values()]
     .filter((service) => ownerOf(service.Spec?.Labels) === plan.name)
-    .filter((service) => !wanted.has(service.Spec?.Name ?? ''))
+    .filter((service) => !desired.has(service.Spec?.Name ?? ''))
     .sort((a, b) => compareTexts(a.Spec?.Name ?? '', b.Spec?.Name ?? ''));
 }
 
 /**
- * Checks that a stack fits into the cluster, before anything of it is made.
+ * Checks that a stack fits into the cluster, before any of its objects is created.
  *
- * @param pruned - Services that will be gone.
- * @throws {StackError} if something is external, and not there
- * @throws {CliError} if something of its names or ports is somebody else's
+ * @param pruned - Services that the deployment will remove.
+ * @throws {StackError} if an external object does not exist
+ * @throws {CliError} if an object outside the stack has one of the stack's names or published ports
  */
 export function checkStack(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
   checkExternal(plan, found);
@@ -77,11 +77,11 @@ function checkExternal({ external }: StackPlan, found: Found): void {
 
 function missing(
   kind: string,
-  wanted: readonly External[],
-  there: ReadonlyMap<string, unknown>,
+  desired: readonly External[],
+  existing: ReadonlyMap<string, unknown>,
 ): Problem[] {
-  return wanted
-    .filter(({ name }) => !there.has(name))
+  return desired
+    .filter(({ name }) => !existing.has(name))
     .map(({ name, place, path }) => ({
       place,
       path,
@@ -89,7 +89,10 @@ function missing(
     }));
 }
 
-/** Services and networks of the stack's names must be the stack's: others are not to be changed. */
+/**
+ * Rejects the stack if a service or network outside the stack has one of its names. A deployment
+ * must not change such objects.
+ */
 function checkOwners({ name: stack, services, networks }: StackPlan, found: Found): void {
   const foreign = [
     ...services
@@ -103,12 +106,15 @@ function checkOwners({ name: stack, services, networks }: StackPlan, found: Foun
   ];
   if (foreign.length === 0) return;
   throw refused(
-    `Cannot deploy stack ${stack}: ${foreign.join(', ')} is not of this stack, ` +
+    `Cannot deploy stack ${stack}: ${foreign.join(', ')} does not belong to this stack, ` +
       'expected another name, or external: true for a network',
   );
 }
 
-/** A port that another service has would be refused halfway through. */
+/**
+ * Rejects the stack if another service has one of its published ports. Otherwise the deployment
+ * would fail halfway.
+ */
 function checkPorts(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
   const own = new Set(plan.services.map(({ spec }) => spec.Name));
   const holders = new Map<string, string>(); // BOUNDED by the published ports of the cluster
@@ -125,28 +131,33 @@ function checkPorts(plan: StackPlan, found: Found, pruned: readonly Service[]): 
       if (holder === undefined) continue;
       throw refused(
         `Cannot deploy stack ${plan.name}: service ${spec.Name} publishes ${name}, ` +
-          `which service ${holder} has`,
+          `which service ${holder} already publishes`,
       );
     }
   }
 }
 
-/** What of a network is not as it is asked for; subnets that nobody asks for are as they are. */
+/**
+ * Lists the settings in which an existing network differs from the request. Compares subnets only
+ * if the request has any.
+ */
 export function networkDifferences(
-  there: Network,
+  existing: Network,
   request: StackPlan['networks'][number],
 ): string[] {
   const subnets = (configs: readonly { readonly Subnet?: string }[] | null | undefined) =>
     (configs ?? []).map((config) => config.Subnet).sort();
-  const asked = subnets(request.IPAM.Config);
+  const requested = subnets(request.IPAM.Config);
   const hasOtherOption = Object.entries(request.Options).some(
-    ([name, value]) => there.Options?.[name] !== value,
+    ([name, value]) => existing.Options?.[name] !== value,
   );
   return [
-    ...((there.EnableIPv6 ?? false) === request.EnableIPv6 ? [] : ['IPv6']),
-    ...((there.Internal ?? false) === request.Internal ? [] : ['internal']),
-    ...((there.Attachable ?? false) === request.Attachable ? [] : ['attachable']),
-    ...(asked.length === 0 || isSameSpec(subnets(there.IPAM?.Config), asked) ? [] : ['subnets']),
+    ...((existing.EnableIPv6 ?? false) === request.EnableIPv6 ? [] : ['IPv6']),
+    ...((existing.Internal ?? false) === request.Internal ? [] : ['internal']),
+    ...((existing.Attachable ?? false) === request.Attachable ? [] : ['attachable']),
+    ...(requested.length === 0 || isSameSpec(subnets(existing.IPAM?.Config), requested)
+      ? []
+      : ['subnets']),
     ...(hasOtherOption ? ['driver options'] : []),
   ];
 }
@@ -155,7 +166,9 @@ function ownerOf(labels: Readonly<Record<string, string>> | null | undefined): s
   return labels?.[NAMESPACE_LABEL];
 }
 
-/** Zero of these is not the same as nothing: Go has pointers there. */
+/**
+ * Fields in which 0 differs from an omitted value, because Docker's Go types use pointers for them.
+ */
 const MEANINGFUL_ZEROS: ReadonlySet<string> = new Set([
   'Replicas',
   'MaxConcurrent',
@@ -163,27 +176,27 @@ const MEANINGFUL_ZEROS: ReadonlySet<string> = new Set([
   'Parallelism',
 ]);
 
-/** Maps of names to texts. An entry with an empty text counts there. */
+/** Fields that are string maps. An entry with an empty value is significant in these maps. */
 const MAPS: ReadonlySet<string> = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls']);
 
 /**
- * Whether two specs ask for the same. Zeros, empty texts, lists and objects count as left out, as the
- * API has it (Go's `omitempty`).
+ * Checks whether two specs are equivalent. Zeros and empty strings, lists and objects count as
+ * omitted, as in the API (Go's `omitempty`).
  */
 export function isSameSpec(a: unknown, b: unknown): boolean {
-  return isDeepStrictEqual(whatItSays('', a), whatItSays('', b));
+  return isDeepStrictEqual(omitEmpty('', a), omitEmpty('', b));
 }
 
-/** @returns undefined if it says nothing */
-function whatItSays(key: string, value: unknown): unknown {
+/** Removes empty values from a spec recursively. Returns undefined if nothing remains. */
+function omitEmpty(key: string, value: unknown): unknown {
   if (Array.isArray(value)) {
-    return value.length === 0 ? undefined : value.map((item) => whatItSays('', item));
+    return value.length === 0 ? undefined : value.map((item) => omitEmpty('', item));
   }
   if (typeof value === 'object' && value !== null) {
     const entries = Object.entries(value)
-      .map(([name, inner]) => [name, MAPS.has(key) ? inner : whatItSays(name, inner)] as const)
+      .map(([name, inner]) => [name, MAPS.has(key) ? inner : omitEmpty(name, inner)] as const)
       .filter(([, inner]) => inner !== undefined);
-    // A mode is named by an object that may be empty: {"Global": {}}.
+    // Keep empty objects that select a service mode, such as {"Global": {}}.
     return entries.length === 0 && !key.startsWith('Global')
       ? undefined
       : Object.fromEntries(entries);

@@ -36,10 +36,10 @@ interface TasksOptions extends FilteredOptions {
   readonly trunc: boolean;
 }
 
-/** Fills `stack`: `config|deploy|ls|ps|rm|services`. */
+/** Defines `weft stack` and its subcommands. */
 export function fillStack(stack: WeftCommand, cli: Cli): void {
   addFileFlags(
-    stack.command('config').description('Print the files as one, with all resolved'),
+    stack.command('config').description('Print the merged Compose files with variables resolved'),
   ).action(async (options: FileFlags) => {
     const project = await readStackFiles(cli.terminal, options, undefined);
     showWarnings(cli.terminal, project.files.warnings);
@@ -49,19 +49,22 @@ export function fillStack(stack: WeftCommand, cli: Cli): void {
     stack
       .command('deploy')
       .alias('up')
-      .description('Deploy a new stack, or update one')
+      .description('Deploy a new stack or update an existing stack')
       .argument('<stack>', 'Name of the stack', stackName),
   )
-    .option('--prune', 'Remove services that the files no longer have')
-    .option('-d, --detach', 'Do not wait until the tasks run')
-    .option('-q, --quiet', 'Do not show progress')
+    .option('--prune', 'Remove services that are no longer in the Compose files')
+    .option(
+      '-d, --detach',
+      'Exit immediately instead of waiting for the stack services to converge',
+    )
+    .option('-q, --quiet', 'Suppress progress output')
     .action((name: string, options: DeployOptions) => deployStack(cli, name, options));
   addListCommands(stack, cli);
   stack
     .command('rm')
     .aliases(['remove', 'down'])
     .description('Remove one or more stacks')
-    .argument('<stack...>', 'Name of a stack')
+    .argument('<stack...>', 'Name of the stack')
     .action((names: string[]) =>
       forEachTarget(names, (name) => removeStack(cli.client(), cli.terminal, stackName(name))),
     );
@@ -72,13 +75,19 @@ function addFileFlags(command: Command): Command {
     .addOption(
       repeatable(
         '-c, --compose-file <file>',
-        'Compose file, or - for standard input (default compose.yaml and its override)',
+        'Path to a Compose file, or - for standard input (default: compose.yaml and compose.override.yaml)',
         nonEmpty,
       ),
     )
-    .addOption(repeatable('--env-file <file>', 'Variables, in place of those of .env', nonEmpty))
     .addOption(
-      repeatable('--profile <name>', 'Profile to activate (default $COMPOSE_PROFILES)', nonEmpty),
+      repeatable('--env-file <file>', 'Read variables from this file instead of .env', nonEmpty),
+    )
+    .addOption(
+      repeatable(
+        '--profile <name>',
+        'Compose profile to enable (default: $COMPOSE_PROFILES)',
+        nonEmpty,
+      ),
     );
 }
 
@@ -92,7 +101,7 @@ function addListCommands(stack: Command, cli: Cli): void {
   addListOptions(
     stack
       .command('ps')
-      .description('List the tasks of a stack')
+      .description('List the tasks in the stack')
       .argument('<stack>', 'Name of the stack', stackName),
   )
     .addOption(
@@ -102,13 +111,13 @@ function addListCommands(stack: Command, cli: Cli): void {
         filter(['desired-state', 'id', 'name', 'node']),
       ),
     )
-    .option('--no-resolve', 'Show IDs in place of names')
-    .option('--no-trunc', 'Show whole IDs')
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs')
     .action((name: string, options: TasksOptions) => listTasks(cli, name, options));
   addListOptions(
     stack
       .command('services')
-      .description('List the services of a stack')
+      .description('List the services in the stack')
       .argument('<stack>', 'Name of the stack', stackName),
   )
     .addOption(
@@ -145,13 +154,16 @@ async function deployStack(cli: Cli, name: string, options: DeployOptions): Prom
   );
 }
 
-/** Docker's columns of `stack ls`. */
+/** Columns of `stack ls`, as in Docker. */
 const STACK_COLUMNS: readonly Column[] = [
   ['NAME', 'Name'],
   ['SERVICES', 'Services'],
 ];
 
-/** Docker's JSON has the count as a text. */
+/**
+ * Prints the stacks with their numbers of services. The number is a string, as in Docker's JSON
+ * output.
+ */
 async function listStacks(cli: Cli, options: ListOptions): Promise<void> {
   const services = await cli.client().services({ label: [NAMESPACE_LABEL] });
   const counts = new Map<string, number>(); // BOUNDED by the services of the cluster

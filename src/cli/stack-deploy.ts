@@ -18,17 +18,20 @@ import {
 import { removeStack } from './stack-remove.ts';
 import type { Terminal } from './terminal.ts';
 
-/** A service that was deployed. */
+/** Result of deploying one service. */
 export interface Deployed {
   readonly id: string;
   readonly name: string;
-  /** False where the manager had something to say: what is waited for may not come. */
+  /**
+   * False if the manager returned a warning. Such a service may never converge, so the command does
+   * not wait for it.
+   */
   readonly isExpectedToRun: boolean;
 }
 
 /**
- * Makes the cluster have a stack as its plan says. What is there as it should be is left alone, so
- * that a second time changes nothing.
+ * One deployment of a stack plan to the cluster. Objects that already match the plan stay
+ * unchanged, so deploying twice changes nothing.
  */
 export class StackDeployment {
   readonly #client: AgentClient;
@@ -42,18 +45,20 @@ export class StackDeployment {
   }
 
   /**
-   * @param prune - Whether services of the stack that the plan does not have are removed.
-   * @throws {StackError} before anything is made, if something that the stack needs is not there
-   * @throws {CliError} if something of its names belongs to somebody else
+   * Creates or updates the stack's objects.
+   *
+   * @param prune - True to remove the stack's services that the plan does not contain.
+   * @throws {StackError} before any change, if an external object does not exist
+   * @throws {CliError} if an object outside the stack has one of the stack's names
    */
   async run(prune: boolean): Promise<Deployed[]> {
     const found = await findObjects(this.#client);
     const pruned = prune ? outdatedServices(this.#plan, found) : [];
     checkStack(this.#plan, found, pruned);
     try {
-      return await this.#make(found, pruned);
+      return await this.#apply(found, pruned);
     } catch (error) {
-      // A concurrent deployment has made the object: that deployment's stack must stay.
+      // A concurrent deployment created the object. Do not remove that deployment's stack.
       if (isNameTaken(error) && error instanceof Error) {
         throw refused(
           `Cannot deploy stack ${this.#plan.name}: it was changed meanwhile (${error.message}), check it and run the command again`,
@@ -65,12 +70,12 @@ export class StackDeployment {
     }
   }
 
-  async #make(found: Found, pruned: readonly Service[]): Promise<Deployed[]> {
-    // Content that exists with other data is refused here, before anything is made.
+  async #apply(found: Found, pruned: readonly Service[]): Promise<Deployed[]> {
+    // Update secrets and configs first, so that changed data fails before anything is created.
     await this.#updateContents('config', this.#plan.configs, found.configs);
     await this.#updateContents('secret', this.#plan.secrets, found.secrets);
     for (const service of pruned) {
-      this.#say(`Removing service ${service.Spec?.Name}`);
+      this.#print(`Removing service ${service.Spec?.Name}`);
       await this.#client.removeService(service.ID ?? '');
     }
     const networks = await this.#createNetworks(found.networks);
@@ -84,7 +89,10 @@ export class StackDeployment {
     return deployed;
   }
 
-  /** Removes a new stack of which the manager refused a part: the same files would be refused again. */
+  /**
+   * Removes a new stack after the manager refused one of its objects. A retry with the same files
+   * would fail again.
+   */
   async #removeAfter(error: unknown): Promise<void> {
     if (!isExpected(error) || error.detail.code === 'UNREACHABLE') return;
     try {
@@ -99,17 +107,17 @@ export class StackDeployment {
     const ids = new Map<string, string>();
     for (const [name, network] of found) ids.set(name, network.Id ?? name);
     for (const request of this.#plan.networks) {
-      const there = found.get(request.Name);
-      if (there !== undefined) {
-        const fields = networkDifferences(there, request);
+      const existing = found.get(request.Name);
+      if (existing !== undefined) {
+        const fields = networkDifferences(existing, request);
         if (fields.length === 0) continue;
         this.#warn(
-          `network ${request.Name} exists, and stays as it is: a network cannot change ` +
+          `network ${request.Name} already exists and was not updated: a network cannot change ` +
             `its ${fields.join(', ')}`,
         );
         continue;
       }
-      this.#say(`Creating network ${request.Name}`);
+      this.#print(`Creating network ${request.Name}`);
       const { Id: id, Warning: warning } = await this.#client.createNetwork(request);
       if (warning) this.#warn(warning);
       ids.set(request.Name, id ?? request.Name);
@@ -123,20 +131,20 @@ export class StackDeployment {
     found: ReadonlyMap<string, Content>,
   ): Promise<void> {
     for (const spec of specs) {
-      const there = found.get(spec.Name);
-      if (there === undefined) continue;
-      await this.#updateContent(kind, there, { ...spec, Data: toBase64(spec.Data) });
+      const existing = found.get(spec.Name);
+      if (existing === undefined) continue;
+      await this.#updateContent(kind, existing, { ...spec, Data: toBase64(spec.Data) });
     }
   }
 
-  async #updateContent(kind: ContentKind, there: Content, request: ContentSpec): Promise<void> {
-    const isKnownSame = there.Spec?.Data === request.Data;
-    if (isKnownSame && isSameSpec({ Labels: there.Spec?.Labels }, { Labels: request.Labels }))
+  async #updateContent(kind: ContentKind, existing: Content, request: ContentSpec): Promise<void> {
+    const isKnownSame = existing.Spec?.Data === request.Data;
+    if (isKnownSame && isSameSpec({ Labels: existing.Spec?.Labels }, { Labels: request.Labels }))
       return;
-    const isKnownOther = there.Spec?.Data !== undefined && !isKnownSame;
+    const isKnownOther = existing.Spec?.Data !== undefined && !isKnownSame;
     try {
       if (isKnownOther) throw refused('only updates to Labels are allowed');
-      await this.#client.updateContent(kind, there, request);
+      await this.#client.updateContent(kind, existing, request);
     } catch (error) {
       if (!(error instanceof Error) || !error.message.includes('only updates to Labels'))
         throw error;
@@ -148,17 +156,19 @@ export class StackDeployment {
     }
   }
 
-  /** @returns ids by name, of all that are there */
+  /**
+   * Creates the missing secrets or configs. Returns the IDs of all existing and new ones by name.
+   */
   async #createContents(
     kind: ContentKind,
     specs: readonly DataSpec[],
     found: ReadonlyMap<string, Content>,
   ): Promise<Map<string, string>> {
-    const ids = new Map<string, string>(); // BOUNDED by the contents of the cluster
+    const ids = new Map<string, string>(); // BOUNDED by the secrets or configs of the cluster
     for (const [name, content] of found) ids.set(name, content.ID ?? name);
     for (const spec of specs) {
       if (found.has(spec.Name)) continue;
-      this.#say(`Creating ${kind} ${spec.Name}`);
+      this.#print(`Creating ${kind} ${spec.Name}`);
       const request = { ...spec, Data: toBase64(spec.Data) };
       const { ID: id } = await this.#client.createContent(kind, request);
       ids.set(spec.Name, id ?? spec.Name);
@@ -166,31 +176,31 @@ export class StackDeployment {
     return ids;
   }
 
-  async #deployService(spec: ServiceSpec, there: Service | undefined): Promise<Deployed> {
+  async #deployService(spec: ServiceSpec, existing: Service | undefined): Promise<Deployed> {
     const name = spec.Name;
-    if (there === undefined) {
-      this.#say(`Creating service ${name}`);
+    if (existing === undefined) {
+      this.#print(`Creating service ${name}`);
       const { ID: id = '', Warnings: warnings } = await this.#client.createService(spec);
       return { id, name, isExpectedToRun: this.#warnAll(warnings) };
     }
-    const id = there.ID ?? name;
-    const updated = keepingWhatIsNotOurs(spec, there);
-    if (isSameSpec(there.Spec, updated)) {
-      this.#say(`Service ${name} is up to date (id: ${id})`);
+    const id = existing.ID ?? name;
+    const updated = withPreservedFields(spec, existing);
+    if (isSameSpec(existing.Spec, updated)) {
+      this.#print(`Service ${name} is up to date (id: ${id})`);
       return { id, name, isExpectedToRun: true };
     }
-    this.#say(`Updating service ${name} (id: ${id})`);
-    const { Warnings: warnings } = await this.#client.updateService(there, updated);
+    this.#print(`Updating service ${name} (id: ${id})`);
+    const { Warnings: warnings } = await this.#client.updateService(existing, updated);
     return { id, name, isExpectedToRun: this.#warnAll(warnings) };
   }
 
-  /** @returns whether there was nothing to warn of */
+  /** Prints the warnings. Returns true if existing are none. */
   #warnAll(warnings: readonly string[] | null | undefined): boolean {
     for (const warning of warnings ?? []) this.#warn(warning);
     return (warnings ?? []).length === 0;
   }
 
-  #say(text: string): void {
+  #print(text: string): void {
     this.#terminal.write(`${text}\n`);
   }
 
@@ -200,14 +210,14 @@ export class StackDeployment {
 }
 
 /**
- * Tasks are not replaced just because the stack is deployed again: what was forced stays forced, and
- * an image that did not change keeps the digest that it got (docker/cli `deploy_composefile.go`).
+ * Copies `ForceUpdate` and the resolved digest of an unchanged image from the existing service. A
+ * redeployment then does not replace tasks needlessly (docker/cli `deploy_composefile.go`).
  */
-function keepingWhatIsNotOurs(spec: ServiceSpec, there: Service): ServiceSpec {
+function withPreservedFields(spec: ServiceSpec, existing: Service): ServiceSpec {
   const { TaskTemplate: template } = spec;
-  const before = there.Spec?.TaskTemplate;
+  const before = existing.Spec?.TaskTemplate;
   const image = before?.ContainerSpec?.Image;
-  const isSameImage = spec.Labels[IMAGE_LABEL] === there.Spec?.Labels?.[IMAGE_LABEL];
+  const isSameImage = spec.Labels[IMAGE_LABEL] === existing.Spec?.Labels?.[IMAGE_LABEL];
   return {
     ...spec,
     TaskTemplate: {

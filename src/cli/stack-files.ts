@@ -4,16 +4,16 @@ import { formatProblem, type Problem } from '../stack/stack-error.ts';
 import { refused, usageError } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
-/** The flags that say which files a stack is made of. */
+/** Parsed flags that select a stack's Compose files, variable files and profiles. */
 export interface FileFlags {
   readonly composeFile: readonly string[];
   readonly envFile: readonly string[];
   readonly profile: readonly string[];
 }
 
-/** Of one file; a secret may have half of it. */
+/** Maximum size of each file that a stack reads, including the files of secrets and configs. */
 const FILE_BYTES_MAX = 4 * 1024 * 1024;
-/** What is looked for where no file is named, the best name first (compose specification, 03-compose-file). */
+/** Default Compose file names in order of preference (Compose specification, 03-compose-file). */
 const NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yaml', 'docker-compose.yml'];
 const OVERRIDE_NAMES = [
   ...['compose.override.yaml', 'compose.override.yml'],
@@ -21,11 +21,11 @@ const OVERRIDE_NAMES = [
 ];
 
 /**
- * Reads the files that `flags` name, or those that are found in the working directory.
+ * Reads the Compose files that `flags` name, or else the default files in the working directory.
  *
- * @param stack - The name of the stack; undefined for that of the files.
- * @throws {CliError} if there are none
- * @throws {StackError} if something in them is wrong
+ * @param stack - Name of the stack. Undefined to use the name from the files.
+ * @throws {CliError} if no Compose file is found
+ * @throws {StackError} if a file is invalid
  */
 export function readStackFiles(
   terminal: Terminal,
@@ -37,9 +37,12 @@ export function readStackFiles(
 
 class StackFiles {
   readonly #terminal: Terminal;
-  /** Files are read once: standard input can be, and a file must not change in between. BOUNDED by the files */
+  /**
+   * Cache of file contents by path. Standard input is readable only once, and files could change
+   * between reads. BOUNDED by the files.
+   */
   readonly #contents = new Map<string, Promise<Uint8Array | undefined>>();
-  /** Where standard input is among the files of the working directory. */
+  /** Path that stands for standard input: `-` resolved against the working directory. */
   readonly #inputPath: string;
 
   constructor(terminal: Terminal) {
@@ -80,7 +83,7 @@ class StackFiles {
   async #firstOf(names: readonly string[]): Promise<string | undefined> {
     for (const name of names) {
       const path = resolvePath(this.#terminal.directory, name);
-      // One that cannot be read is there: reading it for good says why.
+      // An unreadable file counts as present. The later read reports the error.
       const isThere = await this.#readFile(path).then(
         (content) => content !== undefined,
         () => true,
@@ -100,7 +103,7 @@ class StackFiles {
   }
 }
 
-/** Says on standard error what is odd about the files. */
+/** Prints the warnings about the Compose files to standard error. */
 export function showWarnings(terminal: Terminal, warnings: readonly Problem[]): void {
   for (const warning of warnings) terminal.writeError(`Warning: ${formatProblem(warning)}\n`);
 }

@@ -5,14 +5,14 @@ import { forEachTarget } from './command.ts';
 import { compareNames } from './output.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Pause between two looks at the tasks, in milliseconds. */
+/** Interval between polls while waiting for a stack's tasks to exit. */
 const POLL_MS = 250;
 
 /**
- * Removes all that is of a stack. Networks go last, when its tasks have ended: until then they are in
- * use.
+ * Removes all objects of a stack. Removes the networks last, because they are in use until the
+ * stack's tasks have exited.
  *
- * @throws {CliError} if something could not be removed, or Ctrl-C ended the wait
+ * @throws {CliError} if an object cannot be removed, or Ctrl-C interrupts the wait
  */
 export async function removeStack(
   client: AgentClient,
@@ -69,7 +69,7 @@ async function removeEach(terminal: Terminal, steps: readonly Step[]): Promise<v
   });
 }
 
-/** Services first: they use the rest. */
+/** Sorts services first, because they use the secrets and configs. */
 function compareKinds(a: string, b: string): number {
   const rank = (label: string) => (label.startsWith('service ') ? 0 : 1);
   return rank(a) - rank(b) || compareNames(a, b);
@@ -83,7 +83,7 @@ async function waitForTasks(client: AgentClient, terminal: Terminal, stack: stri
     while ((await client.tasks(filters)).length > 0) {
       if (interrupt.signal.aborted) {
         throw refused(
-          `Tasks of stack ${stack} have not ended, so its networks are still there: ` +
+          `Tasks of stack ${stack} have not exited yet, so its networks were not removed: ` +
             `run \`weft stack rm ${stack}\` again`,
         );
       }

@@ -6,7 +6,7 @@ import { askFor, readPem } from './input-file.ts';
 import type { Terminal } from './terminal.ts';
 import { nonEmpty } from './values.ts';
 
-/** What flags say of where the cluster's state is to be. */
+/** Parsed flags that select the cluster store. */
 export interface StateOptions {
   readonly ha?: boolean;
   readonly etcd: readonly string[];
@@ -17,22 +17,41 @@ export interface StateOptions {
   readonly etcdUser?: string;
 }
 
-/** The flags of {@link StateOptions}. */
+/** Names of the flags that select the cluster store. */
 export const STATE_FLAGS: readonly string[] = [
   ...['--ha', '--etcd', '--etcd-prefix', '--etcd-cacert', '--etcd-cert', '--etcd-key'],
   '--etcd-user',
 ];
 
-/** Adds the flags of {@link StateOptions} to a command. */
+/** Adds the flags that select the cluster store to a command. */
 export function addStateOptions(command: Command): Command {
   return command
-    .option('--ha', 'Keep the state in etcd that weft runs, so that there can be several managers')
-    .addOption(repeatable('--etcd <url>', 'Keep the state in this etcd, likewise', endpoint))
-    .option('--etcd-prefix <text>', "What the cluster's keys begin with (default weft/)", nonEmpty)
-    .option('--etcd-cacert <file>', "Who has signed etcd's certificate (default the system's)")
-    .option('--etcd-cert <file>', 'Certificate that managers show to etcd')
-    .option('--etcd-key <file>', 'Key of that certificate')
-    .option('--etcd-user <name[:password]>', 'User of etcd; the password is asked for');
+    .option(
+      '--ha',
+      'Store the cluster state in an etcd cluster that weft runs; allows several managers',
+    )
+    .addOption(
+      repeatable(
+        '--etcd <url>',
+        'Store the cluster state in this external etcd; allows several managers',
+        endpoint,
+      ),
+    )
+    .option(
+      '--etcd-prefix <text>',
+      "Prefix of the cluster's keys in etcd (default: weft/)",
+      nonEmpty,
+    )
+    .option(
+      '--etcd-cacert <file>',
+      "CA certificate that verifies etcd's certificate (default: the system's CAs)",
+    )
+    .option('--etcd-cert <file>', 'Client certificate for etcd')
+    .option('--etcd-key <file>', 'Private key of the client certificate for etcd')
+    .option(
+      '--etcd-user <name[:password]>',
+      'User for etcd authentication; prompts for the password if omitted',
+    );
 }
 
 function endpoint(text: string): string {
@@ -41,9 +60,10 @@ function endpoint(text: string): string {
 }
 
 /**
- * What is to be asked for; the files are read here, as the agent may be elsewhere.
+ * Builds the request that selects the cluster store. Reads the certificate files here, because the
+ * agent may run on another host.
  *
- * @returns undefined if nothing was said: the state is to be in a file of one manager
+ * @returns undefined if no flag is set, which selects a local file on a single manager
  * @throws {CliError} if the flags contradict each other, or a file cannot be read
  */
 export async function stateRequest(
@@ -68,12 +88,16 @@ export async function stateRequest(
   };
 }
 
-/** @throws {CliError} if the flags contradict each other */
+/**
+ * Validates the combination of `--ha` and the `--etcd` flags.
+ *
+ * @throws {CliError} if the flags contradict each other
+ */
 function checkState(options: StateOptions): void {
   const { ha, etcd, etcdCacert, etcdCert, etcdKey, etcdPrefix, etcdUser } = options;
   if (ha === true && etcd.length > 0) {
     throw usageError(
-      'Cannot use --ha with --etcd: expected --ha for etcd that weft runs, or --etcd for one that there is',
+      'Cannot use --ha with --etcd: expected --ha for etcd that weft runs, or --etcd for an external etcd',
     );
   }
   const details = {
@@ -88,7 +112,7 @@ function checkState(options: StateOptions): void {
     throw usageError(`Cannot use ${detail} without --etcd: expected the address of etcd, too`);
   }
   if ((etcdCert === undefined) !== (etcdKey === undefined)) {
-    throw usageError('Cannot use one of --etcd-cert and --etcd-key: expected both, or none');
+    throw usageError('Cannot use only one of --etcd-cert and --etcd-key: expected both, or none');
   }
   const plain = etcd.find((url) => url.startsWith('http:'));
   if (plain !== undefined && (etcdCacert ?? etcdCert) !== undefined) {
@@ -96,7 +120,10 @@ function checkState(options: StateOptions): void {
   }
 }
 
-/** A name, and a password that may have colons; without one it is asked for, as etcdctl does. */
+/**
+ * Parses `name[:password]`, where the password may contain colons. Prompts for a missing password,
+ * as etcdctl does.
+ */
 async function credentials(
   terminal: Terminal,
   user: string,

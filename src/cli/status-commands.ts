@@ -10,14 +10,14 @@ import { closedPortsText } from './port-progress.ts';
 import { formatPairs, formatTable } from './table.ts';
 
 interface FormatOptions {
-  /** `json` or a template. */
+  /** Output format: `json` or a Go template. */
   readonly format?: string;
 }
 
-/** Fills `status`. */
+/** Defines `weft status`. */
 export function fillStatus(command: WeftCommand, cli: Cli): void {
   command
-    .addOption(formatOption(['json'], 'Print one JSON object (json)', SHORT_FORMAT))
+    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
     .action(async (options: FormatOptions) => {
       const status = await cli.client().status();
       if (options.format !== undefined) await printObjects(cli.terminal, [status], options.format);
@@ -25,14 +25,14 @@ export function fillStatus(command: WeftCommand, cli: Cli): void {
     });
 }
 
-/** Fills `version`. */
+/** Defines `weft version`. */
 export function fillVersion(command: WeftCommand, cli: Cli): void {
   command
-    .addOption(formatOption(['json'], 'Print one JSON object (json)', SHORT_FORMAT))
+    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
     .action((options: FormatOptions) => showVersion(cli, options.format));
 }
 
-/** What an agent reports, as sections with a heading; what it leaves out has no section. */
+/** Formats the agent's status as sections with headings. Omits sections without data. */
 export function formatStatus(status: AgentStatus, nowMs: number): string {
   return [
     nodeSection(status),
@@ -46,7 +46,7 @@ export function formatStatus(status: AgentStatus, nowMs: number): string {
     membersSection(status),
     peersSection(status),
     tasksSection(status),
-    labelledSection(status),
+    discoveredSection(status),
     conflictsSection(status),
     networksSection(status),
     repairsSection(status),
@@ -87,13 +87,14 @@ function certificateSection({ certificate }: AgentStatus, nowMs: number): string
 
 function clusterSection({ cluster, manager, problems = [] }: AgentStatus): string {
   if (cluster === undefined || cluster === null) {
-    if (problems.length > 0) return 'Cluster\n none: see the problems above\n';
-    return 'Cluster\n none: use "weft init" to start one, or "weft join" to enter one\n';
+    if (problems.length > 0)
+      return 'Cluster\n This node is in no cluster. See the problems above\n';
+    return 'Cluster\n This node is in no cluster. Run "weft init" or "weft join"\n';
   }
   return section('Cluster', [
     ['ID', cluster.id],
     ['Managers', cluster.managers?.join(', ')],
-    ['This manager', manager && managerStanding(manager)],
+    ['This manager', manager && formatManagerState(manager)],
     ['Session', cluster.connected === undefined ? undefined : connection(cluster.connected)],
     ['Reason', cluster.reason],
   ]);
@@ -109,13 +110,13 @@ function recoverySection({ recovery }: AgentStatus): string {
   ]);
 }
 
-function managerStanding({ state, reason }: ManagerCondition): string {
+function formatManagerState({ state, reason }: ManagerCondition): string {
   if (state === 'locked') return 'locked: "weft unlock" opens the cluster\'s state';
   return reason === undefined ? (state ?? 'unknown') : `${state}: ${reason}`;
 }
 
 function connection(isConnected: boolean): string {
-  return isConnected ? 'connected' : 'disconnected: tasks and networks go on as they are';
+  return isConnected ? 'connected' : 'disconnected: tasks and networks keep running unchanged';
 }
 
 function dataPlaneSection({ dataPlane }: AgentStatus): string {
@@ -135,7 +136,7 @@ function dataPlaneSection({ dataPlane }: AgentStatus): string {
   ]);
 }
 
-/** Lists the offloads that are in use, and gives the reason for each other one. */
+/** Lists the enabled offloads, followed by one row with the reason for each disabled offload. */
 function offloadRows(
   offloads: NonNullable<AgentStatus['dataPlane']>['offloads'] = [],
 ): [label: string, value: string | undefined][] {
@@ -166,7 +167,10 @@ function pathsSection({ paths = [] }: AgentStatus): string {
   return `Paths\n${formatTable(heads, rows)}`;
 }
 
-/** Channels that are in use: most nodes need none. */
+/**
+ * Formats the encrypted channels that are in use. Omits idle channels, because most peers need
+ * none.
+ */
 function sessionsSection({ sessions = [] }: AgentStatus): string {
   const rows = sessions
     .filter(({ state }) => state !== 'idle')
@@ -214,8 +218,10 @@ function tasksSection({ tasks = [] }: AgentStatus): string {
   return `Tasks\n${formatTable(['ID', 'NAME', 'STATE', 'PID', 'ERROR'], rows)}`;
 }
 
-/** Containers whose labels name a service, and what is in the way of it. */
-function labelledSection({ labelled = [] }: AgentStatus): string {
+/**
+ * Formats the discovered containers and the problems that keep them from joining their services.
+ */
+function discoveredSection({ labelled = [] }: AgentStatus): string {
   if (labelled.length === 0) return '';
   const rows = labelled.map(({ id = '', name = '', problems = [], ...where }) => [
     shortId(id),
@@ -244,9 +250,9 @@ function networksSection({ networkConflicts = [] }: AgentStatus): string {
     network,
     subnet,
     holder,
-    hasNames === true ? 'this node reaches it' : 'names, this node reaches it',
+    hasNames === true ? 'host access' : 'DNS, host access',
   ]);
-  const heading = 'Networks whose addresses this node uses otherwise';
+  const heading = "Networks whose subnets conflict with this host's addresses or routes";
   return `${heading}\n${formatTable(['NETWORK', 'SUBNET', 'HELD BY', 'WITHOUT'], rows)}`;
 }
 
@@ -261,13 +267,16 @@ function repairsSection({ failedRepairs = [] }: AgentStatus): string {
   return `${heading}\n${formatTable(['PART', 'ATTEMPTS', 'ERROR'], rows)}`;
 }
 
-/** Where names are asked for, if another process has one of the addresses. */
+/**
+ * Formats the addresses on which the DNS server cannot listen, for example because another process
+ * uses them.
+ */
 function namesSection({ names = [] }: AgentStatus): string {
   const rows = names.flatMap(({ address = '', network = '(this host)', failure }) =>
     failure === undefined ? [] : [[address, network, failure]],
   );
   if (rows.length === 0) return '';
-  return `Addresses at which this node cannot answer for names\n${formatTable(['ADDRESS', 'NETWORK', 'REASON'], rows)}`;
+  return `Addresses on which this node cannot serve DNS\n${formatTable(['ADDRESS', 'NETWORK', 'REASON'], rows)}`;
 }
 
 function section(
@@ -280,7 +289,7 @@ function section(
   return known.length === 0 ? '' : `${heading}\n${formatPairs(known)}`;
 }
 
-/** Counters that have counted something: a data plane has too many to show them all. */
+/** Formats the nonzero counters. The data plane has too many counters to show them all. */
 function formatCounts(counts: Readonly<Record<string, number>> | undefined): string | undefined {
   if (counts === undefined) return undefined;
   const parts = Object.entries(counts)
@@ -289,7 +298,10 @@ function formatCounts(counts: Readonly<Record<string, number>> | undefined): str
   return parts.length === 0 ? 'none' : parts.join(', ');
 }
 
-/** The client's version is shown even when no agent answers, which then is the error. */
+/**
+ * Prints the versions of the client and the agent. If the agent is unreachable, prints the client's
+ * version and then throws.
+ */
 async function showVersion(cli: Cli, format: string | undefined): Promise<void> {
   const client = { Version: packageVersion() };
   try {
@@ -305,7 +317,10 @@ async function showVersion(cli: Cli, format: string | undefined): Promise<void> 
   }
 }
 
-/** Only managers answer `/version`; every agent tells its own version. */
+/**
+ * Reads the agent's version. Only managers serve `/version`, so workers fall back to
+ * `/weft/status`.
+ */
 async function serverVersion(cli: Cli): Promise<SystemVersion> {
   try {
     return await cli.client().version();

@@ -3,35 +3,37 @@ import type { StoreStatus } from './api-types.ts';
 import { usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { absolutePath, secretOf } from './input-file.ts';
-import { capitalise, printObjects } from './output.ts';
+import { capitalize, printObjects } from './output.ts';
 import { addStateOptions, type StateOptions, stateRequest } from './state-flags.ts';
 import { formatPairs, formatTable } from './table.ts';
 import { nonEmpty } from './values.ts';
 
-/** What keeps the state, by the word that the API has for it. */
+/** Description of each kind of cluster store, keyed by the kind's name in the API. */
 const KINDS: Readonly<Record<string, string>> = {
-  file: 'a file of this manager, which is the only one',
+  file: 'local file (single manager)',
   members: 'etcd that weft runs on the managers',
-  etcd: 'etcd that others run',
+  etcd: 'external etcd',
 };
 
-/** Fills `store`: `status|migrate|backup`. */
+/** Defines `weft store` and its subcommands. */
 export function fillStore(store: WeftCommand, cli: Cli): void {
   store
     .command('status')
-    .description("Show where the cluster's state is, and the managers")
-    .addOption(new Option('--format <format>', 'Print one JSON object').choices(['json']))
+    .description('Show where the cluster state is stored, and list the managers')
+    .addOption(new Option('--format <format>', 'Output format').choices(['json']))
     .action(async ({ format }: { readonly format?: 'json' }) => {
       const status = await cli.client().store();
       if (format === 'json') await printObjects(cli.terminal, [status], 'json');
       else cli.terminal.write(formatStore(status));
     });
   addStateOptions(
-    store.command('migrate').description("Move the cluster's state to etcd while everything runs"),
+    store
+      .command('migrate')
+      .description('Move the cluster state to etcd while the cluster keeps running'),
   ).action(async (options: StateOptions) => {
     const state = await stateRequest(cli.terminal, options);
     if (state === undefined) {
-      throw usageError('Cannot move the state: nothing says where to, expected --ha or --etcd');
+      throw usageError('Cannot move the state: no destination was given, expected --ha or --etcd');
     }
     await cli.client().migrateStore(state);
     cli.terminal.write(
@@ -41,11 +43,11 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
   });
   store
     .command('backup')
-    .description("Write the cluster's state to a file of the agent's host")
-    .argument('<file>', 'File that is to be made', nonEmpty)
+    .description("Back up the cluster state to a file on the agent's host")
+    .argument('<file>', 'Path of the new backup file', nonEmpty)
     .option(
       '--passphrase <text>',
-      'What is to open it, or - to be asked for it (default the unlock key, if there is one)',
+      'Passphrase for the backup; - prompts for it (default: the unlock key, if set)',
     )
     .action(async (file: string, { passphrase }: { readonly passphrase?: string }) => {
       const { terminal } = cli;
@@ -68,7 +70,7 @@ function formatStore(status: StoreStatus): string {
   ] as const;
   const rows = managers.map(({ id = '', hostname = '', address = '', ...other }) => [
     ...[id, hostname, address],
-    other.isLeader === true ? 'Leader' : capitalise(other.state ?? other.reachability ?? ''),
+    other.isLeader === true ? 'Leader' : capitalize(other.state ?? other.reachability ?? ''),
   ]);
   const table = formatTable(['ID', 'HOSTNAME', 'ADDRESS', 'MANAGER STATUS'], rows);
   return (

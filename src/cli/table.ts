@@ -1,16 +1,16 @@
 import { escapeControls } from '../core/control-characters.ts';
 
-/** Narrowest column and the gap after each, in characters: Docker's tabwriter settings. */
+/** Minimum column width in characters. The width and the gap match Docker's tabwriter settings. */
 const CELL_WIDTH_MIN = 10;
 
 const CELL_GAP = 3;
 
 /**
- * Lays out `rows` under `headers` as Docker does: columns as wide as their longest cell and a gap,
- * no rulers, nothing after the last cell of a line.
+ * Formats a table as Docker does. Each column is as wide as its longest cell plus a gap. The table
+ * has no borders and no trailing spaces.
  *
- * @param rows - One cell per header.
- * @returns lines, each with its newline
+ * @param rows - Rows with one cell per header.
+ * @returns the lines, each ending with a newline
  */
 export function formatTable(
   headers: readonly string[],
@@ -30,9 +30,9 @@ export function formatTable(
 }
 
 /**
- * Lays out `names: values`, one pair per line, values in one column.
+ * Formats `name: value` pairs, one per line, with the values aligned.
  *
- * @param indent - Put in front of every line.
+ * @param indent - Prefix of every line.
  */
 export function formatPairs(
   pairs: readonly (readonly [name: string, value: string])[],
@@ -44,7 +44,7 @@ export function formatPairs(
     .join('');
 }
 
-/** Length in code points: a name with an emoji in it does not shift its neighbours by two. */
+/** Returns the length in code points, so that an emoji counts as one character. */
 function lengthOf(text: string | undefined): number {
   return text === undefined ? 0 : [...text].length;
 }

@@ -1,11 +1,11 @@
 import { humanDuration } from '../core/durations.ts';
 import type { AgentClient } from './agent-client.ts';
 import type { Service, Task } from './docker-types.ts';
-import { type Column, capitalise, compareNames, type Row, shortId } from './output.ts';
+import { type Column, capitalize, compareNames, type Row, shortId } from './output.ts';
 import { closedPortsText } from './port-progress.ts';
 import { formatPorts } from './publish-flags.ts';
 
-/** Docker's columns of `service ps` and `node ps`. */
+/** Columns of `service ps` and `node ps`, as in Docker. */
 export const TASK_COLUMNS: readonly Column[] = [
   ['ID', 'ID'],
   ['NAME', 'Name'],
@@ -19,14 +19,17 @@ export const TASK_COLUMNS: readonly Column[] = [
 
 export interface TaskRowOptions {
   readonly trunc: boolean;
-  /** False: show ids in place of names. */
+  /** True to show names, false to show IDs. */
   readonly resolve: boolean;
   readonly nowMs: number;
-  /** Published ports without a listener, by task id. */
+  /** Published ports without a listener, by task ID. */
   readonly closedPorts?: ReadonlyMap<string, readonly string[]>;
 }
 
-/** Names of nodes and services by id. What is gone, or not asked for, goes by its id. */
+/**
+ * Lookup of node and service names by ID. Falls back to the ID for a removed object or with
+ * `--no-resolve`.
+ */
 export interface Names {
   node(id: string): string;
   service(id: string): string;
@@ -44,15 +47,18 @@ export async function readNames(client: AgentClient, resolve: boolean): Promise<
   };
 }
 
-/** `web.3`; a global service's tasks are told apart by their node. */
+/**
+ * Returns a task's name, such as `web.3`. A task of a global service has the node ID instead of the
+ * slot.
+ */
 export function taskName(task: Task, names: Names): string {
   const place = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
   return `${names.service(task.ServiceID ?? '')}.${place}`;
 }
 
 /**
- * The rows of `tasks` as Docker orders them: by name, newest first, with the predecessors of a task
- * indented below it.
+ * Builds the table rows for tasks in Docker's order: by name, then newest first. A task's
+ * predecessors are indented below it.
  */
 export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions): Row[] {
   const named = tasks
@@ -64,13 +70,13 @@ export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowO
     );
   return named.map(({ task, name }, index) => {
     const isPredecessor = named[index - 1]?.name === name;
-    const state = capitalise(task.Status?.State ?? 'unknown');
+    const state = capitalize(task.Status?.State ?? 'unknown');
     return {
       ID: options.trunc ? shortId(task.ID ?? '') : (task.ID ?? ''),
       Name: isPredecessor ? ` \\_ ${name}` : name,
       Image: imageOf(task.Spec),
       Node: names.node(task.NodeID ?? ''),
-      DesiredState: capitalise(task.DesiredState ?? ''),
+      DesiredState: capitalize(task.DesiredState ?? ''),
       CurrentState: `${state} ${age(task.Status?.Timestamp, options.nowMs)}`.trim(),
       Error: task.Status?.Err ? `"${task.Status.Err}"` : '',
       Ports: formatPorts(task.Status?.PortStatus?.Ports ?? [], 'host'),
@@ -79,13 +85,16 @@ export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowO
   });
 }
 
-/** Names the ports that are waited for. Only tasks that have any get the field. */
+/**
+ * Returns the `ClosedPorts` field of a task's row. Omits the field if all published ports have a
+ * listener.
+ */
 function closedPortsOf(task: Task, { closedPorts }: TaskRowOptions): { ClosedPorts?: string } {
   const text = closedPortsText(closedPorts?.get(task.ID ?? ''));
   return text === '' ? {} : { ClosedPorts: text };
 }
 
-/** What a task runs: its image, or the program of a process task, which has none. */
+/** Returns a task's image, or the program of a process task, which has no image. */
 export function imageOf(spec: NonNullable<Service['Spec']>['TaskTemplate']): string {
   const container = spec?.ContainerSpec;
   return container?.Image || container?.Command?.[0] || container?.Args?.[0] || '';

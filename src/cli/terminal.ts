@@ -3,58 +3,68 @@ import { escapeControlsInLines } from '../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../io/bounded-file.ts';
 import { askSecretly } from '../io/secret-prompt.ts';
 
-/** Everything that a process gives to a command besides the agent: an argument, so that tests can be one. */
+/**
+ * Input, output, environment and clock of the process. Commands receive this interface as an
+ * argument, so tests can replace it.
+ */
 export interface ProcessTerminal {
-  /** Writes `text` as it is to standard output. */
+  /** Writes `text` to standard output unchanged. */
   write(text: string): void;
-  /** Writes `bytes` as they are to standard output. */
+  /** Writes `bytes` to standard output unchanged. */
   writeBytes(bytes: Uint8Array): void;
-  /** Writes `text` as it is to standard error. */
+  /** Writes `text` to standard error unchanged. */
   writeError(text: string): void;
-  /** Resolves when what was written is taken: long output must not pile up in memory. */
+  /** Waits until standard output has drained, so that long output does not accumulate in memory. */
   drained(): Promise<void>;
-  /** Whether standard output can redraw lines. */
+  /** True if standard output is a terminal, where lines can be redrawn. */
   readonly isInteractive: boolean;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** This machine's name. */
+  /** Hostname of this host. */
   readonly hostname: string;
-  /** The working directory; absolute. */
+  /** Absolute path of the working directory. */
   readonly directory: string;
   /**
-   * Reads a file of `bytesMax` at most, or all of standard input for `-`.
+   * Reads a file of at most `bytesMax` bytes, or all of standard input for `-`.
    *
-   * @param path - Absolute, or `-`.
-   * @returns undefined if there is no such file
-   * @throws {Error} if it cannot be read, or is larger
+   * @param path - Absolute path, or `-`.
+   * @returns undefined if the file does not exist
+   * @throws {Error} if the file is unreadable or too large
    */
   readFile(path: string, bytesMax: number): Promise<Uint8Array | undefined>;
   /**
-   * Asks for a line that is not shown. Where nobody is there to be asked, it is the first one of standard input.
+   * Prompts for one line without echo. If standard input is not a terminal, reads its first line
+   * instead.
    *
-   * @returns nothing if there is none
+   * @returns an empty string if there is no input
    */
   readSecret(prompt: string): Promise<string>;
-  /** Wall-clock time in milliseconds since the Unix epoch. */
+  /** Returns the wall-clock time in milliseconds since the Unix epoch. */
   epochMs(): number;
-  /** Resolves after `ms`, or at once when `signal` is aborted. */
+  /** Sleeps for `ms`, or until `signal` is aborted. */
   sleep(ms: number, signal: AbortSignal): Promise<void>;
-  /** Calls `listener` instead of ending the process on Ctrl-C. @returns what undoes it */
+  /**
+   * Makes Ctrl-C call `listener` instead of ending the process. Returns a function that removes the
+   * listener.
+   */
   onInterrupt(listener: () => void): () => void;
 }
 
-/** The terminal that commands write to: text of other users cannot control it. */
+/**
+ * Terminal that escapes control characters by default, so text from other users cannot control the
+ * screen.
+ */
 export interface Terminal extends ProcessTerminal {
   /** Writes `text` to standard output, with control characters escaped. */
   write(text: string): void;
   /** Writes `text` to standard error, with control characters escaped. */
   writeError(text: string): void;
-  /** Writes `text` as it is to standard output. */
+  /** Writes `text` to standard output without escaping. */
   writeRaw(text: string): void;
-  /** Writes `text` as it is to standard error. */
+  /** Writes `text` to standard error without escaping. */
   writeRawError(text: string): void;
 }
 
-/** Adds the escaping of control characters to `terminal`. */
+/** Wraps `terminal` so that `write` and `writeError` escape control characters. */
 export function escapingTerminal(terminal: ProcessTerminal): Terminal {
   return {
     ...terminal,
@@ -65,21 +75,21 @@ export function escapingTerminal(terminal: ProcessTerminal): Terminal {
   };
 }
 
-/** Keys and passphrases are shorter. */
+/** Maximum size of a secret on standard input. Real keys and passphrases are much shorter. */
 const SECRET_BYTES_MAX = 64 * 1024;
 
 /**
- * The terminal of this process.
+ * Creates the terminal of this process.
  *
- * @param env - Its environment variables.
- * @param hostname - This machine's name.
+ * @param env - Environment variables of the process.
+ * @param hostname - Hostname of this host.
  */
 export function processTerminal(
   env: Readonly<Record<string, string | undefined>>,
   hostname: string,
 ): ProcessTerminal {
   const { stdout, stderr } = process;
-  // `weft service ls | head -1` closes the pipe: nobody is left to write for, and that is no error.
+  // A closed pipe, as in `weft service ls | head -1`, is not an error. Exit quietly.
   stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code !== 'EPIPE') throw error;
     process.exit(0);

@@ -2,12 +2,12 @@ import { refused } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { askFor } from './input-file.ts';
 
-/** Fills `unlock`. */
+/** Defines `weft unlock`. */
 export function fillUnlock(command: WeftCommand, cli: Cli): void {
   command.action(async () => {
     const client = cli.client();
     const { Swarm: swarm } = await client.info();
-    // Nobody is asked for a key that opens nothing.
+    // Prompt for the key only if the node is locked.
     if (swarm?.LocalNodeState === 'inactive') {
       throw refused('Cannot unlock this node: it is in no cluster');
     }
@@ -23,10 +23,10 @@ interface UnlockKeyOptions {
   readonly quiet?: boolean;
 }
 
-/** Fills `unlock-key`. */
+/** Defines `weft unlock-key`. */
 export function fillUnlockKey(command: WeftCommand, cli: Cli): void {
   command
-    .option('--rotate', 'Replace the key by a new one')
+    .option('--rotate', 'Rotate the unlock key')
     .option('-q, --quiet', 'Only display the key')
     .action((options: UnlockKeyOptions) => showUnlockKey(cli, options));
 }
@@ -47,11 +47,11 @@ async function showUnlockKey(cli: Cli, { rotate, quiet }: UnlockKeyOptions): Pro
 
 function notLocked(what: 'rotate' | 'show'): Error {
   return refused(
-    `Cannot ${what} the unlock key: there is none, "weft update --autolock true" makes one`,
+    `Cannot ${what} the unlock key: autolock is off, enable it with "weft update --autolock true"`,
   );
 }
 
-/** What to do with an unlock key. */
+/** Returns the text that shows the unlock key and explains how to use it. */
 export function unlockAdvice(key: string): string {
   return (
     'To unlock a manager after it restarts, run "weft unlock" and provide the following key:\n\n' +

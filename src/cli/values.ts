@@ -5,28 +5,31 @@ import { formatIp, parseIp } from '../core/ip.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../core/units.ts';
 import { usageError } from './cli-error.ts';
 
-/** Reads the text of one flag. @throws {InvalidArgumentError} saying what is expected */
+/**
+ * Parser for the value of one flag.
+ *
+ * @throws {InvalidArgumentError} with the expected syntax
+ */
 export type Parse<T> = (text: string) => T;
 
-/** The highest port number (RFC 9293, RFC 768: 16 bits). */
+/** Maximum port number (16 bits; RFC 9293, RFC 768). */
 export const PORT_MAX = 65_535;
 
 /**
- * Makes a flag repeatable: each occurrence adds to the list. Its default must be a list.
- *
- * @returns a parser in commander's shape
+ * Returns a commander parser that appends each occurrence of a flag to a list. The flag's default
+ * must be a list.
  */
 export function collect<T>(parse: Parse<T>): (text: string, previous: readonly T[]) => T[] {
   return (text, previous) => [...previous, parse(text)];
 }
 
-/** A text that is taken as it is, but must not be empty. */
+/** Accepts any string except the empty one. */
 export function nonEmpty(text: string): string {
   if (text === '') throw new InvalidArgumentError('expected a value that is not empty');
   return text;
 }
 
-/** A whole number in `[min, max]`, written in decimal. */
+/** Returns a parser for a decimal integer in `[min, max]`. */
 export function integer(min: number, max: number = Number.MAX_SAFE_INTEGER): Parse<number> {
   const range = max === Number.MAX_SAFE_INTEGER ? `of at least ${min}` : `from ${min} to ${max}`;
   return (text) => {
@@ -38,10 +41,10 @@ export function integer(min: number, max: number = Number.MAX_SAFE_INTEGER): Par
   };
 }
 
-/** A port number that something can listen on. */
+/** Parser for a port number from 1 to 65535. */
 export const port: Parse<number> = integer(1, PORT_MAX);
 
-/** A Go duration. @returns nanoseconds */
+/** Parses a Go duration, such as `1m30s`, and returns nanoseconds. */
 export function duration(text: string): number {
   const ns = parseDurationNs(text);
   if (ns === undefined) {
@@ -50,7 +53,7 @@ export function duration(text: string): number {
   return ns;
 }
 
-/** A number of processors, such as `0.5`. @returns billionths of one, as the API counts them */
+/** Parses a number of CPUs, such as `0.5`, and returns billionths of a CPU (the API's unit). */
 export function cpus(text: string): number {
   const nano = parseNanoCpus(text) ?? 0;
   if (nano < 1) {
@@ -59,7 +62,7 @@ export function cpus(text: string): number {
   return nano;
 }
 
-/** An amount of memory, such as `512m` or `1.5GiB`. @returns bytes */
+/** Parses an amount of memory, such as `512m` or `1.5GiB`, and returns bytes. */
 export function bytes(text: string): number {
   const amount = parseSizeBytes(text);
   if (amount === undefined) {
@@ -68,14 +71,17 @@ export function bytes(text: string): number {
   return amount;
 }
 
-/** A share. */
+/** Parses a fraction from 0 to 1. */
 export function ratio(text: string): number {
   const value = /^(?:\d+\.?\d*|\.\d+)$/.test(text) ? Number(text) : Number.NaN;
   if (!(value >= 0 && value <= 1)) throw new InvalidArgumentError('expected a number from 0 to 1');
   return value;
 }
 
-/** A placement preference: `spread=node.labels.zone`. @returns what to spread over */
+/**
+ * Parses a placement preference, such as `spread=node.labels.zone`, and returns the label to spread
+ * over.
+ */
 export function spread(text: string): string {
   const [, descriptor] = /^spread=((?:node|engine)\.labels\.[^\s=]+)$/.exec(text) ?? [];
   if (descriptor === undefined) {
@@ -84,17 +90,20 @@ export function spread(text: string): string {
   return descriptor;
 }
 
-/** A subnet of either family without host bits, as the API takes it. */
+/** Parses an IPv4 or IPv6 subnet without host bits and returns its canonical form. */
 export function subnet(text: string): string {
   return rangeChecked(() => formatIpCidr(parseIpCidr(text)));
 }
 
-/** An address of either family. */
+/** Parses an IPv4 or IPv6 address and returns its canonical form. */
 export function ipAddress(text: string): string {
   return rangeChecked(() => formatIp(parseIp(text)));
 }
 
-/** Turns the core's RangeError, which repeats what was given, into commander's error. */
+/**
+ * Calls `read` and converts a RangeError to commander's error. Drops the message's prefix, because
+ * commander already quotes the value.
+ */
 function rangeChecked<T>(read: () => T): T {
   let reason: string;
   try {
@@ -106,22 +115,22 @@ function rangeChecked<T>(read: () => T): T {
   throw new InvalidArgumentError(reason);
 }
 
-/** A `name=value` pair. */
+/** Parsed `name=value` argument. */
 export type Pair = readonly [name: string, value: string];
 
-/** `name=value`; both parts are needed, the value may be empty. */
+/** Parses `name=value`. The name and the `=` are required; the value may be empty. */
 export function pair(text: string): Pair {
   const split = text.indexOf('=');
   if (split < 1) throw new InvalidArgumentError('expected name=value');
   return [text.slice(0, split), text.slice(split + 1)];
 }
 
-/** A label: `name=value`, or `name` alone for an empty value. */
+/** Parses a label: `name=value`, or a bare `name` for an empty value. */
 export function label(text: string): Pair {
   return text.includes('=') ? pair(text) : [nonEmpty(text), ''];
 }
 
-/** A scheduling constraint, such as `node.role==worker`. */
+/** Validates a placement constraint, such as `node.role==worker`. */
 export function constraint(text: string): string {
   if (!/^\s*[\w.-]+\s*(==|!=)\s*\S/.test(text)) {
     throw new InvalidArgumentError('expected key==value or key!=value, such as node.role==worker');
@@ -132,9 +141,9 @@ export function constraint(text: string): string {
 const HOST_AND_PORT = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/;
 
 /**
- * Reads `host:port`, with an IPv6 address in brackets.
+ * Parses `host:port`. An IPv6 address must be in brackets.
  *
- * @returns undefined if it is neither
+ * @returns undefined if the text is invalid
  */
 export function parseHostAndPort(
   text: string,
@@ -145,7 +154,7 @@ export function parseHostAndPort(
   return host === undefined || number < 1 || number > PORT_MAX ? undefined : { host, port: number };
 }
 
-/** A flag that is `host:port`; kept as the text, because the API takes it so. */
+/** Validates a `host:port` flag. Returns the text unchanged, because the API takes a string. */
 export function hostAndPort(text: string): string {
   if (parseHostAndPort(text) === undefined) {
     throw new InvalidArgumentError('expected host:port, such as 0.0.0.0:2377');
@@ -153,7 +162,7 @@ export function hostAndPort(text: string): string {
   return text;
 }
 
-/** An IP address, a host name or an interface name. */
+/** Validates a flag that is an IP address, a hostname or an interface name. */
 export function addressOrInterface(text: string): string {
   if (!/^[^\s/]+$/.test(text)) {
     throw new InvalidArgumentError('expected an IP address or the name of an interface');
@@ -161,16 +170,17 @@ export function addressOrInterface(text: string): string {
   return text;
 }
 
-/** AES-128, AES-192 and AES-256. */
+/** Valid lengths of a gossip key, for AES-128, AES-192 and AES-256. */
 const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
-/** UTF-8 bytes that memberlist allows (`label.go`). */
+/** Maximum length of a gossip label in UTF-8 bytes (memberlist `label.go`). */
 const GOSSIP_LABEL_BYTES_MAX = 255;
 
 /**
- * A key of gossip. No flag's parser: commander would repeat the key in its message.
+ * Validates a gossip key. Do not use this function as a flag parser: commander would print the key
+ * in its error.
  *
- * @param what - Flag or argument, for the message.
- * @throws {CliError} if it is none
+ * @param what - Name of the flag or argument, for the error message.
+ * @throws {CliError} if the key is invalid
  */
 export function gossipKey(text: string, what: string): string {
   const bytes = parseBase64(text);
@@ -179,7 +189,7 @@ export function gossipKey(text: string, what: string): string {
   throw usageError(`Cannot use ${what}: ${given}, expected 16, 24 or 32 bytes in base64`);
 }
 
-/** What gossip's packets begin with. */
+/** Validates the label that prefixes every gossip packet. */
 export function gossipLabel(text: string): string {
   const bytes = new TextEncoder().encode(text).length;
   if (bytes < 1 || bytes > GOSSIP_LABEL_BYTES_MAX) {
@@ -190,7 +200,7 @@ export function gossipLabel(text: string): string {
 
 const NANOSECONDS_PER_MINUTE = 60e9;
 
-/** How long a key of gossip is used. @returns nanoseconds; 0 is for ever */
+/** Parses the rotation interval of gossip keys and returns nanoseconds. 0 disables rotation. */
 export function keyRotation(text: string): number {
   const ns = duration(text);
   if (ns !== 0 && ns < NANOSECONDS_PER_MINUTE) {

@@ -2,29 +2,31 @@ import { isDeepStrictEqual } from 'node:util';
 import { HttpError } from '../io/http-client.ts';
 import { CliError } from './cli-error.ts';
 
-/** Maximum number of attempts of one update. Another writer has succeeded before each retry. */
+/**
+ * Maximum number of attempts for one update. Each retry follows another writer's successful update.
+ */
 const ATTEMPTS_MAX = 20;
 
-/** Object of the API that has a version. */
+/** API object with a version for optimistic locking. */
 export interface Updatable {
   readonly Version?: { readonly Index?: number };
   readonly Spec?: unknown;
   readonly PreviousSpec?: unknown;
 }
 
-/** Update of one object. */
+/** Operations that update one versioned object. */
 export interface Update<T extends Updatable, Result> {
-  /** Name in messages, such as `service web`. */
+  /** Name of the object in messages, such as `service web`. */
   readonly subject: string;
-  /** Reads the object again, by ID: a name may belong to another object by then. */
+  /** Reads the object again by ID, because its name may now belong to another object. */
   readonly read: () => Promise<T>;
   /** Sends the update with the version of `current`. */
   readonly write: (current: T) => Promise<Result>;
 }
 
 /**
- * Sends an update, and retries after a version conflict while the object's specs are unchanged.
- * A change of the status alone also raises the version.
+ * Sends an update, and retries after a version conflict if the object's specs are unchanged. A
+ * status change alone also increments the version.
  *
  * @throws {CliError} CONFLICT if a spec has changed
  */
@@ -45,20 +47,20 @@ export async function writeIfSameSpec<T extends Updatable, Result>(
   }
 }
 
-/** Change of some fields of an object's spec. */
+/** Operations that change some fields of an object's spec. */
 export interface Change<T extends Updatable, Spec, Result> {
-  /** Reads the object again, by ID. */
+  /** Reads the object again by ID. */
   readonly read: () => Promise<T>;
-  /** Returns the spec of `current` with the change. */
+  /** Returns the spec of `current` with the change applied. */
   readonly apply: (current: T) => Spec | Promise<Spec>;
-  /** Sends the spec by {@link writeIfSameSpec}. */
+  /** Sends the spec through {@link writeIfSameSpec}. */
   readonly write: (current: T, spec: Spec) => Promise<Result>;
 }
 
 /**
- * Changes a spec, and applies the change again if another writer was faster.
+ * Changes a spec, and reapplies the change if another writer updated the object first.
  *
- * @throws {CliError} CONFLICT if the change would overwrite a value of the other writer
+ * @throws {CliError} CONFLICT if the change would overwrite a value that the other writer set
  */
 export async function changeSpec<T extends Updatable, Spec, Result>(
   seen: T,
@@ -84,7 +86,9 @@ function conflict(subject: string, cause: unknown): CliError {
   return new CliError({ code: 'CONFLICT' }, message, { cause });
 }
 
-/** Recognises a version conflict by swarmkit's words: the API has no code for the conflict. */
+/**
+ * Recognizes a version conflict by swarmkit's message, because the API has no error code for it.
+ */
 function isOutOfSequence(error: unknown): boolean {
   return error instanceof HttpError && error.message.endsWith('update out of sequence');
 }
@@ -93,13 +97,13 @@ function hasSameSpecs(a: Updatable, b: Updatable): boolean {
   return isDeepStrictEqual([a.Spec, a.PreviousSpec], [b.Spec, b.PreviousSpec]);
 }
 
-/** Tells whether `ours` lacks a value that `theirs` has added to `base`. */
+/** Checks whether `ours` lacks a value that `theirs` has added to `base`. */
 function overwrites(base: unknown, theirs: unknown, ours: unknown): boolean {
   const known = new Set([...leavesOf(base, ''), ...leavesOf(ours, '')]);
   return leavesOf(theirs, '').some((leaf) => !known.has(leaf));
 }
 
-/** Lists the values of a spec as `path=value`. All items of a list have the path of the list. */
+/** Lists the values of a spec as `path=value`. List items have no index in their path. */
 function leavesOf(value: unknown, path: string): string[] {
   if (typeof value !== 'object' || value === null) return [`${path}=${JSON.stringify(value)}`];
   if (Array.isArray(value)) return value.map((item) => JSON.stringify(leavesOf(item, path).sort()));

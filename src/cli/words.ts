@@ -2,7 +2,8 @@ import { InvalidArgumentError } from 'commander';
 import { shellWords } from '../stack/shell-words.ts';
 
 /**
- * Splits a command line into words by a shell's quotes and backslashes; nothing is expanded.
+ * Splits a command line into words, with a shell's rules for quotes and backslashes. Performs no
+ * expansion.
  *
  * @throws {InvalidArgumentError} if a quote is not closed
  */

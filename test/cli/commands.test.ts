@@ -109,14 +109,14 @@ const ROUTES: Routes = {
 };
 const OK = () => undefined;
 
-test('`init` sends what was given only, and shows how others join', async (t) => {
+test('`init` sends only the given flags and prints the join command', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const plain = await weft(agent, ['init']);
   t.same(agent.requests[0], { request: 'POST /swarm/init', body: {} });
   t.equal(
     plain.stdout,
     lines(
-      `Cluster initialised: current node (${NODE_ID}) is now a manager.`,
+      `Cluster initialized: current node (${NODE_ID}) is now a manager.`,
       '',
       'To add a worker to this cluster, run the following command:',
       '',
@@ -141,7 +141,7 @@ test('`init` sends what was given only, and shows how others join', async (t) =>
   });
 });
 
-test('`update` and `init` say whether hosts reach networks, by a label', async (t) => {
+test('`update` and `init` send --host-reach as a cluster label', async (t) => {
   const spec = { Name: 'default', Labels: { stage: 'live' }, TaskDefaults: {} };
   const swarm = { ...SWARM, Version: { Index: 7 }, Spec: spec };
   const agent = await startFakeAgent(t, {
@@ -161,7 +161,7 @@ test('`update` and `init` say whether hosts reach networks, by a label', async (
   t.match(await weft(agent, ['update', '--host-reach', 'yes']), { code: 1, stderr: /on, off/ });
 });
 
-test('`join`, `leave` and `join-token` use Docker’s requests', async (t) => {
+test('`join`, `leave` and `join-token` send Docker’s API requests', async (t) => {
   const agent = await startFakeAgent(t, {
     ...ROUTES,
     'POST /swarm/join': OK,
@@ -211,7 +211,7 @@ test('`join`, `leave` and `join-token` use Docker’s requests', async (t) => {
   }
 });
 
-test('lists have Docker’s columns, order and JSON', async (t) => {
+test('lists use Docker’s columns, order and JSON fields', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   for (const [command, expected] of [
     [
@@ -267,7 +267,7 @@ test('lists have Docker’s columns, order and JSON', async (t) => {
   }
 });
 
-test('`ps` resolves names, and shows everything when asked', async (t) => {
+test('`node ps --no-trunc --no-resolve` prints full IDs instead of names', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const argv = ['node', 'ps', '--no-trunc', '--no-resolve', '-f', 'desired-state=running'];
   const { stdout } = await weft(agent, [...argv, '--format', 'json']);
@@ -287,7 +287,7 @@ test('`ps` resolves names, and shows everything when asked', async (t) => {
   });
 });
 
-test('`service ls` counts tasks itself for a manager that does not', async (t) => {
+test('`service ls` counts tasks itself if the manager reports no counts', async (t) => {
   const { ServiceStatus: _, ...uncounted } = SERVICE;
   const global = { ...uncounted, ID: 'g', Spec: { ...SERVICE.Spec, Mode: { Global: {} } } };
   const agent = await startFakeAgent(t, { ...ROUTES, 'GET /services': [uncounted, global] });
@@ -306,13 +306,13 @@ test('`service ls` counts tasks itself for a manager that does not', async (t) =
   t.equal(agent.requests[0]?.query?.status, '1');
 });
 
-test('filters are grouped by key', async (t) => {
+test('--filter values are grouped by key', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   await weft(agent, ['network', 'ls', '-f', 'name=a', '--filter', 'label=x=y', '-f', 'name=b']);
   t.same(agent.requests[0]?.query, { filters: '{"name":["a","b"],"label":["x=y"]}' });
 });
 
-test('`inspect` prints whole objects, and goes on past those that are missing', async (t) => {
+test('`inspect` prints whole objects and continues past missing ones', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const some = await weft(agent, ['network', 'inspect', 'nope', 'web9', 'neither']);
   t.same(JSON.parse(some.stdout), [NETWORKS[1]]);
@@ -328,7 +328,7 @@ test('`inspect` prints whole objects, and goes on past those that are missing', 
   t.same(JSON.parse(service.stdout), [SERVICE]);
 });
 
-test('`rm` removes each, and says which it could not', async (t) => {
+test('`rm` removes each target and reports the failures', async (t) => {
   const agent = await startFakeAgent(t, {
     'DELETE /services/a': OK,
     'DELETE /services/b': new Refusal(409, 'b is in use'),
@@ -362,7 +362,7 @@ test('`node update` writes the spec back with the version that it read', async (
   t.match(wrong, { code: 1, stderr: 'Cannot remove label gone' });
 });
 
-test('`network create` puts every address with its subnet', async (t) => {
+test('`network create` assigns each gateway, range and auxiliary address to its subnet', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const plain = await weft(agent, ['network', 'create', 'net']);
   t.equal(plain.stdout, 'netid\n');
@@ -431,7 +431,7 @@ test('`network create` puts every address with its subnet', async (t) => {
   });
 });
 
-test('`status` has a section for all that the agent tells', async (t) => {
+test('`status` prints a section for each part of the agent’s report', async (t) => {
   const status = {
     version: '0.1.0',
     node: { id: NODE_ID, hostname: 'host2', role: 'manager', advertiseAddress: '192.0.2.1' },
@@ -507,7 +507,7 @@ test('`status` has a section for all that the agent tells', async (t) => {
       'Cluster',
       ' ID:       c',
       ' Managers: 192.0.2.1:2377',
-      ' Session:  disconnected: tasks and networks go on as they are',
+      ' Session:  disconnected: tasks and networks keep running unchanged',
       '',
       'Data plane',
       ' Packet threads: 2',
@@ -547,10 +547,10 @@ test('`status` has a section for all that the agent tells', async (t) => {
       'PORT       HELD BY',
       '8080/tcp   nginx (pid 9)',
       '',
-      'Networks whose addresses this node uses otherwise',
+      "Networks whose subnets conflict with this host's addresses or routes",
       'NETWORK   SUBNET        HELD BY              WITHOUT',
-      'app       10.0.1.0/24   eth0                 names, this node reaches it',
-      'db        10.0.2.0/24   10.0.0.0/8 dev wg0   this node reaches it',
+      'app       10.0.1.0/24   eth0                 DNS, host access',
+      'db        10.0.2.0/24   10.0.0.0/8 dev wg0   host access',
     ),
   );
   const json = await weft(agent, ['status', '--format', 'json']);
@@ -562,12 +562,12 @@ test('`status` has a section for all that the agent tells', async (t) => {
       ' Version: 0.1.0',
       '',
       'Cluster',
-      ' none: use "weft init" to start one, or "weft join" to enter one',
+      ' This node is in no cluster. Run "weft init" or "weft join"',
     ),
   );
 });
 
-test('`version` shows its own even when no agent answers', async (t) => {
+test('`version` prints the client’s version even if the agent is unreachable', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const both = await weft(agent, ['version']);
   t.match(both.stdout, /^Client\n Version: \d+\.\d+\.\d+\n\nAgent\n Version: +0\.1\.0\n/);
@@ -583,7 +583,7 @@ test('`version` shows its own even when no agent answers', async (t) => {
   t.match(alone, { code: 1, stdout: /^Client\n Version: [\d.]+\n$/, stderr: 'is it running?' });
 });
 
-test('`agent` checks its flags before anything of the agent is loaded', async (t) => {
+test('`agent` validates its flags before it starts the agent', async (t) => {
   const started: unknown[] = [];
   const runAgent = async (options: unknown) => void started.push(options);
   const defaults = {
@@ -663,7 +663,7 @@ test('`agent` checks its flags before anything of the agent is loaded', async (t
     ['--dns-upstream', 'dns.example', 'an IP address, or ip:port, such as 192.0.2.53:53'],
     ['--state-dir', 'relative', 'an absolute path'],
     ['--engine-socket', 'docker.sock', 'auto, none, or an absolute path of at most 107 bytes'],
-    ['--engine-socket', '/run/weft/weft.sock', "another socket than the agent's own"],
+    ['--engine-socket', '/run/weft/weft.sock', "a socket other than the agent's own"],
     ['--socket', `/${'x'.repeat(107)}`, 'a path of at most 107 bytes'],
     ['--advertise-addr', 'a/b', 'an IP address or the name of an interface'],
     ['--listen-addr', '2377', 'host:port, such as 0.0.0.0:2377'],
@@ -690,9 +690,9 @@ test('`agent` checks its flags before anything of the agent is loaded', async (t
     t.equal(result.code, 1);
   }
   for (const [values, expected] of [
-    [['gpu=1', 'gpu=2'], 'one number for each kind, or names that differ'],
-    [['gpu=1', 'gpu=a'], 'one number for each kind, or names that differ'],
-    [['gpu=a', 'gpu=a'], 'one number for each kind, or names that differ'],
+    [['gpu=1', 'gpu=2'], 'either one number or distinct names for each kind'],
+    [['gpu=1', 'gpu=a'], 'either one number or distinct names for each kind'],
+    [['gpu=a', 'gpu=a'], 'either one number or distinct names for each kind'],
     [['gpu=-1'], 'kind=number or kind=name, such as gpu=2'],
     [['g u=1'], 'kind=number or kind=name, such as gpu=2'],
   ] as const) {
@@ -704,7 +704,7 @@ test('`agent` checks its flags before anything of the agent is loaded', async (t
   t.same(started, []);
 });
 
-test('a refusal of the agent is a sentence, a bug a crash', async (t) => {
+test('`agent` prints an expected start failure as a message and rethrows a bug', async (t) => {
   const failWith = (error: Error) => ({ runAgent: () => Promise.reject(error) });
   const refusal = failWith(new Error('Cannot start the agent: this host lacks\n  nft'));
   t.equal(
@@ -714,7 +714,7 @@ test('a refusal of the agent is a sentence, a bug a crash', async (t) => {
   await t.rejects(weft(undefined, ['agent'], failWith(new TypeError('Cannot read x'))), TypeError);
 });
 
-test('a wrong command line is refused before the agent is asked', async (t) => {
+test('an invalid command line is rejected before any request to the agent', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   for (const [command, message, help] of [
     ['frobnicate', "Unknown command 'frobnicate'", 'weft'],
@@ -754,7 +754,7 @@ test('a wrong command line is refused before the agent is asked', async (t) => {
     ],
     [
       'network create --gateway 10.0.0.1 n',
-      'Cannot use --gateway 10.0.0.1: expected a --subnet that holds it',
+      'Cannot use --gateway 10.0.0.1: expected a --subnet that contains it',
       'weft network create',
     ],
     [
@@ -764,7 +764,7 @@ test('a wrong command line is refused before the agent is asked', async (t) => {
     ],
     [
       'network create --subnet 10.0.0.0/24 --gateway 10.0.0.1 --gateway 10.0.0.2 n',
-      'Cannot use --gateway 10.0.0.2: subnet 10.0.0.0/24 has 10.0.0.1, expected one',
+      'Cannot use --gateway 10.0.0.2: subnet 10.0.0.0/24 already has 10.0.0.1, expected only one',
       'weft network create',
     ],
     ['network ls -f size=9', 'key of driver, id, label, name, scope', 'weft network ls'],
@@ -796,7 +796,7 @@ test('a wrong command line is refused before the agent is asked', async (t) => {
   t.match(variable.stderr, 'weft: Cannot use WEFT_HOST "here": expected unix:///');
 });
 
-test('help is printed on standard output; a family without a command is an error', async (t) => {
+test('help goes to standard output, and a missing subcommand is an error', async (t) => {
   const help = await weft(undefined, ['help', 'service', 'create']);
   t.match(help, { code: 0, stderr: '', stdout: 'Usage: weft service create [options] IMAGE' });
   t.same(await weft(undefined, ['service', 'create', '-h']), help);

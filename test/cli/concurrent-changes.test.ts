@@ -7,7 +7,7 @@ const DEPLOY = 'stack deploy -d -c stack.yml st';
 const STACK = 'services: {web: {image: a}}';
 const CHANGED = 'it was changed meanwhile, check it and run the command again';
 
-test('concurrent changes of different fields all take effect', async (t) => {
+test('concurrent changes to different fields all take effect', async (t) => {
   const { lab, must, beforeNextWrite } = await startRealManager(t);
   await must('service create -d --name web a');
   const variables = ['A=1', 'B=2', 'C=3', 'D=4'];
@@ -55,7 +55,7 @@ test('a command does not overwrite a concurrent change', async (t) => {
   t.match((await run('update --cert-expiry 5h')).stderr, `the cluster: ${CHANGED}`);
 });
 
-test('a new version with the same spec is no conflict', async (t) => {
+test('a newer version with an unchanged spec is not a conflict', async (t) => {
   const { lab, must, beforeNextWrite } = await startRealManager(t);
   await must(DEPLOY, STACK);
   const raiseVersion = async (): Promise<void> => {
@@ -77,14 +77,14 @@ test('a new version with the same spec is no conflict', async (t) => {
   await must('update --host-reach off');
 });
 
-test('the slower of two first deployments leaves the stack in place', async (t) => {
+test('the slower of two concurrent first deployments does not remove the stack', async (t) => {
   const { lab, run, must, beforeNextWrite } = await startRealManager(t);
   beforeNextWrite(() => must(DEPLOY, STACK));
   t.match(await run(DEPLOY, STACK), { code: 1, stderr: 'stack st: it was changed meanwhile' });
   t.equal((await lab.get('/services/st_web')).status, 200);
 });
 
-test('retries have an end', async (t) => {
+test('an update gives up after repeated version conflicts', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /nodes/n': (times: number) => ({ ID: 'n', Spec: { Labels: { count: `${times}` } } }),
     'POST /nodes/n/update': new Refusal(409, 'update out of sequence'),

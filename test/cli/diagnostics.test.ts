@@ -13,7 +13,7 @@ import {
   weft,
 } from './fake-agent.ts';
 
-/** A capture of `frames` frames, of which two interfaces lost some. */
+/** Builds a pcapng capture with `frames` frames and two interfaces that report 7 drops in total. */
 function captured(frames: number): Uint8Array {
   const writer = new PcapngWriter();
   writer.section('weft', 'Linux');
@@ -28,7 +28,7 @@ function captured(frames: number): Uint8Array {
   return writer.take();
 }
 
-/** Runs `weft capture` and keeps what it writes. */
+/** Runs `weft capture` and collects its binary output. */
 async function capture(
   agent: FakeAgent,
   argv: readonly string[],
@@ -40,7 +40,7 @@ async function capture(
   return { ...result, bytes: Buffer.concat(written) };
 }
 
-/** Answers with `bytes`, cut in pieces of `step`. */
+/** Returns a route handler that sends `bytes` in chunks of `step` bytes. */
 function inPieces(bytes: Uint8Array, step: number) {
   return (_times: number, response: ServerResponse): void => {
     for (let at = 0; at < bytes.length; at += step) response.write(bytes.subarray(at, at + step));
@@ -48,7 +48,7 @@ function inPieces(bytes: Uint8Array, step: number) {
   };
 }
 
-test('`capture` writes what the agent sends, and says how much that was', async (t) => {
+test('`capture` writes the agent’s stream and reports the frame and drop counts', async (t) => {
   const bytes = captured(5);
   for (const step of [1, 7, 64, 10_000]) {
     const agent = await startFakeAgent(t, { 'GET /weft/capture': inPieces(bytes, step) });
@@ -63,7 +63,7 @@ test('`capture` writes what the agent sends, and says how much that was', async 
   }
 });
 
-test('`capture` passes on what is to be captured', async (t) => {
+test('`capture` sends its filters and limits to the agent', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /weft/capture': inPieces(captured(1), 99) });
   await capture(agent, ['web', '--task', 'web.1', '-s', '96', '-c', '5', '--duration', '1.5s']);
   await capture(agent, ['web', '--peer', '192.0.2.2']);
@@ -76,7 +76,7 @@ test('`capture` passes on what is to be captured', async (t) => {
   );
 });
 
-test('`capture` that breaks off leaves whole blocks only, and fails', async (t) => {
+test('`capture` writes only whole blocks and fails if the connection breaks', async (t) => {
   const bytes = captured(5);
   const agent = await startFakeAgent(t, {
     'GET /weft/capture': (_times: number, response: ServerResponse) =>
@@ -91,7 +91,7 @@ test('`capture` that breaks off leaves whole blocks only, and fails', async (t) 
   t.equal(readPcapng(result.bytes).packets.length, 3);
 });
 
-test('Ctrl-C ends a capture in good order', async (t) => {
+test('Ctrl-C ends a capture gracefully', async (t) => {
   const bytes = captured(2);
   const routes: Record<string, unknown> = {};
   const agent = await startFakeAgent(t, routes);
@@ -108,7 +108,7 @@ test('Ctrl-C ends a capture in good order', async (t) => {
   t.same(result.bytes, Buffer.from(bytes));
 });
 
-test('`capture` refuses what cannot be right', async (t) => {
+test('`capture` rejects invalid flags and unknown networks', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /weft/capture': new Refusal(404, 'Cannot find "wbe" among the networks: expected web'),
   });
@@ -174,7 +174,7 @@ const FLOWS = [
   },
 ];
 
-test('`flows` shows a line for each', async (t) => {
+test('`flows` prints one line per flow', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /weft/flows': { flows: FLOWS } });
   const table = await weft(agent, [
     'flows',
@@ -233,10 +233,10 @@ test('`flows` reads page after page, up to its limit', async (t) => {
   );
   const some = await weft(agent, ['flows', '--json', '--limit', '3']);
   t.equal(some.stdout.split('\n').length, 4);
-  t.equal(some.stderr, 'There are more than 3 flows: see --limit, or ask for fewer\n');
+  t.equal(some.stderr, 'There are more than 3 flows: raise --limit, or add a filter\n');
 });
 
-test('shortDuration() has one or two units', (t) => {
+test('shortDuration() formats a duration with one or two units', (t) => {
   for (const [seconds, text] of [
     [-5, '0s'],
     [0, '0s'],

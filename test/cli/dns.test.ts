@@ -1,4 +1,4 @@
-// `weft dns`: look-ups, and how to point a host at the agent.
+// Tests of `weft dns`: lookups, and the instructions for setting up DNS on a host.
 import { test } from 'tap';
 import { dnsGuide } from '../../src/cli/dns-command.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
@@ -30,17 +30,17 @@ const OTHER = {
   records: [],
 };
 
-test('a look-up shows what is answered, and what has it', async (t) => {
+test('`dns` prints each record with its network and owner', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /weft/names/lookup': { answers: [ANSWER, OTHER] } });
   const { stdout } = await weft(agent, ['dns', 'web', '--network', 'backend', '--type', 'a']);
   t.equal(
     stdout,
     lines(
-      'web A: NOERROR (network backend asks 10.0.1.1:53)',
+      'web A: NOERROR (network backend queries 10.0.1.1:53)',
       'NAME      TTL       TYPE      DATA       NETWORK   OF',
       'web       5         A         10.0.1.2   backend   service web',
       '',
-      'example.com AAAA: NXDOMAIN, by another server (this host asks 127.0.0.89:53)',
+      'example.com AAAA: NXDOMAIN, from an upstream resolver (this host queries 127.0.0.89:53)',
     ),
   );
   t.same(agent.requests.at(-1)?.query, { name: 'web', network: 'backend', type: 'A' });
@@ -54,7 +54,7 @@ test('a look-up shows what is answered, and what has it', async (t) => {
   );
 });
 
-test('what makes no sense is refused', async (t) => {
+test('`dns` rejects an unsupported type, and --network without a query', async (t) => {
   const agent = await startFakeAgent(t, {});
   t.match(await weft(agent, ['dns', 'web', '--type', 'any']), {
     code: 1,
@@ -68,14 +68,14 @@ test('what makes no sense is refused', async (t) => {
 
 const addresses = [{ address: '10.0.1.1:53', network: 'backend' }, { address: '127.0.0.89:53' }];
 
-test('the guide is about what there is on the host', async (t) => {
+test('the DNS guide covers only the software found on the host', async (t) => {
   const host = { nameservers: ['127.0.0.53'], has: ['systemd-resolved', 'docker'] };
   const agent = await startFakeAgent(t, { 'GET /weft/names': { addresses, host } });
   const { stdout } = await weft(agent, ['dns']);
-  t.match(stdout, 'by asking 127.0.0.89:53');
+  t.match(stdout, 'with the DNS server at 127.0.0.89:53');
   const unit = ['dns weft0 127.0.0.89', 'domain weft0 ~weft', 'default-route weft0 false'];
   t.match(stdout, unit.map((words) => `ExecStart=resolvectl ${words}\n`).join(''));
-  t.notMatch(stdout, '[Resolve]', 'a global server would be asked for all names');
+  t.notMatch(stdout, '[Resolve]', 'a global server would receive all queries');
   t.match(stdout, '{"dns": ["172.17.0.1"]}');
   t.notMatch(stdout, 'dnsmasq');
   t.notMatch(stdout, '/etc/resolv.conf');
@@ -83,25 +83,25 @@ test('the guide is about what there is on the host', async (t) => {
   t.same(JSON.parse(json.stdout), { addresses, host });
 });
 
-test('a host with nothing but resolv.conf, and one that asks already', (t) => {
+test('the DNS guide falls back to resolv.conf and detects an existing setup', (t) => {
   const alone = dnsGuide({ addresses, host: { nameservers: ['192.0.2.1'], has: [] } });
   t.match(alone, "printf 'nameserver 127.0.0.89\\n%s\\n'");
   const used = dnsGuide({ addresses, host: { nameservers: ['127.0.0.89'], has: ['dnsmasq'] } });
-  t.match(used, 'This host asks there already');
+  t.match(used, 'This host already uses that server');
   t.match(used, "printf 'server=/weft/127.0.0.89\\n");
   t.end();
 });
 
-test('another port, an address that is taken, and no stub at all', (t) => {
+test('the DNS guide handles a custom port, an address in use and a disabled stub', (t) => {
   const has = ['systemd-resolved', 'dnsmasq', 'NetworkManager'];
   const failure = 'it is taken';
   const other = dnsGuide({ addresses: [{ address: '[fd00::1]:54', failure }], host: { has } });
   t.match(other, 'resolvectl dns weft0 [fd00::1]:54\n');
   t.match(other, 'server=/weft/fd00::1#54');
-  t.match(other, 'Nobody answers there now: it is taken.');
+  t.match(other, 'The agent cannot listen on that address: it is taken.');
   t.match(
     dnsGuide({ addresses: [{ address: '127.0.0.1:54' }], host: {} }),
-    '/etc/resolv.conf names no ports',
+    '/etc/resolv.conf does not support ports',
   );
   t.match(dnsGuide({ addresses: addresses.slice(0, 1), host: {} }), 'runs without --dns-stub');
   t.end();

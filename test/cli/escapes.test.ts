@@ -1,10 +1,10 @@
-// Text of tasks, nodes and other users must not control the terminal of whoever looks at it.
+// Tests that text from tasks, nodes and other users cannot control the user's terminal.
 import { test } from 'tap';
 import { NOW_MS, Refusal, type Routes, startFakeAgent, weft } from './fake-agent.ts';
 
 const EVIL = '\x1b[2J\x1b]0;EVIL\x07\x9b31m\u202ebad\n';
 const SHOWN = String.raw`\u001b[2J\u001b]0;EVIL\u0007\u009b31m\u202ebad\n`;
-/** Any control character but a newline or a tab. */
+/** Pattern of any control character except newline and tab. */
 const CONTROL = /(?![\n\t])[\p{Cc}\u202e]/u;
 
 const SERVICE = {
@@ -47,7 +47,7 @@ const ROUTES: Routes = {
   'GET /weft/endpoints': { endpoints: [{ network: EVIL, node: EVIL, task: EVIL }] },
 };
 
-test('no command prints control characters that others wrote', async (t) => {
+test('no command prints control characters from the agent’s data', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   for (const command of [
     'service ls',
@@ -69,7 +69,7 @@ test('no command prints control characters that others wrote', async (t) => {
   }
 });
 
-test('a cell stays one line, an error repeats its argument, and JSON has the same value', async (t) => {
+test('control characters are escaped in table cells and errors, and JSON keeps the value', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const { stdout } = await weft(agent, ['service', 'ps', 'web', '--no-trunc']);
   t.equal(stdout.split('\n').length, 3);

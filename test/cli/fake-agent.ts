@@ -1,4 +1,5 @@
-// An agent's API made of canned answers, on a unix socket; and a command line run against it.
+// Fake agent that serves canned responses on a Unix socket, and a helper that runs the CLI against
+// it.
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { tmpdir } from 'node:os';
@@ -8,18 +9,21 @@ import type { RunAgent } from '../../src/cli/agent-command.ts';
 import { main } from '../../src/cli/main.ts';
 import type { ProcessTerminal } from '../../src/cli/terminal.ts';
 
-/** What a request was, as tests compare it. */
+/** Request that the fake agent received, in the form that tests compare. */
 export interface Recorded {
   readonly request: string;
   readonly query?: Readonly<Record<string, string>>;
   readonly body?: unknown;
 }
 
-/** An answer: a JSON value, or a function of the request's number that may do anything. */
+/**
+ * Route handler. Receives the route's request count, and returns a JSON value or writes the
+ * response itself.
+ */
 type Handler = (times: number, response: ServerResponse) => unknown;
 export type Routes = Readonly<Record<string, unknown>>;
 
-/** A refusal in Docker's shape. */
+/** Error response in the format of Docker's API. */
 export class Refusal {
   readonly status: number;
   readonly message: string;
@@ -40,7 +44,7 @@ interface Owner {
   readonly teardown: (undo: () => void | Promise<void>) => void;
 }
 
-/** Serves `routes` (`GET /nodes`) until the test ends; everything else is 404. */
+/** Serves `routes`, keyed like `GET /nodes`, until the test ends. Other requests get status 404. */
 export async function startFakeAgent(
   t: Owner,
   routes: Routes,
@@ -94,10 +98,10 @@ async function record(request: IncomingMessage): Promise<Recorded> {
   };
 }
 
-/** 2026-01-01T00:00:00Z, the time that every run of {@link weft} shows. */
+/** Fixed time that every run of {@link weft} sees: 2026-01-01T00:00:00Z. */
 export const NOW_MS: number = Date.UTC(2026, 0, 1);
 
-/** RFC 3339 of `seconds` before {@link NOW_MS}. */
+/** Returns the time `seconds` before {@link NOW_MS} in RFC 3339 format. */
 export function secondsAgo(seconds: number): string {
   return new Date(NOW_MS - seconds * 1_000).toISOString();
 }
@@ -105,15 +109,15 @@ export function secondsAgo(seconds: number): string {
 export interface WeftOptions {
   readonly env?: Readonly<Record<string, string>>;
   readonly isInteractive?: boolean;
-  /** Files by absolute path, below /home/user where it runs; `-` is standard input. */
+  /** File contents by absolute path; `-` is standard input. The working directory is /home/user. */
   readonly files?: Readonly<Record<string, string | Uint8Array>>;
-  /** What is typed when a secret is asked for. */
+  /** Text that the user types at a prompt for a secret. */
   readonly secret?: string;
-  /** Press Ctrl-C during this many-th pause. */
+  /** Number of the sleep during which the user presses Ctrl-C, counted from 1. */
   readonly interruptAt?: number;
-  /** Given what goes to standard output as bytes. */
+  /** Callback that receives the binary output. */
   readonly onBytes?: (bytes: Uint8Array) => void;
-  /** Given what a press of Ctrl-C calls. */
+  /** Callback that receives a function which simulates Ctrl-C. */
   readonly onInterrupt?: (interrupt: () => void) => void;
   readonly runAgent?: RunAgent;
 }
@@ -122,11 +126,11 @@ export interface WeftResult {
   readonly code: number;
   readonly stdout: string;
   readonly stderr: string;
-  /** How often it paused. */
+  /** Number of times that the command slept. */
   readonly sleeps: number;
 }
 
-/** Runs one command line in this process; time stands still and pauses take none. */
+/** Runs one command line in this process. The clock is frozen, and sleeps return immediately. */
 export async function weft(
   agent: FakeAgent | undefined,
   argv: readonly string[],
@@ -177,7 +181,7 @@ export async function weft(
   return { code, stdout, stderr, sleeps };
 }
 
-/** Text of several lines, written with the margin that the source has. */
+/** Joins `texts` into one string, with a newline after each. */
 export function lines(...texts: readonly string[]): string {
   return texts.map((text) => `${text}\n`).join('');
 }

@@ -20,7 +20,7 @@ const ROUTES: Routes = {
   'GET /weft/status': { node: { hostname: 'host1' } },
 };
 
-test('lists and objects are printed by Go templates', async (t) => {
+test('--format prints lists and objects with Go templates', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   for (const [command, format, expected] of [
     ['service ls', '{{.ID}} {{.Name}}', lines('other api', 'svcsvcsvcsvc web')],
@@ -71,7 +71,7 @@ test('lists and objects are printed by Go templates', async (t) => {
   t.equal(shown.stdout, lines('app\\u001b[2J'), 'a terminal gets no control characters');
 });
 
-test('a field that there is not is refused', async (t) => {
+test('--format rejects a template with an unknown field', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   for (const [command, message] of [
     ['service ls', 'there is no field Nam, expected one of ID, Image, Mode, Name, Ports, Replicas'],

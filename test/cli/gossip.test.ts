@@ -16,7 +16,7 @@ const KEYS = {
 };
 const WAITING = [{ id: 'n3', name: 'host3' }];
 
-test('`gossip key list` shows keys as Docker shows lists, and no secret', async (t) => {
+test('`gossip key list` prints a Docker-style table without the secret keys', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /weft/gossip/keys': KEYS });
   const { stdout, stderr, code } = await weft(agent, ['gossip', 'key', 'list']);
   t.equal(code, 0);
@@ -42,7 +42,7 @@ test('`gossip key list` shows keys as Docker shows lists, and no secret', async 
   });
 });
 
-test('`gossip key list --show-keys` asks for the keys', async (t) => {
+test('`gossip key list --show-keys` requests and prints the secret keys', async (t) => {
   const [first] = KEYS.keys;
   const answer = { ...KEYS, keys: [{ ...first, key: KEY }] };
   const agent = await startFakeAgent(t, { 'GET /weft/gossip/keys': answer });
@@ -52,18 +52,24 @@ test('`gossip key list --show-keys` asks for the keys', async (t) => {
   t.same(agent.requests[0]?.query, { secret: '1' });
 });
 
-test('`gossip key list` says that gossip is plaintext, and what a change waits for', async (t) => {
+test('`gossip key list` warns of unencrypted gossip and of a pending key change', async (t) => {
   const off = await startFakeAgent(t, { 'GET /weft/gossip/keys': { mode: 'off', keys: [] } });
   const plain = await weft(off, ['gossip', 'key', 'list']);
   t.equal(plain.stdout, lines('ID        STATE     CREATED   NODES'));
-  t.match(plain.stderr, /^Gossip is not encrypted: "weft gossip key rotate" makes it so\n$/);
+  t.match(
+    plain.stderr,
+    /^Gossip is not encrypted: run "weft gossip key rotate" to enable encryption\n$/,
+  );
   const answer = { ...KEYS, changing: true, waiting: WAITING };
   const agent = await startFakeAgent(t, { 'GET /weft/gossip/keys': answer });
   const { stderr } = await weft(agent, ['gossip', 'key', 'list']);
-  t.equal(stderr, 'A change is under way: waiting for host3\n');
+  t.equal(stderr, 'Key change in progress: waiting for host3\n');
 });
 
-/** Answers of `GET /weft/gossip/keys`, the last one again and again. */
+/**
+ * Returns a handler for `GET /weft/gossip/keys` that sends `answers` in order and repeats the last
+ * one.
+ */
 function keysInTurn(...answers: readonly object[]) {
   return (times: number) => ({ ...KEYS, ...answers[Math.min(times, answers.length) - 1] });
 }
@@ -109,7 +115,7 @@ for (const [argv, request, body] of [
   });
 }
 
-test('a change that goes on without a node names it, and fails', async (t) => {
+test('a key change fails and names the node that did not confirm it', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /weft/gossip/keys/rotate': { id: 'bbbbbbbbbb' },
     'GET /weft/gossip/keys': keysInTurn({ waiting: WAITING }),
@@ -122,7 +128,7 @@ test('a change that goes on without a node names it, and fails', async (t) => {
   );
 });
 
-test('nodes that are down are told of, and are no failure', async (t) => {
+test('a key change lists nodes that are down, and still succeeds', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /weft/gossip/keys/rotate': { id: 'bbbbbbbbbb' },
     'GET /weft/gossip/keys': keysInTurn({ down: WAITING }),
@@ -132,7 +138,7 @@ test('nodes that are down are told of, and are no failure', async (t) => {
   t.match(stdout, /Nodes that are down get the keys when they come back: host3\n/);
 });
 
-test('Ctrl-C ends the wait, and not the change', async (t) => {
+test('Ctrl-C stops waiting for a key change without canceling it', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /weft/gossip/keys/rotate': { id: 'bbbbbbbbbb' },
     'GET /weft/gossip/keys': keysInTurn({ changing: true, waiting: WAITING }),
@@ -155,7 +161,7 @@ for (const [argv, message] of [
   [['use', ''], /expected a value that is not empty/],
   [['remove'], /missing required argument 'id'/i],
 ] as const) {
-  test(`\`gossip key ${argv.join(' ')}\` is refused before the agent is asked`, async (t) => {
+  test(`\`gossip key ${argv.join(' ')}\` is rejected before any request to the agent`, async (t) => {
     const agent = await startFakeAgent(t, {});
     const { code, stderr } = await weft(agent, ['gossip', 'key', ...argv]);
     t.equal(code, 1);
@@ -165,7 +171,7 @@ for (const [argv, message] of [
   });
 }
 
-test('what the manager refuses is shown', async (t) => {
+test('`gossip key remove` prints the manager’s error', async (t) => {
   const message = 'Cannot remove gossip key bbbbbbbbbb: it is the primary one';
   const agent = await startFakeAgent(t, {
     'DELETE /weft/gossip/keys/bbbbbbbbbb': new Refusal(400, message),
@@ -175,7 +181,7 @@ test('what the manager refuses is shown', async (t) => {
   t.ok(stderr.includes(message));
 });
 
-test('`gossip members` lists members with their hosts', async (t) => {
+test('`gossip members` lists the members with their hostnames', async (t) => {
   const member = { state: 'alive', incarnation: 4, protocol: 2 };
   const agent = await startFakeAgent(t, {
     'GET /weft/gossip/members': {
@@ -208,7 +214,7 @@ test('`gossip members` lists members with their hosts', async (t) => {
   });
 });
 
-test('`endpoints` lists what gossip shows, and asks for what was named', async (t) => {
+test('`endpoints` lists the endpoints and sends its filters to the agent', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /weft/endpoints': {
       endpoints: [
@@ -249,7 +255,7 @@ test('`endpoints` lists what gossip shows, and asks for what was named', async (
   t.match(JSON.parse(json.stdout.split('\n')[1] ?? ''), { address: '10.0.1.10', node: 'host2' });
 });
 
-test('`endpoints --digest` has a line for each network and one for all', async (t) => {
+test('`endpoints --digest` prints one digest per network and one for all networks', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /weft/endpoints/digest': {
       digests: [
@@ -274,7 +280,7 @@ test('`endpoints --digest` has a line for each network and one for all', async (
   t.match(refused.stderr, /^weft: Cannot use --digest with --network, --service or --node/);
 });
 
-test('`init` sends what is said about gossip', async (t) => {
+test('`init` sends the gossip flags to the agent', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /swarm/init': 'id',
     'GET /swarm': { JoinTokens: { Worker: 'w' } },
@@ -312,7 +318,7 @@ for (const [argv, message] of [
     /Cannot use --gossip-key with --gossip-encr/,
   ],
 ] as const) {
-  test(`\`init ${argv.join(' ').slice(0, 40)}\` is refused before the agent is asked`, async (t) => {
+  test(`\`init ${argv.join(' ').slice(0, 40)}\` is rejected before any request to the agent`, async (t) => {
     const agent = await startFakeAgent(t, {});
     const { code, stderr } = await weft(agent, ['init', ...argv]);
     t.equal(code, 1);

@@ -24,7 +24,7 @@ async function failure(promise: Promise<unknown>): Promise<HttpError> {
   return error;
 }
 
-test('HttpClient sends JSON and query, and reads JSON', async (t) => {
+test('HttpClient sends a JSON body and query parameters, and parses JSON responses', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /echo': { text: 'ünïcode' },
     'GET /empty': undefined,
@@ -40,7 +40,7 @@ test('HttpClient sends JSON and query, and reads JSON', async (t) => {
   t.equal(await client.json('GET', '/empty'), undefined);
 });
 
-test('a patient HttpClient repeats what a server cannot do yet', async (t) => {
+test('HttpClient can retry a 503 response that has Retry-After', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /starting': (turn: number, response: ServerResponse) => {
       if (turn < 2) response.writeHead(503, { 'retry-after': '1' });
@@ -59,7 +59,7 @@ test('a patient HttpClient repeats what a server cannot do yet', async (t) => {
   t.equal(agent.requests.length, before + 1, 'other refusals are final');
 });
 
-test('HttpClient tells refusals, nonsense and silence apart', async (t) => {
+test('HttpClient distinguishes error statuses, invalid responses and timeouts', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /refused': new Refusal(409, 'no: it is in use'),
     'GET /plain': (_: number, response: ServerResponse) => {
@@ -91,7 +91,7 @@ test('HttpClient tells refusals, nonsense and silence apart', async (t) => {
   t.same(silent.detail, { code: 'TIMED_OUT', timeoutMs: 20 });
 });
 
-test('HttpClient says why a server cannot be reached', async (t) => {
+test('HttpClient reports why a server is unreachable', async (t) => {
   const agent = await startFakeAgent(t, {});
   const gone = await failure(clientOf({ socket: `${agent.socket}.gone` }).json('GET', '/'));
   t.same(gone.detail, { code: 'UNREACHABLE', systemCode: 'ENOENT' });
@@ -108,7 +108,7 @@ test('HttpClient says why a server cannot be reached', async (t) => {
   t.equal(formatHttpAddress({ kind: 'tcp', host: '::1', port: 1 }), '[::1]:1');
 });
 
-test('HttpClient streams, and stops when told to', async (t) => {
+test('HttpClient streams a response and stops on abort', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /stream': (_: number, response: ServerResponse) => {
       response.write('one');

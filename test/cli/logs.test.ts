@@ -33,7 +33,7 @@ const ROUTES = {
 
 function logging(bytes: Uint8Array) {
   return (_: number, response: import('node:http').ServerResponse) => {
-    // In two writes that cut the first frame's header.
+    // Split the first frame's header across two writes.
     response.write(bytes.subarray(0, 5));
     response.end(bytes.subarray(5));
   };
@@ -68,7 +68,7 @@ test('`service logs` prefixes each line with its task and node', async (t) => {
   }
 });
 
-test('`service logs` passes on the colours of a program, but no escapes of names', async (t) => {
+test('`service logs` keeps a program’s colors but escapes control characters in names', async (t) => {
   const agent = await startFakeAgent(t, {
     ...ROUTES,
     'GET /nodes': [{ ID: NODE, Description: { Hostname: 'host\x1b[2J' } }],
@@ -78,7 +78,7 @@ test('`service logs` passes on the colours of a program, but no escapes of names
   t.equal(stdout, 'web.2@host\\u001b[2J    | \x1b[31mred\x1b[0m\n');
 });
 
-test('`service logs` passes its flags on, and finds tasks', async (t) => {
+test('`service logs` sends its flags to the agent and accepts a task ID', async (t) => {
   const stamped = Buffer.from(frame(1, `2026-01-01T00:00:00.123456789Z ${CONTEXT} hi\n`));
   const agent = await startFakeAgent(t, {
     ...ROUTES,
@@ -102,7 +102,7 @@ test('`service logs` passes its flags on, and finds tasks', async (t) => {
   });
 });
 
-test('a log that ends early or is none is an error', async (t) => {
+test('`service logs` fails on a truncated or invalid log stream', async (t) => {
   for (const [bytes, message] of [
     [LOG.subarray(0, 30), 'it ended in the middle of a frame'],
     [Buffer.from('<html>nonsense</html>'), 'expected a frame of stream 0 to 2'],
@@ -115,7 +115,7 @@ test('a log that ends early or is none is an error', async (t) => {
   }
 });
 
-test('frames come out the same however the stream is cut', (t) => {
+test('LogDemultiplexer returns the same frames for any chunk boundaries', (t) => {
   const frames = fc.array(fc.tuple(fc.constantFrom(1, 2), fc.string({ unit: 'grapheme' })));
   fc.assert(
     fc.property(frames, fc.array(fc.nat(40)), (written, sizes) => {
@@ -138,7 +138,7 @@ test('frames come out the same however the stream is cut', (t) => {
   t.end();
 });
 
-test('parseLogLine() takes the context off, escapes and odd spaces included', (t) => {
+test('parseLogLine() strips the details, decodes escapes and preserves the message’s spaces', (t) => {
   const details = 'com.docker.swarm.task.id=t,com.docker.swarm.node.id=n,a%3Db=c+d%';
   t.same(parseLogLine(`${details}  two  spaces `, false), {
     timestamp: '',

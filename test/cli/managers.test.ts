@@ -74,7 +74,7 @@ for (const [flags, body, secret] of [
   ],
   [['--restore', '/b', '--unlock-key', '-'], { Restore: { Path: '/b', Secret: 'typed' } }, 'typed'],
 ] as const) {
-  test(`\`init ${flags.join(' ').slice(0, 60)}\` asks for that alone`, async (t) => {
+  test(`\`init ${flags.join(' ').slice(0, 60)}\` sends only those settings`, async (t) => {
     const agent = await startFakeAgent(t, ROUTES);
     const { code } = await weft(agent, ['init', ...flags], {
       files: FILES,
@@ -85,7 +85,7 @@ for (const [flags, body, secret] of [
   });
 }
 
-test('`init` says how managers join where there can be some, and how they are unlocked', async (t) => {
+test('`init --ha --autolock` explains how to add and unlock managers', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const { stdout } = await weft(agent, ['init', '--ha', '--autolock']);
   t.same(agent.requests[0]?.body, {
@@ -95,7 +95,7 @@ test('`init` says how managers join where there can be some, and how they are un
   t.equal(
     stdout,
     lines(
-      'Cluster initialised: current node (n1) is now a manager.',
+      'Cluster initialized: current node (n1) is now a manager.',
       '',
       'To add a worker to this cluster, run the following command:',
       '',
@@ -130,18 +130,18 @@ for (const [argv, message] of [
   [['init', '--etcd', 'http://e:1', '--etcd-cacert', 'ca.pem'], /http:\/\/e:1: expected https/],
   [['init', '--etcd', 'e:2379'], /expected http:\/\/host:port or https:\/\/host:port/],
   [['init', '--unlock-key', 'secret'], /^weft: Cannot use --unlock-key without --restore/],
-  [['init', '--restore', 'b', '--unlock-key', '-'], /Cannot go on without the unlock key/],
+  [['init', '--restore', 'b', '--unlock-key', '-'], /Cannot continue without the unlock key/],
   [['init', '--restore', 'b', '--autolock'], /--autolock with --restore: .* the backup's settings/],
   [['init', '--force-new-cluster', '--ha'], /^weft: Cannot use --ha with --force-new-cluster: the/],
   [['init', '--cert-expiry', 'soon'], /expected a duration/],
-  [['update'], /nothing was given, expected --autolock, --cert-expiry or --host-reach/],
+  [['update'], /no flag was given, expected --autolock, --cert-expiry or --host-reach/],
   [['update', '--autolock', 'maybe'], /expected one of true, false/],
-  [['store', 'migrate'], /nothing says where to, expected --ha or --etcd/],
+  [['store', 'migrate'], /no destination was given, expected --ha or --etcd/],
   [['store', 'backup'], /missing required argument 'file'/i],
   [['ca', '--detach'], /--ca-cert, --ca-key or --detach without --rotate/],
   [['ca', '--rotate', '--ca-cert', 'ca.pem'], /--ca-cert and --ca-key: expected both, or none/],
 ] as const) {
-  test(`\`${argv.join(' ')}\` is refused before the agent is asked`, async (t) => {
+  test(`\`${argv.join(' ')}\` is rejected before any request to the agent`, async (t) => {
     const agent = await startFakeAgent(t, ROUTES);
     const { code, stderr } = await weft(agent, argv, { files: FILES });
     t.equal(code, 1);
@@ -151,13 +151,13 @@ for (const [argv, message] of [
   });
 }
 
-for (const [flags, changed, isNews] of [
+for (const [flags, changed, showsKey] of [
   [['--autolock'], { EncryptionConfig: { AutoLockManagers: true } }, true],
   [['--autolock', 'true'], { EncryptionConfig: { AutoLockManagers: true } }, true],
   [['--autolock=false'], { EncryptionConfig: { AutoLockManagers: false } }, false],
   [['--cert-expiry', '2h'], { CAConfig: { NodeCertExpiry: 7_200_000_000_000 } }, false],
 ] as const) {
-  test(`\`update ${flags.join(' ')}\` changes that alone`, async (t) => {
+  test(`\`update ${flags.join(' ')}\` changes only that setting`, async (t) => {
     const agent = await startFakeAgent(t, ROUTES);
     const { stdout } = await weft(agent, ['update', ...flags]);
     const update = agent.requests.find(({ request }) => request === 'POST /swarm/update');
@@ -166,18 +166,18 @@ for (const [flags, changed, isNews] of [
       query: { version: '7' },
       body: { ...SPEC, ...changed },
     });
-    t.equal(stdout, `Cluster updated.\n${isNews ? `\n${UNLOCK_ADVICE}` : ''}`);
+    t.equal(stdout, `Cluster updated.\n${showsKey ? `\n${UNLOCK_ADVICE}` : ''}`);
   });
 }
 
-test('the unlock key is told once by `update`, and again by `unlock-key`', async (t) => {
+test('`unlock-key` prints the key, and a repeated `update --autolock` does not', async (t) => {
   const agent = await startFakeAgent(t, { ...ROUTES, 'GET /swarm': LOCKED });
   t.equal((await weft(agent, ['update', '--autolock'])).stdout, 'Cluster updated.\n');
   t.equal((await weft(agent, ['unlock-key'])).stdout, UNLOCK_ADVICE);
   t.equal((await weft(agent, ['unlock-key', '-q'])).stdout, `${KEY}\n`);
 });
 
-test('tokens and the unlock key are rotated by an update that changes nothing else', async (t) => {
+test('rotating a join token or the unlock key leaves the cluster spec unchanged', async (t) => {
   const agent = await startFakeAgent(t, { ...ROUTES, 'GET /swarm': LOCKED });
   for (const [argv, flag, stdout] of [
     [['join-token', '--rotate', '-q', 'worker'], 'rotateWorkerToken', 'SWMTKN-1-w\n'],
@@ -201,17 +201,17 @@ test('tokens and the unlock key are rotated by an update that changes nothing el
   t.match(stdout, /^Successfully rotated worker join token\.\n\nTo add a worker/);
 });
 
-test('there is no unlock key while managers are not locked', async (t) => {
+test('`unlock-key` fails while autolock is off', async (t) => {
   const agent = await startFakeAgent(t, { ...ROUTES, 'GET /swarm/unlockkey': { UnlockKey: '' } });
   for (const flags of [[], ['--rotate']]) {
     const { code, stderr } = await weft(agent, ['unlock-key', ...flags]);
     t.equal(code, 1);
-    t.match(stderr, /there is none, "weft update --autolock true" makes one/);
+    t.match(stderr, /autolock is off, enable it with "weft update --autolock true"/);
   }
   t.notOk(agent.requests.some(({ request }) => request === 'POST /swarm/update'));
 });
 
-test('`unlock` asks for the key, unless nothing is locked', async (t) => {
+test('`unlock` prompts for the key only if the node is locked', async (t) => {
   const locked = { 'GET /info': { Swarm: { LocalNodeState: 'locked' } } };
   const agent = await startFakeAgent(t, { ...ROUTES, ...locked });
   const { code, stderr } = await weft(agent, ['unlock'], { secret: ` ${KEY}\n` });
@@ -226,13 +226,13 @@ test('`unlock` asks for the key, unless nothing is locked', async (t) => {
   }
 });
 
-test('a locked manager says which command unlocks it', async (t) => {
+test('the error of a locked manager names `weft unlock`', async (t) => {
   const message = 'Swarm is encrypted. Please use "docker swarm unlock" to unlock it.';
   const agent = await startFakeAgent(t, { 'GET /swarm/unlockkey': new Refusal(503, message) });
   t.match(await weft(agent, ['unlock-key']), { stderr: /use "weft unlock" to unlock it/ });
 });
 
-/** Nodes whose certificates come from `issuers`; the last one is down. */
+/** Builds one node per certificate issuer. The last node is down. */
 function nodesOf(...issuers: readonly string[]): readonly object[] {
   return issuers.map((CertIssuerPublicKey, index) => ({
     ID: `n${index + 1}`,
@@ -241,7 +241,9 @@ function nodesOf(...issuers: readonly string[]): readonly object[] {
   }));
 }
 
-/** A cluster that changes over to another root, and has after three looks at it. */
+/**
+ * Builds the routes of a cluster that rotates its root CA until `isOver` accepts the poll count.
+ */
 function rotating(isOver: (times: number) => boolean): Routes {
   return {
     ...ROUTES,
@@ -255,7 +257,7 @@ function rotating(isOver: (times: number) => boolean): Routes {
   };
 }
 
-test('`ca` shows the root, and `ca --rotate` waits until all nodes have changed over', async (t) => {
+test('`ca` prints the root certificate, and `ca --rotate` waits for all nodes', async (t) => {
   const agent = await startFakeAgent(
     t,
     rotating((times) => times > 4),
@@ -283,10 +285,10 @@ test('`ca` shows the root, and `ca --rotate` waits until all nodes have changed 
   );
   const later = await weft(agent, ['ca']);
   t.equal(later.stdout, 'old\n');
-  t.match(later.stderr, /^A change of the root is under way: rotated .* 1 out of 3 nodes, down: h/);
+  t.match(later.stderr, /^Root CA rotation in progress: rotated .* 1 out of 3 nodes, down: h/);
 });
 
-test('`ca --rotate` takes a root that is given, and does not wait if told so', async (t) => {
+test('`ca --rotate` accepts a given root CA, and stops waiting on --detach or Ctrl-C', async (t) => {
   const agent = await startFakeAgent(
     t,
     rotating(() => false),
@@ -303,7 +305,7 @@ test('`ca --rotate` takes a root that is given, and does not wait if told so', a
   t.match(interrupted.stdout, /in background\.\nUse `weft ca` to check progress\.\n$/);
 });
 
-test('`node promote` and `node demote` change roles, and say so where there is none to change', async (t) => {
+test('`node promote` and `node demote` change roles, and report nodes that already have the role', async (t) => {
   const worker = { ID: 'n2', Version: { Index: 3 }, Spec: { Role: 'worker', Labels: { a: 'b' } } };
   const manager = { ID: 'n1', Version: { Index: 4 }, Spec: { Role: 'manager' } };
   const agent = await startFakeAgent(t, {
@@ -332,7 +334,7 @@ test('`node promote` and `node demote` change roles, and say so where there is n
   t.equal(demoted.code, 1);
 });
 
-test('`store` moves the state, and backs it up', async (t) => {
+test('`store migrate` and `store backup` send their flags to the agent', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const moved = await weft(agent, ['store', 'migrate', ...ETCD_FLAGS], { files: FILES });
   t.match(moved.stdout, /^The cluster's state was moved\.\n/);
@@ -349,7 +351,7 @@ test('`store` moves the state, and backs it up', async (t) => {
   }
 });
 
-test('`store status` says where the state is, and who the managers are', async (t) => {
+test('`store status` prints the kind of store and the managers', async (t) => {
   const manager = { id: 'n1', hostname: 'host1', address: '192.0.2.1:2377' };
   const status = {
     kind: 'etcd',
@@ -365,7 +367,7 @@ test('`store status` says where the state is, and who the managers are', async (
   t.equal(
     (await weft(agent, ['store', 'status'])).stdout,
     lines(
-      'State:        etcd that others run',
+      'State:        external etcd',
       'Endpoints:    https://e:1, https://f:1',
       'Prefix:       weft/',
       'This manager: waiting: no manager leads',
@@ -382,11 +384,11 @@ test('`store status` says where the state is, and who the managers are', async (
   });
   t.equal(
     (await weft(locked, ['store', 'status'])).stdout,
-    lines('State:        a file of this manager, which is the only one', 'This manager: locked'),
+    lines('State:        local file (single manager)', 'This manager: locked'),
   );
 });
 
-test('`status` shows the certificate, and what keeps a manager from managing', async (t) => {
+test('`status` prints the certificate and the reason why a manager is not ready', async (t) => {
   const status = {
     certificate: { role: 'manager', notAfter: '2026-04-01T00:00:00.000Z', issuer: 'sha256:ab' },
     cluster: { id: 'c' },

@@ -1,4 +1,4 @@
-// The command as people start it: bin/weft.mjs in a process of its own.
+// Tests that run bin/weft.mjs in a separate process, as users do.
 import { execFile, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -36,7 +36,7 @@ function run(file: string, argv: readonly string[], env: NodeJS.ProcessEnv = {})
   });
 }
 
-test('weft runs from a checkout, and tells its outcome by its exit code', async (t) => {
+test('weft runs from a checkout and reports success or failure in its exit code', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /networks': [] });
   const listed = await run(BIN, ['network', 'ls'], { WEFT_HOST: agent.host });
   t.same(listed, { code: 0, stdout: 'NETWORK ID   NAME      DRIVER    SCOPE\n', stderr: '' });
@@ -50,8 +50,8 @@ test('weft runs from a checkout, and tells its outcome by its exit code', async 
 
 const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'needs root' };
 
-test('an agent that cannot use its directories names them', NEEDS_ROOT, async (t) => {
-  const root = mkdtempSync(join(tmpdir(), 'weft-agent-')); // short enough for a socket
+test('an agent that cannot use its directories names them in the error', NEEDS_ROOT, async (t) => {
+  const root = mkdtempSync(join(tmpdir(), 'weft-agent-')); // The path is short enough for a socket.
   t.teardown(() => rmSync(root, { recursive: true }));
   const file = join(root, 'file');
   writeFileSync(file, '');
@@ -63,7 +63,7 @@ test('an agent that cannot use its directories names them', NEEDS_ROOT, async (t
   t.match(stderr, file);
 });
 
-test('an installation from git without the compiler says how to build', async (t) => {
+test('an installation from git without the compiler explains how to build', async (t) => {
   const clone = mkdtempSync(join(tmpdir(), 'weft-clone-'));
   t.teardown(() => rmSync(clone, { recursive: true }));
   const prepare = fileURLToPath(new URL('../../scripts/prepare.mjs', import.meta.url));
@@ -73,7 +73,7 @@ test('an installation from git without the compiler says how to build', async (t
   t.match(result.stderr, /^weft: Cannot build from git .*Use "npm pack git\+URL"/);
 });
 
-test('npm pack builds a program that was not built yet, npm ci does not', async (t) => {
+test('the prepare script builds for `npm pack` but not for `npm ci`', async (t) => {
   const checkout = mkdtempSync(join(tmpdir(), 'weft-checkout-'));
   t.teardown(() => rmSync(checkout, { recursive: true }));
   mkdirSync(join(checkout, 'scripts'));
@@ -89,7 +89,7 @@ test('npm pack builds a program that was not built yet, npm ci does not', async 
   }
 });
 
-test('an installed weft runs what was compiled, and an old Node says a sentence', async (t) => {
+test('an installed weft runs the compiled code and rejects an old Node version with a message', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'weft-bin-'));
   t.teardown(() => rmSync(root, { recursive: true }));
   mkdirSync(join(root, 'bin'));
@@ -108,9 +108,9 @@ test('an installed weft runs what was compiled, and an old Node says a sentence'
   t.match(old, { code: 1, stdout: '', stderr: /^weft: Cannot run on Node 22\.1\.0: expected 24/ });
 });
 
-/** The command in a terminal of its own, in which `typed` is typed when it asks for a key. */
+/** Runs `weft unlock` in a pseudo-terminal and types `typed` at the prompt. */
 async function typeInto(host: string, typed: string): Promise<Ended> {
-  // A shell that runs tests in the background makes all that it starts ignore Ctrl-C.
+  // Restore the default SIGINT handler, because a shell makes background processes ignore Ctrl-C.
   const command = `env --default-signal=INT ${process.execPath} ${BIN} unlock`;
   const env = { PATH: process.env.PATH, WEFT_HOST: host };
   const child = spawn(SCRIPT, ['-qec', command, '/dev/null'], { env });
@@ -126,7 +126,7 @@ async function typeInto(host: string, typed: string): Promise<Ended> {
 const SCRIPT = '/usr/bin/script';
 const PROMPT = 'Please enter unlock key: ';
 
-test('a key that is typed does not appear', {
+test('`unlock` does not echo the typed key', {
   skip: !existsSync(SCRIPT) && 'needs script of bsdutils',
 }, async (t) => {
   const agent = await startFakeAgent(t, {
@@ -146,7 +146,7 @@ test('a key that is typed does not appear', {
   t.same(agent.requests.at(-1)?.body, { UnlockKey: 'SWMKEY-1-piped' });
 });
 
-test('the built program runs, and has the licenses of the packages in it', async (t) => {
+test('the built program runs and includes the licenses of its bundled packages', async (t) => {
   const checkout = fileURLToPath(new URL('../..', import.meta.url));
   const root = mkdtempSync(join(tmpdir(), 'weft-build-'));
   t.teardown(() => rmSync(root, { recursive: true }));

@@ -1,4 +1,4 @@
-// Command lines against a real manager with simulated nodes.
+// Helper that runs CLI commands against a real manager with simulated nodes.
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,14 +8,14 @@ import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab } from '../support/manager-lab.ts';
 import { type WeftResult, weft } from './fake-agent.ts';
 
-/** Manager of the node `alpha`, on a unix socket. */
+/** Real manager on the node `alpha`, served on a Unix socket. */
 export interface RealManager {
   readonly lab: ManagerLab;
   /** Runs a command line. `stack` is the content of `stack.yml`. */
   readonly run: (line: string, stack?: string) => Promise<WeftResult>;
   /** Runs a command line that must succeed. */
   readonly must: (line: string, stack?: string) => Promise<void>;
-  /** Holds the next POST back until `action` has finished. */
+  /** Delays the next POST request until `action` has finished. */
   readonly beforeNextWrite: (action: () => Promise<unknown>) => void;
 }
 

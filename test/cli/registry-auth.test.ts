@@ -10,7 +10,7 @@ const CONFIG = JSON.stringify({
   credHelpers: { 'kept.example.com': 'pass' },
 });
 
-test('--with-registry-auth passes on what `docker login` left', async (t) => {
+test('--with-registry-auth sends the credentials that `docker login` saved', async (t) => {
   const headers: unknown[] = [];
   const agent = await startFakeAgent(t, { 'POST /services/create': { ID: 'id' } }, (request) => {
     const header = request.headers['x-registry-auth'];
@@ -39,7 +39,7 @@ test('--with-registry-auth passes on what `docker login` left', async (t) => {
     t.match(await create(image, files), { code: 0, stderr: '' });
     t.same(headers.pop(), expected, image);
   }
-  t.match((await create('nginx', {})).code, 0, 'nobody has logged in');
+  t.match((await create('nginx', {})).code, 0, 'succeeds without saved credentials');
   const kept = await create('kept.example.com/app', files);
   t.match(kept.stderr, 'docker-credential-pass keeps the login for kept.example.com');
   const broken = await create('nginx', { '/home/user/.docker/config.json': '{"secret"' });

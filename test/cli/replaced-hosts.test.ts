@@ -5,7 +5,7 @@ import { startRealManager } from './real-manager.ts';
 /** Timeout after which a silent node is down. */
 const DOWN_MS = 40_000;
 
-test('a lost manager is replaced under its name in any order', async (t) => {
+test('a lost manager can be replaced under the same hostname, in any order of steps', async (t) => {
   for (const order of [
     'rm join promote',
     'join rm promote',
@@ -31,7 +31,7 @@ test('a lost manager is replaced under its name in any order', async (t) => {
   }
 });
 
-test('a node that is not down is refused with the given name and the next step', async (t) => {
+test('`node rm` refuses a node that is not down and suggests the next command', async (t) => {
   const { lab, run, must } = await startRealManager(t);
   await FakeAgent.join(lab, 'host', 'manager');
   t.match(await run('node rm host'), {
@@ -46,7 +46,7 @@ test('a node that is not down is refused with the given name and the next step',
   await must('node rm --force host');
 });
 
-test('a name that stays ambiguous is refused with the IDs', async (t) => {
+test('an ambiguous hostname is rejected with the IDs of the matching nodes', async (t) => {
   const { lab, run } = await startRealManager(t);
   const worker = await FakeAgent.join(lab, 'host');
   const manager = await FakeAgent.join(lab, 'host', 'manager');

@@ -65,7 +65,7 @@ test('`service create` sends resources, health, policies and preferences', async
       MaxFailureRatio: 0.25,
       Order: 'start-first',
     },
-    // What is not given has Docker's default: in the API nothing would mean 0.
+    // Unset fields get Docker's defaults, because the API reads an omitted field as 0.
     RollbackConfig: {
       Parallelism: 0,
       Delay: 0,
@@ -81,7 +81,7 @@ test('`service create` sends resources, health, policies and preferences', async
   });
 });
 
-test('`service create` makes jobs', async (t) => {
+test('`service create` supports the job modes', async (t) => {
   const agent = await startFakeAgent(t, { 'POST /services/create': { ID } });
   const modeOf = async (...flags: readonly string[]) => {
     await weft(agent, [...CREATE, ...flags, 'serve']);
@@ -96,7 +96,7 @@ test('`service create` makes jobs', async (t) => {
   t.same(await modeOf('--mode', 'global-job'), { GlobalJob: {} });
 });
 
-test('wrong flags of a service make nothing', async (t) => {
+test('`service create` with invalid flags sends no request', async (t) => {
   const agent = await startFakeAgent(t, {});
   for (const [flags, message] of [
     [['--limit-cpu', '0'], 'expected a number of processors'],
@@ -118,12 +118,12 @@ test('wrong flags of a service make nothing', async (t) => {
     [['--mount', '"target=/x'], 'expected every quote to be closed'],
     [['--host', 'db'], 'expected name:address'],
     [['--host', 'db:here'], 'expected'],
-    [['--ulimit', 'nofile=9:1'], 'expected a soft limit of at most the hard one'],
+    [['--ulimit', 'nofile=9:1'], 'expected a soft limit that does not exceed the hard limit'],
     [['--ulimit', 'files=9'], 'expected name=soft[:hard] with a name of core'],
     [['--sysctl', 'x'], 'expected name=value'],
     [['--log-opt', 'a=b'], 'Cannot use --log-opt alone'],
-    [['--credential-spec', 'file://x'], 'it is for containers of Windows'],
-    [['--isolation', 'hyperv'], 'it is for containers of Windows'],
+    [['--credential-spec', 'file://x'], 'this flag is for Windows containers'],
+    [['--isolation', 'hyperv'], 'this flag is for Windows containers'],
     [['--memory-swappiness', '101'], 'expected a whole number from 0 to 100'],
     [['--env-file', 'gone'], 'Cannot read gone: there is no such file'],
   ] as const) {
@@ -187,7 +187,7 @@ test('`service update` changes parts of policies and lists', async (t) => {
   });
 });
 
-test('published ports: what is added replaces the same published port, what is removed its target', (t) => {
+test('an added port replaces the same published port, and a removal matches by target port', (t) => {
   const port = (
     PublishedPort: number,
     TargetPort: number,
@@ -216,8 +216,16 @@ test('published ports: what is added replaces the same published port, what is r
   t.equal(changed(['80'], ['80']), '*:0->80/tcp, *:53->53/tcp, *:53->53/udp');
   t.equal(changed([], ['53']), '*:80-81->80/tcp, *:53->53/udp');
   t.equal(changed([], ['53/udp', '99:80']), '*:53->53/tcp');
-  t.same(changePorts(ports, [], [removedPorts('9')]).length, 4, 'also one of the node alone');
-  t.same(changePorts(ports, [], [removedPorts('9/tcp')]).length, 5, 'unless the flag says more');
+  t.same(
+    changePorts(ports, [], [removedPorts('9')]).length,
+    4,
+    'a bare port also matches host mode',
+  );
+  t.same(
+    changePorts(ports, [], [removedPorts('9/tcp')]).length,
+    5,
+    'a port with a protocol must match exactly',
+  );
   t.equal(
     formatPorts(
       publishedPorts('21000-21299:21000-21299').concat(publishedPorts('80-82:1-3/udp')),
@@ -232,7 +240,7 @@ test('published ports: what is added replaces the same published port, what is r
   t.end();
 });
 
-test('flags without a value take =true and =false, and files give variables', async (t) => {
+test('boolean flags accept =true and =false, and --env-file supplies variables', async (t) => {
   const agent = await startFakeAgent(t, { 'POST /services/create': { ID } });
   const create = ['service', 'create', '--detach=true', '--env-file', 'vars', '-e', 'A=3'];
   const result = await weft(
@@ -259,7 +267,7 @@ test('flags without a value take =true and =false, and files give variables', as
   t.match(wrong.stderr, 'Cannot use line 2 of vars: expected NAME=value');
 });
 
-test('`service rollback` asks for the former spec', async (t) => {
+test('`service rollback` requests the previous spec', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /services/web': { ID, Version: { Index: 9 }, Spec: { Name: 'web' } },
     [`POST /services/${ID}/update`]: { Warnings: null },
@@ -275,7 +283,7 @@ test('`service rollback` asks for the former spec', async (t) => {
   );
 });
 
-test('a wait ends when the update is paused', async (t) => {
+test('`service update` stops waiting when the update is paused', async (t) => {
   const paused: Service = {
     ID,
     Version: { Index: 9 },
@@ -294,7 +302,7 @@ test('a wait ends when the update is paused', async (t) => {
   });
 });
 
-test('a wait says that the update was rolled back', async (t) => {
+test('`service update` reports that the update was rolled back', async (t) => {
   const rolledBack: Service = {
     ID,
     Version: { Index: 9 },
@@ -315,7 +323,7 @@ test('a wait says that the update was rolled back', async (t) => {
   );
 });
 
-test('a job has converged when its tasks of this run have completed', async (t) => {
+test('a job converges when the tasks of its current iteration have completed', async (t) => {
   const job: Service = {
     ID,
     Spec: { Name: 'job', TaskTemplate: {}, Mode: { ReplicatedJob: { TotalCompletions: 2 } } },
@@ -355,7 +363,7 @@ test('a job has converged when its tasks of this run have completed', async (t) 
   );
 });
 
-test('`service ls` shows how far jobs are', async (t) => {
+test('`service ls` shows the number of completed tasks of a job', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /services': [
       {
@@ -369,7 +377,7 @@ test('`service ls` shows how far jobs are', async (t) => {
   t.match(stdout, /replicated-job +1\/2 \(3\/6 completed\)/);
 });
 
-test('secrets and configs are given by name, and must be there', async (t) => {
+test('secrets and configs are resolved by name and must exist', async (t) => {
   const known = (name: string) => [{ ID: `${name}-id`, Spec: { Name: name } }];
   const agent = await startFakeAgent(t, {
     'POST /services/create': { ID },
@@ -413,17 +421,17 @@ test('secrets and configs are given by name, and must be there', async (t) => {
   t.match(agent.requests.at(-1)?.body, { TaskTemplate: { ContainerSpec: { Secrets: [secret] } } });
   await weft(agent, ['service', 'update', '-d', '--secret-rm', 'old-id', 'web']);
   t.match(agent.requests.at(-1)?.body, { TaskTemplate: { ContainerSpec: { Secrets: undefined } } });
-  const asked = agent.requests.length;
+  const requestCount = agent.requests.length;
   t.match(await weft(agent, [...CREATE, '--secret', 'gone', 'serve']), {
     code: 1,
     stderr: 'secret not found: gone',
   });
-  t.equal(agent.requests.length, asked + 1, 'only the secret was asked for');
+  t.equal(agent.requests.length, requestCount + 1, 'only the secret was requested');
   for (const [flag, message] of [
     ['target=x', 'source is missing'],
-    ['source=a,mode=9', '"9" is no mode: expected one such as 0400'],
-    ['source=a,uid=root', '"root" is no uid or gid'],
-    ['source=a,size=1', '"size=1" is no part of it'],
+    ['source=a,mode=9', '"9" is not a file mode: expected an octal number such as 0400'],
+    ['source=a,uid=root', '"root" is not a UID or GID'],
+    ['source=a,size=1', '"size=1" is not a valid field'],
   ] as const) {
     t.match((await weft(agent, [...CREATE, '--secret', flag, 'serve'])).stderr, message);
   }

@@ -9,7 +9,9 @@ const NETWORKS = {
   'GET /networks/back': { Id: 'back-id', Name: 'back' },
 };
 
-/** A process service of `replicas`; its tasks carry the same template. */
+/**
+ * Builds a process service with `replicas` tasks. Tasks with the same `version` have its template.
+ */
 function service(replicas: number, version = 1): Service {
   return {
     ID,
@@ -29,7 +31,7 @@ interface TaskSketch {
   readonly desired?: TaskState;
   readonly err?: string;
   readonly version?: number;
-  /** Larger is later. */
+  /** Creation time of the task in seconds. */
   readonly at?: number;
 }
 
@@ -46,7 +48,9 @@ function task(sketch: TaskSketch): Task {
   };
 }
 
-/** Every poll of the tasks gets the next of `polls`, later ones the last. */
+/**
+ * Builds routes that answer each task poll with the next entry of `polls`. The last entry repeats.
+ */
 function polled(service_: Service, polls: readonly (readonly TaskSketch[])[]) {
   return {
     'POST /services/create': { ID },
@@ -57,7 +61,7 @@ function polled(service_: Service, polls: readonly (readonly TaskSketch[])[]) {
 
 const CREATE = ['service', 'create', '--runtime', 'process', 'serve'];
 
-test('`service create` sends only what was given', async (t) => {
+test('`service create` sends only the given flags', async (t) => {
   const agent = await startFakeAgent(t, { ...NETWORKS, 'POST /services/create': { ID } });
   const sent = async (...argv: readonly string[]) => {
     const result = await weft(agent, ['service', 'create', '-d', ...argv], {
@@ -140,13 +144,13 @@ test('`service create` sends only what was given', async (t) => {
   });
 });
 
-test('a wrong `service create` makes nothing', async (t) => {
+test('an invalid `service create` creates nothing', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /networks/gone': new Refusal(404, 'network gone not found'),
   });
   for (const [flags, message] of [
-    [[], 'Cannot create a service of no image: expected IMAGE'],
-    [['--runtime', 'process'], 'Cannot create a service of no command: expected COMMAND'],
+    [[], 'No image given: expected IMAGE'],
+    [['--runtime', 'process'], 'No command given: expected COMMAND'],
     [['--runtime', 'vm', 'a'], 'expected one of process, docker'],
     [['--replicas', '-1', 'a'], "'-1' is invalid: expected a whole number of at least 0"],
     [['--mode', 'global', '--replicas', '2', 'a'], 'Cannot use --replicas 2 with --mode global'],
@@ -180,7 +184,7 @@ test('a wrong `service create` makes nothing', async (t) => {
   t.same(agent.requests, [{ request: 'GET /networks/gone' }]);
 });
 
-test('`service create` waits until the tasks run, and stay so', async (t) => {
+test('`service create` waits until the tasks run and keep running', async (t) => {
   const agent = await startFakeAgent(
     t,
     polled(service(2), [
@@ -249,7 +253,7 @@ test('progress is redrawn on a terminal, and hidden with --quiet', async (t) => 
   t.equal(quiet.stdout, `${ID}\n`);
 });
 
-test('`service create` waits until published ports answer on all nodes', async (t) => {
+test('`service create` waits until all nodes serve the published ports', async (t) => {
   const published: Service = {
     ...service(1),
     Endpoint: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080 }] },
@@ -267,9 +271,9 @@ test('`service create` waits until published ports answer on all nodes', async (
   const { stdout, code } = await weft(agent, CREATE);
   t.equal(code, 0);
   t.match(stdout, /1 out of 1 tasks\nverify: Service converged\n$/);
-  const asked = agent.requests.map(({ request }) => request);
-  t.equal(asked.filter((request) => request === 'GET /weft/endpoints').length, 3);
-  t.equal(asked.at(-1), 'POST /weft/endpoints/confirm');
+  const sent = agent.requests.map(({ request }) => request);
+  t.equal(sent.filter((request) => request === 'GET /weft/endpoints').length, 3);
+  t.equal(sent.at(-1), 'POST /weft/endpoints/confirm');
 
   const silent = {
     ...routes,
@@ -277,7 +281,7 @@ test('`service create` waits until published ports answer on all nodes', async (
     'POST /weft/endpoints/confirm': { missing: ['host3'] },
   };
   const late = await weft(await startFakeAgent(t, silent), CREATE);
-  t.equal(late.code, 0, 'the wait has an end');
+  t.equal(late.code, 0, 'the wait is bounded');
   t.match(
     late.stdout,
     lines(
@@ -288,7 +292,7 @@ test('`service create` waits until published ports answer on all nodes', async (
   );
 });
 
-test('Ctrl-C ends the wait, not the service', async (t) => {
+test('Ctrl-C stops waiting and leaves the service running', async (t) => {
   const agent = await startFakeAgent(t, polled(service(1), [[]]));
   const result = await weft(agent, CREATE, { interruptAt: 3 });
   t.same(result, {
@@ -306,7 +310,7 @@ test('Ctrl-C ends the wait, not the service', async (t) => {
 
 for (const [what, polls, outcome] of [
   [
-    'a task that failed for good',
+    'a task that failed permanently',
     [[{ slot: 1, state: 'failed', desired: 'shutdown', err: 'exit 7' }]],
     'task web.1 failed: exit 7',
   ],
@@ -350,38 +354,42 @@ for (const [what, polls, outcome] of [
   });
 }
 
-test('a service whose tasks end at each start ends the wait after five minutes', async (t) => {
+test('`service create` fails after five minutes if the tasks exit after every start', async (t) => {
   const attempt = (at: number, state: TaskState, err?: string): readonly TaskSketch[] => [
     { slot: 1, state, desired: 'shutdown', at, ...(err === undefined ? {} : { err }) },
     { slot: 1, state: 'ready', desired: 'ready', at: at + 1 },
   ];
   const running = (at: number): readonly TaskSketch[] => [{ slot: 1, state: 'running', at }];
-  // A look each 250 ms: a task fails every 5 s, and only the last one is remembered.
-  const looks = (state: TaskState, err?: string) =>
-    Array.from({ length: 1_400 }, (_, look) => {
-      const at = Math.floor(look / 20);
-      return look % 20 < 2 ? running(at) : attempt(at, state, err);
+  // The command polls every 250 ms. A task fails every 5 s, and the history keeps only the last
+  // one.
+  const restartLoop = (state: TaskState, err?: string) =>
+    Array.from({ length: 1_400 }, (_, poll) => {
+      const at = Math.floor(poll / 20);
+      return poll % 20 < 2 ? running(at) : attempt(at, state, err);
     });
   const ended = [
-    { polls: looks('failed', 'exit 7'), reason: ': exit 7' },
-    { polls: looks('complete'), reason: '' },
+    { polls: restartLoop('failed', 'exit 7'), reason: ': exit 7' },
+    { polls: restartLoop('complete'), reason: '' },
   ];
   for (const { polls, reason } of ended) {
     const agent = await startFakeAgent(t, polled(service(1), polls));
     const result = await weft(agent, ['service', 'create', '-q', ...CREATE.slice(2)]);
     t.equal(result.code, 1);
-    t.match(result.stderr, `Service did not converge: task web.1 ends at each start${reason}\n`);
+    t.match(
+      result.stderr,
+      `Service did not converge: task web.1 exits after every start${reason}\n`,
+    );
     t.ok(result.sleeps >= 1_199, 'a task may need some attempts');
   }
   const job = { ...service(1), Spec: { ...service(1).Spec, Mode: { ReplicatedJob: {} } } };
-  const failing = await startFakeAgent(t, polled(job, looks('failed', 'exit 7')));
+  const failing = await startFakeAgent(t, polled(job, restartLoop('failed', 'exit 7')));
   t.match(await weft(failing, CREATE), {
     code: 1,
-    stderr: 'task web.1 ends at each start: exit 7',
+    stderr: 'task web.1 exits after every start: exit 7',
   });
-  // Attempts of 25 s each.
-  const slow = Array.from({ length: 1_400 }, (_, look) => {
-    const at = Math.floor(look / 100);
+  // Each attempt takes 25 s.
+  const slow = Array.from({ length: 1_400 }, (_, poll) => {
+    const at = Math.floor(poll / 100);
     return attempt(at, 'failed', 'exit 7');
   });
   const done: readonly TaskSketch[] = [{ slot: 1, state: 'complete', at: 99 }];
@@ -389,7 +397,7 @@ test('a service whose tasks end at each start ends the wait after five minutes',
     code: 0,
     stdout: 'verify: Service converged',
   });
-  const recovered = [...looks('failed', 'exit 7').slice(0, 200), running(99)];
+  const recovered = [...restartLoop('failed', 'exit 7').slice(0, 200), running(99)];
   t.match(await weft(await startFakeAgent(t, polled(service(1), recovered)), CREATE), {
     code: 0,
     stdout: 'verify: Service converged',
@@ -431,7 +439,7 @@ test('a global service converges when every node that has a task runs it', async
   );
 });
 
-test('`service scale` changes each, then waits for each', async (t) => {
+test('`service scale` updates all services, then waits for each', async (t) => {
   const agent = await startFakeAgent(t, {
     ...polled(service(3), [[1, 2, 5].map((slot) => ({ slot, state: 'running' }))]),
     'GET /services/web': service(1),
@@ -459,7 +467,7 @@ test('`service scale` changes each, then waits for each', async (t) => {
   });
 });
 
-test('`service update` changes what is named, and waits for tasks of the new spec', async (t) => {
+test('`service update` changes only the given fields and waits for tasks with the new spec', async (t) => {
   const before: Service = {
     ID,
     Version: { Index: 40 },

@@ -42,7 +42,7 @@ function written(agent: FakeAgent) {
   return agent.requests.filter(({ request }) => !request.startsWith('GET'));
 }
 
-/** The cluster after a first deployment, as the agent tells of it. */
+/** Deploys the stack to a fake agent and returns routes that describe the resulting cluster. */
 async function deployedRoutes(): Promise<Routes> {
   const undo: (() => void | Promise<void>)[] = [];
   const owner = {
@@ -73,7 +73,7 @@ async function deployedRoutes(): Promise<Routes> {
   };
 }
 
-test('`stack deploy` makes networks, secrets, configs and services, in this order', async (t) => {
+test('`stack deploy` creates networks, secrets, configs and services, in this order', async (t) => {
   const agent = await startFakeAgent(t, { ...EMPTY, ...CREATES });
   const result = await weft(agent, DEPLOY, { files: FILES });
   t.same(result, {
@@ -142,7 +142,7 @@ test('`stack deploy` makes networks, secrets, configs and services, in this orde
   ]);
 });
 
-test('`stack deploy` for the second time changes nothing, and what differs alone', async (t) => {
+test('a repeated `stack deploy` updates only what has changed', async (t) => {
   const routes = await deployedRoutes();
   const agent = await startFakeAgent(t, { ...routes, 'POST /services/svc1/update': {} });
   const again = await weft(agent, DEPLOY, { files: FILES });
@@ -162,7 +162,7 @@ test('`stack deploy` for the second time changes nothing, and what differs alone
   });
 });
 
-test('`stack deploy` keeps what was forced, the digest of an image, and what a network is', async (t) => {
+test('`stack deploy` preserves ForceUpdate, the image digest and existing networks', async (t) => {
   const routes = await deployedRoutes();
   const [service] = routes['GET /services'] as [
     { Spec: { TaskTemplate: { ContainerSpec: object } } },
@@ -198,13 +198,13 @@ test('`stack deploy` keeps what was forced, the digest of an image, and what a n
   });
   t.match(
     result.stderr,
-    'network st_default exists, and stays as it is: a network cannot change its ' +
+    'network st_default already exists and was not updated: a network cannot change its ' +
       'internal, attachable, subnets, driver options',
   );
   t.match(result.stderr, 'Warning: odd\n');
 });
 
-test('nothing is made when something is wrong', async (t) => {
+test('`stack deploy` creates nothing if the stack is invalid or conflicts with the cluster', async (t) => {
   const routes = await deployedRoutes();
   const [service] = routes['GET /services'] as [object];
   const [config] = routes['GET /configs'] as [{ Spec: object }];
@@ -238,15 +238,15 @@ test('nothing is made when something is wrong', async (t) => {
   );
   t.match(
     await deploy(STACK, { 'GET /services': [{ ID: 'x', Spec: { Name: 'st_web' } }] }),
-    'Cannot deploy stack st: service st_web is not of this stack',
+    'Cannot deploy stack st: service st_web does not belong to this stack',
   );
   t.match(
     await deploy(STACK, { 'GET /networks': [{ Id: 'x', Name: 'st_default' }] }),
-    'Cannot deploy stack st: network st_default is not of this stack',
+    'Cannot deploy stack st: network st_default does not belong to this stack',
   );
   t.match(
     await deploy(STACK.replace('web:', 'other:'), { 'GET /services': [service] }),
-    'Cannot deploy stack st: service st_other publishes 8080/tcp, which service st_web has',
+    'Cannot deploy stack st: service st_other publishes 8080/tcp, which service st_web already publishes',
   );
   t.match(
     await deploy(STACK, {
@@ -260,7 +260,7 @@ test('nothing is made when something is wrong', async (t) => {
   t.match(await deploy(STACK, {}, { '/home/user/pw.txt': '' }), 'the secret has 0 bytes');
 });
 
-test('a new stack of which the manager refuses a part is removed again', async (t) => {
+test('`stack deploy` removes a new stack if the manager refuses one of its objects', async (t) => {
   const later = (objects: readonly object[]) => (times: number) => (times === 1 ? [] : objects);
   const agent = await startFakeAgent(t, {
     ...CREATES,
@@ -285,7 +285,7 @@ test('a new stack of which the manager refuses a part is removed again', async (
   );
 });
 
-test('content that exists with other data stops it all', async (t) => {
+test('`stack deploy` stops if a secret exists with different data', async (t) => {
   const routes = await deployedRoutes();
   const agent = await startFakeAgent(t, {
     ...EMPTY,
@@ -309,7 +309,7 @@ test('content that exists with other data stops it all', async (t) => {
   );
 });
 
-test('`stack deploy --prune` removes what the files no longer have', async (t) => {
+test('`stack deploy --prune` removes services that the files no longer define', async (t) => {
   const routes = await deployedRoutes();
   const agent = await startFakeAgent(t, {
     ...routes,
@@ -321,7 +321,7 @@ test('`stack deploy --prune` removes what the files no longer have', async (t) =
   t.equal(result.stdout, lines('Removing service st_web', 'Creating service st_other'));
 });
 
-test('`stack deploy` waits for what can come', async (t) => {
+test('`stack deploy` waits only for services that were created without warnings', async (t) => {
   const service = {
     ID: 'svc1',
     Spec: { Name: 'st_a', Mode: { Replicated: { Replicas: 1 } } },
@@ -357,7 +357,7 @@ test('`stack deploy` waits for what can come', async (t) => {
   t.match(written(agent).at(-1)?.body, { TaskTemplate: { ContainerSpec: { Hostname: 'h' } } });
 });
 
-test('`stack config` prints the files as one', async (t) => {
+test('`stack config` prints the merged Compose files', async (t) => {
   const result = await weft(undefined, ['stack', 'config', '-c', '-', '-c', 'b.yml'], {
     files: {
       '-': 'services: {web: {image: "nginx:${TAG}", ports: ["80:80"]}}',
@@ -409,7 +409,7 @@ test('`stack config` prints the files as one', async (t) => {
   t.match(bad.stderr, 'expected a name of letters, digits, "-" and "_"');
 });
 
-test('stacks are listed, with their services and tasks', async (t) => {
+test('`stack ls`, `stack services` and `stack ps` list stacks, services and tasks', async (t) => {
   const service = (id: string, stack: string) => ({
     ID: id,
     Spec: {
@@ -464,7 +464,7 @@ test('stacks are listed, with their services and tasks', async (t) => {
   t.match(await weft(none, ['stack', 'ps', 'x']), { code: 1, stderr: /nothing found in stack: x/ });
 });
 
-test('`stack rm` removes all of a stack, its networks when the tasks have ended', async (t) => {
+test('`stack rm` removes all objects of a stack, and its networks after the tasks exit', async (t) => {
   const routes = await deployedRoutes();
   const agent = await startFakeAgent(t, {
     ...routes,
@@ -504,7 +504,7 @@ test('`stack rm` removes all of a stack, its networks when the tasks have ended'
   });
   t.match(await weft(waiting, ['stack', 'rm', 'st'], { interruptAt: 1 }), {
     code: 1,
-    stderr: /Tasks of stack st have not ended, so its networks are still there/,
+    stderr: /Tasks of stack st have not exited yet, so its networks were not removed/,
   });
   const none = await startFakeAgent(t, EMPTY);
   t.match(await weft(none, ['stack', 'rm', 'x']), {
@@ -567,7 +567,7 @@ test('secrets and configs are created, listed, inspected and removed', async (t)
   }
 });
 
-test('specs say the same if only nothing is said differently', (t) => {
+test('isSameSpec() treats empty values as omitted, except for meaningful zeros and modes', (t) => {
   t.ok(isSameSpec({ a: 0, b: '', c: [], d: {}, e: { f: null } }, {}));
   t.ok(isSameSpec({ a: [{ b: 1, c: false }] }, { a: [{ b: 1 }] }));
   t.notOk(isSameSpec({ a: [{}, { b: 1 }] }, { a: [{ b: 1 }] }));

@@ -31,7 +31,7 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   [`${CREATE} --network name=st_default,encrypted a`, '"encrypted" is not a field'],
   [`${CREATE} --mount target=/a,readonyl a`, '"readonyl" is not a field'],
   [`${CREATE} --mount target=/a,readonly=ture a`, '"ture" was given'],
-  [`${CREATE} --secret source=s,mod=0400 a`, '"mod=0400" is no part'],
+  [`${CREATE} --secret source=s,mod=0400 a`, '"mod=0400" is not a valid field'],
   [`${CREATE} --publish target=80,mod=host a`, '"mod=host" is not a field'],
   [`${CREATE} --read-only=ture a`, '--read-only=ture'],
   ['service update -d --label-add weft.x st_web', 'Labels["weft.x"]'],
@@ -54,7 +54,7 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   [DEPLOY, 'Labels["weft.x"]', service('deploy: {labels: [weft.x]}')],
 ];
 
-test('an unknown option, label, field or value is refused by name, and changes nothing', async (t) => {
+test('an unknown option, label, field or value is rejected by name and changes nothing', async (t) => {
   const { lab, run, must } = await startRealManager(t);
   await must(DEPLOY, `x-other: 1\n${WEB}`);
   await lab.time.advance(1_000);
@@ -71,7 +71,7 @@ test('an unknown option, label, field or value is refused by name, and changes n
   t.equal((await lab.store.list('')).revision, revision);
 });
 
-test("empty unknown fields pass in Docker's structs, and not in weft's own", async (t) => {
+test("empty unknown fields are accepted in Docker's structs but rejected in weft's own", async (t) => {
   const { lab, run } = await startRealManager(t);
   const request = { Name: 'n', Later: false, IPAM: { Options: {} }, Options: { encrypted: '' } };
   t.equal((await lab.post('/networks/create', request)).status, 201);
@@ -85,7 +85,7 @@ test("empty unknown fields pass in Docker's structs, and not in weft's own", asy
   t.throws(() => parseValue(backupSchema, { Path: '/b', Plain: false }), /Plain is not/);
 });
 
-test('stored objects with unknown names open, and can be updated', async (t) => {
+test('stored objects with unknown labels and options still load and can be updated', async (t) => {
   const { lab, run, must } = await startRealManager(t);
   const option = 'com.docker.network.endpoint.ifname';
   await must('network create --label own.x n');

@@ -7,7 +7,7 @@ import { splitWords } from '../../src/cli/words.ts';
 import { humanDuration } from '../../src/core/durations.ts';
 import { parseDurationNs } from '../../src/core/units.ts';
 
-test('parseDurationNs() reads what Go reads, exactly', (t) => {
+test('parseDurationNs() parses Go durations without rounding errors', (t) => {
   for (const [text, ns] of [
     ['0', 0],
     ['0s', 0],
@@ -77,7 +77,7 @@ test('publishedPorts() expands ranges', (t) => {
   t.end();
 });
 
-test('parseHostAndPort() wants both, and brackets around IPv6', (t) => {
+test('parseHostAndPort() requires a host, a port, and brackets around IPv6', (t) => {
   for (const [text, expected] of [
     ['a:1', { host: 'a', port: 1 }],
     ['[::1]:65535', { host: '::1', port: 65_535 }],
@@ -94,7 +94,7 @@ test('parseHostAndPort() wants both, and brackets around IPv6', (t) => {
   t.end();
 });
 
-test('splitWords() undoes a shell’s quotes', (t) => {
+test('splitWords() follows a shell’s quoting rules', (t) => {
   for (const [text, words] of [
     ['', []],
     ['  a   b ', ['a', 'b']],
@@ -115,7 +115,7 @@ test('splitWords() undoes a shell’s quotes', (t) => {
   t.end();
 });
 
-test('tables and pairs line up by characters', (t) => {
+test('formatTable() and formatPairs() align columns by code points', (t) => {
   t.equal(
     formatTable(
       ['ID', 'NAME'],
