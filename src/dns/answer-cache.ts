@@ -1,25 +1,31 @@
 import type { UpstreamAnswer } from './upstream-answer.ts';
 
-/** Answers that are remembered, and what they take. Our own bounds. */
+/** Maximum number of cached responses, and their maximum total size. No RFC sets these limits. */
 const ENTRIES_MAX = 4_096;
 const BYTES_MAX = 2 * 1024 * 1024;
-/** What an entry takes beside its message, about, and each of its records. */
+/** Estimated memory overhead of a cache entry, and of each record in the entry. */
 const ENTRY_BYTES = 300;
 const RECORD_BYTES = 150;
-/** How long an answer may serve after its time when no server answers (RFC 8767 section 5: 1 to 3 days). */
+/**
+ * Maximum time after expiry during which a stale response is served (RFC 8767 section 5: 1 to 3
+ * days).
+ */
 const STALE_MS_MAX = 86_400_000;
 
-/** An answer that is remembered. */
+/** Upstream response in the cache. */
 export interface CachedAnswer {
   readonly answer: UpstreamAnswer;
   readonly storedAtMs: number;
-  /** From then on it serves only where no server does. */
+  /** Expiry time. An expired response is served only if no upstream resolver responds. */
   readonly expiresAtMs: number;
 }
 
-/** Answers of others by question. BOUNDED by {@link ENTRIES_MAX} and {@link BYTES_MAX}: the one that was asked for least lately goes. */
+/**
+ * LRU cache of upstream responses, keyed by question.
+ * BOUNDED by {@link ENTRIES_MAX} and {@link BYTES_MAX}.
+ */
 export class AnswerCache {
-  /** In the order of their last use. */
+  /** Entries, least recently used first. */
   readonly #entries = new Map<string, CachedAnswer>();
   #bytes = 0;
 
@@ -27,12 +33,14 @@ export class AnswerCache {
     return this.#entries.size;
   }
 
-  /** What the entries take, about. */
+  /** Estimated memory use of all entries. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** What is remembered of a question, be its time over or not. */
+  /**
+   * Returns the cached response for `key`. The response may be stale by up to {@link STALE_MS_MAX}.
+   */
   get(key: string, nowMs: number): CachedAnswer | undefined {
     const entry = this.#entries.get(key);
     if (entry === undefined) return undefined;
@@ -45,7 +53,10 @@ export class AnswerCache {
     return entry;
   }
 
-  /** Remembers an answer for as long as it may be. */
+  /**
+   * Caches a response unless its TTL is 0. Evicts the least recently used entries if the cache is
+   * full.
+   */
   put(key: string, answer: UpstreamAnswer, nowMs: number): void {
     if (answer.ttlSeconds <= 0) return;
     this.#remove(key);
@@ -59,7 +70,6 @@ export class AnswerCache {
     }
   }
 
-  /** Forgets all. */
   clear(): void {
     this.#entries.clear();
     this.#bytes = 0;

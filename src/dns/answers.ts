@@ -7,14 +7,19 @@ import { RCODE, TYPE } from './protocol.ts';
 import { WEFT_DOMAIN, type ZonePort } from './zone.ts';
 import type { Match, Scope, Zones } from './zones.ts';
 
-/** How long others may remember an answer of ours, also that there is none. */
+/** TTL of this node's own responses, both positive and negative. */
 export const LOCAL_TTL_SECONDS = 5;
-/** Addresses in an answer, of those that a name has: as AAAA records with the question's name, 56 KB. */
+/**
+ * Maximum number of addresses in a response. 2,000 AAAA records with compressed names take 56 KB.
+ */
 export const ADDRESSES_MAX = 2_000;
-/** Ports of endpoints in an answer: with names of 100 bytes and two addresses each, 48 KB. */
+/**
+ * Maximum number of SRV records in a response. With 100-byte targets and two addresses each, they
+ * take 48 KB.
+ */
 export const SERVICES_MAX = 256;
 
-/** An answer of this node's own, in the sections of a message. */
+/** Authoritative response from this node, split into the sections of a DNS message. */
 export interface LocalAnswer {
   readonly rcode: number;
   readonly answers: readonly NewRecord[];
@@ -22,45 +27,46 @@ export interface LocalAnswer {
   readonly additionals: readonly NewRecord[];
 }
 
-/** Who asks. */
-export interface Asker {
+/** Client that sent a query. */
+export interface Client {
   readonly scope: Scope;
-  /** The usual text of his address. */
+  /** IP address of the client, in canonical text form. */
   readonly address: string;
 }
 
 /**
- * Answers a question of class IN from what this node knows.
+ * Answers a question of class IN from this node's zones.
  *
- * @param random - Shuffles what has several addresses, so that clients that take the first one spread.
- * @returns undefined if the name is none of ours
+ * @param random - Source of randomness for shuffling records. Shuffling spreads the load of clients
+ *   that use the first address.
+ * @returns undefined if the name is not in weft's zones
  */
 export function answerLocally(
   zones: Zones,
   question: Question,
-  asker: Asker,
+  client: Client,
   random: Random,
 ): LocalAnswer | undefined {
   const key = nameKey(question.name);
-  const visible = zones.visible(asker.scope, asker.address);
+  const visible = zones.visible(client.scope, client.address);
   const address = key.endsWith('.arpa') ? reverseAddress(key) : undefined;
   if (address !== undefined) {
     const owned = zones.owner(address, visible);
     if (owned === 'foreign') return undefined;
     const target = owned === 'absent' ? undefined : nameIn(owned.owner, owned.network);
-    if (target === undefined) return nothing(question, RCODE.nxDomain);
+    if (target === undefined) return negativeAnswer(question, RCODE.nxDomain);
     return records(question, TYPE.ptr, [{ kind: 'name', name: target }]);
   }
-  const resolved = zones.resolve(key, asker.scope, visible);
+  const resolved = zones.resolve(key, client.scope, visible);
   switch (resolved.kind) {
     case 'foreign':
       return undefined;
     case 'absent':
-      return nothing(question, RCODE.nxDomain);
+      return negativeAnswer(question, RCODE.nxDomain);
     case 'empty':
       return key === WEFT_DOMAIN && question.type === TYPE.soa
         ? answer([zoneRecord(question.name)])
-        : nothing(question, RCODE.noError);
+        : negativeAnswer(question, RCODE.noError);
     case 'node':
       return addresses(question, resolved.addresses, random);
     case 'found':
@@ -71,20 +77,26 @@ export function answerLocally(
 function found(question: Question, matches: readonly Match[], random: Random): LocalAnswer {
   if (matches.every(({ named }) => named.kind === 'ports')) {
     const ports = matches.flatMap(portsOf);
-    const isThere = matches.some(({ named }) => named.kind === 'ports' && named.port === undefined);
-    if (ports.length === 0) return nothing(question, isThere ? RCODE.noError : RCODE.nxDomain);
+    const isEmptyNonTerminal = matches.some(
+      ({ named }) => named.kind === 'ports' && named.port === undefined,
+    );
+    if (ports.length === 0)
+      return negativeAnswer(question, isEmptyNonTerminal ? RCODE.noError : RCODE.nxDomain);
     if (question.type === TYPE.srv) return serviceRecords(question, ports, random);
-    return nothing(question, RCODE.noError);
+    return negativeAnswer(question, RCODE.noError);
   }
   return addresses(question, ofEach(matches, addressesOf), random);
 }
 
-/** The addresses that a name leads to: of a service the virtual ones, or those of who serves. */
+/**
+ * Returns the addresses of a matched name. A service resolves to its VIPs or, without VIPs, to its
+ * eligible backends.
+ */
 function addressesOf({ named }: Match): readonly AddressData[] {
   if (named.kind === 'ports') return [];
   if (named.kind === 'endpoints') {
     const serving = named.endpoints.filter(({ endpoint }) => endpoint.serves);
-    // Its own name leads to a task even while it takes no new flows.
+    // A task's own name resolves even while the task is not an eligible backend.
     const list = serving.length > 0 ? serving : named.endpoints;
     return ofEach(list, (entry) => entry.addresses);
   }
@@ -95,7 +107,7 @@ function addressesOf({ named }: Match): readonly AddressData[] {
   );
 }
 
-/** As `flatMap` does; of one item, which is the rule, without a copy. */
+/** Works like `flatMap`, but avoids the copy in the common case of a single item. */
 function ofEach<Item, Result>(
   items: readonly Item[],
   resultsOf: (item: Item) => readonly Result[],
@@ -106,15 +118,15 @@ function ofEach<Item, Result>(
 
 function addresses(question: Question, all: readonly AddressData[], random: Random): LocalAnswer {
   const { type } = question;
-  if (type !== TYPE.a && type !== TYPE.aaaa) return nothing(question, RCODE.noError);
+  if (type !== TYPE.a && type !== TYPE.aaaa) return negativeAnswer(question, RCODE.noError);
   const ofType = all.filter((address) => address.type === type);
-  const contents = shuffledSome(ofType, ADDRESSES_MAX, random).map(
+  const contents = randomSample(ofType, ADDRESSES_MAX, random).map(
     ({ bytes }): RecordContent => ({ kind: 'bytes', bytes }),
   );
   return records(question, type, contents);
 }
 
-/** A port of an endpoint, with the name that leads to it. */
+/** Port of an eligible backend, with the backend's name as the SRV target. */
 interface ServingPort {
   readonly port: number;
   readonly target: string;
@@ -124,10 +136,10 @@ interface ServingPort {
 function portsOf({ network, named }: Match): readonly ServingPort[] {
   if (named.kind !== 'ports' || named.port === undefined) return [];
   const { port, protocol } = named;
-  const isAsked = (one: ZonePort): boolean =>
+  const matchesQuery = (one: ZonePort): boolean =>
     one.protocol === protocol && (nameKey(one.name ?? '') === port || String(one.port) === port);
   return named.services.flatMap((service) => {
-    const numbers = new Set(service.head.ports.filter(isAsked).map((one) => one.port));
+    const numbers = new Set(service.head.ports.filter(matchesQuery).map((one) => one.port));
     return service.serving.flatMap((entry) => {
       const target = nameIn(entry, network);
       return target === undefined
@@ -142,7 +154,7 @@ function serviceRecords(
   ports: readonly ServingPort[],
   random: Random,
 ): LocalAnswer {
-  const some = shuffledSome(ports, SERVICES_MAX, random);
+  const some = randomSample(ports, SERVICES_MAX, random);
   const contents = some.map(
     ({ port, target }): RecordContent => ({
       kind: 'service',
@@ -158,7 +170,10 @@ function serviceRecords(
   return { ...records(question, TYPE.srv, contents), additionals };
 }
 
-/** The one name of an endpoint or service in all of the cluster. */
+/**
+ * Returns the fully qualified name of an endpoint or service, `NAME.NETWORK.weft`, if that name is
+ * valid.
+ */
 function nameIn(
   owner: ServiceEntry | EndpointEntry,
   network: { readonly domain: string | undefined },
@@ -174,7 +189,8 @@ function records(
   type: number,
   contents: readonly RecordContent[],
 ): LocalAnswer {
-  if (question.type !== type || contents.length === 0) return nothing(question, RCODE.noError);
+  if (question.type !== type || contents.length === 0)
+    return negativeAnswer(question, RCODE.noError);
   return answer(contents.map((content) => record(question.name, type, content)));
 }
 
@@ -182,12 +198,18 @@ function answer(answers: readonly NewRecord[]): LocalAnswer {
   return { rcode: RCODE.noError, answers, authorities: [], additionals: [] };
 }
 
-/** That there is no such name, or no such record: with a SOA record, so that it is remembered no longer. */
-function nothing(question: Question, rcode: number): LocalAnswer {
+/**
+ * Builds a negative response (NXDOMAIN or NODATA). Its SOA record limits how long resolvers cache
+ * the response.
+ */
+function negativeAnswer(question: Question, rcode: number): LocalAnswer {
   return { rcode, answers: [], authorities: [zoneRecord(zoneOf(question.name))], additionals: [] };
 }
 
-/** A zone of ours that the name lies in (RFC 2308 section 3): `weft`, or else the name itself. */
+/**
+ * Returns the owner name for the SOA record (RFC 2308 section 3): `weft` for its subdomains,
+ * otherwise `name`.
+ */
 function zoneOf(name: string): string {
   return nameKey(name).endsWith(`.${WEFT_DOMAIN}`) ? WEFT_DOMAIN : name;
 }
@@ -206,15 +228,17 @@ function record(name: string, type: number, content: RecordContent): NewRecord {
   return { name, type, ttl: LOCAL_TTL_SECONDS, content };
 }
 
-/** Answers ANY with next to nothing, as the name exists or not (RFC 8482 section 4.2). */
+/** Answers an ANY query with a single synthesized HINFO record (RFC 8482 section 4.2). */
 export function answerAny(question: Question): LocalAnswer {
   const text = new TextEncoder().encode('RFC8482');
   const bytes = Uint8Array.of(text.length, ...text, 0);
   return answer([record(question.name, TYPE.hinfo, { kind: 'bytes', bytes })]);
 }
 
-/** At most `count` of `items`, each as likely as any other, in any order (Fisher and Yates). */
-export function shuffledSome<Item>(
+/**
+ * Returns a uniform random sample of at most `count` items, in random order (Fisher-Yates shuffle).
+ */
+export function randomSample<Item>(
   items: readonly Item[],
   count: number,
   random: Random,

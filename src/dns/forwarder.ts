@@ -6,45 +6,54 @@ import { type Query, upstreamQuery } from './query.ts';
 import { answerFor, readUpstreamAnswer, type UpstreamAnswer } from './upstream-answer.ts';
 import { type Upstream, type UpstreamAddress, Upstreams } from './upstreams.ts';
 
-/** Questions that others are asked at a time, and of one client among them. Our own bounds. */
+/** Maximum number of pending questions, in total and per client. No RFC sets these limits. */
 export const QUESTIONS_MAX = 2_048;
 export const QUESTIONS_PER_CLIENT_MAX = 1_024;
-/** Queries that wait for the answer to one question. */
+/** Maximum number of client queries that wait for the same pending question. */
 const WAITING_MAX = 256;
-/** Time until a question is given up: Docker's resolver waits for 4 s, the C library for 5 s. */
-const PATIENCE_MS = 3_500;
-/** Time until an answer whose time is over is given instead (RFC 8767 section 5). */
+/**
+ * Timeout for resolving a question. It is shorter than the timeouts of Docker's resolver (4 s) and
+ * libc (5 s).
+ */
+const QUESTION_TIMEOUT_MS = 3_500;
+/** Delay before waiting clients get a stale response from the cache (RFC 8767 section 5). */
 const STALE_AFTER_MS = 1_800;
-/** TTL of such an answer, and how long nobody is asked again where nobody answered (the same). */
+/** TTL of a stale response, and the failure recheck timer (both from RFC 8767 section 5). */
 const STALE_TTL_SECONDS = 30;
 const STALE_RECHECK_MS = 30_000;
-/** How long a question that nobody answered is not asked again (RFC 9520 section 3.2: at least 1 s). */
+/** Delay before a failed question is forwarded again (RFC 9520 section 3.2: at least 1 s). */
 const FAILURE_MS = 1_000;
-/** Questions that are remembered as failed. */
+/** Maximum number of cached resolution failures. */
 const FAILURES_MAX = 4_096;
-/** Servers that are asked one question, the same one again included. */
+/** Maximum number of attempts per question, including retries of the same upstream resolver. */
 const ATTEMPTS_MAX = 5;
-/** Of those, how many may still answer: what was asked earlier is given up. */
+/** Maximum number of open upstream queries per question. A further query cancels the oldest. */
 const EXCHANGES_MAX = 3;
 
-/** What a client waits with: what its caller wants back with the answer. */
-export interface Waiting<Token> {
+/**
+ * Client query that waits for a response. The forwarder returns `token` to its caller with the
+ * response.
+ */
+export interface WaitingQuery<Token> {
   readonly query: Query;
-  /** His address. */
+  /** IP address of the client. */
   readonly client: string;
   readonly token: Token;
 }
 
-/** What the caller must do, in this order. */
+/** I/O action that the forwarder's caller must perform. The order of the actions matters. */
 export type ForwardEffect<Token> =
-  /** Send the answer to who waits. */
+  /** Sends a response to the client that `token` identifies. */
   | {
       readonly kind: 'reply';
       readonly token: Token;
       readonly bytes: Uint8Array;
       readonly rcode: number;
     }
-  /** Send a query from a port of its own, or on a connection of its own; and report what comes of it. */
+  /**
+   * Sends a query from a new UDP port or TCP connection. The caller reports the outcome to
+   * {@link Forwarder.received} or {@link Forwarder.failed}.
+   */
   | {
       readonly kind: 'send';
       readonly exchange: number;
@@ -52,20 +61,19 @@ export type ForwardEffect<Token> =
       readonly upstream: UpstreamAddress;
       readonly bytes: Uint8Array;
     }
-  /** Close what it was sent from. */
+  /** Closes the socket of an exchange. */
   | { readonly kind: 'end'; readonly exchange: number }
-  /** Say that a server asks us what we ask it. */
+  /** Reports a forwarding loop: the upstream resolver sends weft's queries back to weft. */
   | { readonly kind: 'loop'; readonly upstream: UpstreamAddress };
 
-/** What a {@link Forwarder} needs. */
 export interface ForwarderDeps {
   readonly random: Random;
-  /** Makes an answer without records. */
+  /** Builds an error response without records. */
   readonly failure: (query: Query, rcode: number) => Uint8Array;
   readonly count: (name: ForwardCounter, by?: number) => void;
 }
 
-/** What a forwarder counts. */
+/** Names of the forwarder's counters. */
 export type ForwardCounter =
   | 'forwarded'
   | 'forward_shared'
@@ -81,48 +89,49 @@ export type ForwardCounter =
   | 'upstream_mismatched'
   | 'upstream_loops';
 
-/** A question that others are being asked. */
-interface Asked<Token> {
+/** Question that was forwarded upstream and is not resolved yet. */
+interface PendingQuestion<Token> {
   readonly key: string;
   readonly query: Query;
   readonly client: string;
   readonly startMs: number;
-  /** BOUNDED by {@link WAITING_MAX}. */
-  readonly waiting: Waiting<Token>[];
-  /** Oldest first. BOUNDED by {@link EXCHANGES_MAX}. */
+  /** Client queries that wait for the response. BOUNDED by {@link WAITING_MAX}. */
+  readonly waiting: WaitingQuery<Token>[];
+  /** Open upstream queries, oldest first. BOUNDED by {@link EXCHANGES_MAX}. */
   readonly exchanges: Exchange<Token>[];
   readonly upstreams: readonly Upstream[];
   attempts: number;
   nextAttemptMs: number;
-  /** The last answer that says that its server could not tell. */
+  /** Latest error response from an upstream resolver, such as REFUSED or SERVFAIL. */
   refusal: UpstreamAnswer | undefined;
 }
 
-/** A query that is under way. */
+/** Query to one upstream resolver that awaits its response. */
 interface Exchange<Token> {
   readonly id: number;
   readonly queryId: number;
-  readonly asked: Asked<Token>;
+  readonly pending: PendingQuestion<Token>;
   readonly upstream: Upstream;
   readonly transport: 'udp' | 'tcp';
   readonly sentAtMs: number;
 }
 
 /**
- * Asks other servers, and remembers what they say. A question that is asked already is not asked again: so
- * many clients cost one query, and a server that asks us in turn gets no further than that.
+ * Caching DNS forwarder. Client queries with the same question share one upstream lookup. This
+ * sharing also stops a query from circulating in a forwarding loop.
  *
- * BOUNDED by {@link QUESTIONS_MAX} questions, {@link WAITING_MAX} clients for each, and the cache's bounds.
+ * BOUNDED by {@link QUESTIONS_MAX} questions, {@link WAITING_MAX} clients per question, and the
+ * cache's limits.
  */
 export class Forwarder<Token> {
   readonly #deps: ForwarderDeps;
   readonly #upstreams = new Upstreams();
   readonly #cache = new AnswerCache();
-  readonly #asked = new Map<string, Asked<Token>>();
+  readonly #pending = new Map<string, PendingQuestion<Token>>();
   readonly #exchanges = new Map<number, Exchange<Token>>();
-  /** Questions by the client that asked first. */
+  /** Number of pending questions per client address. A question counts against its first client. */
   readonly #clients = new Map<string, number>();
-  /** When questions failed, the oldest first. BOUNDED by {@link FAILURES_MAX}. */
+  /** Time of each question's last failure, oldest first. BOUNDED by {@link FAILURES_MAX}. */
   readonly #failures = new Map<string, number>();
   #effects: ForwardEffect<Token>[] = [];
   #lastExchange = 0;
@@ -131,29 +140,35 @@ export class Forwarder<Token> {
     this.#deps = deps;
   }
 
-  /** Replaces the servers. Others may say something else: what is remembered goes. */
+  /**
+   * Replaces the upstream resolvers. A change clears the caches, because other resolvers may return
+   * other records.
+   */
   setUpstreams(upstreams: readonly UpstreamAddress[]): void {
     if (!this.#upstreams.set(upstreams)) return;
     this.#cache.clear();
     this.#failures.clear();
   }
 
-  /** Questions that wait for others: while there are any, {@link Forwarder.tick} is due. */
+  /**
+   * Number of pending questions. The caller must call {@link Forwarder.tick} while the number is
+   * above 0.
+   */
   get questions(): number {
-    return this.#asked.size;
+    return this.#pending.size;
   }
 
   get cacheSize(): { readonly entries: number; readonly bytes: number } {
     return { entries: this.#cache.size, bytes: this.#cache.bytes };
   }
 
-  /** Answers a query, at once or later. */
-  ask(waiting: Waiting<Token>, nowMs: number): readonly ForwardEffect<Token>[] {
+  /** Answers a client query from the cache, or forwards the query upstream. */
+  ask(waiting: WaitingQuery<Token>, nowMs: number): readonly ForwardEffect<Token>[] {
     const { name, type } = waiting.query.question;
     const key = `${type} ${nameKey(name)}`;
     const cached = this.#cache.get(key, nowMs);
     const failedAtMs = this.#failures.get(key) ?? Number.NEGATIVE_INFINITY;
-    const known = this.#asked.get(key);
+    const known = this.#pending.get(key);
     if (cached !== undefined && nowMs < cached.expiresAtMs) {
       this.#deps.count('cache_hits');
       const agedSeconds = Math.floor((nowMs - cached.storedAtMs) / 1_000);
@@ -166,14 +181,14 @@ export class Forwarder<Token> {
     return this.#take();
   }
 
-  /** Takes what came in for an exchange. */
+  /** Handles a message that arrived on the socket of an exchange. */
   received(exchangeId: number, bytes: Uint8Array, nowMs: number): readonly ForwardEffect<Token>[] {
     const exchange = this.#exchanges.get(exchangeId);
     if (exchange === undefined) return [];
-    const { asked, upstream } = exchange;
-    const answer = readUpstreamAnswer(bytes, exchange.queryId, asked.query.question);
+    const { pending, upstream } = exchange;
+    const answer = readUpstreamAnswer(bytes, exchange.queryId, pending.query.question);
     if (answer === undefined) {
-      this.#deps.count('upstream_mismatched'); // forged, late or broken: the right one may still come
+      this.#deps.count('upstream_mismatched'); // The message is forged, late or malformed. Keep waiting for the real response.
       return [];
     }
     this.#end(exchange);
@@ -182,46 +197,49 @@ export class Forwarder<Token> {
     const isUseful = answer.rcode === RCODE.noError || answer.rcode === RCODE.nxDomain;
     if (isUseful) upstream.answered(nowMs - exchange.sentAtMs);
     if (isUseful && answer.isTruncated && exchange.transport === 'udp') {
-      this.#send(asked, upstream, 'tcp', nowMs);
-    } else if (isUseful) this.#finish(asked, answer, nowMs);
+      this.#send(pending, upstream, 'tcp', nowMs);
+    } else if (isUseful) this.#finish(pending, answer, nowMs);
     else if (answer.rcode === RCODE.formErr && upstream.hasEdns) {
-      upstream.hasEdns = false; // RFC 6891 section 7: a server from before EDNS
-      this.#send(asked, upstream, 'udp', nowMs);
+      upstream.hasEdns = false; // The resolver predates EDNS (RFC 6891 section 7).
+      this.#send(pending, upstream, 'udp', nowMs);
     } else {
-      asked.refusal = answer;
-      this.#advance(asked, nowMs);
+      pending.refusal = answer;
+      this.#advance(pending, nowMs);
     }
     return this.#take();
   }
 
-  /** Takes that an exchange can come to nothing: nothing listens there, or the connection was closed. */
+  /** Handles a failed exchange: the upstream resolver is unreachable or closed the connection. */
   failed(exchangeId: number, nowMs: number): readonly ForwardEffect<Token>[] {
     const exchange = this.#exchanges.get(exchangeId);
     if (exchange === undefined) return [];
     this.#end(exchange);
     this.#deps.count('upstream_failures');
     exchange.upstream.failed();
-    this.#advance(exchange.asked, nowMs);
+    this.#advance(exchange.pending, nowMs);
     return this.#take();
   }
 
-  /** Does what is due by now. To be called every 50 ms or so while there are {@link Forwarder.questions}. */
+  /**
+   * Runs due retries and timeouts. The caller must call this about every 50 ms while questions are
+   * pending.
+   */
   tick(nowMs: number): readonly ForwardEffect<Token>[] {
-    for (const asked of [...this.#asked.values()]) {
-      if (nowMs >= asked.startMs + PATIENCE_MS) this.#giveUp(asked, nowMs);
+    for (const pending of [...this.#pending.values()]) {
+      if (nowMs >= pending.startMs + QUESTION_TIMEOUT_MS) this.#giveUp(pending, nowMs);
       else {
-        if (nowMs >= asked.startMs + STALE_AFTER_MS) this.#releaseStale(asked, nowMs);
-        if (nowMs >= asked.nextAttemptMs) this.#timedOut(asked, nowMs);
+        if (nowMs >= pending.startMs + STALE_AFTER_MS) this.#releaseStale(pending, nowMs);
+        if (nowMs >= pending.nextAttemptMs) this.#timedOut(pending, nowMs);
       }
     }
     return this.#take();
   }
 
-  #begin(key: string, waiting: Waiting<Token>, nowMs: number): void {
+  #begin(key: string, waiting: WaitingQuery<Token>, nowMs: number): void {
     const { client, query } = waiting;
     const upstreams = this.#upstreams.order(nowMs);
     const ofClient = this.#clients.get(client) ?? 0;
-    if (this.#asked.size >= QUESTIONS_MAX || ofClient >= QUESTIONS_PER_CLIENT_MAX) {
+    if (this.#pending.size >= QUESTIONS_MAX || ofClient >= QUESTIONS_PER_CLIENT_MAX) {
       this.#deps.count('forward_refused_full');
       this.#fail(waiting);
       return;
@@ -233,7 +251,7 @@ export class Forwarder<Token> {
     }
     this.#deps.count('forwarded');
     this.#clients.set(client, ofClient + 1);
-    const asked: Asked<Token> = {
+    const pending: PendingQuestion<Token> = {
       key,
       query,
       client,
@@ -245,121 +263,132 @@ export class Forwarder<Token> {
       nextAttemptMs: Number.POSITIVE_INFINITY,
       refusal: undefined,
     };
-    this.#asked.set(key, asked);
-    this.#attempt(asked, nowMs);
+    this.#pending.set(key, pending);
+    this.#attempt(pending, nowMs);
     const probed = this.#upstreams.toProbe(first, nowMs);
-    if (probed !== undefined) this.#send(asked, probed, 'udp', nowMs);
+    if (probed !== undefined) this.#send(pending, probed, 'udp', nowMs);
   }
 
-  #join(asked: Asked<Token>, waiting: Waiting<Token>, nowMs: number): void {
-    const returned = asked.exchanges.find(({ upstream }) => upstream.address === waiting.client);
+  #join(pending: PendingQuestion<Token>, waiting: WaitingQuery<Token>, nowMs: number): void {
+    const returned = pending.exchanges.find(({ upstream }) => upstream.address === waiting.client);
     if (returned?.upstream.returned(nowMs) === true) {
       this.#deps.count('upstream_loops');
       this.#effects.push({ kind: 'loop', upstream: returned.upstream });
     }
-    if (asked.waiting.length >= WAITING_MAX) {
+    if (pending.waiting.length >= WAITING_MAX) {
       this.#deps.count('forward_refused_full');
       this.#fail(waiting);
       return;
     }
     this.#deps.count('forward_shared');
-    asked.waiting.push(waiting);
+    pending.waiting.push(waiting);
   }
 
-  /** Asks the next server; after the last one the first again. */
-  #attempt(asked: Asked<Token>, nowMs: number): void {
-    const upstream = asked.upstreams[asked.attempts % asked.upstreams.length];
-    if (upstream === undefined || asked.attempts >= ATTEMPTS_MAX) {
-      asked.nextAttemptMs = Number.POSITIVE_INFINITY;
+  /** Queries the next upstream resolver, wrapping around to the first after the last. */
+  #attempt(pending: PendingQuestion<Token>, nowMs: number): void {
+    const upstream = pending.upstreams[pending.attempts % pending.upstreams.length];
+    if (upstream === undefined || pending.attempts >= ATTEMPTS_MAX) {
+      pending.nextAttemptMs = Number.POSITIVE_INFINITY;
       return;
     }
-    asked.attempts += 1;
-    asked.nextAttemptMs = nowMs + upstream.attemptMs;
-    this.#send(asked, upstream, 'udp', nowMs);
+    pending.attempts += 1;
+    pending.nextAttemptMs = nowMs + upstream.attemptMs;
+    this.#send(pending, upstream, 'udp', nowMs);
   }
 
-  /** A server said that it cannot answer: on to the next one, or to the end if that was the last. */
-  #advance(asked: Asked<Token>, nowMs: number): void {
-    if (!this.#asked.has(asked.key)) return;
-    if (asked.attempts < asked.upstreams.length) this.#attempt(asked, nowMs);
-    else if (asked.exchanges.length === 0) this.#giveUp(asked, nowMs);
+  /**
+   * Tries the next upstream resolver after an error. Gives up once all were tried and no query is
+   * open.
+   */
+  #advance(pending: PendingQuestion<Token>, nowMs: number): void {
+    if (!this.#pending.has(pending.key)) return;
+    if (pending.attempts < pending.upstreams.length) this.#attempt(pending, nowMs);
+    else if (pending.exchanges.length === 0) this.#giveUp(pending, nowMs);
   }
 
-  #timedOut(asked: Asked<Token>, nowMs: number): void {
-    asked.exchanges.at(-1)?.upstream.failed();
+  #timedOut(pending: PendingQuestion<Token>, nowMs: number): void {
+    pending.exchanges.at(-1)?.upstream.failed();
     this.#deps.count('upstream_timeouts');
-    this.#attempt(asked, nowMs);
+    this.#attempt(pending, nowMs);
   }
 
-  #send(asked: Asked<Token>, upstream: Upstream, transport: 'udp' | 'tcp', nowMs: number): void {
-    const [oldest] = asked.exchanges;
-    if (oldest !== undefined && asked.exchanges.length >= EXCHANGES_MAX) this.#end(oldest);
+  #send(
+    pending: PendingQuestion<Token>,
+    upstream: Upstream,
+    transport: 'udp' | 'tcp',
+    nowMs: number,
+  ): void {
+    const [oldest] = pending.exchanges;
+    if (oldest !== undefined && pending.exchanges.length >= EXCHANGES_MAX) this.#end(oldest);
     const [high = 0, low = 0] = this.#deps.random.bytes(2);
     const queryId = (high << 8) | low;
     const id = ++this.#lastExchange;
-    const exchange = { id, queryId, asked, upstream, transport, sentAtMs: nowMs };
-    upstream.asked(nowMs);
-    asked.exchanges.push(exchange);
+    const exchange = { id, queryId, pending, upstream, transport, sentAtMs: nowMs };
+    upstream.queried(nowMs);
+    pending.exchanges.push(exchange);
     this.#exchanges.set(id, exchange);
     this.#deps.count(transport === 'udp' ? 'upstream_queries_udp' : 'upstream_queries_tcp');
-    const bytes = upstreamQuery(queryId, asked.query.questionBytes, upstream.hasEdns);
+    const bytes = upstreamQuery(queryId, pending.query.questionBytes, upstream.hasEdns);
     const { address, port } = upstream;
     const to = { address, port };
     this.#effects.push({ kind: 'send', exchange: id, transport, upstream: to, bytes });
   }
 
   #end(exchange: Exchange<Token>): void {
-    const { exchanges } = exchange.asked;
+    const { exchanges } = exchange.pending;
     const at = exchanges.indexOf(exchange);
     if (at >= 0) exchanges.splice(at, 1);
     this.#exchanges.delete(exchange.id);
     this.#effects.push({ kind: 'end', exchange: exchange.id });
   }
 
-  #finish(asked: Asked<Token>, answer: UpstreamAnswer, nowMs: number): void {
-    this.#forget(asked);
-    this.#failures.delete(asked.key);
-    this.#cache.put(asked.key, answer, nowMs);
-    for (const waiting of asked.waiting) this.#reply(waiting, answer, (seconds) => seconds);
+  #finish(pending: PendingQuestion<Token>, answer: UpstreamAnswer, nowMs: number): void {
+    this.#forget(pending);
+    this.#failures.delete(pending.key);
+    this.#cache.put(pending.key, answer, nowMs);
+    for (const waiting of pending.waiting) this.#reply(waiting, answer, (seconds) => seconds);
   }
 
-  /** Nobody could answer. */
-  #giveUp(asked: Asked<Token>, nowMs: number): void {
-    this.#forget(asked);
-    this.#failures.delete(asked.key);
-    this.#failures.set(asked.key, nowMs);
+  /**
+   * Caches the failure of a question. Sends each waiting client a stale response, if cached, or an
+   * error.
+   */
+  #giveUp(pending: PendingQuestion<Token>, nowMs: number): void {
+    this.#forget(pending);
+    this.#failures.delete(pending.key);
+    this.#failures.set(pending.key, nowMs);
     for (const oldest of this.#failures.keys()) {
       if (this.#failures.size <= FAILURES_MAX) break;
       this.#failures.delete(oldest);
     }
-    this.#releaseStale(asked, nowMs);
-    const { refusal } = asked;
-    for (const waiting of asked.waiting) this.#fail(waiting, refusal?.rcode);
+    this.#releaseStale(pending, nowMs);
+    const { refusal } = pending;
+    for (const waiting of pending.waiting) this.#fail(waiting, refusal?.rcode);
   }
 
-  /** Gives who waits the answer whose time is over, if there is one. */
-  #releaseStale(asked: Asked<Token>, nowMs: number): void {
-    if (asked.waiting.length === 0) return;
-    const cached = this.#cache.get(asked.key, nowMs);
+  /** Sends the stale cached response, if any, to all clients that wait for the question. */
+  #releaseStale(pending: PendingQuestion<Token>, nowMs: number): void {
+    if (pending.waiting.length === 0) return;
+    const cached = this.#cache.get(pending.key, nowMs);
     if (cached === undefined) return;
-    for (const waiting of asked.waiting.splice(0)) this.#replyStale(waiting, cached.answer);
+    for (const waiting of pending.waiting.splice(0)) this.#replyStale(waiting, cached.answer);
   }
 
-  #forget(asked: Asked<Token>): void {
-    this.#asked.delete(asked.key);
-    for (const exchange of [...asked.exchanges]) this.#end(exchange);
-    const left = (this.#clients.get(asked.client) ?? 1) - 1;
-    if (left > 0) this.#clients.set(asked.client, left);
-    else this.#clients.delete(asked.client);
+  #forget(pending: PendingQuestion<Token>): void {
+    this.#pending.delete(pending.key);
+    for (const exchange of [...pending.exchanges]) this.#end(exchange);
+    const left = (this.#clients.get(pending.client) ?? 1) - 1;
+    if (left > 0) this.#clients.set(pending.client, left);
+    else this.#clients.delete(pending.client);
   }
 
-  #replyStale(waiting: Waiting<Token>, answer: UpstreamAnswer): void {
+  #replyStale(waiting: WaitingQuery<Token>, answer: UpstreamAnswer): void {
     this.#deps.count('cache_stale');
     this.#reply(waiting, answer, () => STALE_TTL_SECONDS);
   }
 
   #reply(
-    { query, token }: Waiting<Token>,
+    { query, token }: WaitingQuery<Token>,
     answer: UpstreamAnswer,
     ttl: (seconds: number) => number,
   ): void {
@@ -367,8 +396,8 @@ export class Forwarder<Token> {
     this.#effects.push({ kind: 'reply', token, bytes, rcode: answer.rcode });
   }
 
-  #fail({ query, token }: Waiting<Token>, upstreamRcode?: number): void {
-    // REFUSED is what a server says of names that are not its own: who asks need not ask it again.
+  #fail({ query, token }: WaitingQuery<Token>, upstreamRcode?: number): void {
+    // Pass REFUSED on: the upstream resolver does not serve the name, so the client need not retry.
     const rcode = upstreamRcode === RCODE.refused ? RCODE.refused : RCODE.servFail;
     this.#effects.push({ kind: 'reply', token, bytes: this.#deps.failure(query, rcode), rcode });
   }

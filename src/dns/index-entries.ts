@@ -3,13 +3,13 @@ import { nameKey, nameOf, splitName } from './name.ts';
 import { TYPE } from './protocol.ts';
 import type { NumberedEndpoint, ServiceHead, ZoneEndpoint } from './zone.ts';
 
-/** An address as its record has it. */
+/** Type and RDATA of an A or AAAA record. */
 export interface AddressData {
   readonly type: typeof TYPE.a | typeof TYPE.aaaa;
   readonly bytes: Uint8Array;
 }
 
-/** The data of the record of an address: of type A or AAAA (RFC 3596). */
+/** Encodes an address as the RDATA of an A or AAAA record (RFC 3596). */
 export function addressData(address: Ip): AddressData {
   const words = ipWords(address);
   const isV6 = isIpv6(address);
@@ -21,25 +21,31 @@ export function addressData(address: Ip): AddressData {
   return { type: isV6 ? TYPE.aaaa : TYPE.a, bytes };
 }
 
-/** A task or container of a network's index. */
+/** Task or container in a network's name index. */
 export class EndpointEntry {
   readonly endpoint: ZoneEndpoint;
   readonly #service: string | undefined;
   #addresses: readonly AddressData[] | undefined;
 
-  /** @param service - Name of the service that it is behind. */
+  /** @param service - Name of the endpoint's service, if the endpoint is a backend. */
   constructor(endpoint: ZoneEndpoint, service: string | undefined) {
     this.endpoint = endpoint;
     this.#service = service;
   }
 
-  /** Records of its addresses, made when they are first asked for: most never are. */
+  /**
+   * Record data of the endpoint's addresses. Built lazily, because most endpoints are never
+   * queried.
+   */
   get addresses(): readonly AddressData[] {
     this.#addresses ??= this.endpoint.addresses.map(addressData);
     return this.#addresses;
   }
 
-  /** What it is called where it has one name: its first; undefined if none can be one. */
+  /**
+   * First valid DNS name of the endpoint, used in PTR and SRV records. Undefined if no name is
+   * valid.
+   */
   get mainName(): string | undefined {
     for (const name of this.endpoint.names) {
       const main = nameOf(name);
@@ -49,8 +55,8 @@ export class EndpointEntry {
   }
 
   /**
-   * All that it is found by: its names, and of a task's name `SERVICE.SLOT.ID` also `SERVICE.SLOT`, which
-   * stays the same from one task of the slot to the next.
+   * Returns the lookup keys of the endpoint's names. A task named `SERVICE.SLOT.ID` also gets the
+   * key `SERVICE.SLOT`, which stays valid when the task is replaced.
    */
   keys(): ReadonlySet<string> {
     const keys = new Set<string>();
@@ -67,11 +73,11 @@ export class EndpointEntry {
   }
 }
 
-/** A service of a network's index. */
+/** Service in a network's name index. */
 export class ServiceEntry {
   #head: ServiceHead;
   #vips: readonly AddressData[] | undefined;
-  /** By the numbers of their changes. */
+  /** Backends of the service, keyed by {@link NumberedEndpoint.id}. */
   readonly endpoints: Map<number, EndpointEntry> = new Map();
   #serving: readonly EndpointEntry[] | undefined;
 
@@ -88,24 +94,27 @@ export class ServiceEntry {
     this.#vips = undefined;
   }
 
-  /** Records of its virtual addresses, made when they are first asked for. */
+  /** Record data of the service's VIPs, built on first use. */
   get vips(): readonly AddressData[] {
     this.#vips ??= this.#head.vips.map(addressData);
     return this.#vips;
   }
 
-  /** Those that take new flows. */
+  /** Eligible backends of the service. */
   get serving(): readonly EndpointEntry[] {
     this.#serving ??= [...this.endpoints.values()].filter(({ endpoint }) => endpoint.serves);
     return this.#serving;
   }
 
-  /** What it is called where it has one name; undefined if that cannot be one. */
+  /**
+   * DNS name of the service, used in PTR records. Undefined if the service's name is not a valid
+   * DNS name.
+   */
   get mainName(): string | undefined {
     return nameOf(this.#head.name);
   }
 
-  /** Its endpoints are others now. */
+  /** Invalidates the cached list of eligible backends. Must be called after `endpoints` changes. */
   changed(): void {
     this.#serving = undefined;
   }

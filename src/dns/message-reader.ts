@@ -2,10 +2,10 @@ import { type Ip, ipFromWords } from '../core/ip.ts';
 import { readName } from './name.ts';
 import { HEADER_BYTES, type NamingData, TYPE } from './protocol.ts';
 
-/** The first words of a message. */
+/** Header of a DNS message (RFC 1035 section 4.1.1). */
 export interface Header {
   readonly id: number;
-  /** All bits of the second word. */
+  /** Second 16-bit word of the header: flags, OPCODE and RCODE. */
   readonly flags: number;
   readonly questions: number;
   readonly answers: number;
@@ -13,40 +13,45 @@ export interface Header {
   readonly additionals: number;
 }
 
-/** What is asked. */
+/** Entry of the question section (RFC 1035 section 4.1.2). */
 export interface Question {
-  /** In the letters' case of the message. */
+  /** QNAME, with the letter case that it has in the message. */
   readonly name: string;
   readonly type: number;
   readonly class: number;
 }
 
-/** A record, as offsets into the message that it was read from. */
+/** Resource record, with offsets into the message that contains the record. */
 export interface RecordView {
   readonly name: string;
   readonly type: number;
   readonly class: number;
-  /** In seconds; of OPT other things (RFC 6891 section 6.1.3). */
+  /**
+   * TTL in seconds. An OPT record stores its extended RCODE, version and flags here (RFC 6891
+   * section 6.1.3).
+   */
   readonly ttl: number;
-  /** Where the record begins, where its TTL is, where its data are, and where what follows begins. */
+  /**
+   * Offsets of the record's first byte, its TTL, its RDATA, and the first byte after the record.
+   */
   readonly start: number;
   readonly ttlAt: number;
   readonly dataAt: number;
   readonly end: number;
 }
 
-/** A whole message. */
+/** Parsed DNS message. */
 export interface Message {
   readonly header: Header;
   readonly questions: readonly Question[];
-  /** Where the answers begin. */
+  /** Offset of the answer section. */
   readonly questionsEnd: number;
   readonly answers: readonly RecordView[];
   readonly authorities: readonly RecordView[];
   readonly additionals: readonly RecordView[];
 }
 
-/** What a record says, if this server knows its type. */
+/** Decoded RDATA of a record. Unsupported types keep their raw bytes. */
 export type RecordData =
   | { readonly kind: 'address'; readonly address: Ip }
   | NamingData
@@ -54,7 +59,7 @@ export type RecordData =
   | { readonly kind: 'texts'; readonly texts: readonly Uint8Array[] }
   | { readonly kind: 'unknown'; readonly bytes: Uint8Array };
 
-/** @returns undefined if the bytes are too few */
+/** Reads the header of a message. Returns undefined if the message is too short. */
 export function readHeader(bytes: Uint8Array): Header | undefined {
   if (bytes.length < HEADER_BYTES) return undefined;
   return {
@@ -67,7 +72,10 @@ export function readHeader(bytes: Uint8Array): Header | undefined {
   };
 }
 
-/** A question, and where what follows it begins; undefined if there is no sound one at `offset`. */
+/**
+ * Reads the question at `offset` and returns it with its end offset. Returns undefined if the
+ * question is malformed.
+ */
 export function readQuestion(
   bytes: Uint8Array,
   offset: number,
@@ -79,7 +87,7 @@ export function readQuestion(
   return { question, end: end + 4 };
 }
 
-/** A record; undefined if there is no sound one at `offset`. */
+/** Reads the resource record at `offset`. Returns undefined if the record is malformed. */
 export function readRecord(bytes: Uint8Array, offset: number): RecordView | undefined {
   const read = readName(bytes, offset);
   if (read === undefined || read.end + 10 > bytes.length) return undefined;
@@ -100,11 +108,10 @@ export function readRecord(bytes: Uint8Array, offset: number): RecordView | unde
 }
 
 /**
- * Reads a whole message. Every question and record must be there, and nothing behind them.
+ * Parses a DNS message. The message must match its header's counts and have no trailing bytes.
+ * BOUNDED by the message size: a question takes at least 5 bytes, a record at least 11.
  *
- * BOUNDED by the message: a question takes 5 bytes, a record 11.
- *
- * @returns undefined if it is not sound
+ * @returns undefined if the message is malformed
  */
 export function readMessage(bytes: Uint8Array): Message | undefined {
   const header = readHeader(bytes);
@@ -141,9 +148,9 @@ function readRecords(bytes: Uint8Array, offset: number, count: number): RecordVi
 }
 
 /**
- * What a record of a message says.
+ * Decodes the RDATA of a record.
  *
- * @returns undefined if its data are not as its type has them
+ * @returns undefined if the RDATA is malformed for the record's type
  */
 export function readRecordData(bytes: Uint8Array, record: RecordView): RecordData | undefined {
   const { type, dataAt, end } = record;

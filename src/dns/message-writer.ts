@@ -1,49 +1,54 @@
 import { labelBytes, splitName } from './name.ts';
 import { CLASS_IN, HEADER_BYTES, MESSAGE_BYTES_MAX, type NamingData, TYPE } from './protocol.ts';
 
-/** What a record holds. */
+/** RDATA of a record to write. */
 export type RecordContent =
-  /** Of any type, as it is: an address for instance. */
+  /** Raw RDATA of any type, such as an address. */
   | { readonly kind: 'bytes'; readonly bytes: Uint8Array }
   | NamingData
   | {
       readonly kind: 'zone';
       readonly primary: string;
       readonly mailbox: string;
-      /** Serial, refresh, retry, expire and minimum (RFC 1035 section 3.3.13). */
+      /** SOA fields SERIAL, REFRESH, RETRY, EXPIRE and MINIMUM (RFC 1035 section 3.3.13). */
       readonly numbers: readonly [number, number, number, number, number];
     };
 
-/** A record to write. */
+/** Resource record to write. */
 export interface NewRecord {
-  /** A {@link isName} or the root. */
+  /** Owner name: the root, or a name that passes {@link isName}. */
   readonly name: string;
   readonly type: number;
-  /** In seconds. */
+  /** TTL in seconds. */
   readonly ttl: number;
   readonly content: RecordContent;
 }
 
-/** The counts of a header, in their order: where {@link MessageWriter.record} counts. */
+/** Message sections that hold resource records, in wire order. */
 export type Section = 'answer' | 'authority' | 'additional';
 const SECTION_AT = { answer: 6, authority: 8, additional: 10 } as const;
 
-/** The highest offset that a compression pointer can name. */
+/** Maximum offset that a compression pointer can encode. */
 const POINTER_MAX = 0x3fff;
 const POINTER = 0xc000;
 
 /**
- * Writes one message after the other, with name compression (RFC 1035 section 4.1.4), into memory of its
- * own. What does not fit is left out as a whole.
- *
+ * Writer of DNS messages with name compression (RFC 1035 section 4.1.4). All messages reuse one
+ * buffer. A record that exceeds the size limit is omitted entirely.
  * BOUNDED by {@link MESSAGE_BYTES_MAX}.
  */
 export class MessageWriter {
   readonly #bytes = new Uint8Array(MESSAGE_BYTES_MAX);
   readonly #view = new DataView(this.#bytes.buffer);
-  /** Where names begin, by their texts as written. BOUNDED by the labels of a message. */
+  /**
+   * Compression table: the offset of each name suffix written so far. BOUNDED by the labels of a
+   * message.
+   */
   readonly #names = new Map<string, number>();
-  /** Name of a question that is not among those names yet, and where it begins; '' if there is none. */
+  /**
+   * Name and offset of a raw question that is not in the compression table yet. The name is '' if
+   * there is none.
+   */
   #questionName = '';
   #questionAt = 0;
   #limit = MESSAGE_BYTES_MAX;
@@ -51,9 +56,9 @@ export class MessageWriter {
   #isOver = false;
 
   /**
-   * Begins a message.
+   * Starts a new message and discards the previous message.
    *
-   * @param limitBytes - Its length at most.
+   * @param limitBytes - Maximum size of the message.
    */
   begin(id: number, flags: number, limitBytes: number): void {
     this.#names.clear();
@@ -66,17 +71,20 @@ export class MessageWriter {
     this.#isOver = false;
   }
 
-  /** Sets bits of the header's second word. */
+  /** Sets bits in the header's flags word. */
   flag(flags: number): void {
     this.#view.setUint16(2, this.#view.getUint16(2) | flags);
   }
 
-  /** Keeps so many bytes for what is written at the end; 0 gives them back. */
+  /**
+   * Reserves `reservedBytes` of the size limit for a final record. Passing 0 releases the
+   * reservation.
+   */
   reserve(limitBytes: number, reservedBytes: number): void {
     this.#limit = Math.min(limitBytes, MESSAGE_BYTES_MAX) - reservedBytes;
   }
 
-  /** Writes a question of class IN. @returns whether there was room */
+  /** Writes a question of class IN. Returns false if the question does not fit. */
   question(name: string, type: number): boolean {
     const start = this.#at;
     this.#name(name, true);
@@ -86,9 +94,10 @@ export class MessageWriter {
   }
 
   /**
-   * Writes a question as it was read.
+   * Copies a question in wire format into the message. Returns false if the question does not fit.
    *
-   * @param name - Its name, which is not compressed there: later ones point to it.
+   * @param name - Name in the question. It must be uncompressed in `bytes`, because later names
+   *   point into it.
    */
   rawQuestion(bytes: Uint8Array, name: string): boolean {
     const start = this.#at;
@@ -101,7 +110,10 @@ export class MessageWriter {
     return isDone;
   }
 
-  /** Writes a record of class IN. Sections are written in their order. @returns whether there was room */
+  /**
+   * Writes a record of class IN. Sections must be written in wire order. Returns false if the
+   * record does not fit.
+   */
   record(section: Section, record: NewRecord): boolean {
     const start = this.#at;
     this.#name(record.name, true);
@@ -115,7 +127,7 @@ export class MessageWriter {
     return this.#done(start, SECTION_AT[section]);
   }
 
-  /** Writes the OPT record (RFC 6891 section 6.1.2). @returns whether there was room */
+  /** Writes the OPT record (RFC 6891 section 6.1.2). Returns false if the record does not fit. */
   edns(udpBytes: number, extendedRcode: number): boolean {
     const start = this.#at;
     this.#byte(0);
@@ -126,17 +138,19 @@ export class MessageWriter {
     return this.#done(start, SECTION_AT.additional);
   }
 
-  /** The message, until the next one is begun. */
+  /** Returns a view of the message. The view is valid until the next call of `begin`. */
   message(): Uint8Array {
     return new Uint8Array(this.#bytes.buffer, 0, this.#at);
   }
 
-  /** A copy of the message. */
+  /** Returns a copy of the message. */
   finish(): Uint8Array {
     return this.#bytes.slice(0, this.#at);
   }
 
-  /** Counts what was written since `start`, or takes it back if it is too long. */
+  /**
+   * Counts the entry written at `start` in the header, or rolls the entry back if it overflowed.
+   */
   #done(start: number, countAt: number): boolean {
     if (!this.#isOver) {
       this.#view.setUint16(countAt, this.#view.getUint16(countAt) + 1);
@@ -153,7 +167,7 @@ export class MessageWriter {
     else if (content.kind === 'name') this.#name(content.name, true);
     else if (content.kind === 'service') {
       for (const number of [content.priority, content.weight, content.port]) this.#word(number);
-      this.#name(content.target, false); // RFC 2782: never compressed
+      this.#name(content.target, false); // RFC 2782 forbids compressing the target.
     } else {
       this.#name(content.primary, true);
       this.#name(content.mailbox, true);
@@ -163,7 +177,7 @@ export class MessageWriter {
 
   #name(name: string, isCompressed: boolean): void {
     if (this.#questionName !== '') {
-      // Nearly all records have the name of the question: then it need not be taken apart.
+      // Fast path: most records repeat the question's name, so a pointer avoids splitting the name.
       if (isCompressed && name === this.#questionName) {
         this.#word(POINTER | this.#questionAt);
         return;
@@ -202,7 +216,7 @@ export class MessageWriter {
       this.#all(bytes);
       return;
     }
-    // As all labels are that people make: without memory of their own.
+    // Fast path: a label without escapes is written without allocating a buffer.
     this.#byte(label.length);
     for (let index = 0; index < label.length; index += 1) this.#byte(label.charCodeAt(index));
   }

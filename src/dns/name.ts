@@ -2,16 +2,21 @@ import { formatIp, type Ip, ipFromWords, ipWords, isIpv6 } from '../core/ip.ts';
 import { HEADER_BYTES } from './protocol.ts';
 
 /**
- * Names as text: labels joined by dots, without one at the end; the root is empty. A dot or backslash
- * inside a label has a backslash before it, and a byte that is not printable ASCII is `\DDD` (RFC 1035
- * section 5.1). So the text is ASCII, and two names are the same if their texts are, but for letters' case.
+ * Domain names in text form: labels joined by dots, without a trailing dot. The root is the empty
+ * string.
+ *
+ * A backslash escapes a dot or backslash inside a label. A byte that is not printable ASCII becomes
+ * `\DDD` (RFC 1035 section 5.1). Equal names therefore have equal ASCII text, ignoring case.
  */
 
-/** Bytes of a label, and of a name with its length bytes (RFC 1035 section 2.3.4). */
+/** Maximum size of a label, and of a name including its length bytes (RFC 1035 section 2.3.4). */
 export const LABEL_BYTES_MAX = 63;
 export const NAME_BYTES_MAX = 255;
 
-/** Pointers of one name: more than it can have labels serve nothing but to keep the reader busy. */
+/**
+ * Maximum number of compression pointers in a name. A name has at most 127 labels, so more pointers
+ * only waste CPU time.
+ */
 const POINTERS_MAX = 127;
 
 const DOT = 0x2e;
@@ -19,19 +24,21 @@ const BACKSLASH = 0x5c;
 const POINTER = 0xc0;
 const ENCODER = new TextEncoder();
 
-/** A name that was read, and where what follows it begins. */
+/** Decoded name, and the offset of the first byte after the name. */
 export interface ReadName {
   readonly name: string;
   readonly end: number;
 }
 
 /**
- * Reads a name, following compression pointers (RFC 1035 section 4.1.4). Each must point before all of the
- * name that was read so far, and not into the header: so there are no loops, a name costs no more than its
- * 255 bytes, and that of a message's first question has none.
+ * Reads a name, following compression pointers (RFC 1035 section 4.1.4).
  *
- * @param bytes - A whole message.
- * @returns undefined if there is no sound name at `offset`
+ * Each pointer must point after the header and before every label read so far. This rule prevents
+ * loops, and the 255-byte limit bounds the work. The rule also means that a message's first
+ * question has no pointers.
+ *
+ * @param bytes - Complete DNS message.
+ * @returns undefined if the name at `offset` is malformed
  */
 export function readName(bytes: Uint8Array, offset: number): ReadName | undefined {
   let text = '';
@@ -63,7 +70,7 @@ export function readName(bytes: Uint8Array, offset: number): ReadName | undefine
   }
 }
 
-/** The text of a label. */
+/** Converts the bytes of a label to escaped text. */
 function labelText(bytes: Uint8Array, start: number, end: number): string {
   let text = '';
   for (let at = start; at < end; at += 1) {
@@ -75,19 +82,19 @@ function labelText(bytes: Uint8Array, start: number, end: number): string {
   return text;
 }
 
-/** What names are compared by: case means nothing (RFC 4343). */
+/** Returns the lookup key of a name. DNS names are case-insensitive (RFC 4343). */
 export function nameKey(name: string): string {
   return name.toLowerCase();
 }
 
-/** Labels of a name's text, each as text; none of the root. */
+/** Splits a name into its labels, which stay escaped. The root has no labels. */
 export function splitName(name: string): string[] {
   if (name === '') return [];
   if (!name.includes('\\')) return name.split('.');
   return name.match(/(?:\\\d{3}|\\\D|[^.\\])+/g) ?? [];
 }
 
-/** All names that a name lies below, but the root. */
+/** Returns all ancestor domains of a name, except the root. */
 export function parentsOf(name: string): string[] {
   if (!name.includes('.')) return [];
   const labels = splitName(name);
@@ -95,9 +102,9 @@ export function parentsOf(name: string): string[] {
 }
 
 /**
- * The text of what people call something: its dots are between labels.
+ * Converts a user-chosen name to an escaped DNS name. Every dot separates two labels.
  *
- * @returns undefined if it cannot be a name: a label is empty or too long, or all of it is
+ * @returns undefined if a label is empty or too long, or the whole name is too long
  */
 export function nameOf(words: string): string | undefined {
   const name = words
@@ -112,7 +119,7 @@ function escaped(label: string): string {
   return labelText(bytes, 0, bytes.length);
 }
 
-/** Whether a text is a name that has a place in a message. The root is none here. */
+/** Checks whether a string is a valid DNS name other than the root. */
 export function isName(name: string): boolean {
   const labels = splitName(name);
   if (labels.length === 0 || labels.includes('') || labels.join('.') !== name) return false;
@@ -125,7 +132,7 @@ export function isName(name: string): boolean {
   return wireBytes <= NAME_BYTES_MAX;
 }
 
-/** The bytes of a label's text. */
+/** Converts the escaped text of a label to its wire bytes. */
 export function labelBytes(label: string): Uint8Array {
   if (!label.includes('\\')) return ENCODER.encode(label);
   const bytes: number[] = [];
@@ -135,15 +142,15 @@ export function labelBytes(label: string): Uint8Array {
   return Uint8Array.from(bytes);
 }
 
-/** The names of addresses in reverse (RFC 1035 section 3.5, RFC 3596 section 2.5). */
+/** Domains for reverse lookups (RFC 1035 section 3.5, RFC 3596 section 2.5). */
 const IPV4_DOMAIN = '.in-addr.arpa';
 const IPV6_DOMAIN = '.ip6.arpa';
 
 /**
- * The address that a name in `in-addr.arpa` or `ip6.arpa` stands for.
+ * Returns the address that a name in `in-addr.arpa` or `ip6.arpa` encodes.
  *
- * @param key - In lower case.
- * @returns undefined if it is not the name of a whole address
+ * @param key - Name in lower case.
+ * @returns undefined if the name does not encode a complete address
  */
 export function reverseAddress(key: string): Ip | undefined {
   if (key.endsWith(IPV4_DOMAIN)) return ipv4Of(key.slice(0, -IPV4_DOMAIN.length).split('.'));
@@ -166,7 +173,7 @@ function ipv6Of(digits: readonly string[]): Ip | undefined {
   return ipFromWords(word(0), word(8), word(16), word(24));
 }
 
-/** The name of an address in reverse. */
+/** Returns the name of an address in `in-addr.arpa` or `ip6.arpa`. */
 export function reverseName(address: Ip): string {
   if (!isIpv6(address)) return `${formatIp(address).split('.').reverse().join('.')}${IPV4_DOMAIN}`;
   const hex = ipWords(address).map((word) => (word >>> 0).toString(16).padStart(8, '0'));

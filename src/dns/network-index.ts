@@ -6,10 +6,11 @@ import { nameOf, parentsOf } from './name.ts';
 import type { NumberedEndpoint, ServiceHead } from './zone.ts';
 
 /**
- * Who has a name. Where several have it, services come before their aliases, and those before endpoints.
+ * Services or endpoints that a name refers to. Service names take precedence over aliases, and
+ * aliases over endpoint names.
  * - `services`: `web`
  * - `tasks`: `tasks.web`
- * - `ports`: `_http._tcp.web`, whether it has that port or not; `_tcp.web`, where there is none
+ * - `ports`: `_http._tcp.web`, even if the service lacks that port; or `_tcp.web`, without a port
  * - `endpoints`: `web.1.abc`
  */
 export type Named =
@@ -17,41 +18,42 @@ export type Named =
   | {
       readonly kind: 'ports';
       readonly services: readonly ServiceEntry[];
-      /** Its name or number. */
+      /** Name or number of the port. Undefined for a name such as `_tcp.web`. */
       readonly port: string | undefined;
       readonly protocol: string;
     }
   | { readonly kind: 'endpoints'; readonly endpoints: readonly EndpointEntry[] };
 
-/** What the name of all tasks of a service begins with. */
+/** Prefix of the name that resolves to all tasks of a service. */
 const TASKS = 'tasks.';
-/** The owner name of a port (RFC 2782), and what it lies below. */
+/**
+ * Pattern of an SRV owner name, `_port._protocol.service` (RFC 2782). The port label is optional.
+ */
 const PORT_NAME = /^(?:_([^.]+)\.)?_(tcp|udp)\.(.+)$/;
 
-/** Whose address it is. */
+/** Service or endpoint that owns an address. */
 export type Owner = ServiceEntry | EndpointEntry;
 
 /**
- * The names and addresses of one network. A change costs what it changes.
- *
- * BOUNDED by what the network has.
+ * Index of the names and addresses of one network. An update touches only the changed entries.
+ * BOUNDED by the network's services and endpoints.
  */
 export class NetworkIndex {
   readonly id: string;
-  /** As people wrote it. */
+  /** Name of the network as the user wrote it. */
   readonly name: string;
-  /** The name as text of DNS; undefined if it cannot be one. */
+  /** Name of the network as an escaped DNS name. Undefined if the name is not valid in DNS. */
   readonly domain: string | undefined;
   readonly #subnet: Ipv4Cidr;
   readonly #subnet6: Ipv6Cidr | undefined;
-  /** By their names as they are. */
+  /** Services by their exact, case-sensitive names. */
   readonly #services = new Map<string, ServiceEntry>();
   readonly #others = new Map<number, EndpointEntry>();
   readonly #byName = new Map<string, ServiceEntry[]>();
   readonly #byAlias = new Map<string, ServiceEntry[]>();
   readonly #byEndpoint = new Map<string, EndpointEntry[]>();
   readonly #byAddress = new Map<Ip, Owner[]>();
-  /** Names that have names below them, and how many. */
+  /** Number of indexed names below each ancestor domain. */
   readonly #parents = new Map<string, number>();
 
   constructor(head: {
@@ -67,7 +69,7 @@ export class NetworkIndex {
     this.#subnet6 = head.subnet6;
   }
 
-  /** The same content under another name or with other subnets. */
+  /** Returns a copy of the index with a new network name or new subnets. */
   renamed(head: ConstructorParameters<typeof NetworkIndex>[0]): NetworkIndex {
     const index = new NetworkIndex(head);
     for (const service of this.#services.values()) {
@@ -79,7 +81,7 @@ export class NetworkIndex {
     return index;
   }
 
-  /** Adds a service, or changes all of one but its endpoints. */
+  /** Adds or updates a service. An update keeps the service's endpoints. */
   setService(head: ServiceHead): void {
     const known = this.#services.get(head.name);
     if (known !== undefined) this.#unlistService(known);
@@ -89,7 +91,7 @@ export class NetworkIndex {
     this.#listService(service);
   }
 
-  /** Forgets a service and its endpoints. */
+  /** Removes a service and its endpoints. */
   removeService(name: string): void {
     const service = this.#services.get(name);
     if (service === undefined) return;
@@ -98,7 +100,10 @@ export class NetworkIndex {
     for (const entry of service.endpoints.values()) this.#unlistEndpoint(entry);
   }
 
-  /** Changes endpoints of a service that is known, or of none. */
+  /**
+   * Removes and adds backends of a service, or standalone endpoints if `serviceName` is undefined.
+   * Ignores an unknown service.
+   */
   change(
     serviceName: string | undefined,
     gone: readonly number[],
@@ -120,7 +125,7 @@ export class NetworkIndex {
     service?.changed();
   }
 
-  /** Who has the name; undefined if nobody has. */
+  /** Looks up a lowercase name. Returns undefined if the network has no such name. */
   find(key: string): Named | undefined {
     const services = this.#servicesOf(key);
     if (services !== undefined) return { kind: 'services', services };
@@ -133,7 +138,7 @@ export class NetworkIndex {
     return key.startsWith('_') ? this.#findPort(key) : undefined;
   }
 
-  /** Tells whether a name has dots and is nothing but an alias. */
+  /** Checks whether `key` contains a dot and is a service alias but not a service name. */
   hasDottedAlias(key: string): boolean {
     return key.includes('.') && !this.#byName.has(key) && this.#byAlias.has(key);
   }
@@ -149,18 +154,18 @@ export class NetworkIndex {
     return this.#byName.get(key) ?? this.#byAlias.get(key);
   }
 
-  /** Whether there are names below this one. */
+  /** Checks whether the index has subdomains of `key`. */
   hasBelow(key: string): boolean {
     return this.#parents.has(key);
   }
 
-  /** Whether an address is one of its subnets'. */
+  /** Checks whether an address is in one of the network's subnets. */
   contains(address: Ip): boolean {
     if (!isIpv6(address)) return cidrContains(this.#subnet, address);
     return this.#subnet6 !== undefined && ipCidrContains(this.#subnet6, address);
   }
 
-  /** Whose address it is: a service's before an endpoint's. */
+  /** Returns the owner of an address. A service takes precedence over an endpoint. */
   owner(address: Ip): Owner | undefined {
     const owners = this.#byAddress.get(address);
     return owners?.find((owner) => owner instanceof ServiceEntry) ?? owners?.[0];

@@ -1,6 +1,9 @@
-/** Numbers of DNS: RFC 1035 sections 3.2 and 4.1, RFC 3596, 2782, 6891 and IANA's registry. */
+/**
+ * DNS protocol constants from RFC 1035 sections 3.2 and 4.1, RFCs 3596, 2782 and 6891, and the IANA
+ * registry.
+ */
 
-/** The types of records that this server knows by name. Others are carried as they are (RFC 3597). */
+/** Record types that this server uses. Other types are forwarded as opaque data (RFC 3597). */
 export const TYPE = {
   a: 1,
   ns: 2,
@@ -17,10 +20,10 @@ export const TYPE = {
   any: 255,
 } as const;
 
-/** The Internet, the only class that is served. */
+/** Class IN (Internet), the only class that this server supports. */
 export const CLASS_IN = 1;
 
-/** What became of a query. */
+/** Response codes. */
 export const RCODE = {
   noError: 0,
   formErr: 1,
@@ -28,11 +31,11 @@ export const RCODE = {
   nxDomain: 3,
   notImp: 4,
   refused: 5,
-  /** Of EDNS: its upper eight bits are in the OPT record (RFC 6891 section 6.1.3). */
+  /** Extended RCODE of EDNS. The OPT record holds its upper eight bits (RFC 6891 section 6.1.3). */
   badVers: 16,
 } as const;
 
-/** Bits of the header's second word (RFC 1035 section 4.1.1, RFC 4035 section 3.2). */
+/** Bits of the header's flags word (RFC 1035 section 4.1.1, RFC 4035 section 3.2). */
 export const FLAG = {
   response: 0x8000,
   authoritative: 0x0400,
@@ -43,26 +46,26 @@ export const FLAG = {
   checkingDisabled: 0x0010,
 } as const;
 
-/** The only operation that is served: a standard query. */
+/** OPCODE of a standard query, the only operation that this server supports. */
 export const OPCODE_QUERY = 0;
 
-/** Bytes of the header that every message begins with. */
+/** Size of the header of a DNS message. */
 export const HEADER_BYTES = 12;
-/** Longest message over UDP for who says nothing else (RFC 1035 section 4.2.1). */
+/** Maximum size of a UDP message for a client without EDNS (RFC 1035 section 4.2.1). */
 export const UDP_BYTES_DEFAULT = 512;
 /**
- * Longest message that is sent or asked for over UDP: what fits an IPv6 path of the smallest MTU without
- * fragments (the value of the DNS flag day 2020, and of most servers since).
+ * Maximum UDP message size that this server sends or advertises. This size avoids fragmentation at
+ * IPv6's minimum MTU. DNS Flag Day 2020 recommends the value, and most servers use it.
  */
 export const UDP_BYTES_MAX = 1_232;
-/** Longest message: over TCP its length has 16 bits (RFC 1035 section 4.2.2). */
+/** Maximum size of a DNS message. The length prefix on TCP has 16 bits (RFC 1035 section 4.2.2). */
 export const MESSAGE_BYTES_MAX = 65_535;
 
-/** What records say that name another owner, whether it is read or to be written. */
+/** RDATA that contains a domain name. The message reader and writer share this type. */
 export type NamingData =
-  /** Of NS, CNAME and PTR. */
+  /** RDATA of NS, CNAME and PTR records. */
   | { readonly kind: 'name'; readonly name: string }
-  /** Of SRV (RFC 2782). */
+  /** RDATA of an SRV record (RFC 2782). */
   | {
       readonly kind: 'service';
       readonly priority: number;
@@ -71,12 +74,12 @@ export type NamingData =
       readonly target: string;
     };
 
-/** The operation of a header's second word. */
+/** Extracts the OPCODE from the header's flags word. */
 export function opcodeOf(flags: number): number {
   return (flags >>> 11) & 0xf;
 }
 
-/** The lower four bits of the result in a header's second word. */
+/** Extracts the lower four bits of the RCODE from the header's flags word. */
 export function rcodeOf(flags: number): number {
   return flags & 0xf;
 }

@@ -1,33 +1,33 @@
 import type { Question } from './message-reader.ts';
 import { FLAG, HEADER_BYTES, opcodeOf, TYPE, UDP_BYTES_MAX } from './protocol.ts';
 
-/** A sound query, as an answer to it needs it. */
+/** Fields of a well-formed query that are needed to build the response. */
 export interface Query {
   readonly id: number;
-  /** Of the header: whether the asker wants others to be asked, and forgoes validation. */
+  /** Flags word of the header, including RD (recursion desired) and CD (checking disabled). */
   readonly flags: number;
   readonly question: Question;
-  /** The question as it was written: answers have it in the same letters. */
+  /** Question in wire format. The response copies these bytes to preserve the letter case. */
   readonly questionBytes: Uint8Array;
   readonly hasEdns: boolean;
-  /** Length of an answer at most. */
+  /** Maximum size of the response. */
   readonly answerBytesMax: number;
 }
 
-/** Bytes of the OPT record that this server writes: without options. */
+/** Size of the OPT record that this server writes. The record has no options. */
 export const EDNS_BYTES = 11;
 
-/** The bits of an answer's header that follow from the query's. */
+/** Returns the header flags of a response: QR and RA, plus the query's OPCODE, RD and CD. */
 export function answerFlags(queryFlags: number): number {
   const kept = (opcodeOf(queryFlags) << 11) | FLAG.recursionDesired | FLAG.checkingDisabled;
   return FLAG.response | FLAG.recursionAvailable | (queryFlags & kept);
 }
 
 /**
- * Writes {@link EDNS_BYTES} of an OPT record (RFC 6891 section 6.1.2) and counts it as an additional record.
+ * Writes an OPT record of {@link EDNS_BYTES} bytes (RFC 6891 section 6.1.2) and increments ARCOUNT.
  *
- * @param view - Over a message.
- * @param rcode - All of it: the record has the upper bits.
+ * @param view - View of the whole message.
+ * @param rcode - Full 12-bit RCODE. The OPT record stores the upper eight bits.
  */
 export function writeEdns(view: DataView, offset: number, rcode: number): void {
   view.setUint8(offset, 0);
@@ -38,7 +38,10 @@ export function writeEdns(view: DataView, offset: number, rcode: number): void {
   view.setUint16(10, view.getUint16(10) + 1);
 }
 
-/** A query for another server: that it may ask others in turn, and that answers may be long. */
+/**
+ * Builds a recursive query for an upstream resolver. With `hasEdns`, the query advertises a larger
+ * UDP payload size.
+ */
 export function upstreamQuery(id: number, questionBytes: Uint8Array, hasEdns: boolean): Uint8Array {
   const end = HEADER_BYTES + questionBytes.length;
   const bytes = new Uint8Array(end + (hasEdns ? EDNS_BYTES : 0));

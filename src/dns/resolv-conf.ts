@@ -1,14 +1,17 @@
-/** The stubs of systemd-resolved: they answer the host's own processes, and may ask us. */
+/**
+ * Addresses of systemd-resolved's stub listeners. They serve the host's own processes and may
+ * forward queries to weft.
+ */
 const STUBS: ReadonlySet<string> = new Set(['127.0.0.53', '127.0.0.54']);
 
-/** What a `resolv.conf` says (resolv.conf(5)). */
+/** Settings from a `resolv.conf` file (resolv.conf(5)). */
 export interface ResolvConf {
-  /** As they are written there. */
+  /** Addresses from the `nameserver` lines, not validated. */
   readonly nameservers: readonly string[];
   readonly search: readonly string[];
 }
 
-/** Reads a `resolv.conf`. What it does not know it passes over, as the C library does. */
+/** Parses a `resolv.conf` file. Ignores unknown lines, as libc does. */
 export function parseResolvConf(text: string): ResolvConf {
   const nameservers: string[] = [];
   let search: readonly string[] = [];
@@ -18,12 +21,15 @@ export function parseResolvConf(text: string): ResolvConf {
       .trim()
       .split(/\s+/);
     if (keyword === 'nameserver') nameservers.push(...values.slice(0, 1));
-    else if (keyword === 'search' || keyword === 'domain') search = values; // the last one counts
+    else if (keyword === 'search' || keyword === 'domain') search = values; // The last `search` or `domain` line wins.
   }
   return { nameservers, search };
 }
 
-/** Whether all servers are stubs of systemd-resolved, whose own servers are in another file. */
+/**
+ * Checks whether all name servers are systemd-resolved stubs. In that case another file lists the
+ * real upstream resolvers.
+ */
 export function hasOnlyStubs({ nameservers }: ResolvConf): boolean {
   return nameservers.length > 0 && nameservers.every((address) => STUBS.has(address));
 }

@@ -1,5 +1,5 @@
 import type { Random } from '../core/capabilities.ts';
-import { type Asker, answerAny, answerLocally, type LocalAnswer } from './answers.ts';
+import { answerAny, answerLocally, type Client, type LocalAnswer } from './answers.ts';
 import { readHeader, readQuestion, readRecord } from './message-reader.ts';
 import { MessageWriter } from './message-writer.ts';
 import {
@@ -17,38 +17,42 @@ import {
 import { answerFlags, EDNS_BYTES, type Query } from './query.ts';
 import type { Zones } from './zones.ts';
 
-/** Who sent a query, and how. */
-export interface Sender extends Asker {
+/** Client that sent a query, with its transport and source port. */
+export interface Sender extends Client {
   readonly transport: 'udp' | 'tcp';
   readonly port: number;
-  /** Reports names that others are asked for even if this node knows them; none by default. */
+  /**
+   * Returns true for names that must be forwarded even if a local zone has them. By default, local
+   * zones win.
+   */
   readonly isForeign?: (name: string) => boolean;
 }
 
-/** Why a message gets no answer at all. */
+/** Reason for dropping a message without a response. */
 export type DropReason = 'short' | 'response' | 'reflection';
 
 /**
- * What becomes of a message:
- * - `answer`: send `bytes`
- * - `foreign`: others know; see the forwarder
- * - `drop`: nothing is sent
+ * Action to take for a received message:
+ * - `answer`: send `bytes` to the client
+ * - `foreign`: pass the query to the forwarder
+ * - `drop`: send nothing
  */
 export type Reaction =
   | {
       readonly kind: 'answer';
-      /** Others when the next message is answered. */
+      /** Response in a shared buffer. The next response overwrites the buffer. */
       readonly bytes: Uint8Array;
       readonly rcode: number;
-      /** 0 where there is none. */
+      /** QTYPE of the query, or 0 if the question was not parsed. */
       readonly type: number;
     }
   | { readonly kind: 'foreign'; readonly query: Query }
   | { readonly kind: 'drop'; readonly reason: DropReason };
 
 /**
- * Source ports of services that answer whatever comes: two of them would answer each other for good. echo,
- * daytime, quote, chargen, time, and DNS itself (RFC 5452 section 9.2 has clients use others).
+ * UDP source ports whose queries are dropped. Services on these ports reply to any datagram, which
+ * could cause an endless loop. The list has port 0, echo, daytime, quote, chargen, time and DNS.
+ * Real DNS clients use other ports (RFC 5452 section 9.2).
  */
 const REFLECTING_PORTS: ReadonlySet<number> = new Set([0, 7, 13, 17, 19, 37, 53]);
 interface Edns {
@@ -56,9 +60,9 @@ interface Edns {
   readonly version: number;
 }
 
-/** Answers messages from what this node knows. Whatever they are, it throws nothing. */
+/** Authoritative DNS responder for this node's zones. No received message makes it throw. */
 export class Responder {
-  /** Whether others are asked for names of one label, as Docker's resolver does. */
+  /** True if unknown single-label names are forwarded upstream, as Docker's resolver does. */
   forwardsSingleLabels = true;
   readonly #zones: Zones;
   readonly #random: Random;
@@ -69,7 +73,7 @@ export class Responder {
     this.#random = random;
   }
 
-  /** Decides what to do with a message that came in. */
+  /** Parses a received message and decides whether to answer, forward or drop it. */
   react(bytes: Uint8Array, from: Sender): Reaction {
     const header = readHeader(bytes);
     if (header === undefined) return { kind: 'drop', reason: 'short' };
@@ -94,20 +98,20 @@ export class Responder {
     });
   }
 
-  /** The answer to a query that nobody could answer, or that was refused. */
+  /** Builds an error response for a query that failed or was refused. */
   failure(query: Query, rcode: number): Uint8Array {
-    return this.#write(query, nothing(rcode), 0).slice();
+    return this.#write(query, emptyAnswer(rcode), 0).slice();
   }
 
-  /** Decides what to do with a query that was read before. */
+  /** Decides whether to answer or forward a query that is already parsed. */
   reactTo(from: Omit<Sender, 'port'>, ednsVersion: number, query: Query): Reaction {
     const { type, class: recordClass } = query.question;
     const fail = (rcode: number): Reaction => {
-      return { kind: 'answer', bytes: this.#write(query, nothing(rcode), 0), rcode, type };
+      return { kind: 'answer', bytes: this.#write(query, emptyAnswer(rcode), 0), rcode, type };
     };
     if (ednsVersion > 0) return fail(RCODE.badVers);
     if (recordClass !== CLASS_IN) return fail(RCODE.refused);
-    // Transfers, and types that are no record's (RFC 6895 section 3.1): OPT, and all above but ANY.
+    // Refuse zone transfers and the meta-type OPT (RFC 6895 section 3.1).
     if (type === TYPE.axfr || type === TYPE.ixfr || type === TYPE.opt) return fail(RCODE.refused);
     const isForeign = from.isForeign?.(query.question.name) === true;
     const local = isForeign
@@ -117,7 +121,7 @@ export class Responder {
       return this.#answer(query, answerAny(query.question));
     }
     if (local !== undefined) return this.#answer(query, local);
-    // Others are asked only for who wants it: what is remembered of them is nobody's to look into.
+    // Forward only queries with the RD flag. Refusing the rest prevents cache snooping.
     if ((query.flags & FLAG.recursionDesired) === 0) return fail(RCODE.refused);
     const { name } = query.question;
     const isSingle = name !== '' && !name.includes('.');
@@ -131,15 +135,15 @@ export class Responder {
     return { kind: 'answer', bytes, rcode: answer.rcode, type: query.question.type };
   }
 
-  /** What fits of an answer. */
+  /** Encodes a response, truncated to the client's size limit. */
   #write(query: Query, answer: LocalAnswer, flags: number): Uint8Array {
     const writer = this.#writer;
     const { question, answerBytesMax } = query;
     writer.begin(query.id, answerFlags(query.flags) | flags | (answer.rcode & 0xf), answerBytesMax);
     writer.reserve(answerBytesMax, query.hasEdns ? EDNS_BYTES : 0);
     writer.rawQuestion(query.questionBytes, question.name);
-    // Of records that do not all fit, those that do are sent beside the TC bit (RFC 2181 section 9): musl
-    // before 1.2.4 asks no second time over TCP, and lives with some of the addresses.
+    // A truncated response has the TC bit and keeps the records that fit (RFC 2181 section 9). musl
+    // before 1.2.4 does not retry over TCP and uses the partial list of addresses.
     const all = answer.answers.every((record) => writer.record('answer', record));
     const most = all && answer.authorities.every((record) => writer.record('authority', record));
     if (!most) writer.flag(FLAG.truncated);
@@ -149,18 +153,21 @@ export class Responder {
     return writer.message();
   }
 
-  /** An answer without the question, which could not be read. */
+  /** Builds a header-only error response for a message whose question was not parsed. */
   #bare(id: number, flags: number, rcode: number): Reaction {
     this.#writer.begin(id, answerFlags(flags) | rcode, UDP_BYTES_DEFAULT);
     return { kind: 'answer', bytes: this.#writer.message(), rcode, type: 0 };
   }
 }
 
-function nothing(rcode: number): LocalAnswer {
+function emptyAnswer(rcode: number): LocalAnswer {
   return { rcode, answers: [], authorities: [], additionals: [] };
 }
 
-/** The OPT record of a query; undefined if there is none. Other records, as of signatures, mean nothing. */
+/**
+ * Reads the OPT record of a query, or returns undefined if there is none. Ignores other additional
+ * records, such as signatures.
+ */
 function readEdns(
   bytes: Uint8Array,
   offset: number,

@@ -1,28 +1,33 @@
 const LENGTH_BYTES = 2;
-/** A message's memory at first: it grows as the bytes come, not as they are promised. */
+/**
+ * Initial size of a message buffer. The buffer grows with the received bytes, not with the length
+ * prefix.
+ */
 const FIRST_BYTES = 512;
 const NOTHING = new Uint8Array();
 
 /**
- * Messages in a stream, each behind its length (RFC 1035 section 4.2.2).
- *
- * BOUNDED by one message, and the chunk that was pushed last.
+ * Decoder for length-prefixed DNS messages on a TCP stream (RFC 1035 section 4.2.2).
+ * BOUNDED by one message plus the latest chunk.
  */
 export class StreamFrames {
   #input: Uint8Array = NOTHING;
-  /** The first byte of a length whose second one has not come. */
+  /** High byte of a length prefix whose low byte has not arrived yet. */
   #high: number | undefined;
-  /** Length of the message that is being read; undefined between two. */
+  /** Length of the current message. Undefined between messages. */
   #length: number | undefined;
   #message: Uint8Array = NOTHING;
   #filled = 0;
 
-  /** Adds what came. {@link StreamFrames.next} has given undefined before. */
+  /**
+   * Adds received bytes. The caller must first call {@link StreamFrames.next} until it returns
+   * undefined.
+   */
   push(chunk: Uint8Array): void {
     this.#input = chunk;
   }
 
-  /** The next whole message, in memory of its own; undefined until more comes. */
+  /** Returns the next complete message in its own buffer, or undefined if more bytes are needed. */
   next(): Uint8Array | undefined {
     while (this.#length === undefined) {
       const byte = this.#input[0];
@@ -57,7 +62,7 @@ export class StreamFrames {
   }
 }
 
-/** A message behind its length, as it goes into a stream. */
+/** Prepends the two-byte length prefix that a DNS message needs on TCP. */
 export function streamFrame(message: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(LENGTH_BYTES + message.length);
   new DataView(bytes.buffer).setUint16(0, message.length);

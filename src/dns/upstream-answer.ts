@@ -9,37 +9,38 @@ import { nameKey } from './name.ts';
 import { FLAG, HEADER_BYTES, OPCODE_QUERY, opcodeOf, RCODE, rcodeOf, TYPE } from './protocol.ts';
 import { answerFlags, EDNS_BYTES, type Query, writeEdns } from './query.ts';
 
-/** Longest time that an answer is remembered, whatever its server says; and that there is none (RFC 2308). */
+/** Maximum cache time of a positive response, and of a negative response (RFC 2308). */
 const TTL_SECONDS_MAX = 3_600;
 const NEGATIVE_TTL_SECONDS_MAX = 300;
-/** A TTL with the highest bit set is 0 (RFC 2181 section 8). */
+/** Maximum valid TTL. A TTL with the highest bit set counts as 0 (RFC 2181 section 8). */
 const TTL_SECONDS_VALID = 0x7fff_ffff;
 
-/** An answer of another server, as it can be given to any who ask the same. */
+/** Response from an upstream resolver, reusable for every client with the same question. */
 export interface UpstreamAnswer {
-  /** Without the OPT record, which is between that server and us. */
+  /** Message without its OPT record, because EDNS applies to a single hop. */
   readonly bytes: Uint8Array;
   readonly rcode: number;
   readonly isTruncated: boolean;
-  /** How long it may be given again. */
+  /** Time for which the response may be cached. */
   readonly ttlSeconds: number;
   readonly records: readonly RecordView[];
   readonly questionsEnd: number;
-  /** Records of the first two sections, which come first. */
+  /** Number of answer records and of authority records. These records come first in `records`. */
   readonly answers: number;
   readonly authorities: number;
 }
 
-/** Whether two questions are the same, whatever their letters' case. */
+/** Checks whether two questions are equal, ignoring letter case. */
 function isSameQuestion(a: Question, b: Question): boolean {
   return a.type === b.type && a.class === b.class && nameKey(a.name) === nameKey(b.name);
 }
 
 /**
- * Reads what came back for a question. Only the server could know its id and port; it must repeat the
- * question, too, unless it could not read it (RFC 5452 section 9.1).
+ * Parses an upstream response and matches it to its query (RFC 5452 section 9.1). The random ID and
+ * source port protect against spoofing. The response must also repeat the question, but an error
+ * response may omit it.
  *
- * @returns undefined if it is no answer to that
+ * @returns undefined if the message is malformed or does not match the query
  */
 export function readUpstreamAnswer(
   bytes: Uint8Array,
@@ -64,7 +65,8 @@ function toAnswer(bytes: Uint8Array, message: Message, question: Question): Upst
   const { header, answers, authorities, additionals, questionsEnd } = message;
   const opt = additionals.findIndex(({ type }) => type === TYPE.opt);
   const optRecord = additionals[opt];
-  // What comes behind it goes with it: its bytes would move, and nobody needs it.
+  // Drop the OPT record and all later records. Their offsets would shift, and clients do not need
+  // them.
   const kept = optRecord === undefined ? additionals : additionals.slice(0, opt);
   const extended = optRecord === undefined ? 0 : (optRecord.ttl >>> 24) << 4;
   const records = [...answers, ...authorities, ...kept];
@@ -80,7 +82,7 @@ function toAnswer(bytes: Uint8Array, message: Message, question: Question): Upst
   };
 }
 
-/** How long an answer may be remembered; 0 if it may not be. */
+/** Returns the cache time of a response in seconds, or 0 if the response must not be cached. */
 function ttlOf(bytes: Uint8Array, message: Message, question: Question): number {
   const { header, answers, authorities } = message;
   const rcode = rcodeOf(header.flags);
@@ -89,7 +91,7 @@ function ttlOf(bytes: Uint8Array, message: Message, question: Question): number 
   const isFound = rcode === RCODE.noError && answers.some(({ type }) => type === question.type);
   const ttls = answers.map(validTtl);
   if (isFound) return Math.min(TTL_SECONDS_MAX, ...ttls);
-  // RFC 2308 section 5: for as long as the SOA record says, and not without one.
+  // The SOA record sets the negative TTL. Without a SOA record, do not cache (RFC 2308 section 5).
   const soa = authorities.find(({ type }) => type === TYPE.soa);
   const data = soa && readRecordData(bytes, soa);
   if (soa === undefined || data?.kind !== 'zone') return 0;
@@ -101,10 +103,11 @@ function validTtl({ ttl }: RecordView): number {
 }
 
 /**
- * The answer for one who asked, with his id and letters, and no longer than he takes. What does not fit is
- * left out from the end; where that is more than additional records, the TC bit says so.
+ * Rewrites an upstream response with a client's query ID, letter case and size limit. Drops records
+ * from the end until the response fits. Sets the TC bit if that drops answer records, or the
+ * authority records of a negative response.
  *
- * @param ttl - Makes TTLs of those that came, in seconds.
+ * @param ttl - Maps each upstream TTL to the TTL for the client, in seconds.
  */
 export function answerFor(
   answer: UpstreamAnswer,
@@ -139,7 +142,7 @@ export function answerFor(
   return bytes;
 }
 
-/** Where the `count`th record ends. */
+/** Returns the offset after the first `count` records of a response. */
 function endOf(answer: UpstreamAnswer, count: number): number {
   return answer.records[count - 1]?.end ?? answer.questionsEnd;
 }

@@ -1,45 +1,57 @@
-/** Where a server is asked. */
+/** Address and port of an upstream resolver. */
 export interface UpstreamAddress {
-  /** IPv4 or IPv6, with a zone if it is link-local. */
+  /** IPv4 or IPv6 address. A link-local address includes its zone ID. */
   readonly address: string;
   readonly port: number;
 }
 
-/** Servers that are used: glibc takes three (resolv.conf(5)), a configuration may name more. */
+/**
+ * Maximum number of upstream resolvers. glibc uses three (resolv.conf(5)), but a configuration may
+ * list more.
+ */
 export const UPSTREAMS_MAX = 8;
-/** Weight of the newest round trip in the mean (RFC 6298 section 2). */
+/** Weight of the newest sample in the smoothed round-trip time (RFC 6298 section 2). */
 const SMOOTHING = 1 / 8;
-/** Timeouts in a row until a server counts as dead. */
+/** Maximum number of consecutive failures. An upstream resolver that reaches it counts as dead. */
 const FAILURES_MAX = 2;
-/** A server that was not asked for so long is asked beside another one, to see how fast it is. */
+/**
+ * Interval between probes of an unused upstream resolver. A probe is a duplicate query that
+ * measures the round-trip time.
+ */
 const PROBE_MS = 10_000;
-/** Questions in a row that came back from a server until it is taken for one that asks us. */
+/**
+ * Maximum number of consecutive queries that an upstream resolver sends back to weft. Reaching it
+ * indicates a forwarding loop.
+ */
 const RETURNS_MAX = 3;
-/** How long a server that asks us is not asked. */
+/** Delay before an upstream resolver is used again after a forwarding loop. */
 const LOOP_MS = 60_000;
-/** Time for an answer until the next server is asked: four round trips, within limits. */
+/**
+ * Minimum and maximum timeout of one attempt. Within these limits, the timeout is four round-trip
+ * times.
+ */
 const ATTEMPT_MS_MIN = 300;
 const ATTEMPT_MS_MAX = 800;
 const ROUND_TRIPS = 4;
 
-/** A server, and how it has done. */
+/** Upstream resolver with its health and round-trip statistics. */
 export class Upstream implements UpstreamAddress {
   readonly address: string;
   readonly port: number;
-  /** Whether it understands EDNS: some answer FORMERR to it. */
+  /** True until the resolver rejects an EDNS query with FORMERR. */
   hasEdns = true;
   #roundTripMs: number | undefined;
   #failures = 0;
   #returns = 0;
   #loopUntilMs = Number.NEGATIVE_INFINITY;
-  #askedAtMs = Number.NEGATIVE_INFINITY;
+  #queriedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor({ address, port }: UpstreamAddress) {
     this.address = address;
     this.port = port;
   }
 
-  /** It answered after so long. */
+  /** Records a successful response and updates the smoothed round-trip time. */
   answered(roundTripMs: number): void {
     this.#failures = 0;
     this.#returns = 0;
@@ -47,15 +59,15 @@ export class Upstream implements UpstreamAddress {
     this.#roundTripMs = mean + SMOOTHING * (roundTripMs - mean);
   }
 
-  /** It did not answer, or cannot be reached. */
+  /** Records a timeout or a transport failure. */
   failed(): void {
     this.#failures += 1;
   }
 
   /**
-   * A question that it was asked has come back from its address: a server that itself asks us.
+   * Records that this resolver sent a forwarded query back to weft.
    *
-   * @returns whether that has now been too often for chance
+   * @returns true if the repetitions now indicate a forwarding loop
    */
   returned(nowMs: number): boolean {
     this.#returns += 1;
@@ -73,41 +85,41 @@ export class Upstream implements UpstreamAddress {
     return this.#failures >= FAILURES_MAX;
   }
 
-  /** How long to wait for it before another one is asked. */
+  /** Timeout for this resolver's response, after which the next resolver is queried. */
   get attemptMs(): number {
     const expectedMs = ROUND_TRIPS * (this.#roundTripMs ?? ATTEMPT_MS_MAX);
     return Math.min(ATTEMPT_MS_MAX, Math.max(ATTEMPT_MS_MIN, expectedMs));
   }
 
-  /** For the order: one that has not been measured comes behind those that have been. */
+  /** Smoothed round-trip time for sorting. An unmeasured resolver has infinity and sorts last. */
   get expectedMs(): number {
     return this.#roundTripMs ?? Number.POSITIVE_INFINITY;
   }
 
-  /** It is asked. */
-  asked(nowMs: number): void {
-    this.#askedAtMs = nowMs;
+  /** Records the time of the latest query to this resolver. */
+  queried(nowMs: number): void {
+    this.#queriedAtMs = nowMs;
   }
 
-  /** Whether it is time to see how it does. */
+  /** Checks whether the resolver has been unused long enough to need a probe. */
   isProbeDue(nowMs: number): boolean {
-    return nowMs >= this.#askedAtMs + PROBE_MS;
+    return nowMs >= this.#queriedAtMs + PROBE_MS;
   }
 }
 
-/** The servers that are asked. BOUNDED by {@link UPSTREAMS_MAX}. */
+/** List of upstream resolvers. BOUNDED by {@link UPSTREAMS_MAX}. */
 export class Upstreams {
   #all: readonly Upstream[] = [];
 
   /**
-   * Replaces them. Those that stay keep what is known of them.
+   * Replaces the list of resolvers. Resolvers that stay in the list keep their statistics.
    *
-   * @returns whether they are others now
+   * @returns true if the list changed
    */
   set(addresses: readonly UpstreamAddress[]): boolean {
     const before = new Map(this.#all.map((upstream) => [keyOf(upstream), upstream]));
-    const wanted = new Map(addresses.map((address) => [keyOf(address), address]));
-    const all = [...wanted]
+    const desired = new Map(addresses.map((address) => [keyOf(address), address]));
+    const all = [...desired]
       .slice(0, UPSTREAMS_MAX)
       .map(([key, address]) => before.get(key) ?? new Upstream(address));
     const isSame =
@@ -116,7 +128,10 @@ export class Upstreams {
     return !isSame;
   }
 
-  /** Whom to ask, in this order: who lives before the dead, the fastest first. */
+  /**
+   * Returns the resolvers in query order: live before dead, then fastest first. Omits resolvers in
+   * a forwarding loop.
+   */
   order(nowMs: number): readonly Upstream[] {
     return this.#all
       .filter((upstream) => !upstream.isLooping(nowMs))
@@ -125,13 +140,15 @@ export class Upstreams {
       );
   }
 
-  /** One that is due to be measured, other than `asked`. */
-  toProbe(asked: Upstream, nowMs: number): Upstream | undefined {
-    return this.#all.find((one) => one !== asked && !one.isLooping(nowMs) && one.isProbeDue(nowMs));
+  /** Returns a resolver, other than `queried`, that is due for a probe. */
+  toProbe(queried: Upstream, nowMs: number): Upstream | undefined {
+    return this.#all.find(
+      (one) => one !== queried && !one.isLooping(nowMs) && one.isProbeDue(nowMs),
+    );
   }
 }
 
-/** As numbers, of which infinity less infinity is none. */
+/** Compares two numbers. Subtraction would give NaN for two infinite values. */
 function compare(a: number, b: number): number {
   return a === b ? 0 : a < b ? -1 : 1;
 }

@@ -6,12 +6,18 @@ import type {
   ZoneService,
 } from './zone.ts';
 
-/** The endpoints of a service, or of none, as they were told last. */
+/**
+ * Last published list of endpoints, with the ID of each. The list holds one service's backends or a
+ * network's standalone endpoints.
+ */
 class EndpointNumbers {
   #list: readonly ZoneEndpoint[] = [];
   #ids = new Map<ZoneEndpoint, number>();
 
-  /** @returns what to tell; undefined if nothing changed */
+  /**
+   * Replaces the list. Returns the removed IDs and added endpoints, or undefined if nothing
+   * changed.
+   */
   update(
     list: readonly ZoneEndpoint[],
     newId: () => number,
@@ -33,14 +39,19 @@ class EndpointNumbers {
     return gone.length > 0 || added.length > 0 ? { gone, added } : undefined;
   }
 
-  /** Takes equal objects for the same endpoint; those stay in neither list. @returns the others */
+  /**
+   * Matches new endpoint objects to old objects with equal content. A match keeps its ID and is
+   * removed from `left`.
+   *
+   * @returns the unmatched new endpoints, with new IDs
+   */
   #match(
     fresh: readonly ZoneEndpoint[],
     left: [ZoneEndpoint, number][],
     ids: Map<ZoneEndpoint, number>,
     newId: () => number,
   ): NumberedEndpoint[] {
-    // By content; endpoints of equal content may be several.
+    // Group the old IDs by content. Several endpoints may have equal content.
     const known = new Map<string, number[]>();
     for (const [endpoint, id] of fresh.length > 0 ? left : []) {
       const content = contentOf(endpoint);
@@ -68,22 +79,25 @@ interface KnownService {
 
 interface KnownNetwork {
   network: ZoneNetwork;
-  /** By name. BOUNDED by the network's services. */
+  /** Services by name. BOUNDED by the network's services. */
   readonly services: Map<string, KnownService>;
   readonly others: EndpointNumbers;
 }
 
 /**
- * Makes changes of whole networks. What is the same object as last time is not looked at again, so who keeps
- * the objects of what did not change pays for what did; equal objects are no change either.
- *
- * BOUNDED by the networks that are set.
+ * Converter from full network snapshots to incremental zone changes. Objects that are identical to
+ * the previous snapshot's are skipped, so reusing objects makes a diff cheap. Objects with equal
+ * content produce no change either.
+ * BOUNDED by the networks passed to `set`.
  */
 export class ZoneDiffer {
   readonly #networks = new Map<string, KnownNetwork>();
   #lastId = 0;
 
-  /** @returns what to tell, in this order, so that the network is as given */
+  /**
+   * Stores a network's snapshot. Returns the changes since the previous snapshot, in the order to
+   * apply them.
+   */
   set(network: ZoneNetwork): ZoneChange[] {
     const changes: ZoneChange[] = [];
     let known = this.#networks.get(network.id);
@@ -105,12 +119,12 @@ export class ZoneDiffer {
     return changes;
   }
 
-  /** @returns what to tell so that the network is gone */
+  /** Removes a network and returns the resulting zone changes. */
   remove(networkId: string): ZoneChange[] {
     return this.#networks.delete(networkId) ? [{ kind: 'networkGone', id: networkId }] : [];
   }
 
-  /** Everything, for who knows nothing. */
+  /** Returns the changes that rebuild all networks in an empty receiver. */
   all(): ZoneChange[] {
     const networks = [...this.#networks.values()].map(({ network }) => network);
     this.#networks.clear();

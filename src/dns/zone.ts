@@ -2,63 +2,74 @@ import type { Ipv4Cidr } from '../core/address.ts';
 import type { Ipv6Cidr } from '../core/cidr.ts';
 import type { Ip } from '../core/ip.ts';
 
-/** The top-level domain of all that weft names: `web.backend.weft`, `tasks.web.backend.weft`, `node1.weft`. */
+/**
+ * Top-level domain of all weft names, such as `web.backend.weft`, `tasks.web.backend.weft` and
+ * `node1.weft`.
+ */
 export const WEFT_DOMAIN = 'weft';
 
-/** A task or container on one network. */
+/** Task or container on one network. */
 export interface ZoneEndpoint {
-  /** Its own names: a task's, a container's with its aliases. In any case; compared without it. */
+  /** Name of the task, or name and aliases of the container. Lookups ignore case. */
   readonly names: readonly string[];
-  /** IPv4, IPv6, or one of each. */
+  /** IPv4 address, IPv6 address, or both. */
   readonly addresses: readonly Ip[];
-  /** Whether it takes new flows: only then is it among the addresses of its service. */
+  /**
+   * True if the endpoint is an eligible backend. Lookups of a service return only eligible
+   * backends.
+   */
   readonly serves: boolean;
 }
 
-/** A port of a service, for SRV (RFC 2782). */
+/** Port of a service, published in SRV records (RFC 2782). */
 export interface ZonePort {
-  /** Of the owner name, `_<name>._<protocol>.<service>`, besides the port's number itself. */
+  /**
+   * Port name for the owner name `_<name>._<protocol>.<service>`. The port number works there too.
+   */
   readonly name?: string;
   readonly protocol: 'tcp' | 'udp';
-  /** Where its tasks listen. */
+  /** Port on which the service's tasks listen. */
   readonly port: number;
 }
 
-/** A service on one network. */
+/** Service on one network. */
 export interface ZoneService {
   readonly name: string;
   readonly aliases: readonly string[];
-  /** One for each family; empty if clients choose among the tasks (endpoint mode `dnsrr`). */
+  /**
+   * VIPs, one per address family. Empty in endpoint mode `dnsrr`, where clients choose among the
+   * tasks.
+   */
   readonly vips: readonly Ip[];
   readonly endpoints: readonly ZoneEndpoint[];
   readonly ports: readonly ZonePort[];
 }
 
-/** All that has a name on one network, as this node knows it last. Replaced as a whole, never changed. */
+/** Immutable snapshot of the services and endpoints of one network, as this node last saw them. */
 export interface ZoneNetwork {
   readonly id: string;
   readonly name: string;
-  /** Whose PTR records it has. */
+  /** Subnet for which the network answers PTR queries. */
   readonly subnet: Ipv4Cidr;
   readonly subnet6?: Ipv6Cidr;
   readonly services: readonly ZoneService[];
-  /** Those that are behind no service. */
+  /** Standalone endpoints, which belong to no service. */
   readonly endpoints: readonly ZoneEndpoint[];
 }
 
-/** A node, on all networks. */
+/** Host name and addresses of a node. They resolve on every network. */
 export interface ZoneNode {
   readonly hostname: string;
   readonly addresses: readonly Ip[];
 }
 
-/** An endpoint with the number by which a later change takes it away. */
+/** Endpoint with an ID. A later zone change uses the ID to remove the endpoint. */
 export interface NumberedEndpoint {
   readonly id: number;
   readonly endpoint: ZoneEndpoint;
 }
 
-/** A service without its endpoints. */
+/** Service without its endpoints. */
 export interface ServiceHead {
   readonly name: string;
   readonly aliases: readonly string[];
@@ -66,7 +77,10 @@ export interface ServiceHead {
   readonly ports: readonly ZonePort[];
 }
 
-/** A change of what has a name: what the server's thread is told, so that a change costs what it changes. */
+/**
+ * Incremental zone update for the DNS server's thread. Its cost depends on the size of the change,
+ * not of the zone.
+ */
 export type ZoneChange =
   | {
       readonly kind: 'network';
@@ -81,11 +95,14 @@ export type ZoneChange =
   | {
       readonly kind: 'endpoints';
       readonly networkId: string;
-      /** Name of the service that they are behind; undefined if of none. */
+      /** Name of the endpoints' service. Undefined for standalone endpoints. */
       readonly service: string | undefined;
       readonly gone: readonly number[];
       readonly added: readonly NumberedEndpoint[];
     }
   | { readonly kind: 'nodes'; readonly nodes: readonly ZoneNode[] }
-  /** Which networks the one at `address` is on beside that which it asks from; none forgets it. */
+  /**
+   * Further networks whose names the client at `address` may resolve. An empty list removes the
+   * entry.
+   */
   | { readonly kind: 'asker'; readonly address: Ip; readonly networkIds: readonly string[] };

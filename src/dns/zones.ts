@@ -4,24 +4,24 @@ import { nameKey, nameOf, parentsOf } from './name.ts';
 import { type Named, NetworkIndex, type Owner } from './network-index.ts';
 import { WEFT_DOMAIN, type ZoneChange, type ZoneNode } from './zone.ts';
 
-/** From where is asked: what a socket is for. */
+/** Origin of the queries that a socket receives: one network, or the host. */
 export type Scope =
   | { readonly kind: 'network'; readonly networkId: string }
   | { readonly kind: 'host' };
 
-/** Who has a name on which network. */
+/** Result of a name lookup on one network. */
 export interface Match {
   readonly network: NetworkIndex;
   readonly named: Named;
 }
 
 /**
- * What a name means to who asks:
- * - `found`: what has it; several networks' only on the host
- * - `node`: the addresses of a node
- * - `empty`: nothing has it, but names below it exist, or may
- * - `absent`: it can only be one of ours, and is none
- * - `foreign`: it is none of ours
+ * Result of resolving a name for a client:
+ * - `found`: services or endpoints have the name; only the host scope matches several networks
+ * - `node`: the name belongs to a node
+ * - `empty`: the name has no records but has or may have subdomains (empty non-terminal)
+ * - `absent`: the name is under `weft` and does not exist
+ * - `foreign`: the name is not in weft's zones
  */
 export type Resolved =
   | { readonly kind: 'found'; readonly matches: readonly Match[] }
@@ -31,34 +31,35 @@ export type Resolved =
 const SUFFIX = `.${WEFT_DOMAIN}`;
 
 /**
- * All names that this node knows, by who asks. A name is looked for:
- * 1. below `weft`: as `HOST`, then as `NAME.NETWORK`; nobody else is asked for it
- * 2. as it is on the network that is asked from, then on the others that the asker is on; from the host on
- *    all: the same service on several networks has the addresses of all, an endpoint's name counts if one
- *    network alone has it
- * 3. as `NAME.NETWORK`; of several ways to split it, the longest network's name that fits comes first, and
- *    several networks of that name count as in 2. It comes before an alias with dots: no alias can stand for
- *    the service of another network
+ * Store of all DNS names on this node. Each client sees only its own networks.
  *
- * In which order it was told of networks changes no answer to a name.
+ * Lookup order:
+ * 1. A name under `weft` is tried as `HOST`, then as `NAME.NETWORK`. It is never forwarded.
+ * 2. Any other name is tried on the query's network, then on the client's other networks.
+ *    The host sees all networks, and a service on several networks resolves to all its addresses.
+ *    An endpoint name resolves for the host only if exactly one network has the name.
+ * 3. The name is then tried as `NAME.NETWORK`, longest network name first.
+ *    Networks with equal names follow rule 2.
+ *    This match overrides a dotted alias, so an alias cannot hide another network's service.
  *
- * BOUNDED by what it is told.
+ * Name lookups do not depend on the order in which networks were added.
+ * BOUNDED by the applied changes.
  */
 export class Zones {
   readonly #networks = new Map<string, NetworkIndex>();
-  /** By their names' keys: equal names are the networks of a cluster that has just changed. */
+  /** Networks by lowercase name. Two networks can briefly share a name after a cluster change. */
   readonly #byName = new Map<string, NetworkIndex[]>();
   #nodes = new Map<string, AddressData[]>();
   #nodeParents = new Set<string>();
-  /** By their addresses' texts. BOUNDED by the askers that are told. */
-  readonly #askers = new Map<string, readonly string[]>();
+  /** IDs of each client's networks, keyed by client address. BOUNDED by the registered clients. */
+  readonly #clientNetworks = new Map<string, readonly string[]>();
 
-  /** Takes one change over. */
+  /** Applies one incremental change to the zones. */
   apply(change: ZoneChange): void {
     if (change.kind === 'network') this.#setNetwork(change);
     else if (change.kind === 'networkGone') this.#removeNetwork(change.id);
     else if (change.kind === 'nodes') this.#setNodes(change.nodes);
-    else if (change.kind === 'asker') this.#setAsker(change.address, change.networkIds);
+    else if (change.kind === 'asker') this.#setClientNetworks(change.address, change.networkIds);
     else {
       const network = this.#networks.get(change.networkId);
       if (change.kind === 'service') network?.setService(change.head);
@@ -68,13 +69,14 @@ export class Zones {
   }
 
   /**
-   * The networks that one who asks is on, that which he asks from first; on the host all.
+   * Returns the networks that a client may see, with the query's network first. The host sees all
+   * networks.
    *
-   * @param asker - Text of his address.
+   * @param client - IP address of the client, as text.
    */
-  visible(scope: Scope, asker: string): readonly NetworkIndex[] {
+  visible(scope: Scope, client: string): readonly NetworkIndex[] {
     if (scope.kind === 'host') return [...this.#networks.values()];
-    const others = this.#askers.get(asker);
+    const others = this.#clientNetworks.get(client);
     if (others === undefined) {
       const network = this.#networks.get(scope.networkId);
       return network === undefined ? [] : [network];
@@ -83,7 +85,7 @@ export class Zones {
     return [...ids].flatMap((id) => this.#networks.get(id) ?? []);
   }
 
-  /** What `key`, a name in lower case, means on `visible` networks. */
+  /** Resolves the lowercase name `key` on the `visible` networks. */
   resolve(key: string, scope: Scope, visible: readonly NetworkIndex[]): Resolved {
     if (key === WEFT_DOMAIN) return { kind: 'empty' };
     if (key.endsWith(SUFFIX)) return this.#below(key.slice(0, -SUFFIX.length), scope, visible);
@@ -92,7 +94,10 @@ export class Zones {
     return this.#qualified(key, scope, visible) ?? found ?? { kind: 'foreign' };
   }
 
-  /** Whose an address is, if that is for the asker to know. */
+  /**
+   * Finds the owner of an address on the `visible` networks. Returns `foreign` for an address
+   * outside all known subnets, and `absent` if no owner is visible.
+   */
   owner(
     address: Ip,
     visible: readonly NetworkIndex[],
@@ -124,7 +129,7 @@ export class Zones {
     return undefined;
   }
 
-  /** Whether names below `key.weft` exist for the asker. */
+  /** Checks whether `key.weft` has subdomains that the client may see. */
   #hasBelow(key: string, visible: readonly NetworkIndex[]): boolean {
     for (const [name, networks] of splits(key, this.#byName)) {
       if (networks.some((one) => visible.includes(one) && one.hasBelow(name))) return true;
@@ -174,20 +179,26 @@ export class Zones {
     }
   }
 
-  #setAsker(address: Ip, networkIds: readonly string[]): void {
-    if (networkIds.length > 0) this.#askers.set(formatIp(address), networkIds);
-    else this.#askers.delete(formatIp(address));
+  #setClientNetworks(address: Ip, networkIds: readonly string[]): void {
+    if (networkIds.length > 0) this.#clientNetworks.set(formatIp(address), networkIds);
+    else this.#clientNetworks.delete(formatIp(address));
   }
 }
 
-/** Tells whether an alias such as `web.backend` was found. It must not hide the service of that name. */
+/**
+ * Checks whether a lookup matched only a dotted alias such as `web.backend`. That alias must not
+ * hide service `web` on network `backend`.
+ */
 function isDottedAlias(key: string, found: Resolved): boolean {
   return (
     found.kind === 'found' && found.matches.every(({ network }) => network.hasDottedAlias(key))
   );
 }
 
-/** The names that a network's name can follow, and the networks, the longest network's name first. */
+/**
+ * Yields each split of `key` into a name and the networks that its suffix names, longest suffix
+ * first.
+ */
 function* splits(
   key: string,
   networks: ReadonlyMap<string, readonly NetworkIndex[]>,
@@ -198,7 +209,7 @@ function* splits(
   }
 }
 
-/** What a name without a network's means on `networks`, that which is asked from first. */
+/** Resolves an unqualified name on `networks`, which must list the query's network first. */
 function plain(key: string, scope: Scope, networks: readonly NetworkIndex[]): Resolved | undefined {
   return scope.kind === 'host' ? onHost(key, networks) : onNetworks(key, networks);
 }

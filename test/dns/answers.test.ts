@@ -96,7 +96,7 @@ function ask(name: string, scope: Scope, shape: QueryShape = {}, address = '10.0
   const { authorities, header } = sound(reaction.bytes);
   const isNegative = answers.length === 0;
   if (isNegative !== (authorities.length === 1))
-    throw new Error('a SOA record if and only if negative');
+    throw new Error('expected a SOA record in negative responses only');
   if ((header.flags & FLAG.authoritative) === 0) throw new Error('not authoritative');
   for (const { ttl } of sound(reaction.bytes).answers) {
     if (ttl !== LOCAL_TTL_SECONDS) throw new Error(`a TTL of ${ttl}`);
@@ -105,7 +105,7 @@ function ask(name: string, scope: Scope, shape: QueryShape = {}, address = '10.0
   return answers.map((words) => words.split(' ').slice(2).join(' ')).join(', ');
 }
 
-test('names of a network', (t) => {
+test("resolves services, aliases, tasks and containers on the client's network", (t) => {
   const cases: readonly [string, Scope, unknown, QueryShape?][] = [
     ['web', BACKEND, '10.0.1.2'],
     ['WEB', BACKEND, '10.0.1.2'],
@@ -147,7 +147,7 @@ test('names of a network', (t) => {
   t.end();
 });
 
-test('qualified names, of the networks that the asker is on', (t) => {
+test("resolves qualified names only on the client's networks", (t) => {
   const cases: readonly [string, Scope, unknown, QueryShape?][] = [
     ['web.backend', BACKEND, '10.0.1.2'],
     ['web.backend.weft', BACKEND, '10.0.1.2'],
@@ -157,7 +157,7 @@ test('qualified names, of the networks that the asker is on', (t) => {
     ['www.backend', BACKEND, '10.0.1.2'],
     ['api.v2.backend.weft', BACKEND, '10.0.1.3'],
     ['api.v2.backend.weft', HOST, '10.0.3.2'],
-    ['web.front_end', BACKEND, '10.0.1.21, 10.0.1.22'], // an alias there
+    ['web.front_end', BACKEND, '10.0.1.21, 10.0.1.22'], // This name is an alias on backend.
     ['web.front_end.weft', BACKEND, NXDOMAIN],
     ['web.front_end.weft', FRONT, '10.0.2.2'],
     ['web.front_end.weft', HOST, '10.0.2.2'],
@@ -187,18 +187,18 @@ test('qualified names, of the networks that the asker is on', (t) => {
   t.end();
 });
 
-test('who is on several networks finds the names of all, those of where he asks first', (t) => {
+test("resolves names on all of a client's networks and prefers the query's network", (t) => {
   t.equal(ask('web', FRONT, {}, BOTH), '10.0.2.2');
   t.equal(ask('web', BACKEND, {}, BOTH), '10.0.1.2');
   t.equal(ask('store', FRONT, {}, BOTH), '10.0.1.21, 10.0.1.22');
   t.equal(ask('store', FRONT), 'foreign');
   t.equal(ask('web.front_end', BACKEND, {}, BOTH), '10.0.2.2', 'no alias hides a service');
   t.equal(ask('store.backend.weft', FRONT, {}, BOTH), '10.0.1.21, 10.0.1.22');
-  t.equal(ask('api.v2.backend.weft', FRONT, {}, BOTH), '10.0.1.3', 'but of no third one');
+  t.equal(ask('api.v2.backend.weft', FRONT, {}, BOTH), '10.0.1.3', 'other networks stay hidden');
   t.end();
 });
 
-test('the host finds services of all networks, and what else one network alone has', (t) => {
+test('resolves all services for the host, but only unambiguous endpoint names', (t) => {
   t.equal(ask('web', HOST), '10.0.1.2, 10.0.2.2');
   t.equal(ask('tasks.web', HOST), '10.0.1.11, 10.0.1.12, 10.0.2.11');
   t.equal(ask('lonely', HOST), '10.0.2.42');
@@ -207,7 +207,7 @@ test('the host finds services of all networks, and what else one network alone h
   t.end();
 });
 
-test('addresses have names', (t) => {
+test('answers PTR queries for VIPs and endpoint addresses', (t) => {
   const cases: readonly [string, Scope, unknown][] = [
     ['2.1.0.10.in-addr.arpa', BACKEND, 'web.backend.weft'],
     ['2.1.0.10.IN-ADDR.arpa', BACKEND, 'web.backend.weft'],
@@ -231,11 +231,15 @@ test('addresses have names', (t) => {
   for (const [name, scope, expected] of cases) {
     t.equal(ask(name, scope, { type: 'ptr' }), expected, `${name} ${JSON.stringify(scope)}`);
   }
-  t.equal(ask('2.1.0.10.in-addr.arpa', BACKEND, { type: 'a' }), '', 'asked for another type');
+  t.equal(
+    ask('2.1.0.10.in-addr.arpa', BACKEND, { type: 'a' }),
+    '',
+    'another query type gets NODATA',
+  );
   t.end();
 });
 
-test('ports have names', (t) => {
+test('answers SRV queries by port name or port number', (t) => {
   const tasks = '0 1 80 web.1.aaa.backend.weft, 0 1 80 web.2.bbb.backend.weft';
   const cases: readonly [string, unknown, (keyof typeof TYPE)?][] = [
     ['_http._tcp.web', tasks],
@@ -269,7 +273,7 @@ test('ports have names', (t) => {
   t.end();
 });
 
-test('answers are in the letters of the question, and in any order', (t) => {
+test('preserves the letter case of the question and shuffles the records', (t) => {
   const responder = new Responder(zonesOf(NETWORKS), seeded(3));
   const from: Sender = { scope: BACKEND, address: '10.0.1.9', port: 9_999, transport: 'udp' };
   const first = new Set<string>();
@@ -286,7 +290,7 @@ test('answers are in the letters of the question, and in any order', (t) => {
   return t.end();
 });
 
-test('an answer has so many records at most, of those that there are by chance', (t) => {
+test('limits a response to a random sample of the addresses', (t) => {
   const count = 3_000;
   const endpoints = Array.from({ length: count }, (_, index) =>
     endpoint(`many.${index}.x`, `10.1.${index >> 8}.${index & 255}`),

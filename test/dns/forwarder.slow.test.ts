@@ -28,8 +28,8 @@ function queryOf(name: string, shape: QueryShape = {}, transport: 'udp' | 'tcp' 
   return reaction.query;
 }
 
-/** A forwarder, a clock, and what it wants done. */
-class World {
+/** Test harness that runs a forwarder on a fake clock and records its effects. */
+class Harness {
   readonly counts = new Map<string, number>();
   readonly forwarder = new Forwarder<string>({
     random: seeded(2),
@@ -65,7 +65,7 @@ class World {
     this.do(this.forwarder.failed(send.exchange, this.nowMs));
   }
 
-  /** Lets time pass, in steps as the caller's. */
+  /** Advances the clock and ticks the forwarder every 50 ms, as the server does. */
   pass(ms: number): void {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
       this.nowMs = Math.min(endMs, this.nowMs + 50);
@@ -73,7 +73,7 @@ class World {
     }
   }
 
-  /** What was sent since the last call. */
+  /** Returns the upstream queries sent since the last call. */
   sent(): Send[] {
     return this.sends.splice(0);
   }
@@ -105,13 +105,13 @@ interface AnswerShape {
 
 const writer = new MessageWriter();
 
-/** What a server answers to what was sent. */
+/** Builds an upstream resolver's response to a sent query. */
 function answerTo(send: Send, shape: AnswerShape = {}): Uint8Array {
   const { flags = 0, addresses = 1, ttl = 60, soa, edns = true } = shape;
-  const asked = sound(send.bytes);
-  const question = asked.questions[0]!;
+  const sentQuery = sound(send.bytes);
+  const question = sentQuery.questions[0]!;
   const { name = question.name } = shape;
-  writer.begin(asked.header.id, FLAG.response | flags, MESSAGE_BYTES_MAX);
+  writer.begin(sentQuery.header.id, FLAG.response | flags, MESSAGE_BYTES_MAX);
   writer.question(name, question.type);
   const bytes = new Uint8Array(question.type === TYPE.aaaa ? 16 : 4).fill(9);
   for (let index = 0; index < addresses; index += 1) {
@@ -131,73 +131,73 @@ function answerTo(send: Send, shape: AnswerShape = {}): Uint8Array {
   return writer.finish();
 }
 
-test('a question goes to the first server, and its answer to who asked', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('WWW.Example.com', 'token', { shape: { id: 0x55aa, edns: 1_232 } });
-  const [send] = world.sent();
+test('forwards a query upstream and relays the response to the client', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('WWW.Example.com', 'token', { shape: { id: 0x55aa, edns: 1_232 } });
+  const [send] = harness.sent();
   t.match(send, { transport: 'udp', upstream: UPSTREAMS[0] });
-  const asked = sound(send!.bytes);
-  t.equal(asked.header.flags, FLAG.recursionDesired);
-  t.equal(asked.additionals[0]?.class, UDP_BYTES_MAX);
-  world.answer(send!, answerTo(send!, { name: 'www.example.COM' }));
-  const [reply] = world.replied();
+  const sentQuery = sound(send!.bytes);
+  t.equal(sentQuery.header.flags, FLAG.recursionDesired);
+  t.equal(sentQuery.additionals[0]?.class, UDP_BYTES_MAX);
+  harness.answer(send!, answerTo(send!, { name: 'www.example.COM' }));
+  const [reply] = harness.replied();
   t.equal(reply?.token, 'token');
   const answer = sound(reply!.bytes);
-  t.equal(answer.header.id, 0x55aa, 'with his id');
-  t.equal(answer.questions[0]?.name, 'WWW.Example.com', 'in his letters');
+  t.equal(answer.header.id, 0x55aa, 'keeps the ID of the query');
+  t.equal(answer.questions[0]?.name, 'WWW.Example.com', 'keeps the letter case of the query');
   t.equal(answer.header.flags, FLAG.response | FLAG.recursionDesired | FLAG.recursionAvailable);
   t.same(said(reply!.bytes).answers, ['WWW.Example.com a 9.9.9.9']);
-  t.equal(answer.additionals.length, 1, 'one OPT record, our own');
+  t.equal(answer.additionals.length, 1, 'has only the OPT record of weft');
   t.equal(answer.additionals[0]?.class, UDP_BYTES_MAX);
-  t.equal(world.open.size, 0, 'nothing stays open');
-  t.equal(world.forwarder.questions, 0);
+  t.equal(harness.open.size, 0, 'nothing stays open');
+  t.equal(harness.forwarder.questions, 0);
   t.end();
 });
 
-test('who asks without EDNS gets none', (t) => {
-  const world = new World();
-  world.ask('example.com');
-  const [send] = world.sent();
-  world.answer(send!, answerTo(send!));
-  t.equal(sound(world.replied()[0]!.bytes).additionals.length, 0);
+test('omits the OPT record for a client without EDNS', (t) => {
+  const harness = new Harness();
+  harness.ask('example.com');
+  const [send] = harness.sent();
+  harness.answer(send!, answerTo(send!));
+  t.equal(sound(harness.replied()[0]!.bytes).additionals.length, 0);
   t.end();
 });
 
-test('only the answer to the very query counts', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('example.com');
-  const [send] = world.sent();
+test('accepts only the response that matches the upstream query', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('example.com');
+  const [send] = harness.sent();
   const right = answerTo(send!);
   const wrong: readonly [string, Uint8Array][] = [
     ['another id', Uint8Array.of(right[0]! ^ 1, ...right.subarray(1))],
-    ['no answer', Uint8Array.of(right[0]!, right[1]!, 1, ...right.subarray(3))],
+    ['QR bit not set', Uint8Array.of(right[0]!, right[1]!, 1, ...right.subarray(3))],
     ['another name', answerTo(send!, { name: 'example.org' })],
     ['cut off', right.subarray(0, right.length - 1)],
-    ['something behind it', Uint8Array.of(...right, 0)],
-    ['nothing', new Uint8Array()],
+    ['trailing byte', Uint8Array.of(...right, 0)],
+    ['empty message', new Uint8Array()],
   ];
   for (const [what, bytes] of wrong) {
-    world.answer(send!, bytes);
-    t.equal(world.replied().length, 0, what);
+    harness.answer(send!, bytes);
+    t.equal(harness.replied().length, 0, what);
   }
-  t.equal(world.counts.get('upstream_mismatched'), wrong.length);
-  world.answer(send!, right);
-  t.equal(world.replied().length, 1, 'and it still comes');
-  world.answer(send!, right);
-  t.equal(world.replied().length, 0, 'once');
+  t.equal(harness.counts.get('upstream_mismatched'), wrong.length);
+  harness.answer(send!, right);
+  t.equal(harness.replied().length, 1, 'accepts the matching response');
+  harness.answer(send!, right);
+  t.equal(harness.replied().length, 0, 'replies only once');
   t.end();
 });
 
-test('the same question is asked once, whoever asks it', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('example.com', 'a', { shape: { id: 1 } });
-  world.ask('EXAMPLE.com', 'b', { shape: { id: 2 } });
-  world.ask('example.com', 'c', { shape: { type: 'aaaa' } });
-  const sends = world.sent();
+test('sends one upstream query for clients with the same question', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('example.com', 'a', { shape: { id: 1 } });
+  harness.ask('EXAMPLE.com', 'b', { shape: { id: 2 } });
+  harness.ask('example.com', 'c', { shape: { type: 'aaaa' } });
+  const sends = harness.sent();
   t.equal(sends.length, 2);
-  world.answer(sends[0]!, answerTo(sends[0]!));
+  harness.answer(sends[0]!, answerTo(sends[0]!));
   t.same(
-    world.replied().map(({ token, bytes }) => [token, sound(bytes).questions[0]?.name]),
+    harness.replied().map(({ token, bytes }) => [token, sound(bytes).questions[0]?.name]),
     [
       ['a', 'example.com'],
       ['b', 'EXAMPLE.com'],
@@ -206,173 +206,173 @@ test('the same question is asked once, whoever asks it', (t) => {
   t.end();
 });
 
-test('answers are remembered for their time, which runs', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('example.com');
-  const [send] = world.sent();
-  world.answer(send!, answerTo(send!, { ttl: 60 }));
-  world.replied();
-  world.pass(20_500);
-  world.ask('Example.com');
-  t.equal(world.sent().length, 0);
-  t.equal(sound(world.replied()[0]!.bytes).answers[0]?.ttl, 40);
-  world.pass(40_000);
-  world.ask('example.com');
-  t.equal(world.sent().length, 1, 'until it is over');
+test('caches a response until it expires and decrements its TTL', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('example.com');
+  const [send] = harness.sent();
+  harness.answer(send!, answerTo(send!, { ttl: 60 }));
+  harness.replied();
+  harness.pass(20_500);
+  harness.ask('Example.com');
+  t.equal(harness.sent().length, 0);
+  t.equal(sound(harness.replied()[0]!.bytes).answers[0]?.ttl, 40);
+  harness.pass(40_000);
+  harness.ask('example.com');
+  t.equal(harness.sent().length, 1, 'queries again after expiry');
   t.end();
 });
 
-test('that there is nothing is remembered as the SOA record says', (t) => {
+test('derives the cache time from the TTL or the SOA record, up to a maximum', (t) => {
   const cases: readonly [string, AnswerShape, number][] = [
     ['no such name', { flags: RCODE.nxDomain, addresses: 0, soa: { ttl: 900, minimum: 30 } }, 30],
     ['no such record', { addresses: 0, soa: { ttl: 20, minimum: 900 } }, 20],
     ['for five minutes at most', { addresses: 0, soa: { ttl: 9_999, minimum: 9_999 } }, 300],
     ['no SOA record', { flags: RCODE.nxDomain, addresses: 0 }, 0],
     ['an hour at most', { ttl: 99_999 }, 3_600],
-    ['a TTL that is none (RFC 2181 section 8)', { ttl: 0x8000_0000 }, 0],
-    ['no time at all', { ttl: 0 }, 0],
+    ['invalid TTL (RFC 2181 section 8)', { ttl: 0x8000_0000 }, 0],
+    ['TTL 0', { ttl: 0 }, 0],
   ];
   for (const [what, shape, seconds] of cases) {
-    const world = new World(UPSTREAMS.slice(0, 1));
-    world.ask('example.com');
-    const [send] = world.sent();
-    world.answer(send!, answerTo(send!, shape));
-    world.pass(1_000 * seconds - 1);
-    if (seconds > 0) world.ask('example.com');
-    t.equal(world.sent().length, 0, what);
-    world.pass(2);
-    world.ask('example.com');
-    t.equal(world.sent().length, 1, `${what}, later`);
+    const harness = new Harness(UPSTREAMS.slice(0, 1));
+    harness.ask('example.com');
+    const [send] = harness.sent();
+    harness.answer(send!, answerTo(send!, shape));
+    harness.pass(1_000 * seconds - 1);
+    if (seconds > 0) harness.ask('example.com');
+    t.equal(harness.sent().length, 0, what);
+    harness.pass(2);
+    harness.ask('example.com');
+    t.equal(harness.sent().length, 1, `${what}, later`);
   }
   t.end();
 });
 
-test('a server that does not answer is followed by the next, and a late answer still counts', (t) => {
-  const world = new World();
-  world.ask('first.example'); // the second one is measured with it
+test('tries the next resolver after a timeout and still accepts a late response', (t) => {
+  const harness = new Harness();
+  harness.ask('first.example'); // This query also probes the second resolver.
   t.same(
-    world.sent().map(({ upstream }) => upstream.address),
+    harness.sent().map(({ upstream }) => upstream.address),
     ['192.0.2.1', '192.0.2.2'],
   );
-  world.pass(5_000);
-  world.sent();
-  world.replied();
-  world.ask('example.com');
-  const [first] = world.sent();
+  harness.pass(5_000);
+  harness.sent();
+  harness.replied();
+  harness.ask('example.com');
+  const [first] = harness.sent();
   t.ok(first);
-  world.pass(850);
-  const [second] = world.sent();
+  harness.pass(850);
+  const [second] = harness.sent();
   t.not(second?.upstream.address, first?.upstream.address);
-  world.answer(first!, answerTo(first!));
-  t.equal(world.replied()[0]?.rcode, 0);
-  t.equal(world.open.size, 0);
+  harness.answer(first!, answerTo(first!));
+  t.equal(harness.replied()[0]?.rcode, 0);
+  t.equal(harness.open.size, 0);
   t.end();
 });
 
-test('who answers nothing, or is not there, goes behind who does', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 2));
-  world.ask('a.example');
-  for (const send of world.sent()) if (send.upstream.address === '192.0.2.1') world.fail(send);
-  for (const send of world.sent()) world.answer(send, answerTo(send));
-  t.equal(world.replied()[0]?.rcode, 0);
-  world.ask('b.example');
+test('prefers a responding resolver to a failed resolver', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 2));
+  harness.ask('a.example');
+  for (const send of harness.sent()) if (send.upstream.address === '192.0.2.1') harness.fail(send);
+  for (const send of harness.sent()) harness.answer(send, answerTo(send));
+  t.equal(harness.replied()[0]?.rcode, 0);
+  harness.ask('b.example');
   t.same(
-    world.sent().map(({ upstream }) => upstream.address),
+    harness.sent().map(({ upstream }) => upstream.address),
     ['192.0.2.2'],
   );
-  t.equal(world.counts.get('upstream_failures'), 1);
+  t.equal(harness.counts.get('upstream_failures'), 1);
   t.end();
 });
 
-test('the faster server is asked first', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 2));
+test('queries the fastest resolver first', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 2));
   for (const name of ['a.example', 'b.example', 'c.example', 'd.example']) {
-    world.ask(name);
-    const sends = world.sent();
-    world.pass(10);
+    harness.ask(name);
+    const sends = harness.sent();
+    harness.pass(10);
     const fast = sends.find(({ upstream }) => upstream.address === '192.0.2.2');
-    if (fast !== undefined) world.answer(fast, answerTo(fast));
-    world.pass(100);
+    if (fast !== undefined) harness.answer(fast, answerTo(fast));
+    harness.pass(100);
     const slow = sends.find(({ upstream }) => upstream.address === '192.0.2.1');
-    if (slow !== undefined) world.answer(slow, answerTo(slow));
-    world.pass(11_000);
+    if (slow !== undefined) harness.answer(slow, answerTo(slow));
+    harness.pass(11_000);
   }
-  world.ask('e.example');
-  t.equal(world.sent()[0]?.upstream.address, '192.0.2.2');
+  harness.ask('e.example');
+  t.equal(harness.sent()[0]?.upstream.address, '192.0.2.2');
   t.end();
 });
 
-test('nobody answers: SERVFAIL within the patience of a client, and soon again for the same', (t) => {
-  const world = new World();
-  world.ask('example.com');
-  world.pass(3_400);
-  t.equal(world.replied().length, 0);
-  const attempts = world.sent().length;
+test('returns SERVFAIL before the client times out and caches the failure for a second', (t) => {
+  const harness = new Harness();
+  harness.ask('example.com');
+  harness.pass(3_400);
+  t.equal(harness.replied().length, 0);
+  const attempts = harness.sent().length;
   t.ok(attempts >= 4 && attempts <= 6, `${attempts} attempts`);
-  world.pass(150);
-  t.equal(world.replied()[0]?.rcode, RCODE.servFail);
-  t.equal(world.open.size, 0);
-  world.ask('example.com');
-  t.equal(world.replied()[0]?.rcode, RCODE.servFail, 'at once');
-  t.equal(world.sent().length, 0);
-  world.pass(1_100);
-  world.ask('example.com');
-  t.ok(world.sent().length > 0, 'after a second it is tried again');
+  harness.pass(150);
+  t.equal(harness.replied()[0]?.rcode, RCODE.servFail);
+  t.equal(harness.open.size, 0);
+  harness.ask('example.com');
+  t.equal(harness.replied()[0]?.rcode, RCODE.servFail, 'at once');
+  t.equal(harness.sent().length, 0);
+  harness.pass(1_100);
+  harness.ask('example.com');
+  t.ok(harness.sent().length > 0, 'after a second it is tried again');
   t.end();
 });
 
-test('no server at all: SERVFAIL at once', (t) => {
-  const world = new World([]);
-  world.ask('example.com');
-  t.equal(world.replied()[0]?.rcode, RCODE.servFail);
+test('returns SERVFAIL at once if there is no upstream resolver', (t) => {
+  const harness = new Harness([]);
+  harness.ask('example.com');
+  t.equal(harness.replied()[0]?.rcode, RCODE.servFail);
   t.end();
 });
 
-test('an answer whose time is over is better than none (RFC 8767)', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('example.com');
-  const [send] = world.sent();
-  world.answer(send!, answerTo(send!, { ttl: 10 }));
-  world.pass(60_000);
-  world.replied();
-  world.ask('example.com');
-  world.pass(1_750);
-  t.equal(world.replied().length, 0);
-  world.pass(100);
-  const [stale] = world.replied();
+test('serves a stale response while no resolver responds (RFC 8767)', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('example.com');
+  const [send] = harness.sent();
+  harness.answer(send!, answerTo(send!, { ttl: 10 }));
+  harness.pass(60_000);
+  harness.replied();
+  harness.ask('example.com');
+  harness.pass(1_750);
+  t.equal(harness.replied().length, 0);
+  harness.pass(100);
+  const [stale] = harness.replied();
   t.equal(stale?.rcode, 0);
   t.equal(sound(stale!.bytes).answers[0]?.ttl, 30);
-  world.pass(3_000);
-  t.equal(world.replied().length, 0, 'once');
-  world.sent();
-  world.ask('example.com');
-  t.equal(world.replied().length, 1, 'at once, now that it is known that nobody answers');
-  t.equal(world.sent().length, 0);
-  world.pass(30_000);
-  world.ask('example.com');
-  const [again] = world.sent();
-  world.answer(again!, answerTo(again!, { ttl: 50 }));
+  harness.pass(3_000);
+  t.equal(harness.replied().length, 0, 'replies only once');
+  harness.sent();
+  harness.ask('example.com');
+  t.equal(harness.replied().length, 1, 'replies at once after a cached failure');
+  t.equal(harness.sent().length, 0);
+  harness.pass(30_000);
+  harness.ask('example.com');
+  const [again] = harness.sent();
+  harness.answer(again!, answerTo(again!, { ttl: 50 }));
   t.equal(
-    sound(world.replied()[0]!.bytes).answers[0]?.ttl,
+    sound(harness.replied()[0]!.bytes).answers[0]?.ttl,
     50,
-    'a new one as soon as there is one',
+    'serves a fresh response after recovery',
   );
-  world.pass(2 * 86_400_000);
-  world.ask('example.com');
-  world.pass(4_000);
-  t.equal(world.replied()[0]?.rcode, RCODE.servFail, 'but not for more than a day');
+  harness.pass(2 * 86_400_000);
+  harness.ask('example.com');
+  harness.pass(4_000);
+  t.equal(harness.replied()[0]?.rcode, RCODE.servFail, 'stale data expires after a day');
   t.end();
 });
 
-test('a server that refuses is followed by the next; what the last one said is what the client hears', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 2));
-  world.ask('example.com');
-  for (const send of world.sent())
-    world.answer(send, answerTo(send, { flags: RCODE.refused, addresses: 0 }));
-  for (const send of world.sent())
-    world.answer(send, answerTo(send, { flags: RCODE.refused, addresses: 0 }));
-  t.equal(world.replied()[0]?.rcode, RCODE.refused);
-  const other = new World(UPSTREAMS.slice(0, 1));
+test('tries the next resolver after an error and relays the last error code', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 2));
+  harness.ask('example.com');
+  for (const send of harness.sent())
+    harness.answer(send, answerTo(send, { flags: RCODE.refused, addresses: 0 }));
+  for (const send of harness.sent())
+    harness.answer(send, answerTo(send, { flags: RCODE.refused, addresses: 0 }));
+  t.equal(harness.replied()[0]?.rcode, RCODE.refused);
+  const other = new Harness(UPSTREAMS.slice(0, 1));
   other.ask('example.com');
   for (const send of other.sent())
     other.answer(send, answerTo(send, { flags: RCODE.servFail, addresses: 0 }));
@@ -380,10 +380,10 @@ test('a server that refuses is followed by the next; what the last one said is w
   t.end();
 });
 
-test('a server from before EDNS is asked without', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('example.com');
-  const [send] = world.sent();
+test('retries without EDNS after FORMERR', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('example.com');
+  const [send] = harness.sent();
   const bare = Uint8Array.of(
     send!.bytes[0]!,
     send!.bytes[1]!,
@@ -391,27 +391,27 @@ test('a server from before EDNS is asked without', (t) => {
     RCODE.formErr,
     ...new Uint8Array(8),
   );
-  world.answer(send!, bare);
-  const [again] = world.sent();
+  harness.answer(send!, bare);
+  const [again] = harness.sent();
   t.equal(sound(again!.bytes).additionals.length, 0);
-  world.answer(again!, answerTo(again!, { edns: false }));
-  t.equal(world.replied()[0]?.rcode, 0);
-  world.ask('example.org');
-  t.equal(sound(world.sent()[0]!.bytes).additionals.length, 0, 'from then on');
+  harness.answer(again!, answerTo(again!, { edns: false }));
+  t.equal(harness.replied()[0]?.rcode, 0);
+  harness.ask('example.org');
+  t.equal(sound(harness.sent()[0]!.bytes).additionals.length, 0, 'later queries omit EDNS too');
   t.end();
 });
 
-test('a truncated answer is fetched over TCP, and cut for who asked over UDP', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
-  world.ask('example.com', 'udp');
-  world.ask('example.com', 'edns', { shape: { edns: 1_232 } });
-  world.ask('example.com', 'tcp', { transport: 'tcp' });
-  const [send] = world.sent();
-  world.answer(send!, answerTo(send!, { flags: FLAG.truncated, addresses: 0 }));
-  const [tcp] = world.sent();
+test('retries a truncated response over TCP and truncates it for UDP clients', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
+  harness.ask('example.com', 'udp');
+  harness.ask('example.com', 'edns', { shape: { edns: 1_232 } });
+  harness.ask('example.com', 'tcp', { transport: 'tcp' });
+  const [send] = harness.sent();
+  harness.answer(send!, answerTo(send!, { flags: FLAG.truncated, addresses: 0 }));
+  const [tcp] = harness.sent();
   t.equal(tcp?.transport, 'tcp');
-  world.answer(tcp!, answerTo(tcp!, { addresses: 100, soa: { ttl: 1, minimum: 1 } }));
-  const replies = new Map(world.replied().map(({ token, bytes }) => [token, bytes]));
+  harness.answer(tcp!, answerTo(tcp!, { addresses: 100, soa: { ttl: 1, minimum: 1 } }));
+  const replies = new Map(harness.replied().map(({ token, bytes }) => [token, bytes]));
   for (const [token, bytesMax] of [
     ['udp', 512],
     ['edns', 1_232],
@@ -419,85 +419,85 @@ test('a truncated answer is fetched over TCP, and cut for who asked over UDP', (
     const bytes = replies.get(token)!;
     t.ok(bytes.length <= bytesMax, `${bytes.length}`);
     t.match(said(bytes), { isTruncated: true });
-    t.ok(said(bytes).answers.length > bytesMax / 20, 'with what fits');
+    t.ok(said(bytes).answers.length > bytesMax / 20, 'keeps the records that fit');
   }
   t.match(said(replies.get('tcp')!), { isTruncated: false });
   t.equal(said(replies.get('tcp')!).answers.length, 100);
   t.end();
 });
 
-test('questions are bounded, in all and of one client', (t) => {
-  const world = new World();
+test('limits pending questions in total and per client', (t) => {
+  const harness = new Harness();
   for (let index = 0; index < QUESTIONS_PER_CLIENT_MAX + 1; index += 1) {
-    world.ask(`${index}.a.example`, 'a', { client: '10.0.1.1' });
+    harness.ask(`${index}.a.example`, 'a', { client: '10.0.1.1' });
   }
-  t.equal(world.replied()[0]?.rcode, RCODE.servFail, 'one too many of one client');
-  world.ask('b.example', 'b', { client: '10.0.1.2' });
-  t.equal(world.replied().length, 0, 'others are not held up');
+  t.equal(harness.replied()[0]?.rcode, RCODE.servFail, 'enforces the limit per client');
+  harness.ask('b.example', 'b', { client: '10.0.1.2' });
+  t.equal(harness.replied().length, 0, 'other clients are not refused');
   for (let index = 0; index < QUESTIONS_MAX; index += 1) {
-    world.ask(`${index}.c.example`, 'c', { client: `10.0.2.${index % 250}` });
+    harness.ask(`${index}.c.example`, 'c', { client: `10.0.2.${index % 250}` });
   }
-  t.equal(world.forwarder.questions, QUESTIONS_MAX);
-  t.equal(world.counts.get('forward_refused_full'), 1 + 1 + QUESTIONS_PER_CLIENT_MAX);
-  t.ok(world.open.size <= 3 * QUESTIONS_MAX);
-  world.pass(4_000);
-  t.equal(world.forwarder.questions, 0);
-  t.equal(world.open.size, 0);
+  t.equal(harness.forwarder.questions, QUESTIONS_MAX);
+  t.equal(harness.counts.get('forward_refused_full'), 1 + 1 + QUESTIONS_PER_CLIENT_MAX);
+  t.ok(harness.open.size <= 3 * QUESTIONS_MAX);
+  harness.pass(4_000);
+  t.equal(harness.forwarder.questions, 0);
+  t.equal(harness.open.size, 0);
   t.end();
 });
 
-test('the cache is bounded', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
+test('limits the number of entries and bytes in the cache', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
   for (let index = 0; index < 6_000; index += 1) {
-    world.ask(`${index}.example`);
-    const [send] = world.sent();
-    world.answer(send!, answerTo(send!, { addresses: index % 100 }));
-    const { entries, bytes } = world.forwarder.cacheSize;
+    harness.ask(`${index}.example`);
+    const [send] = harness.sent();
+    harness.answer(send!, answerTo(send!, { addresses: index % 100 }));
+    const { entries, bytes } = harness.forwarder.cacheSize;
     if (entries > 4_096 || bytes > 2 * 1024 * 1024) t.fail(`${entries} entries, ${bytes} bytes`);
   }
-  t.ok(world.forwarder.cacheSize.entries > 100);
-  world.forwarder.setUpstreams(UPSTREAMS);
+  t.ok(harness.forwarder.cacheSize.entries > 100);
+  harness.forwarder.setUpstreams(UPSTREAMS);
   t.same(
-    world.forwarder.cacheSize,
+    harness.forwarder.cacheSize,
     { entries: 0, bytes: 0 },
-    'other servers may say something else',
+    'changing the resolvers clears the cache',
   );
   t.end();
 });
 
-test('a server that asks us what it is asked is left out', (t) => {
-  const world = new World(UPSTREAMS.slice(0, 1));
+test('suspends a resolver that forwards queries back to weft', (t) => {
+  const harness = new Harness(UPSTREAMS.slice(0, 1));
   for (const name of ['a.example', 'b.example', 'c.example']) {
-    world.ask(name);
-    world.ask(name, 'loop', { client: '192.0.2.1' });
+    harness.ask(name);
+    harness.ask(name, 'loop', { client: '192.0.2.1' });
   }
-  t.equal(world.loops, 1);
-  t.equal(world.sent().length, 3, 'and nothing is asked twice');
-  world.ask('d.example');
-  t.equal(world.sent().length, 0);
-  world.pass(61_000);
-  world.replied();
-  world.sent();
-  world.ask('d.example');
-  t.equal(world.sent().length, 1, 'for a minute');
+  t.equal(harness.loops, 1);
+  t.equal(harness.sent().length, 3, 'no query is forwarded twice');
+  harness.ask('d.example');
+  t.equal(harness.sent().length, 0);
+  harness.pass(61_000);
+  harness.replied();
+  harness.sent();
+  harness.ask('d.example');
+  t.equal(harness.sent().length, 1, 'the suspension ends after a minute');
   t.end();
 });
 
-test('whatever a server answers, nothing is thrown, and what is sent on is sound', (t) => {
+test('never throws or relays a malformed message for corrupted upstream responses', (t) => {
   const random = seeded(5);
   const below = (limit: number): number => Math.floor(random.next() * limit);
   for (let turn = 0; turn < 5_000; turn += 1) {
-    const world = new World(UPSTREAMS.slice(0, 1));
-    world.ask('www.example.com', 'x', { shape: { edns: 512 + below(800) } });
-    const [send] = world.sent();
+    const harness = new Harness(UPSTREAMS.slice(0, 1));
+    harness.ask('www.example.com', 'x', { shape: { edns: 512 + below(800) } });
+    const [send] = harness.sent();
     const bytes = answerTo(send!, {
       addresses: below(60),
       soa: { ttl: 1, minimum: 1 },
       flags: below(4),
     });
     for (let count = below(4); count > 0; count -= 1) bytes[below(bytes.length)] = below(256);
-    world.answer(send!, bytes);
-    for (const reply of world.replied()) {
+    harness.answer(send!, bytes);
+    for (const reply of harness.replied()) {
       if (readMessage(reply.bytes) === undefined) t.fail(Buffer.from(bytes).toString('hex'));
     }
   }

@@ -8,37 +8,41 @@ import { query, sound } from './queries.ts';
 
 const HEADER = 12;
 
-/** A message whose header is followed by these bytes. */
+/** Builds a message from a zeroed header and the given bytes. */
 function withHeader(...bytes: readonly (number | string)[]): Uint8Array {
   const rest = bytes.flatMap((one) => (typeof one === 'string' ? [...Buffer.from(one)] : [one]));
   return Uint8Array.from([...new Array(HEADER).fill(0), ...rest]);
 }
 
-test('names are read as RFC 1035 has them', (t) => {
+test('reads valid names and rejects malformed names (RFC 1035)', (t) => {
   const cases: readonly [string, Uint8Array, number, string | undefined][] = [
     ['the root', withHeader(0), 12, ''],
     ['labels in their case', withHeader(3, 'wEb', 4, 'weft', 0), 12, 'wEb.weft'],
     ['a pointer to an earlier name', withHeader(4, 'weft', 0, 1, 'a', 0xc0, 12), 18, 'a.weft'],
     ['a dot in a label', withHeader(3, 'a.b', 0), 12, 'a\\.b'],
     ['a backslash in a label', withHeader(2, '\\1', 0), 12, '\\\\1'],
-    ['bytes that are no letters', withHeader(3, 0, 32, 255, 0), 12, '\\000\\032\\255'],
+    ['unprintable bytes', withHeader(3, 0, 32, 255, 0), 12, '\\000\\032\\255'],
     ['no end', withHeader(3, 'web'), 12, undefined],
-    ['a label that is not all there', withHeader(9, 'web', 0), 12, undefined],
+    ['a truncated label', withHeader(9, 'web', 0), 12, undefined],
     ['nothing', withHeader(), 12, undefined],
     ['half a pointer', withHeader(1, 'a', 0xc0), 12, undefined],
     ['a pointer to itself', withHeader(0xc0, 12), 12, undefined],
-    ['a pointer to where it is read from', withHeader(1, 'a', 0xc0, 12), 12, undefined],
+    ['a pointer to the start of its name', withHeader(1, 'a', 0xc0, 12), 12, undefined],
     ['a pointer ahead', withHeader(0xc0, 14, 0), 12, undefined],
     ['a pointer into the header', withHeader(0xc0, 4), 12, undefined],
     ['two pointers to each other', withHeader(0xc0, 14, 0xc0, 12), 14, undefined],
-    ['a label of another kind', withHeader(0x41, 'a', 0), 12, undefined],
+    ['an extended label type', withHeader(0x41, 'a', 0), 12, undefined],
   ];
   for (const [what, bytes, at, name] of cases) t.equal(readName(bytes, at)?.name, name, what);
-  t.equal(readName(withHeader(4, 'weft', 0, 0xc0, 12, 9), 18)?.end, 20, 'what follows a pointer');
+  t.equal(
+    readName(withHeader(4, 'weft', 0, 0xc0, 12, 9), 18)?.end,
+    20,
+    'the name ends after its pointer',
+  );
   t.end();
 });
 
-test('a name has 255 bytes at most, however it is written', (t) => {
+test('rejects names over 255 bytes and long pointer chains', (t) => {
   const label = [63, 'a'.repeat(63)];
   const longest = withHeader(...label, ...label, ...label, 61, 'b'.repeat(61), 0);
   t.equal(readName(longest, 12)?.name.length, 253);
@@ -46,15 +50,16 @@ test('a name has 255 bytes at most, however it is written', (t) => {
   t.equal(readName(longer, 12), undefined);
   const pointed = withHeader(...label, ...label, ...label, 0, 62, 'b'.repeat(62), 0xc0, 12);
   t.equal(readName(pointed, 12 + 193), undefined, 'also with a pointer');
-  // Each pointer goes to one before: without a bound the last name would be read by 5,000 steps.
+  // Each pointer targets the previous pointer. Without a limit, the last name would take 5,000
+  // steps.
   const chain = [...withHeader(0)];
   for (let at = 12; chain.length < 10_000; at = chain.length - 2)
     chain.push(0xc0 | (at >> 8), at & 255);
-  t.equal(readName(Uint8Array.from(chain), chain.length - 2), undefined, 'of pointers alone');
+  t.equal(readName(Uint8Array.from(chain), chain.length - 2), undefined, 'a chain of pointers');
   t.end();
 });
 
-test('what people call something is a name if it can be one', (t) => {
+test('escapes user-chosen names and rejects names that are invalid in DNS', (t) => {
   t.equal(nameOf('web'), 'web');
   t.equal(nameOf('my_web.v2'), 'my_web.v2');
   t.equal(nameOf('käse'), 'k\\195\\164se');
@@ -73,7 +78,7 @@ const label = fc.oneof(
 );
 const name = fc.array(label, { minLength: 1, maxLength: 8 }).map((labels) => labels.join('.'));
 
-/** The text of a label, by the reader. */
+/** Converts the bytes of a label to text with `readName`. */
 function textOf(bytes: Uint8Array): string {
   return readName(withHeader(bytes.length, ...bytes, 0), 12)?.name ?? '';
 }
@@ -105,33 +110,37 @@ const record: fc.Arbitrary<NewRecord> = fc
   )
   .map(([owner, ttl, rest]) => ({ name: owner, ttl, ...rest }));
 
-test('what is written is read as it was meant', (t) => {
+test('round-trips questions and records through the writer and the reader', (t) => {
   const writer = new MessageWriter();
-  const property = fc.property(name, fc.array(record, { maxLength: 12 }), (asked, records) => {
-    writer.begin(1, 0x8000, MESSAGE_BYTES_MAX);
-    writer.question(asked, TYPE.a);
-    for (const one of records) writer.record('answer', one);
-    const bytes = writer.finish();
-    const message = sound(bytes);
-    const read = message.answers.map((view) => {
-      const data = readRecordData(bytes, view);
-      const { name: owner, type, ttl } = view;
-      return { name: owner, type, ttl, data };
-    });
-    const meant = records.map(({ name: owner, type, ttl, content }) => {
-      const kind = content.kind === 'bytes' ? 'unknown' : content.kind;
-      return { name: owner, type, ttl, data: { ...content, kind } };
-    });
-    return (
-      message.questions[0]?.name === asked &&
-      JSON.stringify(sorted(read)) === JSON.stringify(sorted(meant))
-    );
-  });
+  const property = fc.property(
+    name,
+    fc.array(record, { maxLength: 12 }),
+    (questionName, records) => {
+      writer.begin(1, 0x8000, MESSAGE_BYTES_MAX);
+      writer.question(questionName, TYPE.a);
+      for (const one of records) writer.record('answer', one);
+      const bytes = writer.finish();
+      const message = sound(bytes);
+      const read = message.answers.map((view) => {
+        const data = readRecordData(bytes, view);
+        const { name: owner, type, ttl } = view;
+        return { name: owner, type, ttl, data };
+      });
+      const meant = records.map(({ name: owner, type, ttl, content }) => {
+        const kind = content.kind === 'bytes' ? 'unknown' : content.kind;
+        return { name: owner, type, ttl, data: { ...content, kind } };
+      });
+      return (
+        message.questions[0]?.name === questionName &&
+        JSON.stringify(sorted(read)) === JSON.stringify(sorted(meant))
+      );
+    },
+  );
   fc.assert(property, { numRuns: 500 });
   t.end();
 });
 
-/** With the keys of objects in one order. */
+/** Returns a deep copy of `value` with sorted object keys. */
 function sorted(value: unknown): unknown {
   if (value instanceof Uint8Array) return [...value];
   if (Array.isArray(value)) return value.map(sorted);
@@ -140,7 +149,7 @@ function sorted(value: unknown): unknown {
   return Object.fromEntries(entries.map(([key, one]) => [key, sorted(one)]));
 }
 
-test('labels are written as they were read', (t) => {
+test('round-trips arbitrary label bytes through the text form', (t) => {
   const property = fc.property(fc.uint8Array({ minLength: 1, maxLength: 63 }), (bytes) => {
     const text = textOf(bytes);
     t.same(splitName(text), [text]);
@@ -151,7 +160,7 @@ test('labels are written as they were read', (t) => {
   t.end();
 });
 
-test('names are compressed, but for the target of SRV', (t) => {
+test('compresses names except the SRV target', (t) => {
   const writer = new MessageWriter();
   writer.begin(1, 0, MESSAGE_BYTES_MAX);
   writer.question('tasks.web.backend.weft', TYPE.a);
@@ -168,7 +177,7 @@ test('names are compressed, but for the target of SRV', (t) => {
   t.end();
 });
 
-test('what does not fit is left out as a whole', (t) => {
+test('omits a record entirely if it exceeds the size limit', (t) => {
   const writer = new MessageWriter();
   writer.begin(1, 0, 60);
   writer.question('web', TYPE.a);
@@ -190,7 +199,7 @@ test('what does not fit is left out as a whole', (t) => {
   t.end();
 });
 
-test('a message must be whole, and nothing behind it', (t) => {
+test('rejects a message that is cut short or has trailing bytes', (t) => {
   const whole = query('web.backend', { edns: 1232 });
   t.ok(readMessage(whole));
   for (let length = 0; length < whole.length; length += 1) {

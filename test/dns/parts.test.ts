@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { hasOnlyStubs, parseResolvConf } from '../../src/dns/resolv-conf.ts';
 import { StreamFrames, streamFrame } from '../../src/dns/stream-frames.ts';
 
-test('messages come out of a stream however it is cut', (t) => {
+test('reassembles TCP messages from chunks of any size', (t) => {
   const message = fc.uint8Array({ maxLength: 2_000 });
   const property = fc.property(
     fc.array(message, { maxLength: 6 }),
@@ -25,7 +25,7 @@ test('messages come out of a stream however it is cut', (t) => {
   t.end();
 });
 
-test('a promised message takes no memory before it comes', (t) => {
+test('reassembles a maximum-size message whose body arrives after its length prefix', (t) => {
   const frames = new StreamFrames();
   frames.push(Uint8Array.of(0xff, 0xff, 1));
   t.equal(frames.next(), undefined);
@@ -35,7 +35,7 @@ test('a promised message takes no memory before it comes', (t) => {
   t.end();
 });
 
-test('a resolv.conf is read as the C library reads it', (t) => {
+test('parses resolv.conf as libc does', (t) => {
   const text = `# by hand
 nameserver 192.0.2.1
  nameserver	2001:db8::1  # the second

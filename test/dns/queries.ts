@@ -13,16 +13,16 @@ import { FLAG, MESSAGE_BYTES_MAX, rcodeOf, TYPE } from '../../src/dns/protocol.t
 import type { ZoneEndpoint, ZoneNetwork, ZoneService } from '../../src/dns/zone.ts';
 import { makeRandom } from '../dataplane/frames.ts';
 
-/** What a query for a test is made of. */
+/** Optional fields of a test query. */
 export interface QueryShape {
   readonly id?: number;
   readonly type?: keyof typeof TYPE | number;
   readonly flags?: number;
-  /** UDP bytes that the OPT record says; none without one. */
+  /** UDP payload size in the OPT record. If undefined, the query has no OPT record. */
   readonly edns?: number;
 }
 
-/** A query as clients send it. */
+/** Builds a client query in wire format. */
 export function query(name: string, shape: QueryShape = {}): Uint8Array {
   const { id = 7, type = 'a', flags = FLAG.recursionDesired, edns } = shape;
   const writer = new MessageWriter();
@@ -32,8 +32,8 @@ export function query(name: string, shape: QueryShape = {}): Uint8Array {
   return writer.finish();
 }
 
-/** What an answer says, as words. */
-export interface Said {
+/** Summary of a response, with its records as sorted strings. */
+export interface ResponseSummary {
   readonly rcode: number;
   readonly isTruncated: boolean;
   readonly answers: readonly string[];
@@ -41,8 +41,12 @@ export interface Said {
   readonly additionals: readonly string[];
 }
 
-/** Reads an answer. @throws {Error} if it is no sound message */
-export function said(bytes: Uint8Array): Said {
+/**
+ * Summarizes a response for assertions.
+ *
+ * @throws {Error} if the message is malformed
+ */
+export function said(bytes: Uint8Array): ResponseSummary {
   const message = sound(bytes);
   const words = (records: readonly RecordView[]): readonly string[] =>
     records.map((record) => wordsOf(bytes, record)).sort();
@@ -55,10 +59,15 @@ export function said(bytes: Uint8Array): Said {
   };
 }
 
-/** Reads a message. @throws {Error} if it is not sound */
+/**
+ * Parses a message that must be well-formed.
+ *
+ * @throws {Error} if the message is malformed
+ */
 export function sound(bytes: Uint8Array): Message {
   const message = readMessage(bytes);
-  if (message === undefined) throw new Error(`not sound: ${Buffer.from(bytes).toString('hex')}`);
+  if (message === undefined)
+    throw new Error(`malformed message: ${Buffer.from(bytes).toString('hex')}`);
   return message;
 }
 
@@ -75,7 +84,7 @@ function wordsOf(bytes: Uint8Array, record: RecordView): string {
   return about;
 }
 
-/** Seeded chance. */
+/** Returns a deterministic random source for `seed`. */
 export function seeded(seed: number): Random {
   const below = makeRandom(seed);
   return {
@@ -84,7 +93,7 @@ export function seeded(seed: number): Random {
   };
 }
 
-/** `10.0.1.2 fd00::2` as addresses. */
+/** Parses space-separated addresses such as `10.0.1.2 fd00::2`. */
 export function ips(text: string): readonly Ip[] {
   return text.split(' ').filter(Boolean).map(parseIp);
 }

@@ -34,14 +34,14 @@ function answer(bytes: Uint8Array, from: Sender = UDP): Uint8Array {
   return reaction.bytes;
 }
 
-/** `bytes` with some replaced. */
+/** Returns a copy of `bytes` with the values at the given offsets replaced. */
 function patched(bytes: Uint8Array, patches: Readonly<Record<number, number>>): Uint8Array {
   const copy = bytes.slice();
   for (const [at, value] of Object.entries(patches)) copy[Number(at)] = value;
   return copy;
 }
 
-test('what is no query gets no answer', (t) => {
+test('drops short messages, responses and UDP queries from reflecting ports', (t) => {
   const cases: readonly [string, Uint8Array, Partial<Sender>, string][] = [
     ['too short for a header', query('web').subarray(0, 11), {}, 'short'],
     ['an answer', query('web', { flags: FLAG.response }), {}, 'response'],
@@ -56,12 +56,12 @@ test('what is no query gets no answer', (t) => {
   t.equal(
     responder.react(query('web'), { ...TCP, port: 53 }).kind,
     'answer',
-    'TCP has shaken hands',
+    'TCP accepts any source port',
   );
   t.end();
 });
 
-test('what cannot be answered is refused by its code', (t) => {
+test('rejects malformed and unsupported queries with the matching RCODE', (t) => {
   const plain = query('web', { id: 0x1234 });
   const edns = query('web', { edns: 1_232 });
   const twoEdns = patched(Uint8Array.of(...edns, ...edns.subarray(-11)), { 11: 2 });
@@ -69,44 +69,44 @@ test('what cannot be answered is refused by its code', (t) => {
     ['no question', patched(plain.subarray(0, 12), { 5: 0 }), RCODE.formErr],
     ['two questions', patched(plain, { 5: 2 }), RCODE.formErr],
     ['half a question', plain.subarray(0, plain.length - 1), RCODE.formErr],
-    ['something behind it', Uint8Array.of(...plain, 0), RCODE.formErr],
-    ['an answer in it', patched(plain, { 7: 1 }), RCODE.formErr],
-    ['a record that is not there', patched(plain, { 11: 1 }), RCODE.formErr],
+    ['a trailing byte', Uint8Array.of(...plain, 0), RCODE.formErr],
+    ['an answer record in the query', patched(plain, { 7: 1 }), RCODE.formErr],
+    ['a missing additional record', patched(plain, { 11: 1 }), RCODE.formErr],
     ['two OPT records', twoEdns, RCODE.formErr],
     ['an update', query('web', { flags: 5 << 11 }), RCODE.notImp],
     ['a status request', query('web', { flags: 2 << 11 }), RCODE.notImp],
     ['class CH', patched(plain, { [plain.length - 1]: 3 }), RCODE.refused],
     ['a transfer', query('web', { type: 'axfr' }), RCODE.refused],
-    ['a transfer of changes', query('web', { type: 'ixfr' }), RCODE.refused],
+    ['an incremental transfer', query('web', { type: 'ixfr' }), RCODE.refused],
     ['a foreign name without recursion', query('example.com', { flags: 0 }), RCODE.refused],
   ];
   for (const [what, bytes, rcode] of cases) {
     const { header, questions } = sound(answer(bytes));
     t.equal(rcodeOf(header.flags), rcode, what);
-    t.equal(header.id, (bytes[0]! << 8) | bytes[1]!, 'with its id');
-    t.ok(header.flags & FLAG.response, 'as an answer');
+    t.equal(header.id, (bytes[0]! << 8) | bytes[1]!, 'keeps the query ID');
+    t.ok(header.flags & FLAG.response, 'sets the QR bit');
     t.ok(questions.length <= 1);
   }
   t.equal(
     rcodeOf(sound(answer(query('web', { flags: 0 }))).header.flags),
     0,
-    'ours need no recursion',
+    'local names do not need the RD flag',
   );
   t.end();
 });
 
-test('ANY is answered with next to nothing (RFC 8482)', (t) => {
+test('answers ANY with a single HINFO record (RFC 8482)', (t) => {
   t.same(said(answer(query('web', { type: 'any' }))).answers, ['web hinfo']);
   t.same(said(answer(query('example.com', { type: 'any' }))).answers, ['example.com hinfo']);
   t.equal(said(answer(query('nothing.weft', { type: 'any' }))).rcode, RCODE.nxDomain);
   t.end();
 });
 
-test('EDNS is answered by EDNS, and no other query is', (t) => {
+test('includes an OPT record only if the query has EDNS', (t) => {
   t.equal(sound(answer(query('web'))).additionals.length, 0);
   const [opt] = sound(answer(query('web', { edns: 4_096 }))).additionals;
   t.equal(opt?.type, TYPE.opt);
-  t.equal(opt?.class, UDP_BYTES_MAX, 'our own size');
+  t.equal(opt?.class, UDP_BYTES_MAX, 'advertises the payload size of the server');
   t.equal(opt?.ttl, 0, 'version 0, no flags');
   const bytes = query('web', { edns: 1_232 });
   const versioned = sound(answer(patched(bytes, { [bytes.length - 5]: 1 })));
@@ -117,15 +117,15 @@ test('EDNS is answered by EDNS, and no other query is', (t) => {
     'BADVERS is 16: 1 in the OPT record, 0 in the header',
   );
   const withDo = sound(answer(patched(bytes, { [bytes.length - 4]: 0x80 })));
-  t.equal(withDo.additionals[0]?.ttl, 0, 'DNSSEC is not spoken');
+  t.equal(withDo.additionals[0]?.ttl, 0, 'does not echo the DO bit');
   t.end();
 });
 
-test('an answer is no longer than the client takes', (t) => {
+test("truncates a response to the client's size limit", (t) => {
   const cases: readonly [string, Uint8Array, Sender, number, boolean][] = [
     ['512 without EDNS', query('web'), UDP, 512, true],
     ['512 at least', query('web', { edns: 100 }), UDP, 512, true],
-    ['as it says', query('web', { edns: 700 }), UDP, 700, true],
+    ['the advertised size', query('web', { edns: 700 }), UDP, 700, true],
     ['1232 at most', query('web', { edns: 65_535 }), UDP, UDP_BYTES_MAX, true],
     ['all over TCP', query('web'), TCP, MESSAGE_BYTES_MAX, false],
   ];
@@ -148,7 +148,7 @@ test('an answer is no longer than the client takes', (t) => {
   t.end();
 });
 
-test('additional records that do not fit are no loss', (t) => {
+test('drops additional records that do not fit without setting the TC bit', (t) => {
   const few = network('few', '10.0.2.0/24', [
     service('web', { ports, endpoints: endpoints.slice(0, 10) }),
   ]);
@@ -167,13 +167,13 @@ test('additional records that do not fit are no loss', (t) => {
   return t.end();
 });
 
-test('names of one label are forwarded, unless they are to stay here', (t) => {
+test('forwards single-label names unless forwardsSingleLabels is off', (t) => {
   t.equal(responder.react(query('printer'), UDP).kind, 'foreign');
   const strict = new Responder(zones, seeded(1));
   strict.forwardsSingleLabels = false;
   const reaction = strict.react(query('printer'), UDP);
   t.equal(reaction.kind === 'answer' && said(reaction.bytes).rcode, RCODE.nxDomain);
   t.equal(strict.react(query('example.com'), UDP).kind, 'foreign');
-  t.equal(strict.react(query('', { type: 'ns' }), UDP).kind, 'foreign', 'the root has none');
+  t.equal(strict.react(query('', { type: 'ns' }), UDP).kind, 'foreign', 'the root has no label');
   t.end();
 });

@@ -2,18 +2,18 @@ import { MessageWriter } from '../../src/dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX, TYPE } from '../../src/dns/protocol.ts';
 import { sound } from './queries.ts';
 
-/** A server for tests that is never reached. */
+/** Address of a fake upstream resolver. No test sends packets to this address. */
 export const UPSTREAM = { address: '192.0.2.1', port: 53 } as const;
 
 const writer = new MessageWriter();
 
-/** What a server may answer to `asked`. */
+/** Builds an upstream resolver's response to the given query. */
 export function answerOf(
-  asked: Uint8Array,
+  sentQuery: Uint8Array,
   shape: { readonly flags?: number; readonly addresses?: number; readonly soa?: boolean },
 ): Uint8Array {
   const { flags = 0, addresses = 0, soa = false } = shape;
-  const { header, questions } = sound(asked);
+  const { header, questions } = sound(sentQuery);
   const name = questions[0]?.name ?? '';
   writer.begin(header.id, FLAG.response | flags, MESSAGE_BYTES_MAX);
   writer.question(name, questions[0]?.type ?? TYPE.a);

@@ -1,5 +1,5 @@
-// Any sequence of changes gives the answers that a server has which knows nothing but their result, and
-// those that a slow search through the zones finds.
+// Model tests for zones. Incremental changes must give the same responses as zones built from the
+// final state. The responses must also match a naive search.
 import { deepEqual } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
@@ -43,7 +43,7 @@ const zone: fc.Arbitrary<ZoneNetwork> = fc
     ...network(name, '10.0.1.0/24 fd00::/64', all, others),
     id: `id-${id}`,
   }));
-/** A change to a whole zone, or one that keeps most of its objects. */
+/** Step of a test run: replaces, removes or copies a network, or changes one of its services. */
 type Step =
   | { readonly kind: 'set'; readonly zone: ZoneNetwork }
   | { readonly kind: 'gone'; readonly id: string }
@@ -57,22 +57,22 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   fc.record({ kind: fc.constant('copy' as const), id }),
 );
 
-const ASKED = [
+const QUERIED_NAMES = [
   ...[...NAMES, ...TASKS, 'web.1', 'api.1'].flatMap((name) => nameOf(name) ?? []),
   ...['tasks.web', 'tasks.db', '_http._tcp.web', '_tcp.web', 'aaa'],
 ];
 
-/** Who asks. */
-const ASKER = '10.0.1.250';
+/** Address of the test client. */
+const CLIENT = '10.0.1.250';
 
 const responders = new WeakMap<Zones, Responder>();
 
-test('changes give what their result gives', (t) => {
+test('gives the same responses after incremental changes as after a full load', (t) => {
   fc.assert(fc.property(fc.array(step, { maxLength: 8 }), compare), { numRuns: 60 });
   t.end();
 });
 
-test('of networks with one name it does not matter which had it first', (t) => {
+test('resolves networks with equal names regardless of which had the name first', (t) => {
   const subnets = '10.0.1.0/24 fd00::/64';
   const web = service('web', { vips: '10.0.1.2' });
   compare([
@@ -84,13 +84,13 @@ test('of networks with one name it does not matter which had it first', (t) => {
   t.end();
 });
 
-test('networks with one name: the host finds services of all, others where they ask first', (t) => {
+test("resolves equally named networks to all for the host and to the query's network otherwise", (t) => {
   const [one, two] = ['1', '2'].map((digit) => {
     const web = service('web', { vips: `10.0.${digit}.2` });
     return { ...network('blue', `10.0.${digit}.0/24`, [web]), id: `id-${digit}` };
   });
   const zones = zonesOf([one!, two!]);
-  zones.apply({ kind: 'asker', address: ips(ASKER)[0]!, networkIds: ['id-1', 'id-2'] });
+  zones.apply({ kind: 'asker', address: ips(CLIENT)[0]!, networkIds: ['id-1', 'id-2'] });
   for (const name of ['web.blue', 'web.blue.weft']) {
     t.same(answerOf(zones, name, 'host'), ['10.0.1.2', '10.0.2.2']);
     t.same(answerOf(zones, name, 'id-1'), ['10.0.1.2']);
@@ -99,7 +99,10 @@ test('networks with one name: the host finds services of all, others where they 
   t.end();
 });
 
-/** Throws if what was told step by step gives other answers than its result, told at once in any order. */
+/**
+ * Applies `steps` incrementally. Throws if a response differs from zones that load the final state,
+ * forward or reversed.
+ */
 function compare(steps: readonly Step[]): void {
   const known = new Map<string, ZoneNetwork>();
   const differ = new ZoneDiffer();
@@ -120,7 +123,7 @@ function compare(steps: readonly Step[]): void {
   const result = [...known.values()];
   const fresh = [zonesOf(result), zonesOf(result.toReversed())];
   for (const networkId of ['id-1', 'id-2', 'host']) {
-    for (const name of ASKED.flatMap((one) => [
+    for (const name of QUERIED_NAMES.flatMap((one) => [
       one,
       `${one}.blue`,
       `${one}.blue.weft`,
@@ -131,7 +134,7 @@ function compare(steps: readonly Step[]): void {
         deepEqual(answer, answerOf(one, name, networkId), `${networkId} ${name}`);
       }
       const slow = slowAddresses(known.get(networkId), name);
-      if (slow !== undefined) deepEqual(answer, slow, `${networkId} ${name}, looked for slowly`);
+      if (slow !== undefined) deepEqual(answer, slow, `${networkId} ${name}, by linear search`);
     }
   }
 }
@@ -158,7 +161,7 @@ function after(
 function answerOf(zones: Zones, name: string, networkId: string): unknown {
   const scope =
     networkId === 'host' ? ({ kind: 'host' } as const) : ({ kind: 'network', networkId } as const);
-  const from = { scope, address: ASKER, port: 4_000, transport: 'tcp' } as const;
+  const from = { scope, address: CLIENT, port: 4_000, transport: 'tcp' } as const;
   const reaction = responderOf(zones).react(query(name), from);
   if (reaction.kind !== 'answer') return reaction.kind;
   const { rcode, answers } = said(reaction.bytes);
@@ -171,14 +174,17 @@ function responderOf(zones: Zones): Responder {
   return responder;
 }
 
-/** The addresses of a plain name on a network; undefined where the search does not know. */
+/**
+ * Resolves an unqualified service name by linear search. Returns undefined for names that this
+ * model does not cover.
+ */
 function slowAddresses(zone: ZoneNetwork | undefined, name: string): readonly string[] | undefined {
   if (zone === undefined || name.includes('blue') || name.startsWith('_')) return undefined;
   const isCalled = (words: string): boolean => nameOf(words)?.toLowerCase() === name.toLowerCase();
   const named = zone.services.filter((one) => isCalled(one.name));
   const found =
     named.length > 0 ? named : zone.services.filter((one) => one.aliases.some(isCalled));
-  // An alias such as `web.v2` gives way to the service `web` of the network `v2`.
+  // Service `web` on network `v2` takes precedence over the alias `web.v2`.
   const isQualified = named.length === 0 && /\.v2$/i.test(name);
   if (found.length === 0 || isQualified) return undefined;
   return found
@@ -189,7 +195,7 @@ function slowAddresses(zone: ZoneNetwork | undefined, name: string): readonly st
     .sort();
 }
 
-test('reverse names follow changes', (t) => {
+test('returns NXDOMAIN for PTR queries of addresses that lost their owner', (t) => {
   const property = fc.property(fc.array(zone, { minLength: 1, maxLength: 6 }), (list) => {
     const differ = new ZoneDiffer();
     const zones = new Zones();
@@ -206,8 +212,8 @@ test('reverse names follow changes', (t) => {
       const isOwned = owners?.some(
         ({ names, addresses }) => names.length > 0 && addresses.includes(ip!),
       );
-      if (isVip || isOwned) continue; // one of several may have it
-      deepEqual(found?.rcode, 3, `nobody has ${host}`);
+      if (isVip || isOwned) continue; // The address may have several owners.
+      deepEqual(found?.rcode, 3, `10.0.1.${host} has no owner`);
     }
   });
   fc.assert(property, { numRuns: 100 });
