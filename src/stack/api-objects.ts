@@ -7,10 +7,10 @@ import type * as Container from '../core/container-spec.ts';
 import type { ContentSpec, Ipam, NetworkCreateRequest } from '../core/docker-api.ts';
 import type * as Spec from '../core/service-spec.ts';
 
-/** `T` with `Fields` required. */
+/** Type `T` with the properties `Fields` made required. */
 type WithRequired<T, Fields extends keyof T> = T & Required<Pick<T, Fields>>;
 
-/** `T` with `Fields` optional. */
+/** Type `T` with the properties `Fields` made optional. */
 type WithOptional<T, Fields extends keyof T> = Omit<T, Fields> & Partial<Pick<T, Fields>>;
 
 /** Network that a stack creates. */
@@ -61,14 +61,17 @@ export interface ServiceSpec
   readonly EndpointSpec: Omit<Spec.EndpointSpec, 'Ports'> & { readonly Ports: readonly Port[] };
 }
 
-/** Ids by name. */
+/** IDs of networks, secrets and configs, keyed by name. */
 export interface ReferenceIds {
   readonly networks: ReadonlyMap<string, string>;
   readonly secrets: ReadonlyMap<string, string>;
   readonly configs: ReadonlyMap<string, string>;
 }
 
-/** The spec with ids in place of names, where there is one. */
+/**
+ * Returns a copy of `spec` that refers to networks, secrets and configs by ID. A name without a
+ * known ID stays in place.
+ */
 export function bindReferences(spec: ServiceSpec, ids: ReferenceIds): ServiceSpec {
   const { TaskTemplate: template } = spec;
   const { Secrets: secrets, Configs: configs } = template.ContainerSpec;

@@ -16,11 +16,11 @@ import {
 } from './tree.ts';
 
 /**
- * Gives every value that may be written in several ways its long form (compose-go `transform`), so
- * that merging and reading know one form alone.
+ * Expands every short syntax to its long syntax (compose-go `transform`). Merging and conversion
+ * then handle only the long syntax.
  *
- * @param root - Of the shape of the schema.
- * @throws {StackError} with every short form that cannot be read
+ * @param root - Tree that passed schema validation.
+ * @throws {StackError} listing every invalid short syntax
  */
 export function canonical(root: MapNode): MapNode {
   const problems: Problem[] = [];
@@ -41,7 +41,7 @@ export function canonical(root: MapNode): MapNode {
   return result;
 }
 
-/** A command line as its words. */
+/** Splits a command string into a list of words. */
 const words: Form = (node, path, report) => {
   const text = textOf(node);
   if (text === undefined) return node;
@@ -55,14 +55,14 @@ const words: Form = (node, path, report) => {
   );
 };
 
-/** A shell's command line as a health check runs it. */
+/** Expands a health check's `test` string to `[CMD-SHELL, string]`. */
 const healthTest: Form = (node) => {
   const text = textOf(node);
   if (text === undefined) return node;
   return list([scalar('CMD-SHELL', node.place), scalar(text, node.place)], node.place);
 };
 
-/** `[a, b]` as `{a: , b: }`. */
+/** Converts the list `[a, b]` to the mapping `{a: null, b: null}`. */
 const names: Form = (node) =>
   node.kind === 'list'
     ? map(
@@ -96,7 +96,7 @@ const dependencies: Form = (node) => {
   return map(entries, node.place);
 };
 
-/** Makes maps of the texts in a list: `a` becomes `{key: a}`. */
+/** Returns a form that expands each list item `a` to `{key: a}` and adds the defaults in `rest`. */
 function itemsAs(key: string, rest: readonly (readonly [string, boolean])[] = []): Form {
   return (node) => {
     if (node.kind !== 'list') return node;
@@ -148,7 +148,7 @@ const SERVICE_FORMS: Forms = [
 
 const RESOURCE_FORMS: Forms = [['labels', labels]];
 
-/** `external: {name: x}`, of old, as `external: true` and `name: x`. */
+/** Rewrites the deprecated `external: {name: x}` as `external: true` and `name: x`. */
 function externalForm(
   node: TreeNode,
   path: TreePath,
@@ -161,7 +161,7 @@ function externalForm(
   const ownName = textOf(node.entries.get('name'));
   if (name === undefined || textOf(name) === ownName) return result;
   if (ownName !== undefined) {
-    const message = `name ${ownName} and external.name ${textOf(name)} differ: expected name alone`;
+    const message = `name ${ownName} and external.name ${textOf(name)} differ: expected only name`;
     report({ place: external.place, path: [...path, 'external'], message });
   }
   return withEntry(result, 'name', name);

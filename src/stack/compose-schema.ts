@@ -3,21 +3,21 @@ import composeSpec from './compose-spec.json' with { type: 'json' };
 import type { Problem } from './stack-error.ts';
 import { formatPath, type MapNode, nearestTo, type TreePath, toPlain } from './tree.ts';
 
-/** Whether a file must be whole, or may leave out what other files say. */
+/** Validation mode. A `part` may omit required keys, because another file may supply them. */
 export type Completeness = 'part' | 'whole';
 
 let compiled: ValidateFunction | undefined;
 
-/** Compiled once, when the first file is checked: it takes some 100 ms. */
+/** Returns the schema validator. Compiles it on first use, which takes about 100 ms. */
 function validator(): ValidateFunction {
   compiled ??= new Ajv2020({ allErrors: true, strict: false, verbose: true }).compile(composeSpec);
   return compiled;
 }
 
 /**
- * Compares a tree with the schema of the Compose specification.
+ * Validates a tree against the JSON schema of the Compose specification.
  *
- * @returns what is wrong, at most one problem for each value; empty if nothing is
+ * @returns the violations, at most one per value
  */
 export function schemaProblems(root: MapNode, completeness: Completeness): Problem[] {
   const validate = validator();
@@ -28,7 +28,7 @@ export function schemaProblems(root: MapNode, completeness: Completeness): Probl
     if (IGNORED.has(error.keyword)) continue;
     const path = pathOf(root, error);
     const key = JSON.stringify(path);
-    // Another file may say what is missing; then it is no matter what else the value could have been.
+    // Another file may supply the missing key, so ignore all errors of this value.
     if (completeness === 'part' && error.keyword === 'required') waived.add(key);
     const failure = failures.get(key);
     if (failure === undefined) failures.set(key, { path, errors: [error] });
@@ -47,10 +47,13 @@ interface Failure {
   readonly errors: ErrorObject[];
 }
 
-/** They say that others failed, which say why. */
+/** Schema keywords whose errors only summarize the more specific errors of their subschemas. */
 const IGNORED: ReadonlySet<string> = new Set(['oneOf', 'anyOf', 'allOf', 'if']);
 
-/** A value that may be one of several things fails as all of them: the deepest reason is the one meant. */
+/**
+ * Keeps only the most deeply nested failures. A value with several allowed forms fails every form,
+ * and the deepest failure is the relevant one.
+ */
 function deepest(failures: readonly Failure[]): Failure[] {
   const above = new Set<string>();
   for (const { path } of failures) {
@@ -97,25 +100,26 @@ function reason(error: ErrorObject): string {
   if (keyword === 'uniqueItems') {
     return `item ${params.j} is the same as item ${params.i}: expected each once`;
   }
-  if (keyword === 'pattern') return `expected a text like ${params.pattern}, not ${given(data)}`;
+  if (keyword === 'pattern')
+    return `expected a string that matches ${params.pattern}, not ${given(data)}`;
   if (keyword === 'minimum') return `expected ${params.limit} or more, not ${given(data)}`;
   if (keyword === 'maximum') return `expected ${params.limit} or less, not ${given(data)}`;
   return `${error.message ?? 'is not valid'}, not ${given(data)}`;
 }
 
-/** A key that the schema does not have, with the one that was probably meant. */
+/** Describes an unknown key and suggests a similar key from the schema. */
 function unknownKey(path: TreePath, error: ErrorObject): string {
   const key = String(path.at(-1));
   const parent = path.length === 1 ? 'the top level' : formatPath(path.slice(0, -1));
   const known = Object.keys((error.parentSchema?.properties as object | undefined) ?? {});
   if (known.length === 0) {
-    return `${JSON.stringify(key)} is no name: expected letters, digits, ".", "_" and "-"`;
+    return `${JSON.stringify(key)} is not a valid name: expected letters, digits, ".", "_" and "-"`;
   }
   const near = known.filter((name) => editDistance(name, key) <= 2).sort()[0];
   return `is not a key of ${parent}${near === undefined ? '' : `: did you mean ${near}?`}`;
 }
 
-/** Edits that make `b` of `a` (Levenshtein). */
+/** Returns the Levenshtein distance between two strings. */
 function editDistance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, index) => index);
   for (let i = 1; i <= a.length; i += 1) {

@@ -6,7 +6,10 @@ import { textOf } from './tree.ts';
 
 type Environment = Pick<ContainerSpec, 'Env' | 'Labels'>;
 
-/** What a task runs, and as whom. */
+/**
+ * Converts the service keys that define a task's process: image, command, user, health check and
+ * environment.
+ */
 export function convertProcess(service: Section): Partial<ContainerSpec> {
   return present({
     Image: service.text('image'),
@@ -26,7 +29,10 @@ export function convertProcess(service: Section): Partial<ContainerSpec> {
   });
 }
 
-/** In the order of names: it must not matter how they are written. */
+/**
+ * Converts `environment` and `labels`. Sorts the variables, so their order in the file does not
+ * change the spec.
+ */
 function convertEnvironment(service: Section): Environment {
   const variables = Object.entries(service.pairs('environment'));
   return {
@@ -35,7 +41,7 @@ function convertEnvironment(service: Section): Environment {
   };
 }
 
-/** What a task may do, and what it sees of the world. */
+/** Converts the service keys that define a task's capabilities, limits and name resolution. */
 export function convertSandbox(service: Section): Partial<ContainerSpec> {
   return present({
     ReadOnly: service.flag('read_only'),
@@ -54,7 +60,10 @@ export function convertSandbox(service: Section): Partial<ContainerSpec> {
   });
 }
 
-/** `NET_ADMIN` is `CAP_NET_ADMIN` (docker/cli `opts.NormalizeCapability`). */
+/**
+ * Normalizes a capability name: `NET_ADMIN` becomes `CAP_NET_ADMIN` (docker/cli
+ * `opts.NormalizeCapability`).
+ */
 function capability(name: string): string {
   const upper = name.trim().toUpperCase();
   return upper === 'ALL' || upper.startsWith('CAP_') ? upper : `CAP_${upper}`;
@@ -85,7 +94,7 @@ function convertHealthCheck(check: Section | undefined): HealthConfig | undefine
   });
 }
 
-/** `ulimits`, in the order of their names: one number for both limits, or one for each. */
+/** Converts `ulimits`, sorted by name. A single number sets both the soft and the hard limit. */
 function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
   const value = service.node.entries.get('ulimits');
   if (value?.kind !== 'map') return [];
@@ -95,7 +104,7 @@ function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
     if (single !== undefined) {
       const number = Number(textOf(single));
       if (!Number.isSafeInteger(number) || number < -1) {
-        section.failWhole(`${textOf(single)} is no limit: expected a whole number, or -1`);
+        section.failWhole(`${textOf(single)} is not a valid limit: expected a whole number, or -1`);
       }
       return { Name: name, Soft: number, Hard: number };
     }
@@ -109,7 +118,7 @@ function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
   return limits.sort((a, b) => (a.Name < b.Name ? -1 : 1));
 }
 
-/** Lines of `/etc/hosts`: an address and a name. */
+/** Converts `extra_hosts` to `/etc/hosts` lines of the form `ADDRESS NAME`. */
 function convertHosts(service: Section): string[] {
   const value = service.node.entries.get('extra_hosts');
   service.skip('extra_hosts');
@@ -124,7 +133,7 @@ function convertHosts(service: Section): string[] {
   );
 }
 
-/** `logging`. */
+/** Converts a service's `logging` section to a log driver spec. */
 export function convertLogging(service: Section): TaskSpec['LogDriver'] {
   const logging = service.section('logging');
   if (logging === undefined) return undefined;

@@ -7,29 +7,32 @@ import type { Section } from './section.ts';
 import type { SourceFiles } from './source-files.ts';
 import type { Place, TreePath } from './tree.ts';
 
-/** Bytes that are one too many (swarmkit `api/validation/secrets.go`, `manager/controlapi/config.go`). */
+/**
+ * Maximum size of a secret or config, exclusive (swarmkit `api/validation/secrets.go`,
+ * `manager/controlapi/config.go`).
+ */
 const BYTES_LIMIT: Readonly<Record<ContentKind, number>> = {
   secret: 500 * 1024,
   config: 1000 * 1024,
 };
 const FILE_MODE_DEFAULT = 0o444;
 
-/** Something that a stack uses and does not create: where the file says so. */
+/** Network, secret or config with `external: true`, and the location of its declaration. */
 export interface External {
   readonly name: string;
   readonly place: Place;
   readonly path: TreePath;
 }
 
-/** The secrets or configs of a stack. */
+/** Top-level secrets or configs of a stack. */
 export interface Definitions {
-  /** Names in the cluster by names in the file. */
+  /** Map from each key in the Compose file to the object's name in the cluster. */
   readonly names: ReadonlyMap<string, string>;
   readonly created: readonly DataSpec[];
   readonly external: readonly External[];
 }
 
-/** Where content comes from. */
+/** Stack name, files and variables needed to load secrets and configs. */
 export interface DataSources {
   readonly stack: string;
   readonly files: SourceFiles;
@@ -37,7 +40,7 @@ export interface DataSources {
 }
 
 /**
- * Reads the secrets or configs at the top level, with their content.
+ * Reads the top-level `secrets` or `configs` and loads their data.
  *
  * @throws {StackError} if a file cannot be read
  */
@@ -75,11 +78,14 @@ const CONTENT_KEYS = ['file', 'environment', 'content'] as const;
 
 function refuseContent(section: Section): void {
   for (const key of [...CONTENT_KEYS, 'driver']) {
-    if (section.has(key)) section.fail(key, 'is not for what is external: it exists already');
+    if (section.has(key)) section.fail(key, 'is not allowed with external: true');
   }
 }
 
-/** @returns undefined if there is none, which has been reported */
+/**
+ * Loads the data of a secret or config. Reports a problem and returns undefined if the data is
+ * missing or invalid.
+ */
 async function contentOf(
   kind: ContentKind,
   section: Section,
@@ -119,7 +125,10 @@ async function readContent(
   return value === undefined ? undefined : new TextEncoder().encode(value);
 }
 
-/** `secrets` of a service, in the order of their names: it must not matter. */
+/**
+ * Converts a service's `secrets`. Sorts them by name, so their order in the file does not change
+ * the spec.
+ */
 export function convertSecrets(service: Section, definitions: Definitions): SecretReference[] {
   return references('secrets', service, definitions).map(({ name, file }) => ({
     SecretName: name,
@@ -127,7 +136,7 @@ export function convertSecrets(service: Section, definitions: Definitions): Secr
   }));
 }
 
-/** `configs` of a service, in the order of their names. */
+/** Converts a service's `configs`, sorted by name. */
 export function convertConfigs(service: Section, definitions: Definitions): ConfigReference[] {
   return references('configs', service, definitions).map(({ name, file }) => ({
     ConfigName: name,

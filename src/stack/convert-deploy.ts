@@ -12,7 +12,7 @@ import { textOf } from './tree.ts';
 
 const MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
 
-/** How many tasks a service has: `deploy.mode`, `deploy.replicas`, `scale`. */
+/** Converts `deploy.mode`, `deploy.replicas` and `scale` to a service mode. */
 export function convertMode(service: Section, deploy: Section | undefined): ServiceMode {
   const mode = deploy?.choice('mode', MODES) ?? 'replicated';
   const scale = service.integer('scale', 0);
@@ -39,7 +39,7 @@ export function convertMode(service: Section, deploy: Section | undefined): Serv
 const ACTIONS = ['pause', 'continue', 'rollback'] as const;
 const ORDERS = ['stop-first', 'start-first'] as const;
 
-/** `deploy.update_config` or `deploy.rollback_config`. */
+/** Converts `deploy.update_config` or `deploy.rollback_config`. */
 export function convertUpdate(section: Section | undefined): UpdateConfig | undefined {
   if (section === undefined) return undefined;
   const isRollback = section.path.at(-1) === 'rollback_config';
@@ -58,8 +58,8 @@ export function convertUpdate(section: Section | undefined): UpdateConfig | unde
 const CONDITIONS = ['none', 'on-failure', 'any'] as const;
 
 /**
- * When a task that ended is started again: `deploy.restart_policy` or, without it, `restart`. Unlike
- * `docker stack deploy`, which forgets it, `restart: no` is none.
+ * Converts `deploy.restart_policy` or, if that is absent, `restart`. `restart: no` disables
+ * restarts, whereas `docker stack deploy` ignores that setting.
  */
 export function convertRestart(
   service: Section,
@@ -89,17 +89,17 @@ export function convertRestart(
   return undefined;
 }
 
-/** `key==value` or `key!=value`. */
+/** Pattern of a placement constraint: `key==value` or `key!=value`. */
 const CONSTRAINT = /^\s*[\w.-]+\s*(==|!=)\s*\S/;
 
-/** `deploy.placement`. */
+/** Converts `deploy.placement` to constraints, preferences and a per-node replica limit. */
 export function convertPlacement(deploy: Section | undefined): Placement | undefined {
   const placement = deploy?.section('placement');
   if (placement === undefined) return undefined;
   const constraints = placement.texts('constraints');
   const wrong = constraints.find((text) => !CONSTRAINT.test(text));
   if (wrong !== undefined) {
-    const message = `${JSON.stringify(wrong)} is no constraint: expected key==value or key!=value`;
+    const message = `${JSON.stringify(wrong)} is not a constraint: expected key==value or key!=value`;
     placement.fail('constraints', message);
   }
   return presentOrNone({
@@ -113,8 +113,8 @@ export function convertPlacement(deploy: Section | undefined): Placement | undef
 }
 
 /**
- * `deploy.resources`; what a service says itself (`cpus`, `mem_limit`, `mem_reservation`,
- * `pids_limit`) stands for what is missing there.
+ * Converts `deploy.resources`. The service keys `cpus`, `mem_limit`, `mem_reservation` and
+ * `pids_limit` fill in missing values.
  */
 export function convertResources(
   service: Section,
@@ -148,7 +148,10 @@ export function convertResources(
   }) as ResourceRequirements | undefined;
 }
 
-/** The one that is there; an error if both are, and differ. */
+/**
+ * Returns a resource value from `deploy.resources` or from the service key. Reports an error if the
+ * two values differ.
+ */
 function same(
   service: Section,
   key: string,
@@ -156,12 +159,15 @@ function same(
   deployed: number | undefined,
 ): number | undefined {
   if (own !== undefined && deployed !== undefined && own !== deployed) {
-    service.fail(key, 'differs from what deploy.resources says: expected one of them');
+    service.fail(key, 'differs from the value in deploy.resources: expected only one of them');
   }
   return deployed ?? own;
 }
 
-/** `generic_resources`, and `devices` as a number of what their capability names. */
+/**
+ * Converts `generic_resources` and `devices`. A device becomes a discrete resource named after its
+ * capability.
+ */
 function convertGeneric(reservations: Section): GenericResourceSpec[] {
   const discrete = reservations.sections('generic_resources').flatMap((item) => {
     const spec = item.section('discrete_resource_spec');
@@ -176,7 +182,10 @@ function convertGeneric(reservations: Section): GenericResourceSpec[] {
   return [...discrete, ...reservations.sections('devices').flatMap(convertDevices)];
 }
 
-/** All of them, or one with several capabilities, cannot be asked for: then nothing is read. */
+/**
+ * Converts one device reservation. A reservation with `count: all` or several capabilities is
+ * unsupported, so its keys stay unread and cause warnings.
+ */
 function convertDevices(device: Section): GenericResourceSpec[] {
   const [kind, ...more] = texts(device, 'capabilities');
   const ids = texts(device, 'device_ids');
@@ -187,7 +196,7 @@ function convertDevices(device: Section): GenericResourceSpec[] {
   return [{ DiscreteResourceSpec: { Kind: kind, Value: Number(count) } }];
 }
 
-/** The texts of a list that may be left unread. */
+/** Returns the strings of the list at `key` without marking the key as read. */
 function texts(section: Section, key: string): string[] {
   const value = section.node.entries.get(key);
   return value?.kind === 'list' ? value.items.flatMap((item) => textOf(item) ?? []) : [];

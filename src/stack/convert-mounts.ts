@@ -5,7 +5,7 @@ import { scopedName, stackLabels } from './namespace.ts';
 import { present, presentOrNone } from './present.ts';
 import type { Section } from './section.ts';
 
-/** What a file says of a volume at its top level. */
+/** Entry of the top-level `volumes` section. */
 export interface VolumeDefinition {
   readonly isExternal: boolean;
   readonly name: string | undefined;
@@ -14,7 +14,7 @@ export interface VolumeDefinition {
   readonly labels: Readonly<Record<string, string>>;
 }
 
-/** Reads one of the `volumes` at the top level. */
+/** Reads one entry of the top-level `volumes` section. */
 export function readVolume(volume: Section): VolumeDefinition {
   return {
     isExternal: volume.flag('external') === true,
@@ -25,15 +25,18 @@ export function readVolume(volume: Section): VolumeDefinition {
   };
 }
 
-/** Those of the API but for `npipe` (of Windows) and `cluster`: there are no cluster volumes. */
+/**
+ * Supported mount types. The Engine API's `npipe` (Windows only) and `cluster` (cluster volumes)
+ * are unsupported.
+ */
 const TYPES = ['volume', 'bind', 'tmpfs', 'image'] as const;
-/** What is only for mounts of one type. */
+/** Option keys that are valid only for the mount type of the same name. */
 const OPTIONS_OF = ['bind', 'volume', 'tmpfs', 'image'] as const;
 
-/** A mount of a file always has a place. */
+/** Mount with a target path, which every mount in a Compose file must have. */
 type PlacedMount = Mount & { readonly Target: string };
 
-/** `volumes` and `tmpfs` of a service (docker/cli `convert/volume.go`). */
+/** Converts a service's `volumes` and `tmpfs` to mounts (docker/cli `convert/volume.go`). */
 export function convertMounts(
   service: Section,
   volumes: ReadonlyMap<string, VolumeDefinition>,
@@ -89,7 +92,10 @@ function convertMount(
   ];
 }
 
-/** A volume without a source is one of the task's own. */
+/**
+ * Returns the source and options of a volume mount. A mount without a source is an anonymous
+ * volume.
+ */
 function ofVolume(
   mount: Section,
   volumes: ReadonlyMap<string, VolumeDefinition>,
@@ -139,9 +145,9 @@ function tmpfsOptions(tmpfs: Section | undefined): Mount['TmpfsOptions'] {
 }
 
 /**
- * The permission bits at `key`: a number, or a text in octal.
+ * Reads the file mode at `key`, given as a number or an octal string.
  *
- * @returns undefined if there are none
+ * @returns undefined if the mode is absent or invalid
  */
 export function fileMode(section: Section, key: string): number | undefined {
   const node = section.node.entries.get(key);
@@ -149,7 +155,7 @@ export function fileMode(section: Section, key: string): number | undefined {
   if (text === undefined || node?.kind !== 'scalar') return undefined;
   const mode = typeof node.value === 'number' ? node.value : octal(text);
   if (mode !== undefined && Number.isInteger(mode) && mode >= 0 && mode <= 0o7777) return mode;
-  section.fail(key, `${text} is no file mode: expected one in octal, such as 0440`);
+  section.fail(key, `${text} is not a file mode: expected an octal number, such as 0440`);
   return undefined;
 }
 
@@ -158,7 +164,7 @@ function octal(text: string): number | undefined {
   return digits === undefined ? undefined : Number.parseInt(digits, 8);
 }
 
-/** `/run` or `/run:size=64m,mode=755,noexec`. */
+/** Converts a `tmpfs` entry such as `/run` or `/run:size=64m,mode=755,noexec`. */
 function convertTmpfs(service: Section, text: string): PlacedMount {
   const split = text.indexOf(':');
   const target = split === -1 ? text : text.slice(0, split);

@@ -14,30 +14,30 @@ import { type Report, Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
 import { map, type Place, textOf } from './tree.ts';
 
-/** The network of services that name none (compose specification, 06-networks). */
+/** Network for services without a `networks` key (Compose specification, 06-networks). */
 export const DEFAULT_NETWORK = 'default';
 
-/** Values of the driver options that have a fixed set of values. */
+/** Allowed values of each driver option that takes a fixed set of values. */
 const OPTION_VALUES = new Map<string, readonly string[]>([
   [ENCRYPTED_OPTION, ENCRYPTED_VALUES],
   [HOST_REACH_OPTION, HOST_REACH_VALUES],
 ]);
 
-/** The networks of a stack. */
+/** Top-level networks of a stack. */
 export interface Networks {
-  /** Names in the cluster by names in the file. */
+  /** Map from each key in the Compose file to the network's name in the cluster. */
   readonly names: ReadonlyMap<string, string>;
   readonly created: readonly NetworkRequest[];
   readonly external: readonly External[];
-  /** Of those that no service uses. */
+  /** Warnings about networks that no service uses. */
   readonly warnings: readonly Problem[];
 }
 
 /**
- * Reads the networks at the top level. Those that no service uses are not created.
+ * Reads the top-level `networks`. Networks that no service uses are not created.
  *
- * @param used - Names in the file.
- * @param place - Of the file, for the default network that nobody describes.
+ * @param used - Keys of the networks that services use.
+ * @param options - Stack name and error callback. `place` is the location to report for the implicit default network.
  */
 export function readNetworks(
   sections: readonly (readonly [string, Section])[],
@@ -76,7 +76,7 @@ export function readNetworks(
 }
 
 function convertNetwork(section: Section, name: string, stack: string): NetworkRequest {
-  // Other values stay unread, and are named: the networks of a stack are those of the cluster.
+  // Stack networks are always IPv4 overlays. Any other value stays unread and causes a warning.
   skipIf(section, 'driver', 'overlay');
   skipIf(section, 'enable_ipv4', 'true');
   const ipam = section.section('ipam');
@@ -104,7 +104,10 @@ function convertNetwork(section: Section, name: string, stack: string): NetworkR
   };
 }
 
-/** Reports wrong driver options. No manager sees the options of a network that exists already. */
+/**
+ * Reports invalid driver options. The check is needed here because no manager validates the options
+ * if the network already exists.
+ */
 function checkDriverOptions(network: Section, options: NetworkRequest['Options']): void {
   for (const [given, value] of Object.entries(options)) {
     const name = given.toLowerCase();
@@ -125,7 +128,7 @@ function skipIf(section: Section, key: string, text: string): void {
   if (textOf(section.node.entries.get(key)) === text) section.skip(key);
 }
 
-/** The names in the file of the networks that a service is on. */
+/** Returns the keys of a service's networks, or `default` if the service lists none. */
 export function networksOf(service: Section): string[] {
   const value = service.node.entries.get('networks');
   const names = value?.kind === 'map' ? [...value.entries.keys()] : [];
@@ -133,8 +136,8 @@ export function networksOf(service: Section): string[] {
 }
 
 /**
- * `networks` of a service, in the order of their names. On each of them others find it by its name in
- * the file, too.
+ * Converts a service's `networks`, sorted by name. Adds the service's key in the Compose file as an
+ * alias on each network.
  */
 export function convertAttachments(
   service: Section,

@@ -24,36 +24,36 @@ import type { Section } from './section.ts';
 import { textOf } from './tree.ts';
 import { forProcess } from './unsupported-fields.ts';
 
-/** The extension by which a service, or the whole file, asks for a runtime. */
+/** Extension key that selects the runtime of one service or of the whole file. */
 export const RUNTIME_KEY = 'x-weft-runtime';
 const RUNTIMES = ['process', 'docker'] as const;
 export type Runtime = (typeof RUNTIMES)[number];
 
-/** What a service may refer to. */
+/** Top-level objects of a stack that a service may refer to. */
 export interface StackObjects {
   readonly stack: string;
   readonly networks: Networks;
   readonly secrets: Definitions;
   readonly configs: Definitions;
   readonly volumes: ReadonlyMap<string, VolumeDefinition>;
-  /** Of services that do not say themselves. */
+  /** Default runtime for services that do not select a runtime. */
   readonly runtime: Runtime | undefined;
 }
 
-/** A service of a stack, ready for the API but for the ids of what it refers to. */
+/** Converted service of a stack. Its spec still refers to networks, secrets and configs by name. */
 export interface ServicePlan {
-  /** In the file. */
+  /** Key of the service in the Compose file. */
   readonly key: string;
   readonly runtime: Runtime;
   readonly spec: ServiceSpec;
 }
 
-/** The runtime that a section asks for by its extension. */
+/** Reads the `x-weft-runtime` key of a service or of the top level. */
 export function readRuntime(section: Section): Runtime | undefined {
   return section.choice(RUNTIME_KEY, RUNTIMES);
 }
 
-/** Makes the spec of a service (docker/cli `compose/convert/service.go`). */
+/** Converts a Compose service to a service spec (docker/cli `compose/convert/service.go`). */
 export function convertService(key: string, service: Section, objects: StackObjects): ServicePlan {
   const { stack } = objects;
   const name = scopedName(stack, key);
@@ -67,7 +67,7 @@ export function convertService(key: string, service: Section, objects: StackObje
   const ports = convertPorts(service);
   const endpointMode = deploy?.choice('endpoint_mode', ['vip', 'dnsrr']);
   if (endpointMode === 'dnsrr' && ports.some((port) => port.PublishMode === 'ingress')) {
-    deploy?.fail('endpoint_mode', 'dnsrr has no published ports but those of mode host');
+    deploy?.fail('endpoint_mode', 'dnsrr allows published ports only in host mode');
   }
   const task: TaskSpec = {
     ContainerSpec: container,
@@ -111,7 +111,10 @@ function convertContainer(service: Section, objects: StackObjects): ContainerSpe
   };
 }
 
-/** The label says it first, then the service, then the file. */
+/**
+ * Selects a service's runtime. The `weft.runtime` label overrides the service's extension key,
+ * which overrides the file's.
+ */
 function runtimeOf(
   service: Section,
   label: string | undefined,
@@ -131,7 +134,7 @@ function runtimeOf(
 
 function checkCommand(service: Section, runtime: Runtime, container: ContainerSpec): void {
   if (runtime === 'process' && !container.Command?.length && !container.Args?.length) {
-    service.failWhole('command is missing: a process is what it says');
+    service.failWhole('command is missing: the process runtime needs a command or an entrypoint');
   }
   if (runtime === 'docker' && container.Image === undefined) {
     service.failWhole(
@@ -140,10 +143,10 @@ function checkCommand(service: Section, runtime: Runtime, container: ContainerSp
   }
 }
 
-/** Addresses that are all of a host's. */
+/** Values of `host_ip` that mean all addresses of a host. */
 const ALL_ADDRESSES: ReadonlySet<string> = new Set(['0.0.0.0', '::', '']);
 
-/** `ports`, in the order of their numbers; ranges are one by one. */
+/** Converts a service's `ports`, sorted by port number. Expands a range into single ports. */
 export function convertPorts(service: Section): Port[] {
   return service
     .sections('ports')
@@ -165,7 +168,7 @@ function convertPort(section: Section): Port[] {
   const published = text === undefined || text === '' ? undefined : portRange(text);
   if (ALL_ADDRESSES.has(textOf(section.node.entries.get('host_ip')) ?? '')) section.skip('host_ip');
   if (text !== undefined && text !== '' && published === undefined) {
-    section.fail('published', `${JSON.stringify(text)} is no port or range`);
+    section.fail('published', `${JSON.stringify(text)} is not a port or range`);
   }
   if (target === undefined) {
     if (!section.has('target')) section.fail('target', 'is missing: expected a port');

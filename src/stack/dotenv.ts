@@ -1,9 +1,9 @@
 import { InterpolationError, interpolate, type Lookup } from './interpolation.ts';
 
-/** Why a file of variables cannot be read. */
+/** Syntax or interpolation error in an env file. */
 export class DotenvError extends Error {
   override readonly name = 'DotenvError';
-  /** Counted from 1. */
+  /** Line number, starting at 1. */
   readonly line: number;
 
   constructor(line: number, message: string, options?: ErrorOptions) {
@@ -12,7 +12,7 @@ export class DotenvError extends Error {
   }
 }
 
-/** Space within a line. */
+/** Whitespace other than a newline. */
 const BLANK = /[\t\v\f\r \u0085\u00a0]/;
 const NAME_CHARACTER = /[\p{L}\p{N}_.\-[\]\t\v\f\r \u0085\u00a0]/u;
 const EXPORT = /^export\s+/;
@@ -27,16 +27,18 @@ const ESCAPED: Readonly<Record<string, string>> = {
   v: '\v',
   '"': '"',
   '\\': '\\',
-  // The interpolation that follows makes one of two.
+  // The later interpolation step turns `$$` into a literal `$`.
   $: '$$',
 };
 
 /**
- * Reads a file of `NAME=value` lines as Compose does (compose-go `dotenv`): comments, `export`,
- * quotes, values of several lines, variables in values. A name alone takes its value from `lookup`.
+ * Parses an env file of `NAME=value` lines as Compose does (compose-go `dotenv`). Supports
+ * comments, `export`, quotes, multi-line values and interpolation. A name without a value takes its
+ * value from `lookup`.
  *
- * @param lookup - Variables of before; they come first where a value names one.
- * @throws {DotenvError} for what is no such line
+ * @param lookup - Outer variables. In interpolation, they take precedence over the file's
+ *   variables.
+ * @throws {DotenvError} if a line is invalid
  */
 export function readDotenv(text: string, lookup: Lookup): Map<string, string> {
   const reader = new DotenvReader(text.replace(/^\uFEFF/, '').replaceAll('\r\n', '\n'), lookup);
@@ -67,7 +69,7 @@ class DotenvReader {
     return this.#values;
   }
 
-  /** Skips space and comments. @returns whether anything is left */
+  /** Skips whitespace and comments. Returns false at the end of the text. */
   #skipToStatement(): boolean {
     for (;;) {
       while (/\s/.test(this.#text[this.#position] ?? '')) this.#position += 1;
@@ -87,7 +89,9 @@ class DotenvReader {
       if (isEnd || character === '=' || character === ':') {
         const name = this.#text.slice(start, this.#position).trimEnd();
         if (/\s/.test(name)) {
-          throw this.#error(`${JSON.stringify(name)} is no name: expected one without spaces`);
+          throw this.#error(
+            `${JSON.stringify(name)} is not a valid name: expected one without spaces`,
+          );
         }
         this.#position += 1;
         return { name, isAlone: isEnd };
@@ -124,7 +128,8 @@ class DotenvReader {
         return expanded;
       }
       if (character === '\\' && next !== undefined) {
-        // An escaped quote loses its backslash here; other escapes are for double quotes alone.
+        // Unescape only the quote here. Other escapes are resolved later, and only in double
+        // quotes.
         value += next === quote ? next : character + next;
         position += 1;
       } else {
@@ -160,7 +165,7 @@ function withoutEscapes(text: string): string {
     const code = sequence[1] ?? '';
     if (code !== '0') return ESCAPED[code] ?? sequence;
     const octal = sequence.slice(2);
-    // Go reads exactly three octal digits; anything else stays as it is.
+    // Go requires exactly three octal digits. Any other sequence stays unchanged.
     return /^[0-3][0-7]{2}$/.test(octal)
       ? String.fromCharCode(Number.parseInt(octal, 8))
       : sequence;

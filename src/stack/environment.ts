@@ -13,12 +13,12 @@ import {
 } from './tree.ts';
 
 /**
- * Puts what `env_file` and `label_file` name into `environment` and `labels`, and values to the names
- * that have none (compose-go `WithServicesEnvironmentResolved`). What a service says itself counts
- * first. A variable that is set nowhere is left out, with a warning.
+ * Merges `env_file` into `environment` and `label_file` into `labels` (compose-go
+ * `WithServicesEnvironmentResolved`). A service's own entries take precedence. A variable without a
+ * value takes its value from `lookup`, or is dropped with a warning.
  *
- * @param model - Canonical, paths absolute.
- * @throws {StackError} if a file that is required is not there, or cannot be read
+ * @param model - Canonical tree with absolute paths.
+ * @throws {StackError} if a required file is missing or a file cannot be read
  */
 export async function resolveEnvironment(
   model: MapNode,
@@ -78,27 +78,30 @@ class ServiceEnvironment {
     });
   }
 
-  /** The variables of all files that `key` names; of several with one name the last one counts. */
+  /** Reads the variables of all files listed under `key`. Later files override earlier files. */
   async #read(service: MapNode, key: string): Promise<Map<string, TreeNode>> {
     const variables = new Map<string, TreeNode>(); // BOUNDED by the files
     const named = service.entries.get(key);
     if (named?.kind !== 'list') return variables;
     for (const [index, item] of named.items.entries()) {
       const path = pathOf(item);
-      const asker = { place: item.place, path: [...this.#path, key, index] };
+      const referrer = { place: item.place, path: [...this.#path, key, index] };
       const bytes = isRequired(item)
-        ? await this.#files.bytes(path, asker)
-        : await this.#files.bytesIfThere(path, asker);
+        ? await this.#files.bytes(path, referrer)
+        : await this.#files.optionalBytes(path, referrer);
       if (bytes === undefined) continue;
       const lookup: Lookup = (name) => textOf(variables.get(name)) ?? this.#lookup(name);
-      for (const [name, value] of this.#parse(item, asker.path, bytes, lookup)) {
+      for (const [name, value] of this.#parse(item, referrer.path, bytes, lookup)) {
         variables.set(name, scalar(value, item.place));
       }
     }
     return variables;
   }
 
-  /** `format: raw` has values as they are, without quotes or variables (compose specification, `env_file`). */
+  /**
+   * Parses an env file. With `format: raw`, values are neither unquoted nor interpolated (Compose
+   * specification, `env_file`).
+   */
   #parse(
     item: TreeNode,
     path: TreePath,
@@ -110,7 +113,7 @@ class ServiceEnvironment {
       return this.#files.parseVariables(bytes, pathOf(item), lookup);
     }
     if (format !== 'raw') {
-      const message = `${JSON.stringify(format)} is no format: expected raw, or none`;
+      const message = `${JSON.stringify(format)} is not a known format: expected raw, or no format`;
       throw stackError(item.place, [...path, 'format'], message);
     }
     return rawLines(new TextDecoder().decode(bytes));

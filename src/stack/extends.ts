@@ -12,22 +12,22 @@ import {
   withEntry,
 } from './tree.ts';
 
-/** Services between one and what it extends in the end. */
+/** Maximum length of an `extends` chain. */
 const CHAIN_MAX = 100;
 
-/** A file that services are looked up in. */
+/** Compose file in which `extends` looks up services. */
 interface Origin {
-  /** Absolute. */
+  /** Absolute path of the file. */
   readonly path: string;
   readonly model: MapNode;
 }
 
 /**
- * Replaces every service that extends another by what comes of both (compose-go `extends.go`).
+ * Merges each service that has `extends` with its base service (compose-go `extends.go`).
  *
- * @param path - Of the file, absolute.
- * @param loadBase - Reads a file of services that others extend.
- * @throws {StackError} if a service or file is not there, or services extend each other
+ * @param path - Absolute path of the file that contains `model`.
+ * @param loadBase - Loads a file that `extends.file` refers to.
+ * @throws {StackError} if a base service or file is missing, or `extends` forms a cycle
  */
 export async function applyExtends(
   model: MapNode,
@@ -48,7 +48,7 @@ export async function applyExtends(
 class ExtendsResolver {
   readonly #scope: LoadScope;
   readonly #loadBase: Load<string>;
-  /** Files that were read, by path. BOUNDED by the files named */
+  /** Cache of loaded files, by path. BOUNDED by the files that `extends` refers to. */
   readonly #files = new Map<string, MapNode>();
 
   constructor(scope: LoadScope, loadBase: Load<string>) {
@@ -57,7 +57,9 @@ class ExtendsResolver {
   }
 
   /**
-   * @param chain - What extends this one, outermost first.
+   * Returns a service merged with its base services.
+   *
+   * @param chain - Services that extend this service, outermost first.
    */
   async resolve(
     origin: Origin,
@@ -73,15 +75,15 @@ class ExtendsResolver {
       const cycle = [...chain, label].join(' extends ');
       throw stackError(request.place, path, `services extend each other: ${cycle}`);
     }
-    const wanted = textOf(request.entries.get('service'));
-    if (wanted === undefined) throw stackError(request.place, path, 'service is missing');
+    const baseName = textOf(request.entries.get('service'));
+    if (baseName === undefined) throw stackError(request.place, path, 'service is missing');
     const from = await this.#originOf(request, path, origin);
-    const base = entryOf(mapOf(from.model, 'services'), wanted);
+    const base = entryOf(mapOf(from.model, 'services'), baseName);
     if (base === undefined) {
       const file = this.#scope.files.shown(from.path);
-      throw stackError(request.place, path, `there is no service ${wanted} in ${file}`);
+      throw stackError(request.place, path, `there is no service ${baseName} in ${file}`);
     }
-    const resolved = await this.resolve(from, wanted, base, [...chain, label]);
+    const resolved = await this.resolve(from, baseName, base, [...chain, label]);
     const own = withEntry(service, 'extends', undefined);
     if (resolved.kind !== 'map') return own;
     return mergeKeepingTags(resolved, own, ['services', name]);
@@ -91,11 +93,11 @@ class ExtendsResolver {
     const file = request.entries.get('file');
     const name = textOf(file);
     if (file === undefined || name === undefined) return origin;
-    // A file that is extended has had its paths made absolute; in the others they are the project's.
+    // Paths in a base file are already absolute. Other paths are relative to the project directory.
     const absolute = resolvePath(this.#scope.projectDirectory, name);
     const known = this.#files.get(absolute);
-    const asker = { place: file.place, path: [...path, 'file'] };
-    const model = known ?? (await this.#loadBase(absolute, asker, this.#scope));
+    const referrer = { place: file.place, path: [...path, 'file'] };
+    const model = known ?? (await this.#loadBase(absolute, referrer, this.#scope));
     this.#files.set(absolute, model);
     return { path: absolute, model };
   }

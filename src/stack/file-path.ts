@@ -1,9 +1,8 @@
-/** Whether a path begins at the root. */
 export function isAbsolute(path: string): boolean {
   return path.startsWith('/');
 }
 
-/** `path` without `.`, `..` and doubled slashes, as far as its text says. */
+/** Resolves `.`, `..` and repeated slashes lexically, without accessing the file system. */
 export function normalizePath(path: string): string {
   const parts: string[] = [];
   for (const part of path.split('/')) {
@@ -15,23 +14,23 @@ export function normalizePath(path: string): string {
   return isAbsolute(path) ? `/${joined}` : joined === '' ? '.' : joined;
 }
 
-/** `path` as seen from `directory`, which is absolute. */
+/** Resolves `path` against the absolute path `directory`. */
 export function resolvePath(directory: string, path: string): string {
   return normalizePath(isAbsolute(path) ? path : `${directory}/${path}`);
 }
 
-/** The directory that a file is in; of an absolute path. */
+/** Returns the parent directory of an absolute path. */
 export function directoryOf(path: string): string {
   return normalizePath(`${path}/..`);
 }
 
-/** An absolute path as a user in `directory` would write it. */
+/** Formats an absolute path for messages. A path below `directory` becomes relative. */
 export function shownPath(directory: string, path: string): string {
   const below = directory === '/' ? '/' : `${directory}/`;
   return path.startsWith(below) ? path.slice(below.length) : path;
 }
 
-/** `path` with a leading `~` replaced by the home directory, if there is one. */
+/** Replaces a leading `~` with the home directory, if `home` is defined. */
 export function expandHome(path: string, home: string | undefined): string {
   return home !== undefined && /^~(\/|$)/.test(path) ? `${home}${path.slice(1)}` : path;
 }

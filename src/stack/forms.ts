@@ -1,13 +1,16 @@
 import type { Problem } from './stack-error.ts';
 import { list, map, scalar, type TreeNode, type TreePath, textOf, withEntry } from './tree.ts';
 
-/** Makes the long form of one value. What is neither form stays: the schema has judged it. */
+/**
+ * Function that expands one value to its long syntax. It leaves other shapes unchanged, because the
+ * schema validates them.
+ */
 export type Form = (node: TreeNode, path: TreePath, report: (problem: Problem) => void) => TreeNode;
 
-/** `key` or `outer.key`, and the form of its value. */
+/** Table of key paths (`key` or `outer.key`), each with the form that expands its value. */
 export type Forms = readonly (readonly [path: string, form: Form])[];
 
-/** Gives the entries of a map that `forms` names their long forms; what is to be reset is left. */
+/** Expands the entries of a mapping that `forms` lists. Skips entries tagged `!reset`. */
 export function applyForms(
   node: TreeNode,
   forms: Forms,
@@ -34,7 +37,10 @@ function tagOf(node: TreeNode) {
   return node.tag === undefined ? {} : { tag: node.tag };
 }
 
-/** `[A=1, B]` as `{A: 1, B: }`: a map of names and texts. */
+/**
+ * Converts `[A=1, B]` to `{A: "1", B: null}`. Converts the numbers and booleans of a mapping to
+ * strings.
+ */
 export const pairs: Form = (node) => {
   if (node.kind === 'map') {
     const texts = [...node.entries].map(([key, value]) => [key, asText(value)] as const);
@@ -53,7 +59,7 @@ export const pairs: Form = (node) => {
   );
 };
 
-/** Labels have a text each: an empty one where none is given. */
+/** Converts labels to a mapping of strings. A label without a value gets the empty string. */
 export const labels: Form = (node, path, report) => {
   const named = pairs(node, path, report);
   if (named.kind !== 'map') return named;
@@ -63,13 +69,13 @@ export const labels: Form = (node, path, report) => {
   return map(texts, named.place);
 };
 
-/** A number or boolean as its text. */
+/** Converts a number or boolean node to a string node. */
 export function asText(node: TreeNode): TreeNode {
   return node.kind === 'scalar' && node.value !== null && typeof node.value !== 'string'
     ? { ...node, value: String(node.value) }
     : node;
 }
 
-/** `a` as `[a]`. */
+/** Wraps a single value in a list: `a` becomes `[a]`. */
 export const listOfOne: Form = (node) =>
   node.kind === 'scalar' && node.value !== null ? list([node], node.place) : node;

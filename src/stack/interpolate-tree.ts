@@ -13,15 +13,15 @@ const toNumber: Cast = (text) =>
   /^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i.test(text) ? Number(text) : undefined;
 const toFlag: Cast = (text) => FLAGS.get(text.toLowerCase());
 
-/** Booleans of YAML 1.1 and 1.2. */
+/** Boolean literals of YAML 1.1 and 1.2. */
 const FLAGS: ReadonlyMap<string, boolean> = new Map([
   ...['true', 'y', 'yes', 'on'].map((text) => [text, true] as const),
   ...['false', 'n', 'no', 'off'].map((text) => [text, false] as const),
 ]);
 
 /**
- * Where a text stands for a number or a boolean: a variable's value is always a text (compose-go
- * `loader/interpolate.go`). Texts that are neither are left for the schema to judge.
+ * Paths whose strings are cast to numbers or booleans, because interpolation yields only strings
+ * (compose-go `loader/interpolate.go`). A string that cannot be cast is left to schema validation.
  */
 const CASTS = new PathTable<Cast>([
   ...[
@@ -52,11 +52,11 @@ const CASTS = new PathTable<Cast>([
 ]);
 
 /**
- * Interpolates all texts of a tree, not its keys, and reads numbers and booleans where the schema
- * has them.
+ * Interpolates all string values of a tree, but not its keys. Casts the results where the schema
+ * expects numbers or booleans.
  *
- * @param warn - Told of variables that are not set.
- * @throws {StackError} with every text that cannot be interpolated
+ * @param warn - Receives a warning for each unset variable.
+ * @throws {StackError} listing every string that cannot be interpolated
  */
 export function interpolateTree(
   root: MapNode,

@@ -1,23 +1,25 @@
-/** The value of a variable; undefined if it is not set. */
+/** Function that returns the value of a variable, or undefined if the variable is unset. */
 export type Lookup = (name: string) => string | undefined;
 
-/** Why a text cannot be interpolated. */
+/** Error for invalid interpolation syntax or a missing required variable. */
 export class InterpolationError extends Error {
   override readonly name = 'InterpolationError';
 }
 
 const NAME = /[_a-zA-Z][_a-zA-Z0-9]*/y;
 const BRACED = /^([_a-zA-Z][_a-zA-Z0-9]*)(?:(:?[-+?])(.*))?$/s;
-/** Defaults within defaults. */
+/** Maximum nesting depth of expressions such as `${A:-${B}}`. */
 const NESTING_MAX = 50;
 const SHOWN_CHARACTERS = 80;
 
 /**
- * Replaces `$NAME`, `${NAME}` and the forms with `-`, `?` and `+` (compose-go `template.go`). `$$` is
- * a dollar sign, and so is one that nothing follows. What a variable holds is taken as it is.
+ * Substitutes `$NAME`, `${NAME}` and the forms with `-`, `?` and `+` (compose-go `template.go`).
+ * `$$` yields a literal `$`, and so does a `$` without a name. Substituted values are not
+ * interpolated again.
  *
- * @param onUnset - Told of each variable that is not set and has no default: it is empty.
- * @throws {InterpolationError} for a form that is none, and for `?` where the variable is missing
+ * @param onUnset - Receives each unset variable without a default. Such a variable expands to the
+ *   empty string.
+ * @throws {InterpolationError} if the syntax is invalid or a variable required by `?` is missing
  */
 export function interpolate(text: string, lookup: Lookup, onUnset: (name: string) => void): string {
   return substitute(text, { lookup, onUnset, depth: 0 });
@@ -31,9 +33,7 @@ interface Scope {
 
 function substitute(text: string, scope: Scope): string {
   if (scope.depth > NESTING_MAX) {
-    throw new InterpolationError(
-      `expected no more than ${NESTING_MAX} variables within each other`,
-    );
+    throw new InterpolationError(`expected no more than ${NESTING_MAX} nested variables`);
   }
   let result = '';
   let position = 0;
@@ -58,7 +58,7 @@ function substitute(text: string, scope: Scope): string {
   }
 }
 
-/** @returns the position of the brace that closes the one at `open`, or -1 */
+/** Returns the index of the brace that matches the brace at `open`, or -1. */
 function closingBrace(text: string, open: number): number {
   let depth = 0;
   for (let position = open; position < text.length; position += 1) {
@@ -79,10 +79,10 @@ function braced(whole: string, body: string, end: number, scope: Scope): string 
   }
   if (operator === undefined) return variable(name, scope);
   const value = scope.lookup(name);
-  const isThere = value !== undefined && (operator.length === 1 || value !== '');
+  const isSet = value !== undefined && (operator.length === 1 || value !== '');
   const other = () => substitute(word, { ...scope, depth: scope.depth + 1 });
-  if (operator.endsWith('+')) return isThere ? other() : '';
-  if (isThere) return value;
+  if (operator.endsWith('+')) return isSet ? other() : '';
+  if (isSet) return value;
   if (operator.endsWith('-')) return other();
   const message = other();
   throw new InterpolationError(

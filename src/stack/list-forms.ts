@@ -3,7 +3,7 @@ import { applyForms, asText, type Form, labels, listOfOne } from './forms.ts';
 import { parseShortPort } from './port-form.ts';
 import { list, map, scalar, type TreeNode, textOf, withEntry } from './tree.ts';
 
-/** Ports, each on its own. */
+/** Expands `ports` to the long syntax, with one entry per target port. */
 export const ports: Form = (node, path, report) => {
   if (node.kind !== 'list') return node;
   const items = node.items.flatMap((item, index) => {
@@ -30,7 +30,10 @@ export const ports: Form = (node, path, report) => {
   return list(items, node.place);
 };
 
-/** The long form has its ports as numbers or texts: `published` is a text, as it may be a range. */
+/**
+ * Adds the default mode and protocol to a long-syntax port. Converts `published` to a string,
+ * because it may be a range.
+ */
 function longPort(item: TreeNode): TreeNode {
   if (item.kind !== 'map') return item;
   const defaults: [string, TreeNode][] = [
@@ -46,7 +49,7 @@ function optional(key: string, value: string | undefined, place: TreeNode['place
   return value === undefined ? [] : [[key, scalar(value, place)] as const];
 }
 
-/** Mounts. */
+/** Expands a service's `volumes` to the long syntax. */
 export const volumes: Form = (node, path, report) => {
   if (node.kind !== 'list') return node;
   const items = node.items.map((item, index) => {
@@ -80,7 +83,10 @@ export const volumes: Form = (node, path, report) => {
   return list(items, node.place);
 };
 
-/** `[host=1.2.3.4]` or `{host: 1.2.3.4}` as `{host: [1.2.3.4]}` (compose-go `types.HostsList`). */
+/**
+ * Converts `[host=1.2.3.4]` or `{host: 1.2.3.4}` to `{host: [1.2.3.4]}` (compose-go
+ * `types.HostsList`).
+ */
 export const extraHosts: Form = (node, path, report) => {
   if (node.kind === 'map') {
     const entries = [...node.entries].map(
@@ -93,7 +99,7 @@ export const extraHosts: Form = (node, path, report) => {
   for (const [index, item] of node.items.entries()) {
     const [, host, addresses] = /^([^=:\s]+)[=:](.+)$/.exec(textOf(item) ?? '') ?? [];
     if (host === undefined || addresses === undefined) {
-      const message = `${JSON.stringify(textOf(item) ?? '')} is no host: expected name=address`;
+      const message = `${JSON.stringify(textOf(item) ?? '')} is not a host entry: expected name=address`;
       report({ place: item.place, path: [...path, index], message });
       continue;
     }
@@ -108,7 +114,7 @@ export const extraHosts: Form = (node, path, report) => {
   );
 };
 
-/** One mount in its long form. */
+/** Fields of a mount, parsed from the short syntax. */
 export interface LongVolume {
   readonly type: 'bind' | 'volume';
   readonly source?: string;
@@ -126,22 +132,22 @@ const FLAGS: readonly string[] = ['ro', 'rw', 'nocopy', 'z', 'Z', ...PROPAGATION
 const EXPECTED = 'expected [source:]target[:mode], such as ./data:/data:ro';
 
 /**
- * Reads the short form of a mount (compose-go `format.ParseVolume`). A source that begins as a path
- * does is one of the host, any other is the name of a volume.
+ * Parses the short syntax of a mount (compose-go `format.ParseVolume`). A source that starts with
+ * `.`, `/` or `~` is a host path. Any other source is a volume name.
  *
- * @returns a message that says what is wrong, if something is
+ * @returns the mount, or an error message
  */
 export function parseShortVolume(text: string): LongVolume | string {
   const parts = text.split(':');
   if (parts.length > 3 || parts.some((part) => part === '')) {
-    return `${JSON.stringify(text)} is no mount: ${EXPECTED}`;
+    return `${JSON.stringify(text)} is not a valid mount: ${EXPECTED}`;
   }
   const [first = '', second, mode] = parts;
   const source = second === undefined ? undefined : first;
   const flags = mode?.split(',') ?? [];
   const unknown = flags.find((flag) => !FLAGS.includes(flag));
   if (unknown !== undefined) {
-    return `${JSON.stringify(unknown)} is no mode of a mount: expected ${FLAGS.join(', ')}`;
+    return `${JSON.stringify(unknown)} is not a mount option: expected ${FLAGS.join(', ')}`;
   }
   const propagation = flags.findLast((flag) => PROPAGATIONS.includes(flag));
   const selinux = flags.findLast((flag) => flag === 'z' || flag === 'Z');

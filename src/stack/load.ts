@@ -7,25 +7,25 @@ import { interpolateTree } from './interpolate-tree.ts';
 import type { LoadScope } from './load-scope.ts';
 import { mergeTrees } from './merge.ts';
 import { resolvePaths } from './relative-paths.ts';
-import type { Asker } from './source-files.ts';
+import type { Referrer } from './source-files.ts';
 import { StackError } from './stack-error.ts';
 import type { MapNode } from './tree.ts';
 
 /**
- * Reads Compose files into one canonical tree: each is interpolated, checked, and laid on those
- * before it, with what it includes and extends in it. Paths of files are absolute.
+ * Loads Compose files into one canonical tree with absolute paths. Interpolates and validates each
+ * file, resolves its `include` and `extends`, and merges it over the earlier files.
  *
- * @param paths - Absolute, at least one.
- * @throws {StackError} saying all that is wrong with the first file that has something wrong
+ * @param paths - Absolute paths, at least one.
+ * @throws {StackError} listing the problems of the first invalid file
  */
 export async function loadModel(
   paths: readonly string[],
-  asker: Asker,
+  referrer: Referrer,
   scope: LoadScope,
 ): Promise<MapNode> {
   let model: MapNode | undefined;
   for (const path of paths) {
-    for (const document of await scope.files.yaml(path, asker)) {
+    for (const document of await scope.files.yaml(path, referrer)) {
       const own = prepare(document, scope);
       const included = await applyIncludes(own, path, scope, loadModel);
       const extended = await applyExtends(included, path, scope, loadBase);
@@ -40,22 +40,22 @@ export async function loadModel(
 }
 
 /**
- * The services of a file that others extend, canonical, not yet extended themselves; their paths
- * are absolute.
+ * Loads a file that `extends` refers to, as a canonical tree with absolute paths. Leaves the file's
+ * own `extends` unresolved.
  *
- * @param path - Absolute.
+ * @param path - Absolute path of the file.
  */
-async function loadBase(path: string, asker: Asker, scope: LoadScope): Promise<MapNode> {
+async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Promise<MapNode> {
   const directory = directoryOf(path);
   let model: MapNode | undefined;
-  for (const document of await scope.files.yaml(path, asker)) {
+  for (const document of await scope.files.yaml(path, referrer)) {
     const own = resolvePaths(prepare(document, scope), { directory, home: scope.home });
     model = mergeTrees(model ?? emptyOf(own), own);
   }
-  return model ?? { kind: 'map', entries: new Map(), place: asker.place };
+  return model ?? { kind: 'map', entries: new Map(), place: referrer.place };
 }
 
-/** One document, interpolated, checked by itself, and in its long forms. */
+/** Interpolates and validates one YAML document, then expands it to the long syntax. */
 function prepare(document: MapNode, scope: LoadScope): MapNode {
   const own = interpolateTree(document, scope.lookup, (problem) => scope.files.warn(problem));
   const problems = schemaProblems(own, 'part');

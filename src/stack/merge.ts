@@ -12,7 +12,7 @@ import {
 
 type Rule = 'replace' | 'replace-null' | 'logging' | 'ulimit' | 'subnets';
 
-/** Where a merge is not that of maps, lists and scalars (compose-go `override/merge.go`). */
+/** Paths with special merge rules (compose-go `override/merge.go`). */
 const RULES = new PathTable<Rule>([
   ['services.*.command', 'replace'],
   ['services.*.entrypoint', 'replace'],
@@ -24,7 +24,10 @@ const RULES = new PathTable<Rule>([
   ['networks.*.ipam.config', 'subnets'],
 ]);
 
-/** What names an item of a list: of several with one name the last one counts (compose-go `uncity.go`). */
+/**
+ * Function that returns the identity of a list item. Among items with equal identity, the last wins
+ * (compose-go `uncity.go`).
+ */
 type ItemKey = (item: TreeNode) => string;
 
 const itself: ItemKey = (item) => JSON.stringify(toPlain(item));
@@ -56,26 +59,27 @@ const ITEM_KEYS = new PathTable<ItemKey>([
 ]);
 
 /**
- * Lays `over` on `base` as Compose does with several files: maps are joined, lists are appended,
- * anything else is replaced. Both are canonical. `!reset` and `!override` have been obeyed, and are
- * gone, in what comes back.
+ * Merges the canonical tree `over` into `base`, as Compose merges files. Mappings are merged, lists
+ * are appended, and other values are replaced. Applies and removes the `!reset` and `!override`
+ * tags.
  *
- * @param path - Of both.
- * @throws {StackError} if one has a list, say, where the other has a map
+ * @param path - Path of both trees within the Compose file.
+ * @throws {StackError} if the trees have different kinds of value at a path, such as list and
+ *   mapping
  */
 export function mergeTrees(base: MapNode, over: MapNode, path: TreePath = []): MapNode {
   return mergeMaps(base, over, path, withoutTags);
 }
 
 /**
- * Like {@link mergeTrees}, with the tags of `over` kept, for a merge that is still to come: what a
- * service says is laid on what it extends before it is laid on the files of before.
+ * Merges like {@link mergeTrees}, but keeps the tags of `over` for a later merge. For example, a
+ * service is merged with its base service first and with earlier files afterwards.
  */
 export function mergeKeepingTags(base: MapNode, over: MapNode, path: TreePath): MapNode {
   return mergeMaps(withoutTags(base), over, path, (node) => node);
 }
 
-/** The tree with its tags obeyed where there is nothing to merge with. */
+/** Removes all merge tags from a tree and drops the entries tagged `!reset`. */
 export function withoutTags<T extends TreeNode>(node: T): T;
 export function withoutTags(node: TreeNode): TreeNode {
   const { tag: _, ...untagged } = node;
@@ -105,7 +109,7 @@ function mergeMaps(base: MapNode, over: MapNode, path: TreePath, finish: Finish)
   return { ...over, entries };
 }
 
-/** A reset leaves nothing behind, except for a merge that is still to come. */
+/** Returns a `!reset` node if tags are kept for a later merge, otherwise undefined. */
 function keptReset(value: TreeNode, finish: Finish): TreeNode | undefined {
   return finish(value).tag === 'reset' ? value : undefined;
 }
@@ -135,14 +139,17 @@ function mergeNodes(base: TreeNode, over: TreeNode, path: TreePath, finish: Fini
 
 const KIND_NAMES = { scalar: 'a single value', list: 'a list', map: 'a mapping' } as const;
 
-/** Options belong to a driver: those of another one do not mix. */
+/**
+ * Checks whether two `logging` sections name different drivers. The options of different drivers
+ * must not be merged.
+ */
 function hasOtherDriver(base: TreeNode, over: TreeNode): boolean {
   if (base.kind !== 'map' || over.kind !== 'map') return false;
   const [before, after] = [base, over].map((node) => textOf(node.entries.get('driver')));
   return before !== undefined && after !== undefined && before !== after;
 }
 
-/** Pools of one subnet are one. */
+/** Merges two `ipam.config` lists. Entries with the same subnet are merged into one entry. */
 function mergeSubnets(base: ListNode, over: ListNode, path: TreePath, finish: Finish): ListNode {
   const items = [...base.items];
   for (const item of over.items) {
@@ -163,7 +170,7 @@ function mergeSubnets(base: ListNode, over: ListNode, path: TreePath, finish: Fi
 function uniqueItems(node: ListNode, path: TreePath): ListNode {
   const key = ITEM_KEYS.find(path);
   if (key === undefined) return node;
-  const items = new Map<string, TreeNode>(); // keeps the place of the first, takes the last
+  const items = new Map<string, TreeNode>(); // A duplicate replaces the earlier item but keeps its position.
   for (const item of node.items) items.set(key(item), item);
   return { ...node, items: [...items.values()] };
 }

@@ -1,14 +1,14 @@
 import type { TreePath } from './tree.ts';
 
-/** A pattern of paths, read: `*` stands for one key, `[]` for any item of a list. */
+/** Parsed pattern of tree paths. `*` matches any key, and `[]` matches any list index. */
 export type PathPattern = readonly string[];
 
-/** Reads `services.*.ports.[].target`. */
+/** Parses a pattern such as `services.*.ports.[].target`. */
 export function pathPattern(text: string): PathPattern {
   return text.split('.');
 }
 
-/** Whether `path` is one of those that `pattern` stands for. */
+/** Checks whether `path` matches `pattern`. */
 export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
   return (
     pattern.length === path.length &&
@@ -20,9 +20,9 @@ export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
   );
 }
 
-/** The value of the first pattern that `path` matches. */
+/** Lookup table from path patterns to values. The first matching pattern wins. */
 export class PathTable<T> {
-  /** By length: few patterns have the one of a path. BOUNDED by the table. */
+  /** Rows grouped by pattern length, so a lookup tests few patterns. BOUNDED by the table. */
   readonly #byLength = new Map<number, (readonly [PathPattern, T])[]>();
 
   constructor(rows: readonly (readonly [pattern: string, value: T])[]) {

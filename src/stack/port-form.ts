@@ -3,25 +3,25 @@ const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp'];
 const SHORT_FORM = /^(?:(?:\[([^\]]+)\]|([^:]*)):)?(?:([\d-]*):)?(\d+(?:-\d+)?)(?:\/([a-z]+))?$/i;
 const EXPECTED = 'expected [[address:]published:]target[/protocol], such as 8080:80';
 
-/** One published port in its long form. */
+/** Published port in the long syntax. */
 export interface LongPort {
   readonly hostIp?: string;
-  /** A port or a range; absent where the cluster is to choose. */
+  /** Published port or port range. Absent if the manager chooses the port. */
   readonly published?: string;
   readonly target: number;
   readonly protocol: string;
 }
 
-/** A range of ports, both ends included. */
+/** Range of ports. Both bounds are inclusive. */
 export interface PortRange {
   readonly first: number;
   readonly last: number;
 }
 
 /**
- * Reads `8080` or `8000-8010`.
+ * Parses a port such as `8080` or a range such as `8000-8010`.
  *
- * @returns undefined if it is no range of ports
+ * @returns undefined if the text is not a valid port or range
  */
 export function portRange(text: string): PortRange | undefined {
   const [, first, last = first] = /^(\d{1,5})(?:-(\d{1,5}))?$/.exec(text) ?? [];
@@ -32,25 +32,25 @@ export function portRange(text: string): PortRange | undefined {
 }
 
 /**
- * Reads the short form of published ports: `80`, `8080:80`, `127.0.0.1:8080:80/udp`,
- * `8000-8010:80-90` (docker/go-connections `nat.ParsePortSpec`).
+ * Parses the short syntax of `ports` (docker/go-connections `nat.ParsePortSpec`). Examples: `80`,
+ * `8080:80`, `127.0.0.1:8080:80/udp`, `8000-8010:80-90`.
  *
- * @returns one for each target port; or a message that says what is wrong
+ * @returns one entry per target port, or an error message
  */
 export function parseShortPort(text: string): LongPort[] | string {
   const match = splitShortPort(text);
-  if (match === undefined) return `${JSON.stringify(text)} is no port: ${EXPECTED}`;
+  if (match === undefined) return `${JSON.stringify(text)} is not a port: ${EXPECTED}`;
   const { hostIp, published, target, protocol } = match;
   const targets = portRange(target);
   if (targets === undefined) {
-    return `${JSON.stringify(target)} is no port or range: expected 1 to ${PORT_MAX}`;
+    return `${JSON.stringify(target)} is not a port or range: expected 1 to ${PORT_MAX}`;
   }
   if (!PROTOCOLS.includes(protocol)) {
-    return `${JSON.stringify(protocol)} is no protocol: expected tcp or udp`;
+    return `${JSON.stringify(protocol)} is not a protocol: expected tcp or udp`;
   }
   const sources = published === '' ? undefined : portRange(published);
   if (published !== '' && sources === undefined) {
-    return `${JSON.stringify(published)} is no port or range: expected 1 to ${PORT_MAX}`;
+    return `${JSON.stringify(published)} is not a port or range: expected 1 to ${PORT_MAX}`;
   }
   const count = targets.last - targets.first + 1;
   if (sources !== undefined && count > 1 && sources.last - sources.first + 1 !== count) {
@@ -69,7 +69,7 @@ export function parseShortPort(text: string): LongPort[] | string {
 function splitShortPort(text: string) {
   const [, bracketed, first, second, target, protocol = 'tcp'] = SHORT_FORM.exec(text) ?? [];
   if (target === undefined) return undefined;
-  // With one colon what is before it is the published port, with two the address.
+  // The first field is the published port if there is one colon, and the address if there are two.
   const hasAddress = bracketed !== undefined || second !== undefined;
   const hostIp = hasAddress ? (bracketed ?? first ?? '') : '';
   const published = (hasAddress ? second : first) ?? '';

@@ -1,19 +1,21 @@
-/** What is there: the properties that are not undefined, not an empty list, and not an empty object. */
+/** Type `T` with every property optional but never undefined. */
 export type Present<T> = { [K in keyof T]?: Exclude<T[K], undefined> };
 
-/** The object without its properties that say nothing. */
+/**
+ * Returns a copy of `object` without properties that are undefined, empty arrays or empty objects.
+ */
 export function present<T extends object>(object: T): Present<T> {
-  const kept = Object.entries(object).filter(([, value]) => !saysNothing(value));
+  const kept = Object.entries(object).filter(([, value]) => !isEmpty(value));
   return Object.fromEntries(kept) as Present<T>;
 }
 
-/** Like {@link present}; undefined if nothing is left. */
+/** Drops empty properties like {@link present}, but returns undefined if no property remains. */
 export function presentOrNone<T extends object>(object: T): Present<T> | undefined {
   const result = present(object);
   return Object.keys(result).length === 0 ? undefined : result;
 }
 
-function saysNothing(value: unknown): boolean {
+function isEmpty(value: unknown): boolean {
   if (value === undefined) return true;
   if (Array.isArray(value)) return value.length === 0;
   return typeof value === 'object' && value !== null && Object.keys(value).length === 0;

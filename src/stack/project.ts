@@ -3,44 +3,47 @@ import { resolveEnvironment } from './environment.ts';
 import { directoryOf, resolvePath } from './file-path.ts';
 import { interpolate, type Lookup } from './interpolation.ts';
 import { loadModel } from './load.ts';
-import { type Asker, type ReadFile, SourceFiles } from './source-files.ts';
+import { type ReadFile, type Referrer, SourceFiles } from './source-files.ts';
 import { type Problem, StackError } from './stack-error.ts';
 import { type MapNode, mapOf, NOWHERE, type TreeNode, textOf, withEntry } from './tree.ts';
 
-/** What to read, and with what in mind. */
+/** Files, variables and profiles from which a Compose project is loaded. */
 export interface ProjectOptions {
-  /** Compose files, absolute, at least one: later ones are laid on earlier ones. */
+  /** Absolute paths of the Compose files, at least one. Later files override earlier files. */
   readonly paths: readonly string[];
-  /** Absolute: names of files are shown as seen from it. */
+  /** Absolute directory. Messages show file names relative to this directory. */
   readonly workingDirectory: string;
-  /** Absolute; that of the first file if it is undefined. */
+  /** Absolute base directory for relative paths. Defaults to the directory of the first file. */
   readonly projectDirectory?: string | undefined;
-  /** In place of the `.env` of the project's directory; absolute. */
+  /** Absolute paths of env files. If any are given, the project's `.env` is not read. */
   readonly envFiles: readonly string[];
-  /** In place of those of COMPOSE_PROFILES. */
+  /** Active profiles. If any are given, COMPOSE_PROFILES is ignored. */
   readonly profiles: readonly string[];
-  /** Environment variables: they come before those of files. */
+  /** Environment variables. They take precedence over the variables of env files. */
   readonly environment: Readonly<Record<string, string | undefined>>;
-  /** The value of COMPOSE_PROJECT_NAME; the `name` of the files if it is undefined. */
+  /** Value of COMPOSE_PROJECT_NAME. Defaults to the top-level `name` in the files. */
   readonly name?: string | undefined;
   readonly readFile: ReadFile;
 }
 
-/** Compose files, read: one tree in which everything is in its long form. */
+/** Loaded Compose project. Its model is one merged tree in the long syntax. */
 export interface Project {
   readonly model: MapNode;
   readonly files: SourceFiles;
   readonly lookup: Lookup;
 }
 
-/** Who asks for the files that no file asks for. */
-const COMMAND_LINE: Asker = { place: NOWHERE, path: [] };
+/**
+ * Referrer for files that the command line specifies. Errors about these files have no source
+ * location.
+ */
+const COMMAND_LINE: Referrer = { place: NOWHERE, path: [] };
 
 /**
- * Reads the files of a project: interpolated, joined, extended, without the services of profiles that
- * are not active, and with the variables of its environment files.
+ * Loads a Compose project. Interpolates and merges the files, resolves `extends`, drops services of
+ * inactive profiles, and reads the env files.
  *
- * @throws {StackError} if a file cannot be read, or something in it is wrong
+ * @throws {StackError} if a file is unreadable or invalid
  */
 export async function readProject(options: ProjectOptions): Promise<Project> {
   const { paths, workingDirectory, environment } = options;
@@ -78,7 +81,7 @@ async function readVariables(
     const bytes =
       envFiles.length > 0
         ? await files.bytes(path, COMMAND_LINE)
-        : await files.bytesIfThere(path, COMMAND_LINE);
+        : await files.optionalBytes(path, COMMAND_LINE);
     if (bytes === undefined) continue;
     for (const [name, value] of files.parseVariables(bytes, path, lookup)) {
       variables.set(name, value);
@@ -87,7 +90,10 @@ async function readVariables(
   return variables;
 }
 
-/** The last `name` of the files, which may use variables: it is one itself. */
+/**
+ * Returns the last top-level `name` in the files, interpolated. The name is read early because it
+ * becomes the variable COMPOSE_PROJECT_NAME.
+ */
 async function readName(
   paths: readonly string[],
   files: SourceFiles,
@@ -102,16 +108,16 @@ async function readName(
   try {
     return found === undefined ? undefined : interpolate(found, lookup, () => {});
   } catch {
-    return undefined; // said again, with its place, when the file is read for good
+    return undefined; // Loading the file reports the same error later, with its location.
   }
 }
 
 /**
- * The model with the services that the active profiles have: those of none are always in it (compose
+ * Removes services whose profiles are all inactive. Services without profiles always stay (Compose
  * specification, 15-profiles).
  *
- * @param active - Names; `*` is all of them.
- * @param report - Told of a service that needs one which is left out.
+ * @param active - Names of the active profiles. `*` activates all profiles.
+ * @param report - Receives an error for each required dependency that is missing or inactive.
  */
 export function withProfiles(
   model: MapNode,

@@ -1,15 +1,17 @@
 import { expandHome, resolvePath } from './file-path.ts';
 import { type MapNode, mapEntries, mapOf, type TreeNode, textOf, withEntry } from './tree.ts';
 
-/** What relative paths are relative to. */
+/** Base directories for resolving relative paths. */
 export interface PathBase {
-  /** Absolute. */
+  /** Absolute directory that relative paths start from. */
   readonly directory: string;
-  /** For `~`; absolute. */
+  /** Absolute home directory, which replaces a leading `~`. */
   readonly home: string | undefined;
 }
 
-/** Makes the paths of files in a canonical tree absolute (compose-go `paths/resolve.go`). */
+/**
+ * Converts the file paths in a canonical tree to absolute paths (compose-go `paths/resolve.go`).
+ */
 export function resolvePaths(root: MapNode, base: PathBase): MapNode {
   let result = mapEntries(root, 'services', (service) =>
     service.kind === 'map' ? resolveService(service, base) : service,
@@ -49,7 +51,10 @@ function absolute<T extends TreeNode>(node: T, key: string, base: PathBase): T |
   return value === undefined ? node : withEntry(node, key, absoluteText(value, base));
 }
 
-/** Left as they are: what is elsewhere (`https://…`, `git@…:…`), and what is empty. */
+/**
+ * Converts one path to an absolute path. Leaves empty strings and remote locations (`https://…`,
+ * `git@…:…`) unchanged.
+ */
 function absoluteText(node: TreeNode, base: PathBase): TreeNode {
   const text = textOf(node);
   if (node.kind !== 'scalar' || text === undefined || text === '') return node;

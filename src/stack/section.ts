@@ -2,20 +2,19 @@ import { parseComposeDurationNs, parseNanoCpus, parseSizeBytes } from '../core/u
 import type { Problem } from './stack-error.ts';
 import { type MapNode, map, type TreeNode, type TreePath, textOf } from './tree.ts';
 
-/** Where errors of a file go. */
+/** Callback that collects the errors in a Compose file. */
 export type Report = (problem: Problem) => void;
 
 /**
- * A map of a Compose file that is being read. It remembers what was asked for: what nobody asks for
- * is not honoured, and {@link Section.unread} names it.
- *
- * What a value should have been is reported, and read as absent.
+ * Typed reader for one mapping of a Compose file. The reader tracks which keys were read, so
+ * {@link Section.unread} can list the unsupported keys. An invalid value is reported and treated as
+ * absent.
  */
 export class Section {
   readonly path: TreePath;
   readonly node: MapNode;
   readonly #report: Report;
-  readonly #read = new Set<string>(); // BOUNDED by the keys that are known
+  readonly #read = new Set<string>(); // BOUNDED by the supported keys
   readonly #inner: Section[] = []; // BOUNDED by the tree
 
   constructor(node: MapNode, path: TreePath, report: Report) {
@@ -29,13 +28,13 @@ export class Section {
     return value !== undefined && !(value.kind === 'scalar' && value.value === null);
   }
 
-  /** Reports an error about the value of `key`, or at the section's place where it has none. */
+  /** Reports an error at the value of `key`, or at the section if the key is absent. */
   fail(key: string, message: string): void {
     const place = this.node.entries.get(key)?.place ?? this.node.place;
     this.#report({ place, path: [...this.path, key], message });
   }
 
-  /** Reports an error about the section. */
+  /** Reports an error about the section as a whole. */
   failWhole(message: string): void {
     this.#report({ place: this.node.place, path: this.path, message });
   }
@@ -49,7 +48,7 @@ export class Section {
     if (text === undefined || text === 'true' || text === 'false') {
       return text === undefined ? undefined : text === 'true';
     }
-    this.fail(key, `${JSON.stringify(text)} is no flag: expected true or false`);
+    this.fail(key, `${JSON.stringify(text)} is not a boolean: expected true or false`);
     return undefined;
   }
 
@@ -63,29 +62,29 @@ export class Section {
     );
   }
 
-  /** A number from 0 to 1. */
+  /** Reads a number from 0 to 1. */
   ratio(key: string): number | undefined {
     return this.#number(key, (value) => value >= 0 && value <= 1, {
       expected: 'a number from 0 to 1',
     });
   }
 
-  /** @returns nanoseconds */
+  /** Reads a duration such as `1m30s` and returns nanoseconds. */
   duration(key: string): number | undefined {
     return this.#parsed(key, parseComposeDurationNs, 'a duration such as 10s or 1m30s');
   }
 
-  /** @returns bytes */
+  /** Reads a size such as `512m` and returns bytes. */
   size(key: string): number | undefined {
     return this.#parsed(key, parseSizeBytes, 'a size such as 512m or 1g');
   }
 
-  /** @returns billionths of a processor */
+  /** Reads a CPU count such as `0.5` and returns billionths of a CPU. */
   cpus(key: string): number | undefined {
     return this.#parsed(key, parseNanoCpus, 'a number of processors such as 0.5');
   }
 
-  /** One of `choices`. */
+  /** Reads a string that must be one of `choices`. */
   choice<T extends string>(key: string, choices: readonly T[]): T | undefined {
     const text = this.text(key);
     const found = choices.find((choice) => choice === text);
@@ -95,7 +94,7 @@ export class Section {
     return found;
   }
 
-  /** The items of a list of texts; empty if there is none. */
+  /** Reads a list of strings. Returns an empty list if the key is absent. */
   texts(key: string): string[] {
     return this.items(key).flatMap((item) => textOf(item) ?? []);
   }
@@ -105,27 +104,30 @@ export class Section {
     return value?.kind === 'list' ? value.items : [];
   }
 
-  /** Names and their texts; null is read as empty. */
+  /** Reads a mapping of strings. A null value becomes the empty string. */
   pairs(key: string): Record<string, string> {
     const value = this.#take(key);
     if (value?.kind !== 'map') return {};
     return Object.fromEntries([...value.entries].map(([name, node]) => [name, textOf(node) ?? '']));
   }
 
-  /** The map at `key`; undefined if there is none. */
+  /** Returns a reader for the mapping at `key`, or undefined if there is no mapping. */
   section(key: string): Section | undefined {
     const value = this.#take(key);
     return value?.kind === 'map' ? this.#enter(value, [key]) : undefined;
   }
 
-  /** The maps of a list. */
+  /** Returns a reader for each mapping in the list at `key`. */
   sections(key: string): Section[] {
     return this.items(key).flatMap((item, index) =>
       item.kind === 'map' ? this.#enter(item, [key, index]) : [],
     );
   }
 
-  /** The maps of a map, by name; one that says nothing is empty. */
+  /**
+   * Returns the name and a reader for each entry of the mapping at `key`. A null entry reads as an
+   * empty mapping.
+   */
   named(key: string): [name: string, section: Section][] {
     const value = this.#take(key);
     if (value?.kind !== 'map') return [];
@@ -135,12 +137,12 @@ export class Section {
     });
   }
 
-  /** Marks a key as read: it is honoured somewhere else, or there is nothing to honour in it. */
+  /** Marks a key as read, because other code handles the key or it needs no handling. */
   skip(key: string): void {
     this.#read.add(key);
   }
 
-  /** Lists the keys that nobody asked for and that match `pattern`, in this section and those within. */
+  /** Lists the unread keys that match `pattern`, in this section and its nested sections. */
   unread(pattern: RegExp): Problem[] {
     const own = [...this.node.entries]
       .filter(([key]) => !this.#read.has(key) && pattern.test(key))

@@ -1,8 +1,10 @@
-/** Space, quoted parts, escapes, and the rest of a word. */
+/**
+ * Pattern of one shell token: whitespace, a quoted string, an escaped character or unquoted text.
+ */
 const TOKEN = /\s+|"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)|([^\s"'\\]+)/gsy;
 
 /**
- * Splits a command line by a shell's quotes and backslashes; nothing is expanded.
+ * Splits a command line into words by the shell's quoting rules, without any expansion.
  *
  * @returns undefined if a quote is not closed
  */

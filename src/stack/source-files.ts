@@ -6,28 +6,30 @@ import type { MapNode, Place, TreePath } from './tree.ts';
 import { readYaml } from './yaml-reader.ts';
 
 /**
- * Reads a file.
+ * Function that reads a file.
  *
- * @param path - Absolute.
- * @returns undefined if there is none
- * @throws {Error} if it cannot be read, with a message that says why
+ * @param path - Absolute path of the file.
+ * @returns undefined if the file does not exist
+ * @throws {Error} with the reason if the file cannot be read
  */
 export type ReadFile = (path: string) => Promise<Uint8Array | undefined>;
 
-/** Who asks for a file, for errors about it. */
-export interface Asker {
+/** Location that refers to a file. Errors about reading the file point at this location. */
+export interface Referrer {
   readonly place: Place;
   readonly path: TreePath;
 }
 
-/** The files that a stack is made of, with what is to be said about them. */
+/** Reader for the input files of a stack. It also collects the warnings about these files. */
 export class SourceFiles {
   readonly #readFile: ReadFile;
   readonly #workingDirectory: string;
-  /** In the order they were found. BOUNDED by the files, of which each value warns once */
+  /** Warnings in order of discovery. BOUNDED by the files: each value warns once. */
   readonly warnings: Problem[] = [];
 
-  /** @param workingDirectory - Absolute: files below it are shown as seen from it. */
+  /**
+   * @param workingDirectory - Absolute directory. Messages show files below it with relative paths.
+   */
   constructor(readFile: ReadFile, workingDirectory: string) {
     this.#readFile = readFile;
     this.#workingDirectory = workingDirectory;
@@ -37,40 +39,44 @@ export class SourceFiles {
     this.warnings.push(problem);
   }
 
-  /** `path` as errors name it. */
+  /** Formats `path` for messages. */
   shown(path: string): string {
     return shownPath(this.#workingDirectory, path);
   }
 
-  /** @throws {StackError} at `asker` if there is no such file, or it cannot be read */
-  async bytes(path: string, asker: Asker): Promise<Uint8Array> {
-    const bytes = await this.bytesIfThere(path, asker);
+  /**
+   * Reads a required file.
+   *
+   * @throws {StackError} at `referrer` if the file is missing or unreadable
+   */
+  async bytes(path: string, referrer: Referrer): Promise<Uint8Array> {
+    const bytes = await this.optionalBytes(path, referrer);
     if (bytes !== undefined) return bytes;
-    throw stackError(asker.place, asker.path, `there is no file ${this.shown(path)}`);
+    throw stackError(referrer.place, referrer.path, `there is no file ${this.shown(path)}`);
   }
 
-  /** @returns undefined if there is no such file */
-  async bytesIfThere(path: string, asker: Asker): Promise<Uint8Array | undefined> {
+  /** Reads an optional file. Returns undefined if the file does not exist. */
+  async optionalBytes(path: string, referrer: Referrer): Promise<Uint8Array | undefined> {
     try {
       return await this.#readFile(path);
     } catch (error) {
       const message = error instanceof Error ? error.message : String(error);
-      throw stackError(asker.place, asker.path, message, { cause: error });
+      throw stackError(referrer.place, referrer.path, message, { cause: error });
     }
   }
 
-  async yaml(path: string, asker: Asker): Promise<MapNode[]> {
-    const bytes = await this.bytes(path, asker);
+  async yaml(path: string, referrer: Referrer): Promise<MapNode[]> {
+    const bytes = await this.bytes(path, referrer);
     return readYaml(this.#text(bytes, path), this.shown(path));
   }
 
   /**
-   * Reads `NAME=value` lines.
+   * Reads an env file of `NAME=value` lines.
    *
-   * @param lookup - Variables that they may use.
+   * @param lookup - Variables available for interpolation in the file.
    */
-  async variables(path: string, asker: Asker, lookup: Lookup): Promise<Map<string, string>> {
-    const bytes = await this.bytes(path, asker);
+  async variables(path: string, referrer: Referrer, lookup: Lookup): Promise<Map<string, string>> {
+    const bytes = await this.bytes(path, referrer);
     return this.parseVariables(bytes, path, lookup);
   }
 

@@ -1,18 +1,18 @@
 import { formatPath, NOWHERE, type Place, type TreePath } from './tree.ts';
 
-/** Something about a Compose file: an error or a warning. */
+/** Error or warning about a Compose file. */
 export interface Problem {
   readonly place: Place;
-  /** Empty for what is about the file itself. */
+  /** Path of the offending value. Empty if the problem concerns the whole file. */
   readonly path: TreePath;
-  /** What was given, and what is expected. */
+  /** Description of the actual value and the expected value. */
   readonly message: string;
 }
 
-/** More than these are not listed. */
+/** Maximum number of problems listed in an error message. */
 const PROBLEMS_MAX = 20;
 
-/** Why a stack cannot be made of its files: nothing has been done. */
+/** Error for invalid Compose files. It is thrown before any change to the cluster. */
 export class StackError extends Error {
   override readonly name = 'StackError';
   readonly detail: { readonly code: 'STACK'; readonly problems: readonly Problem[] };
@@ -26,7 +26,7 @@ export class StackError extends Error {
   }
 }
 
-/** An error of one place. */
+/** Creates a {@link StackError} with a single problem. */
 export function stackError(
   place: Place,
   path: TreePath,
@@ -36,7 +36,10 @@ export function stackError(
   return new StackError([{ place, path, message }], options);
 }
 
-/** `stack.yml:14: services.web.ports[0]: expected …`, or `stack.yml:14: services.web.build is …`. */
+/**
+ * Formats a problem as `stack.yml:14: services.web.ports[0]: expected …` or `stack.yml:14:
+ * services.web.build is …`.
+ */
 export function formatProblem({ place, path, message }: Problem): string {
   const joint = /^(is|has) /.test(message) ? ' ' : ': ';
   const where = path.length === 0 ? '' : `${formatPath(path)}${joint}`;
@@ -44,7 +47,7 @@ export function formatProblem({ place, path, message }: Problem): string {
   return `${line}${where}${message}`;
 }
 
-/** In the order of files and lines, each once. */
+/** Sorts problems by file and line, and removes duplicates. */
 export function sortProblems(problems: readonly Problem[]): Problem[] {
   const byText = new Map(problems.map((problem) => [formatProblem(problem), problem]));
   return [...byText.values()].sort(
@@ -52,7 +55,9 @@ export function sortProblems(problems: readonly Problem[]): Problem[] {
   );
 }
 
-/** Orders texts by their UTF-16 code units, as `sort()` does: the same everywhere. */
+/**
+ * Compares strings by UTF-16 code units, as `sort()` does. The order does not depend on the locale.
+ */
 export function compareTexts(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }

@@ -7,30 +7,33 @@ import type { Project } from './project.ts';
 import { Section } from './section.ts';
 import { type Problem, StackError, sortProblems } from './stack-error.ts';
 import { textOf } from './tree.ts';
-import { unhonoured, unhonouredByProcess } from './unsupported-fields.ts';
+import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
-/** All that a stack is made of. Nothing in it is wrong as far as files can tell. */
+/**
+ * Objects to deploy for a stack. The plan is validated against the files, but not against the
+ * cluster.
+ */
 export interface StackPlan {
   readonly name: string;
   readonly networks: readonly NetworkRequest[];
   readonly secrets: readonly DataSpec[];
   readonly configs: readonly DataSpec[];
-  /** Must exist before anything is made. */
+  /** External objects, which must exist before the deployment creates anything. */
   readonly external: {
     readonly networks: readonly External[];
     readonly secrets: readonly External[];
     readonly configs: readonly External[];
   };
   readonly services: readonly ServicePlan[];
-  /** What is not honoured, and what is odd. */
+  /** Warnings about ignored keys, unset variables and unused networks. */
   readonly warnings: readonly Problem[];
 }
 
 /**
- * Makes the objects of a stack of a project.
+ * Converts a Compose project to the objects of a stack.
  *
- * @param stack - The name of the stack, of {@link isStackName}.
- * @throws {StackError} with all that is wrong in the files
+ * @param stack - Name of the stack. It must pass {@link isStackName}.
+ * @throws {StackError} listing all errors in the files
  */
 export async function planStack(stack: string, project: Project): Promise<StackPlan> {
   const errors: Problem[] = [];
@@ -60,11 +63,11 @@ export async function planStack(stack: string, project: Project): Promise<StackP
     report({ place: model.place, path: ['services'], message: 'is empty' });
   errors.push(...unknownExtensions(root));
   if (errors.length > 0) throw new StackError(errors);
-  const ofProcesses = services.flatMap((service, index) => {
+  const processWarnings = services.flatMap((service, index) => {
     const section = sections[index]?.[1];
     return section === undefined || service.runtime !== 'process'
       ? []
-      : unhonouredByProcess(section);
+      : processRuntimeWarnings(section);
   });
   return {
     name: stack,
@@ -80,8 +83,8 @@ export async function planStack(stack: string, project: Project): Promise<StackP
     warnings: sortProblems([
       ...files.warnings,
       ...networks.warnings,
-      ...unhonoured(root),
-      ...ofProcesses,
+      ...ignoredKeyWarnings(root),
+      ...processWarnings,
     ]),
   };
 }
@@ -92,7 +95,7 @@ function unknownExtensions(root: Section): Problem[] {
   return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({ place, path, message }));
 }
 
-/** A port leads to one service. */
+/** Reports each ingress port that is published more than once. */
 function checkPublished(
   sections: readonly (readonly [string, Section])[],
   services: readonly ServicePlan[],

@@ -1,17 +1,20 @@
-/** Where something was written: a file as the user calls it, and a line, counted from 1. */
+/** Source location: a file name as shown to the user, and a line number starting at 1. */
 export interface Place {
   readonly file: string;
   readonly line: number;
 }
 
-/** Of what no file says: it has no line. */
+/** Placeholder location for values that come from no file. */
 export const NOWHERE: Place = { file: '', line: 0 };
 
-/** What a YAML tag asks of a merge: to drop what is there, or to take its place whole. */
+/**
+ * YAML tag that controls merging. `!reset` removes the earlier value, and `!override` replaces it
+ * without merging.
+ */
 export type MergeTag = 'reset' | 'override';
 
 interface Tagged {
-  /** Of the key for the value of a map, of the value itself for an item of a list. */
+  /** Location of the node. For a mapping entry, this is the location of the key. */
   readonly place: Place;
   readonly tag?: MergeTag;
 }
@@ -33,10 +36,10 @@ export interface MapNode extends Tagged {
   readonly entries: ReadonlyMap<string, TreeNode>;
 }
 
-/** A value of a Compose file that knows where it was written. Trees are replaced, never changed. */
+/** Immutable value of a Compose file, with its source location. */
 export type TreeNode = ScalarNode | ListNode | MapNode;
 
-/** Names from the root down: keys of maps, and positions in lists. */
+/** Path from the root to a node, made of mapping keys and list indexes. */
 export type TreePath = readonly (string | number)[];
 
 export function scalar(value: ScalarValue, place: Place): ScalarNode {
@@ -51,7 +54,7 @@ export function map(entries: Iterable<readonly [string, TreeNode]>, place: Place
   return { kind: 'map', entries: new Map(entries), place };
 }
 
-/** The node with one entry set or, for undefined, without it. */
+/** Returns a copy of a mapping with `key` set to `value`, or removed if `value` is undefined. */
 export function withEntry(node: MapNode, key: string, value: TreeNode | undefined): MapNode {
   const entries = new Map(node.entries);
   if (value === undefined) entries.delete(key);
@@ -59,23 +62,23 @@ export function withEntry(node: MapNode, key: string, value: TreeNode | undefine
   return { ...node, entries };
 }
 
-/** The entry of a map; undefined where `node` is none, or has no such entry. */
+/** Returns the value at `key`, or undefined if `node` is not a mapping or lacks the key. */
 export function entryOf(node: TreeNode | undefined, key: string): TreeNode | undefined {
   return node?.kind === 'map' ? node.entries.get(key) : undefined;
 }
 
-/** The entry as a map; undefined where it is none. */
+/** Returns the value at `key` if that value is a mapping, otherwise undefined. */
 export function mapOf(node: TreeNode | undefined, key: string): MapNode | undefined {
   const entry = entryOf(node, key);
   return entry?.kind === 'map' ? entry : undefined;
 }
 
-/** The text of a scalar; undefined for null and for what is no scalar. */
+/** Returns a scalar as a string. Returns undefined for null, lists and mappings. */
 export function textOf(node: TreeNode | undefined): string | undefined {
   return node?.kind === 'scalar' && node.value !== null ? String(node.value) : undefined;
 }
 
-/** The node at `path`, or the nearest one above that exists. */
+/** Returns the node at `path`, or its nearest existing ancestor. */
 export function nearestTo(root: TreeNode, path: TreePath): TreeNode {
   let node = root;
   for (const step of path) {
@@ -91,7 +94,10 @@ export function nearestTo(root: TreeNode, path: TreePath): TreeNode {
   return node;
 }
 
-/** Applies `change` to every value of the map that `key` names; other nodes come back as they are. */
+/**
+ * Applies `change` to every value of the mapping at `key`. Returns `node` unchanged if there is no
+ * such mapping.
+ */
 export function mapEntries(
   node: MapNode,
   key: string,
@@ -103,7 +109,7 @@ export function mapEntries(
   return withEntry(node, key, { ...inner, entries: new Map(entries) });
 }
 
-/** The tree as plain values, without what is to be reset. */
+/** Converts a tree to plain JavaScript values. Omits entries tagged `!reset`. */
 export function toPlain(node: TreeNode): unknown {
   if (node.kind === 'scalar') return node.value;
   if (node.kind === 'list') return node.items.map(toPlain);
@@ -111,7 +117,7 @@ export function toPlain(node: TreeNode): unknown {
   return Object.fromEntries(kept.map(([key, value]) => [key, toPlain(value)]));
 }
 
-/** `services.web.ports[0]`. */
+/** Formats a path, as in `services.web.ports[0]`. */
 export function formatPath(path: TreePath): string {
   return path
     .map((step, index) =>

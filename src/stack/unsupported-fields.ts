@@ -4,19 +4,19 @@ import type { Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
 
 const BUILD = 'images are not built here, expected one that exists';
-const START_ORDER = 'services start in no order, and a task that fails is started again';
-const HOST = 'a task has namespaces and devices of its own';
+const START_ORDER = 'services start in any order, and failed tasks are restarted';
+const HOST = 'a task has its own namespaces and devices';
 const CPU = 'expected deploy.resources.limits.cpus';
 const MEMORY = 'expected deploy.resources.limits.memory';
 const ADDRESS = 'addresses come from the cluster';
 const BY_NAME = 'services on a network find each other by name';
 const COMPOSE_ONLY = 'it is for docker compose on one host';
 const DEVICES = 'a node chooses the devices: expected one capability and a count';
-const CONTENT = 'content is taken as it is, from a file or a variable';
-const WINDOWS = 'it is for containers of Windows';
-const DRIVER = 'networks of a stack are those of the cluster, of the driver overlay';
+const CONTENT = 'the data is used unchanged, from a file or a variable';
+const WINDOWS = 'it is for Windows containers';
+const DRIVER = 'stack networks always use the overlay driver';
 
-/** Why a key has no effect, where the default reason would not help. */
+/** Explanations for ignored keys. Keys that are not listed get {@link REASON_DEFAULT}. */
 const REASONS = new PathTable<string>([
   ['version', 'it is obsolete: the current Compose specification is read'],
   ['name', 'the name of the stack is an argument'],
@@ -26,7 +26,7 @@ const REASONS = new PathTable<string>([
   ['services.*.pull_refresh_after', BUILD],
   ['services.*.depends_on', START_ORDER],
   ['services.*.container_name', 'tasks are named after their service and slot'],
-  ['services.*.expose', 'tasks on a network reach every port of each other'],
+  ['services.*.expose', 'tasks on a network can reach each other on all ports'],
   ['services.*.links', BY_NAME],
   ['services.*.external_links', BY_NAME],
   ['services.*.credential_spec', WINDOWS],
@@ -56,23 +56,26 @@ const REASONS = new PathTable<string>([
   ...['', '.capabilities', '.count', '.device_ids', '.driver', '.options'].map(
     (key) => [`services.*.deploy.resources.reservations.devices.[]${key}`, DEVICES] as const,
   ),
-  ['services.*.ports.[].host_ip', 'published ports answer on all addresses of every node'],
+  ['services.*.ports.[].host_ip', 'published ports listen on all addresses of every node'],
   ['networks.*.driver', DRIVER],
   ['networks.*.enable_ipv4', 'every network has IPv4'],
-  ['networks.*.ipam.driver', 'addresses are given by the cluster'],
-  ['networks.*.ipam.options', 'addresses are given by the cluster'],
+  ['networks.*.ipam.driver', 'the cluster allocates the addresses'],
+  ['networks.*.ipam.options', 'the cluster allocates the addresses'],
   ['secrets.*.driver', CONTENT],
   ['secrets.*.driver_opts', CONTENT],
   ['secrets.*.template_driver', CONTENT],
   ['configs.*.template_driver', CONTENT],
 ]);
 
-/** Keys other than extensions. */
+/** Pattern of all keys except `x-` extensions. */
 const NO_EXTENSION = /^(?!x-)/;
 
-const REASON_DEFAULT = 'services of a cluster have no such thing';
+const REASON_DEFAULT = 'cluster services do not support this key';
 
-/** What of a service the process runtime has no use for, and what it would be of the container. */
+/**
+ * Service keys that the process runtime ignores, with the reason and the matching container spec
+ * fields.
+ */
 const PROCESS_REASONS: readonly {
   readonly reason: string;
   readonly keys: readonly string[];
@@ -84,7 +87,7 @@ const PROCESS_REASONS: readonly {
     fields: ['Mounts', 'ReadOnly'],
   },
   {
-    reason: 'a process has what its user may do',
+    reason: 'a process has the privileges of its user',
     keys: ['cap_add', 'cap_drop', 'group_add', 'isolation'],
     fields: ['CapabilityAdd', 'CapabilityDrop', 'Groups', 'Isolation'],
   },
@@ -99,7 +102,7 @@ const PROCESS_REASONS: readonly {
     fields: ['Hosts'],
   },
   {
-    reason: 'a process has the settings of its host',
+    reason: 'a process has the kernel settings of its host',
     keys: ['sysctls', 'oom_score_adj'],
     fields: ['Sysctls', 'OomScoreAdj'],
   },
@@ -107,11 +110,11 @@ const PROCESS_REASONS: readonly {
 ];
 
 /**
- * Names what of a file has no effect.
+ * Returns a warning for each key that the conversion ignored.
  *
- * @param root - Of the file, after all was read that is.
+ * @param root - Top-level section, after the conversion has read all supported keys.
  */
-export function unhonoured(root: Section): Problem[] {
+export function ignoredKeyWarnings(root: Section): Problem[] {
   return root.unread(NO_EXTENSION).map(({ place, path }) => ({
     place,
     path,
@@ -119,8 +122,8 @@ export function unhonoured(root: Section): Problem[] {
   }));
 }
 
-/** Names what of a service the process runtime has no use for. */
-export function unhonouredByProcess(service: Section): Problem[] {
+/** Returns a warning for each service key that the process runtime ignores. */
+export function processRuntimeWarnings(service: Section): Problem[] {
   return PROCESS_REASONS.flatMap(({ reason, keys }) =>
     keys.flatMap((key) => {
       const value = service.node.entries.get(key);
@@ -131,7 +134,10 @@ export function unhonouredByProcess(service: Section): Problem[] {
   );
 }
 
-/** What is left of a service's tasks for the process runtime: a manager refuses the rest. */
+/**
+ * Removes the task spec fields that the process runtime does not support. A manager would reject
+ * these fields.
+ */
 export function forProcess({
   ContainerSpec: container,
   LogDriver: _,

@@ -3,11 +3,11 @@ import { escapeControlsInLines } from '../core/control-characters.ts';
 import { type MapNode, toPlain, withEntry } from './tree.ts';
 
 /**
- * A project as one Compose file: everything in its long form, keys in order, so that the same project
- * is the same text. It can be read again: dollar signs are doubled.
+ * Serializes a project as one Compose file in the long syntax. Sorted keys make the output
+ * deterministic. Dollar signs are doubled, so the output can be loaded again.
  */
 export function writeYaml(model: MapNode): string {
-  // What is not to be read again: a version means nothing, and includes are in it already.
+  // Omit `version`, which is obsolete, and `include`, which is already resolved.
   const whole = withEntry(withEntry(model, 'version', undefined), 'include', undefined);
   return stringify(escaped(toPlain(whole)), {
     sortMapEntries: true,
@@ -23,7 +23,10 @@ function escaped(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, escaped(inner)]));
 }
 
-/** Quotes a text with control characters: the terminal shows those as escapes, which need the quotes. */
+/**
+ * Double-quotes a string with control characters. Terminal output escapes these characters, and
+ * YAML reads escapes only in double quotes.
+ */
 function toScalar(text: string): string | Scalar {
   if (escapeControlsInLines(text) === text) return text;
   return Object.assign(new Scalar(text), { type: Scalar.QUOTE_DOUBLE });

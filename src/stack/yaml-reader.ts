@@ -24,22 +24,28 @@ import {
   type TreePath,
 } from './tree.ts';
 
-/** Nodes of one document, aliases followed: small files of aliases stand for huge trees (compose-go `reset.go`). */
+/**
+ * Maximum number of nodes in a document after alias expansion. A small file can expand to a huge
+ * tree (compose-go `reset.go`).
+ */
 const NODES_MAX = 100_000;
 const DEPTH_MAX = 100;
 
 const TAGS: Readonly<Record<string, MergeTag>> = { '!reset': 'reset', '!override': 'override' };
-/** Octal as YAML 1.1 writes it, and file modes in Compose files do; YAML 1.2 alone would read 440 of `0440`. */
+/**
+ * Pattern of YAML 1.1 octal numbers, which Compose files use for file modes. YAML 1.2 would read
+ * `0440` as decimal 440.
+ */
 const OCTAL = /^[-+]?0[0-7]+$/;
-/** Text, such as `!!str 5`: the library has read these. */
+/** Prefix of standard YAML tags such as `!!str`. The YAML library already resolves these tags. */
 const CORE_TAG = 'tag:yaml.org,2002:';
 
 /**
- * Reads the YAML documents of a file as trees that know their lines. Anchors and `<<` are resolved;
- * empty documents are left out.
+ * Parses the YAML documents of a file into trees with line numbers. Resolves aliases and `<<` merge
+ * keys, and skips empty documents.
  *
- * @param file - As the user calls it.
- * @throws {StackError} if it is no YAML, has a key that is no string, or no map at its top
+ * @param file - File name to show in messages.
+ * @throws {StackError} if the YAML is invalid, a key is not a string, or the root is not a mapping
  */
 export function readYaml(text: string, file: string): MapNode[] {
   const lineCounter = new LineCounter();
@@ -51,7 +57,7 @@ export function readYaml(text: string, file: string): MapNode[] {
       (error): Problem => ({
         place: { file, line: error.linePos?.[0].line ?? 1 },
         path: [],
-        // The first line says it all; those below repeat the text.
+        // Keep the first line of the message. The other lines quote the source.
         message: (error.message.split('\n')[0] ?? '').replace(/ at line \d+, column \d+:?$/, ''),
       }),
     );
@@ -68,7 +74,7 @@ class DocumentReader {
   readonly #document: Document.Parsed;
   readonly #file: string;
   readonly #lines: LineCounter;
-  /** Anchors whose value is being read: meeting one again is a cycle. BOUNDED by DEPTH_MAX */
+  /** Anchors that are being expanded, for cycle detection. BOUNDED by DEPTH_MAX. */
   readonly #open = new Set<string>();
   readonly #targets: ReadonlyMap<Alias, unknown>;
   #nodes = 0;
@@ -88,8 +94,12 @@ class DocumentReader {
     this.#nodes += 1;
     if (this.#nodes > NODES_MAX || path.length > DEPTH_MAX) {
       const limit =
-        this.#nodes > NODES_MAX ? `${NODES_MAX} values` : `values below ${DEPTH_MAX} levels`;
-      throw stackError(place, path.slice(0, 8), `expected no more than ${limit}, aliases followed`);
+        this.#nodes > NODES_MAX ? `${NODES_MAX} values` : `${DEPTH_MAX} levels of nesting`;
+      throw stackError(
+        place,
+        path.slice(0, 8),
+        `expected no more than ${limit} after expanding aliases`,
+      );
     }
     if (isAlias(source)) return this.#alias(source, place, path);
     if (isMap(source)) return this.#tagged(source.tag, this.#map(source, place, path), path);
@@ -140,7 +150,10 @@ class DocumentReader {
     return { kind: 'map', entries: new Map([...inherited, ...own]), place };
   }
 
-  /** `<<: *a` or `<<: [*a, *b]`: the first one that has a key wins (YAML's merge type). */
+  /**
+   * Returns the entries that the merge key `<<: *a` or `<<: [*a, *b]` imports. For a duplicate key,
+   * the first mapping wins (YAML merge type).
+   */
   #mergeKey(value: unknown, place: Place, path: TreePath): [string, TreeNode][] {
     const node = this.#node(value, place, path);
     const sources = node.kind === 'list' ? node.items : [node];
@@ -175,8 +188,8 @@ class DocumentReader {
 }
 
 /**
- * What each alias stands for: the last node before it that has the anchor. In one pass, where the
- * library looks through the document for each.
+ * Maps each alias to the last preceding node with its anchor. This takes one pass, whereas the YAML
+ * library searches the document for every alias.
  */
 function targetsOf(document: Document.Parsed): Map<Alias, unknown> {
   const anchors = new Map<string, unknown>(); // BOUNDED by the document
@@ -192,14 +205,14 @@ function targetsOf(document: Document.Parsed): Map<Alias, unknown> {
 
 function scalarValue(node: Scalar): ScalarValue {
   const { value, source } = node;
-  // Under a tag of its own the library reads a text; what it looks like counts.
+  // The library reads a scalar with a custom tag as a string. Parse it again to get its real type.
   if (node.tag !== undefined && node.tag in TAGS && node.type === 'PLAIN') {
     const plain = parseDocument(source ?? '', { version: '1.2' }).contents;
     return isScalar(plain) && plain.tag === undefined ? scalarValue(plain) : String(value);
   }
   if (typeof value === 'number') {
     if (source !== undefined && OCTAL.test(source)) return Number.parseInt(source, 8);
-    // A number that JavaScript would round is worth more as it was written.
+    // Keep an integer as a string if JavaScript would round it.
     if (Number.isInteger(value) && !Number.isSafeInteger(value)) return source ?? String(value);
     return value;
   }

@@ -1,4 +1,4 @@
-// What a node gets of a stack's service: every key that a file may have, all the way to the assignment.
+// Tests that follow every Compose service key from the file to the node's assignment.
 import { type Test, test } from 'tap';
 import { bindReferences } from '../../src/stack/api-objects.ts';
 import { formatProblem } from '../../src/stack/stack-error.ts';
@@ -7,7 +7,7 @@ import { FakeAgent } from '../support/manager-agent.ts';
 import { type Answer, ManagerLab } from '../support/manager-lab.ts';
 import { DEPLOY_SAMPLES, fieldOf, SAMPLES, webWith } from './samples.ts';
 
-/** Where each key is put, in the order in which the schema has them. */
+/** Each service key and `deploy` key, with the YAML fragment that sets the key. */
 const FIELDS: readonly (readonly [key: string, fields: string])[] = [
   ...Object.entries(SAMPLES).map(([key, value]) => [key, fieldOf(key, value)] as const),
   ...Object.entries(DEPLOY_SAMPLES).map(
@@ -16,13 +16,13 @@ const FIELDS: readonly (readonly [key: string, fields: string])[] = [
 ];
 
 interface Deployed {
-  /** What the manager says of the service. */
+  /** Response of the manager to the request that creates the service. */
   readonly answer: Answer;
-  /** What the node is told of its first task and of its service. */
+  /** First task and the services in the node's assignments, as JSON. */
   readonly assigned: string;
 }
 
-/** Deploys `web` of a plan to a cluster of one node, which is always the same. */
+/** Deploys the plan's `web` service to a new single-node cluster with fixed settings. */
 async function deploy(t: Test, plan: StackPlan): Promise<Deployed> {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
@@ -57,7 +57,7 @@ async function deploy(t: Test, plan: StackPlan): Promise<Deployed> {
   const ids = new Map(names.flatMap((map) => [...map].map(([name, id]) => [id, name] as const)));
   ids.set(answer.body.ID, 'SERVICE');
   for (const { id } of agent.running) ids.set(id, 'TASK');
-  // Ids are made by chance, and differ with the number of objects before.
+  // Replace IDs with names. IDs are random and depend on the number of earlier objects.
   const text = JSON.stringify([agent.running[0], services]).replaceAll(
     /\b[a-z0-9]{25}\b/g,
     (id) => ids.get(id) ?? id,
@@ -66,8 +66,8 @@ async function deploy(t: Test, plan: StackPlan): Promise<Deployed> {
 }
 
 /**
- * What of a service is a matter of its tasks, and not of where and when there are any. A process has no
- * image, and no labels but those of its service.
+ * Serializes the spec fields of `web` that affect a running task, omitting scheduling fields. Omits
+ * the image and container labels for the process runtime.
  */
 function ofTasks({ services }: StackPlan): string {
   const { runtime, spec } = services.find(({ key }) => key === 'web') ?? {};
@@ -78,7 +78,7 @@ function ofTasks({ services }: StackPlan): string {
 }
 
 for (const runtime of ['docker', 'process'] as const) {
-  test(`every key of a ${runtime} service reaches its node, or is named`, async (t) => {
+  test(`passes every key of a ${runtime} service to its node or warns about the key`, async (t) => {
     const own = (fields: string): string => {
       if (runtime === 'docker') return fields;
       const command = fields.startsWith(', command:') ? '' : ', command: y';
@@ -90,17 +90,17 @@ for (const runtime of ['docker', 'process'] as const) {
     for (const [key, fields] of FIELDS) {
       const plan = await webWith(own(fields));
       if (key === 'profiles') {
-        t.equal(plan.services.length, 1, 'the profile is not asked for');
+        t.equal(plan.services.length, 1, 'the profile is inactive');
         continue;
       }
       const { answer, assigned } = await deploy(t, plan);
-      t.equal(answer.status, 201, `${key} is taken: ${answer.body.message ?? ''}`);
+      t.equal(answer.status, 201, `${key} is accepted: ${answer.body.message ?? ''}`);
       const isNamed = plan.warnings.map(formatProblem).some((text) => !usualTexts.includes(text));
       const isOfTasks = ofTasks(plan) !== ofTasks(usual);
       const isAssigned = assigned !== before;
       t.ok(
         isNamed ? !isAssigned : isAssigned || !isOfTasks,
-        `${key} reaches the node, or is named`,
+        `${key} reaches the node or causes a warning`,
       );
     }
   });

@@ -7,7 +7,7 @@ function read(text: string, outside: Readonly<Record<string, string>> = {}) {
   return Object.fromEntries(readDotenv(text, (name) => outside[name]));
 }
 
-/** Those of compose-go `godotenv_test.go`. */
+/** Test vectors from compose-go `godotenv_test.go`. */
 const VECTORS: readonly (readonly [text: string, name: string, value: string])[] = [
   ['FOO=bar', 'FOO', 'bar'],
   ['FOO =bar', 'FOO', 'bar'],
@@ -62,12 +62,12 @@ const VECTORS: readonly (readonly [text: string, name: string, value: string])[]
   ['A=1\r\nB=2\r\n', 'A', '1'],
 ];
 
-test('one line is read as Compose does', (t) => {
+test('parses env file lines as Compose does', (t) => {
   for (const [text, name, value] of VECTORS) t.equal(read(text)[name], value, JSON.stringify(text));
   t.end();
 });
 
-test('values may use variables of before, and those outside come first', (t) => {
+test('interpolates earlier variables and prefers outer variables', (t) => {
   const text = 'A=1\nB=${A}\nC=$B\nD=${A}_${B}\nE=${NOT_DEFINED}\n';
   t.same(read(text), { A: '1', B: '1', C: '1', D: '1_1', E: '' });
   t.same(read(text, { A: '5' }), { A: '1', B: '5', C: '5', D: '5_5', E: '' });
@@ -80,7 +80,7 @@ test('values may use variables of before, and those outside come first', (t) => 
   t.end();
 });
 
-test('a name alone is inherited, or left out', (t) => {
+test('inherits a variable without a value, or omits it if unset', (t) => {
   t.same(read('foo=bar\nHERE\nbar=baz\nGONE\nLAST', { HERE: 'x', LAST: 'y' }), {
     foo: 'bar',
     HERE: 'x',
@@ -90,7 +90,7 @@ test('a name alone is inherited, or left out', (t) => {
   t.end();
 });
 
-test('what is no line names its line', (t) => {
+test('reports the line number of a syntax error', (t) => {
   for (const text of ['KEY="', 'KEY="value', 'KEY="value\\"', "KEY='value\\'", 'KEY=\'value"']) {
     t.throws(
       () => read(`A=1\n${text}`),
@@ -107,7 +107,7 @@ test('what is no line names its line', (t) => {
   t.end();
 });
 
-test('any text is read or refused', (t) => {
+test('parses arbitrary text or throws a DotenvError', (t) => {
   const text = fc.string({
     unit: fc.constantFrom('A', '=', '"', "'", '\\', '\n', '#', ' ', '$', '{', '}'),
   });

@@ -1,16 +1,16 @@
-// Projects made of files that exist in the test alone, below /home/user/app.
+// Helpers that load Compose projects from in-memory files under /home/user/app.
 import { parse } from 'yaml';
 import { type Project, type ProjectOptions, readProject } from '../../src/stack/project.ts';
 import { formatProblem, StackError } from '../../src/stack/stack-error.ts';
 import { planStack, type StackPlan } from '../../src/stack/stack-plan.ts';
 import { writeYaml } from '../../src/stack/write-yaml.ts';
 
-/** Texts or bytes by path, relative to {@link DIRECTORY} or absolute. */
+/** File contents by path. A path is absolute or relative to {@link DIRECTORY}. */
 export type Files = Readonly<Record<string, string | Uint8Array>>;
 
 export const DIRECTORY = '/home/user/app';
 
-/** What may differ from one test to the next; `paths` are all files named `*.yml` at the top. */
+/** Project options that a test overrides. `paths` defaults to all top-level `*.yml` files. */
 export interface Given extends Partial<Omit<ProjectOptions, 'readFile'>> {}
 
 export function readFiles(files: Files, given: Given = {}): Promise<Project> {
@@ -32,17 +32,17 @@ export function readFiles(files: Files, given: Given = {}): Promise<Project> {
   });
 }
 
-/** One file, `stack.yml`. */
+/** Loads a project from a single `stack.yml` with the given text. */
 export function readText(text: string, given: Given = {}): Promise<Project> {
   return readFiles({ 'stack.yml': text }, given);
 }
 
-/** The project as `weft stack config` prints it, parsed. */
+/** Loads a project and returns the parsed output of `weft stack config`. */
 export async function configOf(files: Files, given: Given = {}): Promise<Config> {
   return parse(writeYaml((await readFiles(files, given)).model));
 }
 
-// biome-ignore lint/suspicious/noExplicitAny: what a YAML file holds
+// biome-ignore lint/suspicious/noExplicitAny: parsed YAML has no static type
 export type Config = any;
 
 export async function planOf(
@@ -53,13 +53,16 @@ export async function planOf(
   return planStack('st', await readFiles({ 'stack.yml': text, ...files }, given));
 }
 
-/** The spec of the one service of a file. */
+/** Returns the spec of a service `web` with the given extra YAML keys. */
 export async function specOf(service: string, given: Given = {}): Promise<Config> {
   const plan = await planOf(`services: {web: {image: nginx, ${service}}}`, given);
   return plan.services[0]?.spec;
 }
 
-/** The lines that refuse something; empty if nothing is refused. */
+/**
+ * Returns the formatted problems of the StackError that a promise rejects with, or an empty list on
+ * success.
+ */
 export async function problemsOf(doing: Promise<unknown>): Promise<string[]> {
   try {
     await doing;

@@ -17,7 +17,7 @@ function run(text: string): string {
   );
 }
 
-/** Those of compose-go `template_test.go`, and some more. */
+/** Test vectors from compose-go `template_test.go`, with additions. */
 const VECTORS: readonly (readonly [string, string])[] = [
   ['foo', 'foo'],
   ['$${foo}', '${foo}'],
@@ -62,12 +62,12 @@ const VECTORS: readonly (readonly [string, string])[] = [
   ['$DOLLAR', '$FOO'],
 ];
 
-test('variables are replaced as Compose does', (t) => {
+test('substitutes variables as Compose does', (t) => {
   for (const [text, expected] of VECTORS) t.equal(run(text), expected, text);
   t.end();
 });
 
-test('what is no variable is refused', (t) => {
+test('rejects invalid interpolation syntax', (t) => {
   for (const text of [
     '${',
     '${}',
@@ -85,7 +85,7 @@ test('what is no variable is refused', (t) => {
   t.end();
 });
 
-test('a variable that must be there says why', (t) => {
+test('reports the custom message of a missing required variable', (t) => {
   for (const [text, message] of [
     ['${UNSET:?Mandatory}', 'the variable UNSET is not set: Mandatory'],
     ['${BAR:?Mandatory}', 'the variable BAR is empty: Mandatory'],
@@ -97,8 +97,8 @@ test('a variable that must be there says why', (t) => {
   t.end();
 });
 
-test('a variable that is not set is told of, unless nobody needs it', (t) => {
-  const told = (text: string) => {
+test('reports an unset variable only if its value is used', (t) => {
+  const unsetNames = (text: string) => {
     const names: string[] = [];
     interpolate(
       text,
@@ -107,13 +107,13 @@ test('a variable that is not set is told of, unless nobody needs it', (t) => {
     );
     return names;
   };
-  t.same(told('$A ${B} $FOO ${BAR}'), ['A', 'B']);
-  t.same(told('${A:-${B}}'), ['B']);
-  t.same(told('${A:+${A},}${FOO?${B}}${A-x}'), []);
+  t.same(unsetNames('$A ${B} $FOO ${BAR}'), ['A', 'B']);
+  t.same(unsetNames('${A:-${B}}'), ['B']);
+  t.same(unsetNames('${A:+${A},}${FOO?${B}}${A-x}'), []);
   t.end();
 });
 
-test('any text is interpolated or refused, and doubled dollars are literal', (t) => {
+test('interpolates or rejects arbitrary text and treats $$ as a literal dollar sign', (t) => {
   const text = fc.string({ unit: fc.constantFrom('$', '{', '}', 'A', ':', '-', '?', '+', ' ') });
   fc.assert(
     fc.property(text, (given) => {

@@ -1,10 +1,10 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: the texts are those of Compose files
-// What the loader of compose-go is tested with (`loader_test.go`, `extends_test.go`, `include_test.go`).
+// Loader tests modeled on compose-go's `loader_test.go`, `extends_test.go` and `include_test.go`.
 import { test } from 'tap';
 import { formatProblem } from '../../src/stack/stack-error.ts';
 import { configOf, DIRECTORY, problemsOf, readFiles, readText } from './files.ts';
 
-test('the schema is held, and every mistake is named by file and line', async (t) => {
+test('reports every schema violation with its file and line', async (t) => {
   t.same(
     await problemsOf(
       readText(`services:
@@ -34,7 +34,7 @@ secrets:
       'stack.yml:9: services.web.healthcheck.interval: expected a string, not 5',
       'stack.yml:10: services.web.cap_add: item 1 is the same as item 0: expected each once',
       'stack.yml:11: services.db: expected a mapping, not nothing',
-      'stack.yml:12: services.a b: "a b" is no name: expected letters, digits, ".", "_" and "-"',
+      'stack.yml:12: services.a b: "a b" is not a valid name: expected letters, digits, ".", "_" and "-"',
       'stack.yml:13: volums is not a key of the top level: did you mean volumes?',
       'stack.yml:15: secrets.s.odd is not a key of secrets.s',
     ],
@@ -47,7 +47,7 @@ secrets:
   );
 });
 
-test('a mistake is named where it was written, through anchors and files', async (t) => {
+test('reports the original location of an error in an anchor or another file', async (t) => {
   t.same(
     await problemsOf(
       readFiles({
@@ -65,13 +65,13 @@ test('a mistake is named where it was written, through anchors and files', async
       }),
     ),
     [
-      '/home/user/shared/base.yaml:3: services.base.ports[0]: "a" is no port: ' +
+      '/home/user/shared/base.yaml:3: services.base.ports[0]: "a" is not a port: ' +
         'expected [[address:]published:]target[/protocol], such as 8080:80',
     ],
   );
 });
 
-test('variables come from the shell, then from files; numbers and flags are read of them', async (t) => {
+test('prefers shell variables to env files and casts numbers and booleans', async (t) => {
   const files = {
     'a.yml':
       'services: {web: {image: "${IMAGE}:${TAG:-latest}", tty: "$TTY", deploy: {replicas: "${N}"}, ' +
@@ -113,7 +113,7 @@ test('variables come from the shell, then from files; numbers and flags are read
   );
 });
 
-test('env_file and label_file in all their forms', async (t) => {
+test('reads env_file and label_file in every syntax', async (t) => {
   const files = {
     'one.env': 'A=1\nB=1\nHERE\n',
     'two.env': 'B=2\nC=${B}$OUT\n',
@@ -160,7 +160,7 @@ services:
   );
 });
 
-test('services extend others, of the same file and of others', async (t) => {
+test('extends services from the same file and from other files', async (t) => {
   const { services } = await configOf({
     '/home/user/shared/base.yaml': `
 services:
@@ -194,7 +194,7 @@ services:
   t.notOk('extends' in services.web);
 });
 
-test('what an extension drops is dropped from the files before it, too', async (t) => {
+test('applies !reset in an extending service to earlier files too', async (t) => {
   const { services } = await configOf({
     'a.yml': 'services: {web: {image: a, hostname: h, ports: [80]}}',
     'b.yml': `
@@ -208,7 +208,7 @@ services:
   t.same(services.other, { image: 'b' });
 });
 
-test('a wrong extension names what is missing', async (t) => {
+test('reports cycles, missing services and missing files in extends', async (t) => {
   const refused = (services: string) => problemsOf(readText(`services:\n${services}`));
   t.same(await refused('  a: {extends: b, image: x}\n  b: {extends: a}\n'), [
     'stack.yml:2: services.a.extends: services extend each other: ' +
@@ -225,7 +225,7 @@ test('a wrong extension names what is missing', async (t) => {
   ]);
 });
 
-test('files are included with their own directory and variables', async (t) => {
+test('includes files with their own project directory and variables', async (t) => {
   const files = {
     'a.yml': `
 include:
@@ -268,7 +268,7 @@ networks: {n: {labels: {a: 1}}}
   ]);
 });
 
-test('services of profiles are there when one of theirs is active', async (t) => {
+test('keeps a service with profiles only if one of its profiles is active', async (t) => {
   const files = {
     'a.yml': `
 services:
@@ -296,7 +296,7 @@ services:
   );
 });
 
-test('files that are none are refused', async (t) => {
+test('rejects empty, non-UTF-8 and missing files, and lists at most 20 problems', async (t) => {
   t.same(await problemsOf(readText('')), ['stack.yml:1: is empty: expected services']);
   t.same(await problemsOf(readFiles({ 'a.yml': new Uint8Array([0xff, 0xfe]) })), [
     'a.yml:1: expected text in UTF-8',

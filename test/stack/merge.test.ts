@@ -1,8 +1,9 @@
-// Vectors of compose-go `override/*_test.go` and `loader/reset_test.go`, in the long forms.
+// Test vectors from compose-go `override/*_test.go` and `loader/reset_test.go`, with results in the
+// long syntax.
 import { test } from 'tap';
 import { configOf, problemsOf, readFiles } from './files.ts';
 
-/** What the service `web` is after the second file was laid on the first one. */
+/** Merges two files that define the service `web`, and returns the service without its image. */
 async function merged(base: string, over: string) {
   const config = await configOf({
     'a.yml': `services: {web: {image: foo, ${base}}}`,
@@ -12,7 +13,7 @@ async function merged(base: string, over: string) {
   return rest;
 }
 
-test('maps are joined, and lists have each thing once', async (t) => {
+test('merges mappings and removes duplicates from merged lists', async (t) => {
   for (const [base, over, expected] of [
     [
       'environment: {A: 1, B: 2}',
@@ -99,7 +100,7 @@ test('maps are joined, and lists have each thing once', async (t) => {
   }
 });
 
-test('ports are one by address, port and protocol', async (t) => {
+test('deduplicates ports by address, port and protocol', async (t) => {
   const ports = await merged(
     'ports: ["80:80", "53:53/udp", 9000]',
     'ports: ["80:80", "53:53", "127.0.0.1:80:80"]',
@@ -112,7 +113,7 @@ test('ports are one by address, port and protocol', async (t) => {
   );
 });
 
-test('dependencies and networks of either form are joined', async (t) => {
+test('merges depends_on and networks across short and long syntax', async (t) => {
   const { services } = await configOf({
     'a.yml': 'services: {web: {image: a, depends_on: [db]}, db: {image: a}, cache: {image: a}}',
     'b.yml': 'services: {web: {depends_on: {cache: {condition: service_healthy}}}}',
@@ -151,7 +152,7 @@ networks:
   });
 });
 
-test('!reset drops what was there, !override takes its place', async (t) => {
+test('removes the earlier value for !reset and replaces it for !override', async (t) => {
   t.same(
     await merged(
       'build: ., environment: {A: 1, B: 2}',
@@ -186,7 +187,7 @@ test('!reset drops what was there, !override takes its place', async (t) => {
   t.same(gone, { services: { web: { image: 'a' } } });
 });
 
-test('a file, a document, and an anchor may each bring a part', async (t) => {
+test('merges values from files, YAML documents and anchors', async (t) => {
   const config = await configOf({
     'a.yml': `
 x-env: &env {A: 1, B: 1}
@@ -201,7 +202,7 @@ services:
   t.same(config.services.web.environment, { A: '1', B: '2', C: '3', D: '4' });
 });
 
-test('a list does not fit on a map', async (t) => {
+test('rejects merging a list into a mapping', async (t) => {
   t.same(
     await problemsOf(
       readFiles({

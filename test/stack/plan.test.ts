@@ -1,5 +1,6 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: the texts are those of Compose files
-// What becomes of a project, with the vectors of docker/cli `compose/convert/*_test.go`.
+// Tests of the conversion to stack objects, with vectors from docker/cli
+// `compose/convert/*_test.go`.
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
 import { bindReferences } from '../../src/stack/api-objects.ts';
@@ -9,7 +10,7 @@ import { DEPLOY_SAMPLES, fieldOf, SAMPLES, webWith } from './samples.ts';
 
 const LABELS = { 'com.docker.stack.namespace': 'st' };
 
-test('a service with much in it', async (t) => {
+test('converts a service that uses most supported keys', async (t) => {
   const plan = await planOf(
     `services:
   web:
@@ -189,7 +190,7 @@ configs: {conf: {content: "x: $$y", labels: {c: 1}}}
   );
 });
 
-test('a service with nothing in it is on the default network', async (t) => {
+test('attaches a minimal service to the default network', async (t) => {
   const plan = await planOf('services: {web: {image: a}}');
   t.same(plan.services[0]?.spec, {
     Name: 'st_web',
@@ -209,7 +210,7 @@ test('a service with nothing in it is on the default network', async (t) => {
   t.same(custom.networks, []);
 });
 
-test('a process needs no image, and may be asked for in three places', async (t) => {
+test('selects the process runtime by label, service key or top-level key, without an image', async (t) => {
   const runtimes = async (text: string) =>
     (await planOf(text)).services.map(({ key, runtime, spec }) => [
       key,
@@ -244,7 +245,7 @@ test('a process needs no image, and may be asked for in three places', async (t)
   t.notOk('com.docker.stack.image' in (plan.services[0]?.spec.Labels ?? {}));
 });
 
-test('modes, restarts and limits in all their ways', async (t) => {
+test('converts every syntax of modes, restart policies and resource limits', async (t) => {
   for (const [service, expected] of [
     ['scale: 3', { Mode: { Replicated: { Replicas: 3 } } }],
     ['scale: 3, deploy: {replicas: 3}', { Mode: { Replicated: { Replicas: 3 } } }],
@@ -294,7 +295,7 @@ test('modes, restarts and limits in all their ways', async (t) => {
   }
 });
 
-test('mounts of every type', async (t) => {
+test('converts mounts of every type', async (t) => {
   const plan = await planOf(
     `services:
   web:
@@ -361,7 +362,7 @@ volumes:
   ]);
 });
 
-test('what makes no sense is refused, all of it at once', async (t) => {
+test('rejects invalid values and reports all errors together', async (t) => {
   const refused = async (service: string) =>
     (await problemsOf(planOf(`services:\n  web: {image: a, ${service}}`))).join('\n');
   for (const [service, message] of [
@@ -391,7 +392,7 @@ test('what makes no sense is refused, all of it at once', async (t) => {
     ['tmpfs: "/a:size=x"', 'services.web.tmpfs: "/a:size=x": expected a path'],
     ['ports: [{published: 80}]', 'services.web.ports[0].target is missing'],
     ['ports: [{target: 80, protocol: sctp}]', 'ports[0].protocol: expected tcp, udp, not "sctp"'],
-    ['ports: [{target: 80, published: x}]', 'ports[0].published: "x" is no port or range'],
+    ['ports: [{target: 80, published: x}]', 'ports[0].published: "x" is not a port or range'],
     ['ports: [{target: 80, mode: mesh}]', 'ports[0].mode: expected ingress, host, not "mesh"'],
     [
       'ports: ["80:80", "80:81"]',
@@ -399,7 +400,7 @@ test('what makes no sense is refused, all of it at once', async (t) => {
     ],
     [
       'ports: ["80:80"], deploy: {endpoint_mode: dnsrr}',
-      'deploy.endpoint_mode: dnsrr has no published ports',
+      'deploy.endpoint_mode: dnsrr allows published ports only in host mode',
     ],
     ['volumes: [{type: npipe, source: a, target: /a}]', 'volumes[0].type: expected volume, bind'],
     ['volumes: [{type: cluster, source: a, target: /a}]', 'tmpfs, image, not "cluster"'],
@@ -409,9 +410,9 @@ test('what makes no sense is refused, all of it at once', async (t) => {
     ['healthcheck: {interval: soon}', 'healthcheck.interval: "soon" is not a duration'],
     ['stop_grace_period: "10"', 'stop_grace_period: "10" is not a duration such as 10s'],
     ['deploy: {resources: {limits: {memory: much}}}', 'limits.memory: "much" is not a size'],
-    ['cpus: 1, deploy: {resources: {limits: {cpus: "2"}}}', 'services.web.cpus: differs from what'],
-    ['deploy: {placement: {constraints: [a=b]}}', '"a=b" is no constraint'],
-    ['ulimits: {nofile: x}', 'services.web.ulimits.nofile: x is no limit'],
+    ['cpus: 1, deploy: {resources: {limits: {cpus: "2"}}}', 'services.web.cpus: differs from the'],
+    ['deploy: {placement: {constraints: [a=b]}}', '"a=b" is not a constraint'],
+    ['ulimits: {nofile: x}', 'services.web.ulimits.nofile: x is not a valid limit'],
     ['ulimits: {nofile: {soft: 2, hard: 1}}', 'ulimits.nofile.soft: 2 is more than hard, 1'],
     ['x-weft-runtime: vm', 'services.web.x-weft-runtime: expected process, docker, not "vm"'],
     ['deploy: {labels: {weft.runtime: vm}}', 'the label weft.runtime=vm names no runtime'],
@@ -446,7 +447,7 @@ configs:
       'stack.yml:6: secrets.a.file: expected one of file or environment, or external: true',
       'stack.yml:7: secrets.b.file: expected one of file or environment, or external: true',
       'stack.yml:8: secrets.c.environment: the variable UNSET is not set, expected a value',
-      'stack.yml:9: secrets.d.file is not for what is external: it exists already',
+      'stack.yml:9: secrets.d.file is not allowed with external: true',
       `stack.yml:10: secrets.${'s'.repeat(64)}.name: the name st_${'s'.repeat(64)} is too long: expected 64 characters at most`,
       'stack.yml:12: configs.e.content: the config has 0 bytes, expected 1 to 1023999',
     ],
@@ -464,7 +465,7 @@ configs:
   t.same(await problemsOf(planOf('x-a: 1\n')), ['stack.yml:1: services is empty']);
 });
 
-test('every key of the schema has an effect, or is named', async (t) => {
+test('applies every service key of the schema or warns about the key', async (t) => {
   const schema = JSON.parse(readFileSync('src/stack/compose-spec.json', 'utf8')).$defs;
   const { warnings: usual, services } = await webWith('');
   const usualTexts = usual.map(formatProblem);
@@ -477,7 +478,7 @@ test('every key of the schema has an effect, or is named', async (t) => {
           !usualTexts.includes(text) && text.includes(`services.web.${name} is not honoured: `),
       );
     const hasEffect = JSON.stringify(changed) !== JSON.stringify(services);
-    t.ok(hasEffect !== isNamed, `${name}: ${hasEffect ? 'has an effect' : 'is named'}`);
+    t.ok(hasEffect !== isNamed, `${name}: ${hasEffect ? 'has an effect' : 'causes a warning'}`);
   };
   t.same(Object.keys(SAMPLES).sort(), Object.keys(schema.service.properties).sort());
   for (const [key, value] of Object.entries(SAMPLES)) {
@@ -489,7 +490,7 @@ test('every key of the schema has an effect, or is named', async (t) => {
   }
 });
 
-test('what is not honoured is named with its line and a reason', async (t) => {
+test('warns about each ignored key with its line and a reason', async (t) => {
   const plan = await planOf(
     `version: "3.8"
 name: other
@@ -554,7 +555,7 @@ models: {m: {model: x}}
   );
 });
 
-test('references get their ids', async (t) => {
+test('binds network, secret and config names to IDs', async (t) => {
   const { services } = await planOf(
     'services: {web: {image: a, secrets: [s], configs: [c]}}\n' +
       'secrets: {s: {external: true}}\nconfigs: {c: {external: true}}',

@@ -1,8 +1,8 @@
-// A service that has each key of the Compose specification once.
+// Sample values for the service keys of the Compose specification.
 import type { StackPlan } from '../../src/stack/stack-plan.ts';
 import { planOf } from './files.ts';
 
-/** A value for each key of the schema, where it can have one. */
+/** Sample YAML value for each service key of the schema. */
 export const SAMPLES: Readonly<Record<string, string>> = {
   annotations: '{a: 1}',
   attach: 'true',
@@ -98,7 +98,7 @@ export const SAMPLES: Readonly<Record<string, string>> = {
   volumes_from: '[other]',
   working_dir: '/x',
 };
-/** The same of `deploy`. */
+/** Sample YAML value for each key of `deploy`. */
 export const DEPLOY_SAMPLES: Readonly<Record<string, string>> = {
   mode: 'global',
   endpoint_mode: 'dnsrr',
@@ -111,7 +111,11 @@ export const DEPLOY_SAMPLES: Readonly<Record<string, string>> = {
   placement: '{max_replicas_per_node: 1}',
 };
 
-/** A stack with a service `web`. @param fields - More of it, as {@link fieldOf} has it. */
+/**
+ * Plans a stack with a service `web`.
+ *
+ * @param fields - Extra keys of the service, formatted by {@link fieldOf}.
+ */
 export function webWith(fields: string): Promise<StackPlan> {
   return planOf(
     `services:\n  web: {image: a${fields}}\n  other: {image: b, labels: {o: 1}}\n` +
@@ -121,8 +125,8 @@ export function webWith(fields: string): Promise<StackPlan> {
   );
 }
 
-/** A key of {@link SAMPLES} behind `image: a`. */
+/** Formats a key and value as a YAML fragment to append to `image: a`. */
 export function fieldOf(key: string, value: string): string {
-  // An image for the second time would be no YAML.
+  // A second `image` key would be invalid YAML, so append the value as the image's tag.
   return key === 'image' ? `:${value}` : `, ${key}: ${value}`;
 }

@@ -6,7 +6,7 @@ import { readYaml } from '../../src/stack/yaml-reader.ts';
 
 const plain = (text: string) => readYaml(text, 'a.yml').map(toPlain);
 
-test('values are those of YAML 1.2, with the octal numbers of 1.1', (t) => {
+test('parses YAML 1.2 values and YAML 1.1 octal numbers', (t) => {
   t.same(
     plain(`
 a: 0440
@@ -43,7 +43,7 @@ k: !!str 5
   t.end();
 });
 
-test('anchors and merge keys keep the lines of what they name', (t) => {
+test('keeps the original line numbers through aliases and merge keys', (t) => {
   const [root] = readYaml(
     `x: &x
   a: 1
@@ -78,7 +78,7 @@ v:
   t.end();
 });
 
-test('what cannot be read names its line', (t) => {
+test('reports the line number of invalid YAML', (t) => {
   const bomb = Array.from({ length: 20 }, (_, i) =>
     i === 0 ? 'a0: &a0 [x,x,x,x]' : `a${i}: &a${i} [*a${i - 1},*a${i - 1},*a${i - 1},*a${i - 1}]`,
   ).join('\n');
@@ -97,15 +97,15 @@ test('what cannot be read names its line', (t) => {
     ['a: !secret b\n', 'a.yml:1: a: the tag !secret is unknown: expected !reset or !override'],
     ['a: [!reset b]\n', 'a.yml:1: a[0]: expected !reset at the value of a key'],
     ['a:\n  <<: 5\n', 'a.yml:2: a: expected << to name a mapping, or a list of mappings'],
-    [bomb, /expected no more than 100000 values, aliases followed/],
-    [`a: ${'['.repeat(150)}${']'.repeat(150)}`, /expected no more than values below 100 levels/],
+    [bomb, /expected no more than 100000 values after expanding aliases/],
+    [`a: ${'['.repeat(150)}${']'.repeat(150)}`, /expected no more than 100 levels of nesting/],
   ] as const) {
     t.throws(() => plain(text), { name: 'StackError', message }, text.slice(0, 40));
   }
   t.end();
 });
 
-test('any text is read or refused', (t) => {
+test('parses arbitrary text or throws a StackError', (t) => {
   const text = fc.string({
     unit: fc.constantFrom(
       'a',
