@@ -37,7 +37,7 @@ export interface Networks {
  * Reads the top-level `networks`. Networks that no service uses are not created.
  *
  * @param used - Keys of the networks that services use.
- * @param options - Stack name and error callback. `place` is the location to report for the implicit default network.
+ * @param options - `place` is the location to report for the implicit default network.
  */
 export function readNetworks(
   sections: readonly (readonly [string, Section])[],
