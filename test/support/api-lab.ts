@@ -9,22 +9,22 @@ import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
 import type { ApiDocument, Operation } from './openapi.ts';
 
-/** What a host is to its cluster. */
+/** Role of a host in the cluster. `outside` means that the host has not joined. */
 export type HostRole = 'manager' | 'worker' | 'outside';
 
-/** What to ask of an operation. */
+/** Request to an API operation. */
 export interface ApiRequest {
-  /** Of its path. */
+  /** Value of `{id}` in the operation's path. */
   readonly id?: string;
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
-  /** Sent as JSON. */
+  /** Request body, sent as JSON. */
   readonly body?: unknown;
-  /** Sent as it is, in place of `body`. */
+  /** Request body that is sent unchanged. Overrides `body`. */
   readonly rawBody?: string | Uint8Array<ArrayBuffer>;
 }
 
-/** An answer, and what of it is not as the document says. */
+/** API response, with its violations of the OpenAPI document in `problems`. */
 export interface ApiAnswer {
   readonly status: number;
   // biome-ignore lint/suspicious/noExplicitAny: tests read deep into answers and check what they find.
@@ -33,7 +33,7 @@ export interface ApiAnswer {
   readonly problems: readonly string[];
 }
 
-/** Longer than any change of a few objects takes. */
+/** Delay in simulated time that is long enough for any change of a few objects to finish. */
 const SETTLE_MS = 2_000;
 
 const ENDPOINT = {
@@ -114,14 +114,14 @@ const STORE: StoreReport = {
   ],
 };
 
-/** The API of one host's agent, whose manager is real and whose nodes are simulated. */
+/** Test fixture for one agent's API, with a real manager and simulated nodes. */
 export class ApiLab {
   readonly lab: ManagerLab;
   readonly nodes: readonly FakeAgent[];
   readonly document: ApiDocument;
-  /** The operations that were asked for. */
+  /** IDs of the operations that tests have called. */
   readonly asked: Set<string> = new Set();
-  /** The routes of manager and agent, as `GET /nodes/{id}`. */
+  /** Routes of the manager and the agent, in the form `GET /nodes/{id}`. */
   readonly routes: readonly string[];
   readonly #fetch: (request: Request) => Response | Promise<Response>;
 
@@ -152,14 +152,18 @@ export class ApiLab {
     return new ApiLab(document, lab, nodes, role);
   }
 
-  /** Lets the cluster come to rest. */
+  /** Advances simulated time until the manager and the nodes have processed pending changes. */
   async settle(): Promise<void> {
     await this.lab.time.advance(SETTLE_MS);
     for (const node of this.nodes) await node.react();
     await this.lab.time.advance(SETTLE_MS);
   }
 
-  /** @param prefix - A version, such as `/v1.54`, or nothing. */
+  /**
+   * Calls an operation and validates the response against the OpenAPI document.
+   *
+   * @param prefix - API version prefix of the path, such as `/v1.54`. May be empty.
+   */
   async call(operationId: string, request: ApiRequest = {}, prefix = ''): Promise<ApiAnswer> {
     const operation = this.document.operation(operationId);
     this.asked.add(operationId);
@@ -184,7 +188,7 @@ export class ApiLab {
     );
   }
 
-  /** All that the manager has stored. */
+  /** Returns all keys and values of the cluster store as JSON. */
   async everything(): Promise<string> {
     const { entries } = await this.lab.store.list('');
     return JSON.stringify(entries.map(({ key, value }) => [key, value]));
@@ -195,14 +199,16 @@ export class ApiLab {
   }
 }
 
-/** Routes without middleware, and without those that have a version in their path. */
+/** Formats routes as `GET /nodes/{id}`. Omits middleware and routes with a version prefix. */
 function routesOf(routes: readonly { readonly method: string; readonly path: string }[]): string[] {
   return routes
     .filter(({ method, path }) => method !== 'ALL' && !path.startsWith('/:version'))
     .map(({ method, path }) => `${method} ${path.replaceAll(/:(\w+)/g, '{$1}')}`);
 }
 
-/** What an agent does apart from its manager, without a host. */
+/**
+ * Returns a stub of the agent's host-level operations. Manager requests go to the lab's manager.
+ */
 function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
   const isInCluster = role !== 'outside';
   const version = { Version: '0.1.0', ApiVersion: '1.54', MinAPIVersion: '1.40' };
@@ -245,7 +251,10 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
   };
 }
 
-/** The body, or of a stream without an end what it has said when it falls silent. */
+/**
+ * Reads a response body. For an endless stream, returns the text received before the stream went
+ * idle.
+ */
 async function readAll(response: Response): Promise<string> {
   const reader = response.body?.getReader();
   if (reader === undefined) return '';

@@ -1,19 +1,22 @@
-// Sends bursts of equal UDP datagrams and counts what arrives; run by tests in two namespaces.
-//   bursts.ts serve PORT                       prints "listening", answers until it is killed
-//   bursts.ts send HOST PORT BURSTS COUNT BYTES   prints "RECEIVED SENT_DIGEST RECEIVED_DIGEST"
-// Digests do not depend on the order: a busy Linux 6.1 changes the order of datagrams even on a plain veth.
-// After each burst the sender asks how much of the burst has arrived: no burst meets the one before it in a buffer.
+// Sends bursts of equal-sized UDP datagrams and counts the arrivals. Tests run the sender and the
+// server in two network namespaces.
+//
+//     bursts.ts serve PORT                          prints "listening", runs until killed
+//     bursts.ts send HOST PORT BURSTS COUNT BYTES   prints "RECEIVED SENT_DIGEST RECEIVED_DIGEST"
+//
+// The digests ignore order, because a busy Linux 6.1 reorders datagrams even on a plain veth. After
+// each burst, the sender waits for the server's count, so two bursts never share a buffer.
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { isIPv6 } from 'node:net';
 
-/** First byte of a question, and of its answer; datagrams of a burst begin with 0. */
-const QUESTION = 1;
-/** Interval after which an unanswered question is repeated: the question itself can be lost. */
+/** First byte of a count request and of its response. Burst datagrams begin with 0. */
+const COUNT_REQUEST = 1;
+/** Interval for resending a count request, which can itself be lost. */
 const REPEAT_MS = 2_000;
 
-/** A digest of datagrams in any order: the exclusive or of their SHA-256 hashes. */
+/** Order-independent digest of datagrams: the XOR of their SHA-256 hashes. */
 class Digest {
   count = 0;
   readonly #sum = Buffer.alloc(32);
@@ -37,7 +40,7 @@ function serve(port: number): void {
     const known = senders.get(key);
     const received = known ?? new Digest();
     if (known === undefined) senders.set(key, received);
-    if (message[0] === QUESTION) {
+    if (message[0] === COUNT_REQUEST) {
       socket.send(`${message.toString('latin1')} ${received.count} ${received}`, from, address);
     } else {
       received.add(message);
@@ -46,9 +49,12 @@ function serve(port: number): void {
   socket.bind(port, () => console.log('listening'));
 }
 
-/** Asks how much has arrived, until there is an answer to question `id`. */
+/**
+ * Requests the server's datagram count and digest. Retries until the response to request `id`
+ * arrives.
+ */
 async function ask(socket: Socket, id: number): Promise<readonly string[]> {
-  const question = `${String.fromCharCode(QUESTION)}${id}`;
+  const question = `${String.fromCharCode(COUNT_REQUEST)}${id}`;
   const repeat = setInterval(() => socket.send(question), REPEAT_MS);
   socket.send(question);
   try {

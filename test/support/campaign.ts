@@ -4,12 +4,15 @@ import { settle } from './manager-lab.ts';
 import type { ApiDocument, Operation } from './openapi.ts';
 import { BODIES, CONFIG_ID, SECRET_ID } from './sound-requests.ts';
 
-/** Of a laboratory, before it is thrown away. */
+/** Maximum number of changes to one lab before a fresh lab replaces it. */
 const CHANGES_MAX = 40;
 const MESSAGE_LENGTH_MAX = 1_000;
 const PROBLEMS_SHOWN = 40;
 
-/** The operation that shows what another one has made or changed, and where its body is in that. */
+/**
+ * Inspect operation for each create or update operation. `in` names the response field that holds
+ * the submitted body.
+ */
 const SHOWN_BY: Readonly<Record<string, { readonly show: string; readonly in?: string }>> = {
   ServiceCreate: { show: 'ServiceInspect', in: 'Spec' },
   ServiceUpdate: { show: 'ServiceInspect', in: 'Spec' },
@@ -28,7 +31,10 @@ const DELETED_BY: Readonly<Record<string, string>> = {
   NetworkCreate: 'NetworkDelete',
 };
 
-/** A manager with one object of each kind, and what is stored there. */
+/**
+ * Harness that sends requests to a manager with one object of each kind. Collects invalid responses
+ * and unexpected changes to the cluster store.
+ */
 export class Campaign {
   readonly problems: string[] = [];
   readonly #document: ApiDocument;
@@ -60,7 +66,7 @@ export class Campaign {
     return lab;
   }
 
-  /** A body with the ids that stand in it for those of this laboratory. */
+  /** Replaces the ID placeholders in a request body with the IDs of the current lab's objects. */
   async fill(text: string): Promise<string> {
     await this.#ready();
     return this.#fill(text);
@@ -73,21 +79,27 @@ export class Campaign {
     );
   }
 
-  /** Asks, and notes what is wrong with the answer and with what was stored by it. */
+  /**
+   * Sends a request. Records a problem if the response is invalid or a failed request changed the
+   * store.
+   */
   async ask(operation: Operation, request: ApiRequest, about: string): Promise<ApiAnswer> {
     const lab = await this.#ready();
-    const answer = await lab.call(operation.id, await this.#whole(lab, operation, request));
+    const answer = await lab.call(operation.id, await this.#withVersion(lab, operation, request));
     this.note(operation, about, answerProblems(answer));
     const stored = await lab.everything();
     if (answer.status >= 400 && stored !== this.#stored) {
-      this.note(operation, about, [`${answer.status}, and yet the store has changed`]);
+      this.note(operation, about, [`${answer.status}, but the store changed`]);
     }
     this.#stored = stored;
     return answer;
   }
 
-  /** The request with the version that the object has, unless another one is asked for. */
-  async #whole(lab: ApiLab, { id, parameters }: Operation, request: ApiRequest) {
+  /**
+   * Adds the object's current version to an update request, unless the request already has a
+   * version.
+   */
+  async #withVersion(lab: ApiLab, { id, parameters }: Operation, request: ApiRequest) {
     const shown = SHOWN_BY[id]?.show;
     const isVersioned = parameters.some(({ name }) => name === 'version');
     if (!isVersioned || shown === undefined || 'version' in (request.query ?? {})) return request;
@@ -95,7 +107,9 @@ export class Campaign {
     return { ...request, query: { ...request.query, version: String(body?.Version?.Index) } };
   }
 
-  /** What the object is that `answer` was about. */
+  /**
+   * Inspects the object that a request created or updated. Returns undefined for other operations.
+   */
   async show({ id }: Operation, request: ApiRequest, answer: ApiAnswer): Promise<unknown> {
     const shown = SHOWN_BY[id];
     if (shown === undefined) return undefined;
@@ -103,13 +117,14 @@ export class Campaign {
     return shown.in === undefined ? body : body?.[shown.in];
   }
 
-  /** Lets a change take effect, and takes back what was created by it. */
+  /** Waits for a change to take effect, and deletes the object if the request created one. */
   async settle({ id }: Operation, request: ApiRequest, answer: ApiAnswer): Promise<void> {
     const lab = await this.#ready();
     const remove = DELETED_BY[id];
     if (remove !== undefined) await lab.call(remove, { id: idOf(request, answer) });
     await settle();
-    // A key cannot be installed twice, nor removed while it is being installed.
+    // A gossip key cannot be installed twice, or removed during its installation. The next request
+    // therefore gets a fresh lab.
     this.#changes += id === 'GossipKeyInstall' ? CHANGES_MAX : 1;
     this.#stored = await lab.everything();
   }
@@ -120,10 +135,10 @@ export class Campaign {
     }
   }
 
-  /** Fails the test with the first problems. */
+  /** Fails the test if any problem was recorded, and prints the first problems. */
   report(t: Test): void {
     for (const problem of this.problems.slice(0, PROBLEMS_SHOWN)) t.fail(problem, { stack: '' });
-    t.equal(this.problems.length, 0, 'no answer is wrong');
+    t.equal(this.problems.length, 0, 'all responses are valid');
   }
 }
 
@@ -135,13 +150,16 @@ function shorten(text: string, lengthMax: number): string {
   return text.length <= lengthMax ? text : `${text.slice(0, lengthMax)}…`;
 }
 
-/** What an answer must be, whatever was asked. */
+/**
+ * Checks the rules that apply to every response: no internal error, and a bounded message for each
+ * failure.
+ */
 function answerProblems({ status, body, text, problems }: ApiAnswer): string[] {
   const isRefusal = [501, 503].includes(status);
   return [
     ...problems,
     ...(status >= 500 && !isRefusal ? [`status ${status}: ${text}`] : []),
     ...(status >= 400 && typeof body?.message !== 'string' ? [`no message: ${text}`] : []),
-    ...(status >= 400 && text.length > MESSAGE_LENGTH_MAX ? ['the message has no bound'] : []),
+    ...(status >= 400 && text.length > MESSAGE_LENGTH_MAX ? ['the error message is too long'] : []),
   ];
 }

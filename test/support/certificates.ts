@@ -10,18 +10,18 @@ import type { NodeIdentity } from '../../src/pki/node-identity.ts';
 
 const HOUR_MS = 3_600_000;
 
-/** Makes the certificates of a test file on one thread. */
+/** Certificate maker that all tests of a file share, so they use only one thread. */
 export const MAKER: CertificateMaker = certificateMaker();
 
-/** What a node gets, where it is not a sound worker's. */
+/** Overrides for a test certificate. The default is a valid worker certificate. */
 export interface NodeWish extends Partial<NodeIdentity> {
-  /** When its certificate counts, in hours from now; an hour either way by default. */
+  /** Validity period in hours from now. Defaults to one hour before and after now. */
   readonly hours?: readonly [from: number, to: number];
 }
 
-/** An order for a node's certificate. */
-export function orderOf(request: string, wish: NodeWish = {}): CertificateOrder {
-  const { nodeId = 'node1', role = 'worker', clusterId = 'cluster1', hours = [-1, 1] } = wish;
+/** Builds the order for a node certificate from a certificate signing request. */
+export function orderOf(request: string, overrides: NodeWish = {}): CertificateOrder {
+  const { nodeId = 'node1', role = 'worker', clusterId = 'cluster1', hours = [-1, 1] } = overrides;
   return {
     request,
     identity: { nodeId, role, clusterId },
@@ -30,14 +30,20 @@ export function orderOf(request: string, wish: NodeWish = {}): CertificateOrder 
   };
 }
 
-/** What a node has that `issuer` lets in, and that trusts it. */
-export async function identityFrom(issuer: RootAuthority, wish?: NodeWish): Promise<TlsIdentity> {
+/**
+ * Creates a node's TLS identity: a key, a certificate signed by `issuer`, and `issuer` as trust
+ * root.
+ */
+export async function identityFrom(
+  issuer: RootAuthority,
+  overrides?: NodeWish,
+): Promise<TlsIdentity> {
   const { key, request } = await newCertificateRequest();
-  const certificate = await MAKER.issue(orderOf(request, wish), issuer);
+  const certificate = await MAKER.issue(orderOf(request, overrides), issuer);
   return { certificate, key, trust: issuer.certificate };
 }
 
-/** Kinds of keys, as arguments of `openssl genpkey -algorithm`. */
+/** Key types, with their arguments for `openssl genpkey -algorithm`. */
 const KEYS = {
   'P-256': 'EC -pkeyopt ec_paramgen_curve:P-256',
   'P-384': 'EC -pkeyopt ec_paramgen_curve:P-384',
@@ -49,7 +55,10 @@ const KEYS = {
 } as const;
 type KeyKind = keyof typeof KEYS;
 
-/** A directory in which Debian's `openssl` works: the other side of all certificates. */
+/**
+ * Working directory for Debian's `openssl`, the independent implementation that certificate tests
+ * compare against.
+ */
 export class OpensslLab {
   readonly directory: string;
 
@@ -59,10 +68,10 @@ export class OpensslLab {
   }
 
   /**
-   * Writes `files`, and runs `openssl` beside them.
+   * Writes `files` to the directory and runs `openssl` there.
    *
-   * @param command - Its arguments, with a space between them and none in them.
-   * @throws {Error} if it fails, with what it said
+   * @param command - Space-separated arguments. An argument cannot contain a space.
+   * @throws {Error} with the output of `openssl` if the command fails
    */
   run(command: string, files: Readonly<Record<string, string>> = {}): string {
     for (const [name, text] of Object.entries(files)) this.write(name, text);
@@ -78,7 +87,10 @@ export class OpensslLab {
     return readFileSync(join(this.directory, name), 'utf8');
   }
 
-  /** A private key, made once for each kind: those of RSA take seconds. @returns its file */
+  /**
+   * Returns the name of a private key file. Generates each key type only once, because RSA keys
+   * take seconds.
+   */
   key(kind: KeyKind): string {
     const file = `${kind}.key`;
     if (!existsSync(join(this.directory, file))) {
@@ -87,7 +99,11 @@ export class OpensslLab {
     return file;
   }
 
-  /** A root of openssl's making. @param options - Of `openssl req`: name, extensions. */
+  /**
+   * Creates a root CA with `openssl`.
+   *
+   * @param options - Options for `openssl req`, such as the subject and extensions.
+   */
   root(kind: KeyKind, options: string = '-subj /CN=x'): RootAuthority {
     const key = this.key(kind);
     this.run(`req -x509 -days 400 -key ${key} -out root.pem ${options}`);

@@ -8,32 +8,35 @@ import { HttpClient } from '../../src/io/http-client.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';
 
-/** The `weft.mjs` to run: the checkout's, or a bundle of it that starts faster (`scripts/bundle.mjs`). */
+/**
+ * Path of the `weft.mjs` under test: the checkout's file, or a faster-starting bundle from
+ * `scripts/bundle.mjs`.
+ */
 export const WEFT: string =
   process.env.WEFT_PROGRAM ?? new URL('../../bin/weft.mjs', import.meta.url).pathname;
 
-/** An agent that runs in a host of a lab, and the means to talk to it. */
+/** Agent process on a lab host, with API and CLI access. */
 export class LabAgent {
   readonly host: LabHost;
   readonly socket: string;
   readonly stateDirectory: string;
-  /** JSON over the agent's unix socket. */
+  /** JSON client for the agent's unix socket. */
   readonly api: HttpClient;
   readonly #program: string;
   readonly #flags: Readonly<Record<string, string>>;
   readonly #lab: Lab;
   readonly runDirectory: string;
-  /** Environment variables of each start of the agent, beside the test's own. */
+  /** Environment variables for each agent start, added to the test's environment. */
   environment: Readonly<Record<string, string>> = {};
   #process: ChildProcess | undefined;
-  /** What the agent wrote to its log since it was started, the last part of it. */
+  /** Last 100,000 characters that the agent has logged since its latest start. */
   log = '';
-  /** Takes each whole line of the log. */
+  /** Callback for each complete log line. */
   onLog: (line: string) => void = () => {};
 
   /**
-   * @param program - The `weft.mjs` to run.
-   * @param flags - Of each start of the agent, without their dashes.
+   * @param program - Path of the `weft.mjs` to run.
+   * @param flags - Flags for every agent start, without leading dashes.
    */
   constructor(
     lab: Lab,
@@ -52,9 +55,9 @@ export class LabAgent {
   }
 
   /**
-   * Starts the agent and waits until it answers.
+   * Starts the agent and waits until the agent logs that it is ready.
    *
-   * @param more - Further flags, without their dashes.
+   * @param more - Additional flags for this start, without leading dashes.
    */
   async start(more: Readonly<Record<string, string>> = {}): Promise<void> {
     mkdirSync(this.runDirectory, { recursive: true });
@@ -63,8 +66,8 @@ export class LabAgent {
       'run-dir': this.runDirectory,
       hostname: this.host.name,
       'netns-prefix': `${this.#lab.prefix}${this.host.name}-`,
-      'engine-socket': 'none', // not the engine of the machine that the tests run on
-      'docker-plugin-socket': 'none', // nor its plugins
+      'engine-socket': 'none', // Tests must not use the real host's engine.
+      'docker-plugin-socket': 'none', // Tests must not add a plugin to that engine.
       ...this.#flags,
       ...more,
     };
@@ -80,13 +83,13 @@ export class LabAgent {
         this.log = (this.log + String(chunk)).slice(-100_000);
         if (this.log.includes('"agent ready"')) resolve();
       });
-      child.once('exit', () => reject(new Error(`The agent ended: ${this.log}`)));
+      child.once('exit', () => reject(new Error(`The agent exited: ${this.log}`)));
     });
     child.stdout?.resume();
     await ready;
   }
 
-  /** Kills the agent as a crash would. */
+  /** Kills the agent with SIGKILL to simulate a crash. */
   async kill(): Promise<void> {
     const child = this.#process;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -95,7 +98,7 @@ export class LabAgent {
     await ended;
   }
 
-  /** Stops the agent as an operator would, and waits until it has ended. */
+  /** Stops the agent with SIGTERM and waits for the process to exit. */
   async stop(): Promise<void> {
     const child = this.#process;
     if (child === undefined || !this.isRunning) return;
@@ -104,32 +107,39 @@ export class LabAgent {
     await ended;
   }
 
-  /** The agent's process id. */
+  /** Process ID of the agent, or 0 before the first start. */
   get pid(): number {
     return this.#process?.pid ?? 0;
   }
 
-  /** Whether the agent's process is alive. */
+  /** True while the agent's process is alive. */
   get isRunning(): boolean {
     const child = this.#process;
     return child !== undefined && child.exitCode === null && child.signalCode === null;
   }
 
-  /** Runs a `weft` command against this agent. @throws {Error} if it fails, with its stderr */
+  /**
+   * Runs a `weft` command against this agent.
+   *
+   * @throws {Error} with the command's stderr if the command fails
+   */
   async weft(...args: readonly string[]): Promise<Output> {
     const url = `unix://${this.socket}`;
     const command = [process.execPath, this.#program, '-H', url, ...args];
     return await this.#lab.exec(this.host, command, 120_000);
   }
 
-  /** Runs a `weft` command that must fail, and returns what it says on stderr. */
+  /** Runs a `weft` command that must fail, and returns its stderr. */
   async refused(...args: readonly string[]): Promise<string> {
     const output = await this.weft(...args).catch((error: unknown) => error);
     if (output instanceof Error) return String((output as Error & { stderr?: string }).stderr);
     throw new Error(`Expected "weft ${args.join(' ')}" to fail`);
   }
 
-  /** Repeats a `weft` command until its output or its error matches. @returns that text */
+  /**
+   * Repeats a `weft` command until its stdout and stderr match `pattern`. Returns the matching
+   * output.
+   */
   async shows(pattern: RegExp, ...args: readonly string[]): Promise<string> {
     let text = '';
     const look = async (): Promise<string | undefined> => {
@@ -145,7 +155,7 @@ export class LabAgent {
     });
   }
 
-  /** Objects that a list command prints with `--format json`. */
+  /** Runs a `weft` list command with `--format json` and returns the parsed rows. */
   async list(...args: readonly string[]): Promise<readonly Record<string, string>[]> {
     const { stdout } = await this.weft(...args, '--format', 'json');
     const lines = stdout.split('\n').filter((line) => line !== '');
@@ -153,7 +163,7 @@ export class LabAgent {
   }
 }
 
-/** Hosts with agents in one cluster; the first one is the manager. */
+/** Cluster of agents on lab hosts. The first agent is the manager. */
 export interface Cluster {
   readonly lab: Lab;
   readonly agents: readonly LabAgent[];
@@ -161,12 +171,12 @@ export interface Cluster {
 }
 
 /**
- * Starts an agent on each of `count` new hosts of `lab` and makes them one cluster.
+ * Adds `count` hosts to `lab`, starts an agent on each host, and forms a cluster.
  *
- * @param count - Up to 100.
- * @param init - Further words of `weft init`.
- * @param program - The `weft.mjs` to run.
- * @param flags - Further ones of the agents, without their dashes.
+ * @param count - Number of hosts, at most 100.
+ * @param init - Additional arguments for `weft init`.
+ * @param program - Path of the `weft.mjs` to run.
+ * @param flags - Additional agent flags, without leading dashes.
  */
 export async function startCluster(
   lab: Lab,
@@ -188,7 +198,9 @@ export async function startCluster(
   return { lab, agents, manager };
 }
 
-/** Waits until the manager has a session with each of `count` nodes: only then do all of them get tasks. */
+/**
+ * Waits until `count` nodes have a session with the manager. Only nodes with a session get tasks.
+ */
 export async function allReady({ api }: LabAgent, count: number): Promise<void> {
   await eventually(
     `${count} nodes are ready`,
@@ -201,10 +213,10 @@ export async function allReady({ api }: LabAgent, count: number): Promise<void> 
   );
 }
 
-/** Heartbeat period with which a node may be away for longer than an agent takes to start on a busy machine. */
+/** Heartbeat period whose timeout outlasts an agent restart on a busy host. */
 const LONG_HEARTBEAT_NS = 60_000_000_000;
 
-/** Leaves tasks where they are while their agent restarts, however long that takes here. */
+/** Raises the cluster's heartbeat period so that a slow agent restart does not reschedule tasks. */
 export async function allowLongRestarts({ api }: LabAgent): Promise<void> {
   const { Version, Spec } = (await api.json('GET', '/swarm')) as {
     readonly Version: { readonly Index: number };
@@ -216,7 +228,11 @@ export async function allowLongRestarts({ api }: LabAgent): Promise<void> {
   });
 }
 
-/** Starts a script of the project in a namespace. @returns the lines that it prints */
+/**
+ * Starts a Node.js script in a network namespace and returns a reader for its output lines.
+ *
+ * @param script - Path relative to this file.
+ */
 export async function startScript(
   lab: Lab,
   netns: string | LabHost,
@@ -227,12 +243,16 @@ export async function startScript(
   return new Lines(lab.spawn(netns, [process.execPath, path, ...args]));
 }
 
-/** The network namespace of a task, by the start of its id. */
+/** Returns the name of a task's network namespace. */
 export function taskNetns(lab: Lab, agent: LabAgent, taskId: string): string {
   return `${lab.prefix}${agent.host.name}-${taskId}`;
 }
 
-/** Polls `probe` until it gives something, at most for `timeoutMs`. */
+/**
+ * Polls `probe` until it returns a value other than undefined.
+ *
+ * @throws {Error} after `timeoutMs`
+ */
 export async function eventually<Value>(
   what: string,
   probe: () => Promise<Value | undefined>,
@@ -243,8 +263,9 @@ export async function eventually<Value>(
     const startMs = performance.now();
     const value = await probe();
     if (value !== undefined) return value;
-    if (performance.now() > deadline) throw new Error(`It did not happen in time: ${what}`);
-    // What is waited for needs the processor, too: a command takes a third of a second of it.
+    if (performance.now() > deadline) throw new Error(`Timed out waiting until: ${what}`);
+    // The pause lasts at least as long as the probe, to leave CPU time for the agents. A CLI
+    // command takes a third of a CPU second.
     await delay(Math.max(50, performance.now() - startMs));
   }
 }

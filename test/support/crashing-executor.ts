@@ -1,5 +1,5 @@
-// An agent's executor that kills itself, by SIGKILL, as soon as its task has reached the n-th status.
-// Arguments: JSON of the place, the task, and after how many statuses.
+// Task executor process that kills itself with SIGKILL when its task reports the n-th status.
+// Arguments: state directory, network namespace prefix, task as JSON, and n.
 import { join } from 'node:path';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { runCommand } from '../../src/io/process.ts';

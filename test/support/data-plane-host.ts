@@ -1,5 +1,6 @@
-// A data plane without agent, gossip and manager: run in a lab host with its tables in argv[2] as JSON.
-// Prints "ready", then answers each line on stdin with its counters, and ends with stdin.
+// Standalone data plane for a lab host, without agent, gossip or manager. Takes its forwarding
+// tables as JSON in argv[2]. Prints "ready", then prints its counters for each line on stdin. Exits
+// when stdin closes.
 import { createInterface } from 'node:readline';
 import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/address.ts';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
@@ -14,13 +15,13 @@ import { Encryption } from '../../src/node/tables/encryption.ts';
 import { PathMonitor } from '../../src/node/tables/path-monitor.ts';
 import { VXLAN_PORT } from '../../src/vxlan/header.ts';
 
-/** Tables of a data plane under test. Addresses are text. */
+/** Forwarding tables and settings of a data plane under test. Addresses are strings. */
 export interface HostTables {
   readonly vtep: string;
   readonly vni: number;
   readonly subnet: string;
   readonly gateway: string;
-  /** TAPs to make, each as `eth0` of a namespace. */
+  /** TAPs to create. Each TAP becomes `eth0` of its network namespace. */
   readonly ports: readonly { readonly netns: string; readonly address: string }[];
   readonly peers: readonly string[];
   readonly endpoints: readonly {
@@ -29,13 +30,16 @@ export interface HostTables {
     readonly mac?: string;
   }[];
   readonly flowFile: string;
-  /** Of the TAPs; 1450 unless given. */
+  /** MTU of the TAPs. Defaults to 1450. */
   readonly mtuBytes?: number;
-  /** Makes the network an encrypted one: this host's private key, and the keys of its peers in their order. */
+  /**
+   * Keys that enable encryption: this host's private key, and the public keys in the order of
+   * `peers`.
+   */
   readonly encryption?: { readonly privateKey: string; readonly publicKeys: readonly string[] };
-  /** Of the underlay; 1500 unless given. */
+  /** MTU of the underlay. Defaults to 1500. */
   readonly linkMtuBytes?: number;
-  /** Packet threads; 1 unless given. */
+  /** Number of packet threads. Defaults to 1. */
   readonly threads?: number;
 }
 

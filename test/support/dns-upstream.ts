@@ -1,8 +1,11 @@
-// A DNS server for names of others: `dns-upstream.ts ADDRESS`, on port 53 of UDP and TCP. It knows example:
-//   slow.example   is never answered, nor is what is below it
-//   big.example    has 200 addresses, which no datagram holds
-//   gone.example   does not exist, nor does anything that is not below example
-// All else there is at 198.51.100.7 and 2001:db8::7. What is asked is printed, a line each: `udp A name`.
+// Fake upstream resolver on UDP and TCP port 53. Usage: `dns-upstream.ts ADDRESS`.
+//
+//     slow.example   gets no response, and neither do its subdomains
+//     big.example    has 200 addresses, too many for one datagram
+//     gone.example   gets NXDOMAIN, like every name outside .example
+//
+// All other names in .example resolve to 198.51.100.7 and 2001:db8::7. Prints one line per query,
+// such as `udp A name`.
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';
 import { type Question, readMessage } from '../../src/dns/message-reader.ts';

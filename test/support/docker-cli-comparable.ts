@@ -1,14 +1,14 @@
-/** What may differ in a step's output beyond what always may. */
+/** Additional differences to ignore in one step's output. */
 export interface Masks {
-  /** Names of nodes: where a task runs is the scheduler's choice. */
+  /** True if all node names get the same mask, because the scheduler chooses where a task runs. */
   readonly nodes?: boolean;
-  /** Order of lines; a heading stays the first. */
+  /** True if the order of lines is ignored. A table heading stays first. */
   readonly order?: boolean;
-  /** Further patterns, and what stands for what they match. */
+  /** Additional patterns, each with its replacement text. */
   readonly patterns?: readonly (readonly [pattern: RegExp, mask: string])[];
 }
 
-/** What of a node is known. */
+/** Host name and underlay address of a node. */
 interface NamedNode {
   readonly name: string;
   readonly address: string;
@@ -16,7 +16,7 @@ interface NamedNode {
 
 const ISO_TIME = /\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z| ?[+-]\d\d:?\d\d)?(?: UTC)?/g;
 
-/** What differs from run to run, in the order in which it is looked for. */
+/** Patterns for text that differs between runs, with their replacements. Applied in this order. */
 const PATTERNS: readonly (readonly [pattern: RegExp, mask: string])[] = [
   [/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----(?:\\n|\n)?/g, '<PEM>'],
   [/SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}/g, '<TOKEN>'],
@@ -33,32 +33,35 @@ const PATTERNS: readonly (readonly [pattern: RegExp, mask: string])[] = [
   [/\b[0-9a-f]{64}\b/g, '<ID>'],
   [/\b[0-9a-z]{25}\b/g, '<ID>'],
   [/\b(?=[a-z]*\d)(?=\d*[a-z])[0-9a-z]{12}\b/g, '<ID>'],
-  // One of letters alone is an ID where it is called so.
+  // A short ID without digits is recognizable by its JSON key.
   [/("ID": ")[a-z]{12}(?=")/g, '$1<ID>'],
   [/(?<![\d.])\d+\.\d+\.\d+(?:\+\w+)?$/gm, '<VERSION>'],
-  // Of a node, for people.
+  // These lines of `node inspect --pretty` depend on the host and the CA.
   [/^( *(?:CPUs|Memory|Issuer Subject|Issuer Public Key):\s+)[\w./+=]+$/gm, '$1<MACHINE>'],
-  // Short ones without a digit are told by where they are.
+  // A short ID without digits is recognizable by its position in the line.
   [/^[0-9a-z]{12}(?= {2}| \*|$)/gm, '<ID>'],
   [/\.[0-9a-z]{12}(?=@)/g, '.<ID>'],
-  // Subnets and addresses that the cluster has chosen.
+  // The cluster allocates these subnets and addresses.
   [/\b10\.0\.\d+\.\d+\b/g, '<IP>'],
 ];
 
 /**
- * Members of JSON objects whose values say something about the machine, or count what happened, and those
- * that depend on the engine's version.
+ * JSON fields to mask. Their values depend on the host, the number of past changes, or the engine
+ * version.
  */
 const JSON_MASKS: ReadonlySet<string> = new Set(['Index', 'EngineVersion', 'Plugins', 'IPv4']);
-/** Members that old engines do not have. */
+/** JSON fields that old engines lack. */
 const NEW_MEMBERS: ReadonlySet<string> = new Set(['EnableIPv4']);
-/** Objects for which the engine has null if there is nothing in them, against its documentation. */
+/**
+ * JSON fields that the engine sets to null instead of an empty object, contrary to its
+ * documentation.
+ */
 const MAYBE_NULL: ReadonlySet<string> = new Set(['Containers', 'Labels']);
 
 /**
- * Makes the output of a docker command comparable with that of another cluster: ids, tokens, times,
- * addresses and what else cannot be the same is masked, columns have two spaces between them, JSON has
- * sorted keys, and of progress only its end is kept.
+ * Normalizes the output of a docker command for comparison with another cluster's output. Masks
+ * IDs, tokens, times, addresses and other variable text. Separates columns by two spaces, sorts
+ * JSON keys, and keeps only the final progress lines.
  */
 export function comparable(output: string, nodes: readonly NamedNode[], masks: Masks): string {
   let text = endOfProgress(output.replaceAll('\r', ''));
@@ -88,7 +91,10 @@ export function comparable(output: string, nodes: readonly NamedNode[], masks: M
 const PROGRESS =
   /^(?:overall progress:|\d+\/\d+:|[0-9a-z]{12}:|verify:|job progress:|active tasks:|desired root digest:| *rotated (?:TLS|CA) certificates:)/;
 
-/** Leaves of a command's progress only what it says last of each thing, in the order of their names. */
+/**
+ * Keeps only the last progress line of each item. The items follow all other lines, in order of
+ * first appearance.
+ */
 function endOfProgress(output: string): string {
   const lines = output.split('\n');
   if (!lines.some((line) => PROGRESS.test(line))) return output;
@@ -102,7 +108,7 @@ function endOfProgress(output: string): string {
   return [...others, ...last.values()].join('\n');
 }
 
-/** JSON, a value or one for each line, with sorted keys; undefined if it is something else. */
+/** Masks JSON or JSON Lines text and sorts its keys. Returns undefined for other text. */
 function sortedJson(text: string): string | undefined {
   if (!/^\s*[[{]/.test(text)) return undefined;
   try {
@@ -122,12 +128,13 @@ function sortedJson(text: string): string | undefined {
 function maskMember(key: string, value: unknown): unknown {
   if (NEW_MEMBERS.has(key) || isNetworkStatus(key, value)) return undefined;
   if (MAYBE_NULL.has(key) && value === null) return {};
-  // A node's resources; those of a service's tasks have `Limits` and `Reservations`.
+  // Only a node's resources have `NanoCPUs` directly. Task resources have `Limits` and
+  // `Reservations`.
   const isMachine = key === 'Resources' && (value as { NanoCPUs?: number }).NanoCPUs !== undefined;
   return isMachine || JSON_MASKS.has(key) ? `<${key}>` : value;
 }
 
-/** How full a network is: old engines do not say it. */
+/** Checks whether a JSON field is a network's address usage, which old engines do not report. */
 function isNetworkStatus(key: string, value: unknown): boolean {
   return key === 'Status' && (value as { IPAM?: unknown } | null)?.IPAM !== undefined;
 }

@@ -6,8 +6,8 @@ import type { Chapter, Outcome, Step } from './docker-cli.ts';
 const FOLDER = new URL('./docker-cli-golden', import.meta.url).pathname;
 
 /**
- * What each step of a chapter printed on a Docker Swarm, by the CLI's major version: of the recorded
- * ones the nearest.
+ * Returns the recorded Docker Swarm output for each step of a chapter. Uses the recording whose CLI
+ * major version is nearest to `cliMajor`.
  */
 export function readGolden(chapter: Chapter, cliMajor: number): readonly string[] {
   const majors = readdirSync(FOLDER).map(Number);
@@ -19,15 +19,15 @@ export function readGolden(chapter: Chapter, cliMajor: number): readonly string[
     .split(/\n\n(?=host\d\$ docker )/);
 }
 
-/** The major version of a docker CLI. */
+/** Returns the major version of a docker CLI. */
 export async function cliMajorOf(cli: string): Promise<number> {
   const { stdout } = await promisify(execFile)(cli, ['--version']);
   const [, major] = /^Docker version (\d+)\./.exec(stdout) ?? [];
-  if (major === undefined) throw new Error(`Cannot tell the version of ${cli}: it says ${stdout}`);
+  if (major === undefined) throw new Error(`Cannot parse the version of ${cli}: ${stdout}`);
   return Number(major);
 }
 
-/** Replaces what is recorded of a chapter. */
+/** Overwrites the golden file of a chapter. */
 export function writeGolden(chapter: Chapter, cliMajor: number, blocks: readonly string[]): void {
   const path = pathOf(chapter, cliMajor);
   mkdirSync(path.replace(/\/[^/]*$/, ''), { recursive: true });
@@ -35,8 +35,8 @@ export function writeGolden(chapter: Chapter, cliMajor: number, blocks: readonly
 }
 
 /**
- * A step and its outcome as text: the command, then what it printed, `!` before each line on standard
- * error, and its exit code if that is not 0.
+ * Formats a step and its outcome as a block of a golden file. The block holds the command, stdout,
+ * stderr with the prefix `!`, and any nonzero exit code.
  */
 export function blockOf({ on, args }: Step, { exitCode, stdout, stderr }: Outcome): string {
   const lines = (text: string, prefix: string): string[] =>
@@ -49,24 +49,27 @@ export function blockOf({ on, args }: Step, { exitCode, stdout, stderr }: Outcom
   ].join('\n');
 }
 
-/** The step as weft is asked: where it answers otherwise, nothing of the Swarm's is waited for. */
+/**
+ * Adapts a step to run against weft. Drops the `until` pattern if weft intentionally responds
+ * differently from Docker Swarm.
+ */
 export function askedOf(step: Step): Step {
   if (step.weft === undefined) return step;
   const { until: _, ...rest } = step;
   return rest;
 }
 
-/** The block that weft is to answer a step with: the Swarm's, unless it says otherwise on purpose. */
+/**
+ * Returns the block expected from weft: the golden block, unless the step declares an intentional
+ * difference.
+ */
 export function expectedOf(step: Step, golden: string): string {
   if (step.weft === undefined) return golden;
   const { exitCode, stdout = '', stderr = '' } = step.weft;
   return blockOf(step, { exitCode, stdout, stderr });
 }
 
-/**
- * A block without what weft's refusals add to the engine's words: what was expected, in which field, and
- * what was given.
- */
+/** Strips the ": expected …" details that weft appends to the engine's error messages. */
 export function withoutExpectation(block: string): string {
   return block.replaceAll(/^(! .*?): expected .*$/gm, '$1');
 }

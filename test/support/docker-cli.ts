@@ -4,82 +4,91 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { comparable, type Masks } from './docker-cli-comparable.ts';
 import { spawnDocker } from './docker-command.ts';
 
-/** One use of the docker CLI, on one of three nodes. */
+/** One docker CLI command on one of three nodes. */
 export interface Step {
-  /** The node whose engine, or agent, the CLI is pointed at. */
+  /** Number of the node whose engine or agent receives the command. */
   readonly on: 1 | 2 | 3;
-  /** What follows `docker`: words between spaces, or between single quotes. `{name}` stands for a value. */
+  /**
+   * Arguments after `docker`, separated by spaces. Single quotes group words. `{name}` is a
+   * placeholder.
+   */
   readonly args: string;
-  /** What it reads from standard input. */
+  /** Text for the command's stdin. */
   readonly input?: string;
-  /** Values of `{name}` in later steps, by how they are found in what this one prints. */
+  /**
+   * Patterns that capture values from this step's stdout. Later steps use the values as `{name}`
+   * placeholders.
+   */
   readonly keep?: Readonly<Record<string, RegExp>>;
   /**
-   * The step is repeated until this is found in what it prints, up to a limit: where something needs
-   * its time. What does not come shows in what the last try printed.
+   * Pattern to wait for. The step repeats until its output matches. After a timeout, the last
+   * attempt's output becomes the result.
    */
   readonly until?: RegExp;
-  /** What else may differ in its output. */
+  /** Additional differences to ignore in the step's output. */
   readonly masks?: Masks;
-  /** Where weft answers something else on purpose. */
+  /** Expected result if weft intentionally differs from Docker Swarm. */
   readonly weft?: WeftAnswer;
 }
 
-/** What weft answers in place of what the Swarm does. */
+/** Result that weft returns instead of Docker Swarm's result. */
 export interface WeftAnswer {
-  /** Why. */
+  /** Reason for the difference. */
   readonly reason: string;
   readonly exitCode: number;
-  /** Comparable text; empty by default. */
+  /** Expected stdout after masking. Empty by default. */
   readonly stdout?: string;
-  /** Comparable text; empty by default. */
+  /** Expected stderr after masking. Empty by default. */
   readonly stderr?: string;
 }
 
-/** Steps that build on each other; what a chapter makes it removes. */
+/** Sequence of dependent steps. A chapter removes the objects that it creates. */
 export interface Chapter {
   readonly name: string;
   readonly steps: readonly Step[];
 }
 
-/** A node as a script needs it. */
+/** Node on which a script runs commands. */
 export interface CliNode {
   /** Host name. */
   readonly name: string;
-  /** Path of the unix socket that speaks the Docker Engine API. */
+  /** Path of the unix socket that serves the Docker Engine API. */
   readonly socket: string;
-  /** On the underlay. */
+  /** Underlay address of the node. */
   readonly address: string;
 }
 
-/** Three nodes, in no cluster at first. */
+/** Three nodes that initially belong to no cluster. */
 export type CliNodes = readonly [CliNode, CliNode, CliNode];
 
-/** What a step printed, made comparable, and how it ended. */
+/** Exit code and masked output of a step. */
 export interface Outcome {
   readonly exitCode: number;
   readonly stdout: string;
   readonly stderr: string;
 }
 
-/** The longest wait of a script is for a lost node and the tasks that were on it. */
+/**
+ * Timeout for repeating a step. Covers the script's longest wait, which is for a lost node and its
+ * tasks.
+ */
 const REPEAT_MS = 60_000;
 const PAUSE_MS = 100;
-/** No command of a script takes longer. */
+/** Timeout of a single docker command. */
 const COMMAND_MS = 90_000;
 
-/** Runs scripts against three nodes, and remembers from step to step what later ones need. */
+/** Runner for script steps on three nodes. Saves captured values for later steps. */
 export class DockerCliRunner {
   readonly #nodes: CliNodes;
   readonly #cli: string;
   readonly #repeatMs: number;
-  /** BOUNDED by the names that the script keeps. */
+  /** Captured placeholder values, by name. BOUNDED by the `keep` names in the script. */
   readonly #kept = new Map<string, string>();
   #startedSeconds = 0;
 
   /**
-   * @param cli - The docker CLI: a name on the PATH, or a path.
-   * @param repeatMs - For how long a step is repeated.
+   * @param cli - Path of the docker CLI, or its name on the PATH.
+   * @param repeatMs - Timeout for repeating a step that has an `until` pattern.
    */
   constructor(nodes: CliNodes, cli: string, repeatMs: number = REPEAT_MS) {
     this.#nodes = nodes;
@@ -88,9 +97,9 @@ export class DockerCliRunner {
   }
 
   /**
-   * Runs a step.
+   * Runs a step and returns its masked output.
    *
-   * @throws {Error} if it stands for a value that no step before has kept
+   * @throws {Error} if the step uses a placeholder that no earlier step captured
    */
   async run(step: Step): Promise<Outcome> {
     const deadlineMs = performance.now() + this.#repeatMs;
@@ -115,7 +124,7 @@ export class DockerCliRunner {
     const child = spawnDocker(node.socket, words, { cli: this.#cli });
     const timer = setTimeout(() => child.kill('SIGKILL'), COMMAND_MS);
     const closed = once(child, 'close');
-    // It may end without having read everything.
+    // The CLI may exit before it has read all of its input.
     child.stdin?.on('error', () => undefined).end(this.#filled(input));
     const read = async (stream: NodeJS.ReadableStream | null): Promise<string> =>
       stream === null ? '' : await text(stream);
@@ -144,7 +153,7 @@ export class DockerCliRunner {
     if (name === 'since') return this.#startedSeconds.toFixed(3);
     if (name === 'now') return nowSeconds.toFixed(3);
     const kept = this.#kept.get(name);
-    if (kept === undefined) throw new Error(`No step has kept {${name}}`);
+    if (kept === undefined) throw new Error(`No earlier step captured {${name}}`);
     return kept;
   }
 
@@ -155,7 +164,7 @@ export class DockerCliRunner {
   }
 }
 
-/** Splits a command line at spaces; single quotes keep words together. */
+/** Splits a command line at spaces. Single quotes group words. */
 function wordsOf(line: string): string[] {
   const words = line.match(/(?:'[^']*'|[^\s'])+/g) ?? [];
   return words.map((word) => word.replaceAll("'", ''));

@@ -3,25 +3,27 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import type { Output } from './lab.ts';
 
-/** Debian's CLI, of the engine's version. `docker` is whichever comes first on the PATH. */
+/**
+ * Path of Debian's docker CLI, whose version matches the engine. Plain `docker` may be another CLI
+ * on the PATH.
+ */
 export const DEBIAN_DOCKER = '/usr/bin/docker';
 
 const TIMEOUT_MS = 60_000;
 
-/** How the docker CLI is run. */
 export interface DockerOptions {
-  /** The CLI; the first `docker` of the PATH by default. */
+  /** Path or name of the CLI. Defaults to the first `docker` on the PATH. */
   readonly cli?: string;
-  /** What it reads from standard input; nothing by default. */
+  /** Data for the CLI's stdin. Empty by default. */
   readonly input?: string | Uint8Array;
   readonly env?: Readonly<Record<string, string>>;
-  /** After which it is killed. */
+  /** Timeout after which the CLI is killed. */
   readonly timeoutMs?: number;
 }
 
-/** Why the docker CLI failed, and what it had printed. */
+/** Failure of a docker command, with the command's output. */
 export class DockerError extends Error {
-  /** Its exit code, or null if a signal ended it. */
+  /** Exit code, or null if a signal terminated the CLI. */
   readonly code: number | null;
   readonly output: Output;
 
@@ -33,10 +35,10 @@ export class DockerError extends Error {
 }
 
 /**
- * Runs the docker CLI and waits for its end.
+ * Runs the docker CLI and waits for it to exit.
  *
- * @param socket - Path of the unix socket that it is pointed at.
- * @throws {DockerError} if it fails
+ * @param socket - Path of the unix socket that the CLI connects to.
+ * @throws {DockerError} if the command fails
  */
 export async function docker(
   socket: string,
@@ -46,7 +48,7 @@ export async function docker(
   const child = spawnDocker(socket, args, options);
   const timer = setTimeout(() => child.kill('SIGKILL'), options.timeoutMs ?? TIMEOUT_MS);
   const closed = once(child, 'close');
-  // It may end without having read everything.
+  // The CLI may exit before it has read all of its input.
   child.stdin?.on('error', () => undefined).end(options.input ?? '');
   const [[code], stdout, stderr] = await Promise.all([
     closed,
@@ -58,14 +60,15 @@ export async function docker(
   return { stdout, stderr };
 }
 
-/** Starts the docker CLI without the user's configuration; the caller ends it. */
+/** Starts the docker CLI without the user's configuration. The caller must stop the process. */
 export function spawnDocker(
   socket: string,
   args: readonly string[],
   { cli = 'docker', env = {} }: DockerOptions = {},
 ): ChildProcess {
   const path = process.env.PATH ?? '';
-  // No plugins, contexts or logins of whoever runs the tests; nothing of tap, which hooks into children.
+  // A minimal environment hides the user's plugins, contexts and logins. It also drops the hooks
+  // that the tap test runner adds to child processes.
   const DOCKER_CONFIG = '/proc/none';
   return spawn(cli, ['--host', `unix://${socket}`, ...args], {
     env: { PATH: path, HOME: DOCKER_CONFIG, DOCKER_CONFIG, ...env },

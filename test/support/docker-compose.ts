@@ -6,16 +6,16 @@ import type { Output } from './lab.ts';
 
 const TIMEOUT_MS = 120_000;
 
-/** A project of Debian's docker-compose (1.29) on one socket. */
+/** Compose project that Debian's docker-compose (1.29) runs against one socket. */
 export class ComposeProject {
   readonly name: string;
   readonly #socket: string;
   readonly #file: string;
 
   /**
-   * @param socket - Path of the unix socket that it is pointed at.
-   * @param folder - Gets the file.
-   * @param text - The Compose file.
+   * @param socket - Path of the unix socket that docker-compose connects to.
+   * @param folder - Directory in which to write the Compose file.
+   * @param text - Content of the Compose file.
    */
   constructor(socket: string, folder: string, name: string, text: string) {
     this.name = name;
@@ -24,10 +24,14 @@ export class ComposeProject {
     writeFileSync(this.#file, text);
   }
 
-  /** Runs a command, such as `up -d`, and waits for its end. @throws {Error} if it fails, with its stderr */
+  /**
+   * Runs a docker-compose command, such as `up -d`, and waits for it to exit.
+   *
+   * @throws {Error} with the command's stderr if the command fails
+   */
   async run(...args: readonly string[]): Promise<Output> {
     const where = ['--host', `unix://${this.#socket}`, '-f', this.#file, '-p', this.name];
-    // Nothing of whoever runs the tests, and nothing of tap, which hooks into children.
+    // A minimal environment excludes the user's settings and the tap test runner's hooks.
     const env = { PATH: process.env.PATH ?? '', HOME: '/proc/none', COMPOSE_ANSI: 'never' };
     const options = { env, timeout: TIMEOUT_MS, maxBuffer: 2 ** 24 };
     return await promisify(execFile)('docker-compose', [...where, ...args], options);

@@ -9,64 +9,71 @@ import { BUSYBOX_IMAGE, imageFiles } from './docker-images.ts';
 import { childrenOf, EngineNamespaces } from './engine-namespaces.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 
-/** The engine to test with: Debian's, unless the variable names another one. */
+/**
+ * Daemon program to test with: Debian's dockerd, unless `WEFT_TEST_DOCKERD` names another program.
+ */
 const DAEMON = process.env.WEFT_TEST_DOCKERD ?? 'dockerd';
 const READY_MS = 60_000;
 const POLL_MS = 20;
-/** Of the default bridge of engines with IPv6: a documentation prefix, which leads nowhere else. */
+/**
+ * IPv6 subnet of the engine's default bridge. A documentation prefix cannot collide with real
+ * networks.
+ */
 const BRIDGE_SUBNET6 = '2001:db8:d0c::/64';
 
-/** What an engine is to be like. */
 export interface EngineOptions {
-  /** Directory of this machine in which the engine finds its plugins; by default {@link enginePlugins}. */
+  /** Directory in which the engine finds its plugins. Defaults to {@link enginePlugins}. */
   readonly plugins?: string;
-  /** Whether containers go on while no daemon runs; they do not by default. */
+  /** True if containers keep running while the daemon is down. False by default. */
   readonly liveRestore?: boolean;
-  /** Whether its default bridge has IPv6, too; it has not by default. */
+  /** True if the default bridge also has IPv6. False by default. */
   readonly ipv6?: boolean;
-  /** Address of its machine's DNS server; that of the real machine by default. */
+  /** Address of the engine's DNS server. Defaults to the real host's DNS server. */
   readonly nameserver?: string;
-  /** Images of docker-images.ts that it is to have; {@link BUSYBOX_IMAGE} by default. */
+  /** Images from docker-images.ts to import. Defaults to {@link BUSYBOX_IMAGE}. */
   readonly images?: readonly string[];
 }
 
-/** How a daemon ends. */
+/** Options for stopping dockerd. */
 export interface StopOptions {
-  /** SIGKILL is a crash: what the daemon would do before it ends is not done. */
+  /** Signal for the daemon. SIGKILL simulates a crash and skips the daemon's cleanup. */
   readonly signal?: 'SIGTERM' | 'SIGKILL';
 }
 
-/** What an engine writes is below this folder of the lab. */
+/** Returns the lab directory that holds all files of a host's engine. */
 function engineFolder(lab: Lab, host: LabHost): string {
   return join(lab.folder, `engine-${host.name}`);
 }
 
-/** Path of the socket of a machine's engine, also before there is one. */
+/** Returns the socket path of a host's engine. The engine need not exist yet. */
 export function engineSocket(lab: Lab, host: LabHost): string {
   return join(engineFolder(lab, host), 'docker.sock');
 }
 
-/** Where a machine's engine finds its plugins unless it is told otherwise, also before there is one. */
+/** Returns the default plugin directory of a host's engine. The engine need not exist yet. */
 export function enginePlugins(lab: Lab, host: LabHost): string {
   return join(engineFolder(lab, host), 'plugins');
 }
 
 /**
- * A Docker engine in a machine of a lab: dockerd and its containerd, in namespaces of their own for
- * mounts, processes and host name. All that an engine writes is below {@link DockerEngine.folder},
- * which goes with the lab, but for its cgroups.
+ * Docker Engine on a lab host: dockerd and containerd in private mount, PID and UTS namespaces.
+ * Apart from cgroups, the engine writes only below {@link DockerEngine.folder}, which the lab
+ * deletes.
  */
 export class DockerEngine {
   readonly host: LabHost;
-  /** Has data, log and socket. An engine that is started again in the same machine finds its images. */
+  /**
+   * Directory with the engine's data, log and socket. Images survive an engine restart on the same
+   * host.
+   */
   readonly folder: string;
   /** Path of the engine's socket. */
   readonly socket: string;
-  /** Directory that the engine has as `/run/docker/plugins` and `/etc/docker/plugins`. */
+  /** Directory that is mounted at the engine's `/run/docker/plugins` and `/etc/docker/plugins`. */
   readonly plugins: string;
   readonly #namespaces: EngineNamespaces;
   readonly #options: EngineOptions;
-  /** The daemon's parent; undefined when it was stopped. */
+  /** Parent process of dockerd. Undefined while the daemon is stopped. */
   #daemon: ChildProcess | undefined;
   #isLiveRestore: boolean;
 
@@ -81,10 +88,11 @@ export class DockerEngine {
   }
 
   /**
-   * Starts an engine, waits until it answers, and imports its images if they are not there.
+   * Starts an engine, waits until its API responds, and imports missing images.
    *
-   * @param lab - Kills the engine when it is closed, but leaves cgroups: call {@link stop} before.
-   * @throws {Error} with the end of the engine's log if it does not come up
+   * @param lab - Lab of the host. Closing the lab kills the engine but leaves its cgroups, so call
+   *   {@link stop} first.
+   * @throws {Error} with the end of the engine's log if the engine does not start
    */
   static async start(lab: Lab, host: LabHost, options: EngineOptions = {}): Promise<DockerEngine> {
     const folder = engineFolder(lab, host);
@@ -94,7 +102,8 @@ export class DockerEngine {
     const namespaces = await EngineNamespaces.create(lab, host, files);
     const engine = new DockerEngine(folder, namespaces, options);
     try {
-      // What a killed engine left would be taken for a running one: its process IDs are in use again.
+      // A killed engine leaves process IDs that the new PID namespace reuses. The daemon would
+      // mistake them for running processes.
       rmSync(join(folder, 'exec'), { recursive: true, force: true });
       await engine.startDaemon();
       await Promise.all((options.images ?? [BUSYBOX_IMAGE]).map((image) => engine.#import(image)));
@@ -105,31 +114,35 @@ export class DockerEngine {
     }
   }
 
-  /** Runs the docker CLI against this engine. @throws {DockerError} if it fails */
+  /** Runs the docker CLI against this engine. @throws {DockerError} if the command fails */
   async docker(args: readonly string[], options: DockerOptions = {}): Promise<Output> {
     return await docker(this.socket, args, options);
   }
 
-  /** What dockerd and containerd have logged. */
+  /** Returns the combined log of dockerd and containerd. */
   log(): string {
     const path = join(this.folder, 'log');
     return existsSync(path) ? readFileSync(path, 'utf8') : '';
   }
 
-  /** Process ID of dockerd, as this process knows it; undefined while none runs. */
+  /** Process ID of dockerd in the test's PID namespace. Undefined while no daemon runs. */
   get pid(): number | undefined {
     return this.#daemon === undefined ? undefined : childrenOf(this.#daemon.pid ?? 0)[0];
   }
 
-  /** The first process of the engine's namespaces: its root is what the engine's paths are below. */
+  /**
+   * Process ID of the init process in the engine's namespaces. The engine's paths are below
+   * `/proc/PID/root`.
+   */
   get namespacesPid(): number {
     return this.#namespaces.pid;
   }
 
   /**
-   * Starts dockerd after {@link stopDaemon}, in the same namespaces, and waits until it answers.
+   * Starts dockerd in the existing namespaces, for example after {@link stopDaemon}, and waits
+   * until its API responds.
    *
-   * @throws {Error} with the end of the engine's log if it does not
+   * @throws {Error} with the end of the engine's log if the daemon does not start
    */
   async startDaemon(): Promise<void> {
     for (const file of ['docker.pid', 'docker.sock', 'exec/containerd/containerd.pid']) {
@@ -146,8 +159,9 @@ export class DockerEngine {
   }
 
   /**
-   * Ends dockerd, and waits until its containerd has ended, too. Containers go on if the engine does
-   * `liveRestore`; if it does not, SIGTERM stops them, and after SIGKILL the next daemon kills them.
+   * Stops dockerd and waits until its containerd has exited too. With `liveRestore`, containers
+   * keep running. Otherwise SIGTERM stops the containers, and after SIGKILL the next daemon kills
+   * them.
    */
   async stopDaemon({ signal = 'SIGTERM' }: StopOptions = {}): Promise<void> {
     const daemon = this.#daemon;
@@ -157,21 +171,21 @@ export class DockerEngine {
     process.kill(pid, signal);
     await ended;
     this.#daemon = undefined;
-    // A killed daemon's containerd gets a signal by the death of its parent.
+    // If dockerd is killed, containerd exits on its parent-death signal.
     const first = this.#namespaces.pid;
     while (childrenOf(first).some((child) => commandOf(child) === 'containerd')) {
       await delay(POLL_MS);
     }
   }
 
-  /** Stops the daemon and starts another one. @param live - Whether containers go on meanwhile. */
+  /** Restarts the daemon. Containers keep running during the restart if `live` is true. */
   async restart({ live, ...how }: StopOptions & { readonly live: boolean }): Promise<void> {
     await this.setLiveRestore(live);
     await this.stopDaemon(how);
     await this.startDaemon();
   }
 
-  /** Tells the daemon, and those that come after it, whether containers are to outlive it. */
+  /** Enables or disables live restore for the running daemon and for later daemons. */
   async setLiveRestore(live: boolean): Promise<void> {
     if (live === this.#isLiveRestore) return;
     this.#isLiveRestore = live;
@@ -184,7 +198,7 @@ export class DockerEngine {
     });
   }
 
-  /** Kills the engine and all its containers at once, as a crash would; images and volumes stay. */
+  /** Kills the engine and all its containers, as a host crash would. Images and volumes remain. */
   async stop(): Promise<void> {
     this.#daemon = undefined;
     await this.#namespaces.destroy();
@@ -222,7 +236,7 @@ export class DockerEngine {
       const daemon = this.#daemon;
       const hasEnded =
         daemon === undefined || daemon.exitCode !== null || daemon.signalCode !== null;
-      if (hasEnded) throw new Error(`dockerd has ended before ${what}`);
+      if (hasEnded) throw new Error(`dockerd exited before ${what}`);
       await delay(POLL_MS, undefined, { signal });
     }
   }
@@ -235,7 +249,7 @@ export class DockerEngine {
   }
 }
 
-/** The name of a process's program; empty if it has ended. */
+/** Returns the program name of a process, or an empty string if the process has exited. */
 function commandOf(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/comm`, 'utf8').trim();

@@ -7,17 +7,17 @@ import { promisify } from 'node:util';
 const run = promisify(execFile);
 
 /**
- * Busybox, with all its commands in `/bin`; its resolver is that of a static glibc, without any library
- * beside it. `serve [PORT]` answers HTTP requests with the container's host name and the client's
- * address: see {@link readWho}.
+ * Busybox image with all commands in `/bin`. Its resolver is a static glibc without shared
+ * libraries. `serve [PORT]` responds to HTTP requests with the container's host name and the
+ * client's address (see {@link readWho}).
  */
 export const BUSYBOX_IMAGE = 'weft/busybox';
-/** Debian's iperf3, socat, curl, dig, getent, ping and ip with the libraries of glibc, and `sh`. */
+/** Image with `sh`, glibc, and Debian's iperf3, socat, curl, dig, getent, ping and ip. */
 export const TOOLS_IMAGE = 'weft/tools';
 
 const TAR_BYTES_MAX = 2 ** 28;
 
-/** What `serve` says. It ends by SIGTERM, which a shell or httpd as first process would ignore. */
+/** Source of the `serve` command. Traps SIGTERM, which a shell or httpd would ignore as PID 1. */
 const SERVE = `#!/bin/sh
 trap 'exit 0' TERM INT
 httpd -f -p "\${1:-80}" -h /www &
@@ -25,7 +25,7 @@ wait`;
 const WHO = `#!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n%s %s\\n' "$(hostname)" "$REMOTE_ADDR"`;
 
-/** What a container expects of an image: a name for its user, and /tmp. */
+/** Shell script that creates the files that every image needs: a root user entry and /tmp. */
 const PREPARE = `
   set -e
   mkdir -p "$1/bin" "$1/etc" "$1/tmp"
@@ -33,7 +33,7 @@ const PREPARE = `
   echo root:x:0:0:root:/:/bin/sh >"$1/etc/passwd"
   echo root:x:0: >"$1/etc/group"`;
 
-/** All programs are one file. */
+/** Shell script that installs busybox, a symlink for each of its commands, and `serve`. */
 const BUSYBOX = `
   cp "$(command -v busybox)" "$1/bin/busybox"
   for name in $(busybox --list); do [ -e "$1/bin/$name" ] || ln -s busybox "$1/bin/$name"; done
@@ -42,7 +42,7 @@ const BUSYBOX = `
   printf '%s\\n' "$WHO" >"$1/www/cgi-bin/index.cgi"
   chmod 755 "$1/bin/serve" "$1/www/cgi-bin/index.cgi"`;
 
-/** Each program, with the libraries that the loader would look for. */
+/** Shell script that copies each tool and its shared libraries into the image. */
 const TOOLS = `
   echo 'hosts: files dns' >"$1/etc/nsswitch.conf"
   for name in dash iperf3 socat curl dig getent ping ip cat sleep hostname; do
@@ -57,10 +57,17 @@ const SCRIPTS: Readonly<Record<string, string>> = {
   [TOOLS_IMAGE]: TOOLS,
 };
 
-/** Images that have been packed: several engines of a test import the same. BOUNDED by the images. */
+/**
+ * Cache of image archives, because several engines of a test import the same image. BOUNDED by the
+ * number of images.
+ */
 const packed = new Map<string, Promise<Buffer>>();
 
-/** The files of an image of this module, for `docker import`. @throws {Error} if a program is missing */
+/**
+ * Returns the tar archive of an image for `docker import`.
+ *
+ * @throws {Error} if a program of the image is not installed
+ */
 export async function imageFiles(image: string): Promise<Buffer> {
   const known = packed.get(image);
   if (known !== undefined) return await known;
@@ -69,13 +76,13 @@ export async function imageFiles(image: string): Promise<Buffer> {
   return await files;
 }
 
-/** What `serve` answered: the host name of the container and the address of the client. */
+/** Response of `serve`: the container's host name and the client's address. */
 export interface Who {
   readonly hostname: string;
   readonly client: string;
 }
 
-/** Reads an answer of `serve`; an IPv4 client of a socket for both families is an IPv4 client. */
+/** Parses a response of `serve`. Converts an IPv4-mapped client address to plain IPv4. */
 export function readWho(answer: string): Who {
   const [, hostname, client] = /^(\S+) \[?(?:::ffff:)?([0-9a-f.:]+?)\]?\s*$/.exec(answer) ?? [];
   if (hostname === undefined || client === undefined) {

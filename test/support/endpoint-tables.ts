@@ -1,15 +1,15 @@
 import { LAN_TUNING } from '../../src/gossip/config.ts';
 import { EndpointTable, type TableApplied } from '../../src/gossip/endpoint-table.ts';
 
-/** A value as records keep it. */
+/** Encodes a value as endpoint records store it. */
 export const content = (value: number | string): string => JSON.stringify(value);
 
-/** A table as a node of that name has it when it starts. */
+/** Creates the empty endpoint table with which a node starts. */
 export function newTable(node: string, generation = 1): EndpointTable {
   return new EndpointTable(node, generation, { tuning: LAN_TUNING }, 0);
 }
 
-/** Brings `to` all that `from` has of `node`. */
+/** Copies the entries of `node` that `to` lacks from `from`. */
 export function copy(
   from: EndpointTable,
   to: EndpointTable,
@@ -19,7 +19,7 @@ export function copy(
   return delta && to.apply(delta, 0);
 }
 
-/** All that is visible, to compare. */
+/** Formats a table's visible entries as a sorted string for comparison. */
 export function dumpTable(table: EndpointTable): string {
   return [...table.visible()]
     .map(({ node, key, value }) => `${node}/${key}=${value}`)

@@ -1,4 +1,4 @@
-/** What a node announces of a task's endpoint, as it travels. */
+/** Sample endpoint of a task, in the wire format that nodes announce. */
 export const TASK = {
   networkId: 'blue',
   address: '10.0.1.5',

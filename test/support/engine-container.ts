@@ -1,6 +1,6 @@
 import type { EngineContainer, EngineEndpoint } from '../../src/io/docker/engine-objects.ts';
 
-/** A container that runs on the default bridge, with what a test says of it. */
+/** Returns a sample running container on the default bridge. `fields` overrides the defaults. */
 export function engineContainer(fields: Partial<EngineContainer> = {}): EngineContainer {
   const id = fields.id ?? 'c0ffee';
   return {
@@ -22,7 +22,7 @@ export function engineContainer(fields: Partial<EngineContainer> = {}): EngineCo
   };
 }
 
-/** An end on a network of the engine whose id is its name. */
+/** Returns a sample endpoint on an engine network. The network's name also serves as its ID. */
 export function engineEndpoint(network: string): EngineEndpoint {
   return {
     networkName: network,

@@ -4,29 +4,29 @@ import { allReady, type Cluster, LabAgent } from './cluster.ts';
 import { DockerEngine, type EngineOptions, enginePlugins, engineSocket } from './docker-engine.ts';
 import type { Lab, LabHost } from './lab.ts';
 
-/** A machine with an agent and an engine that find each other. */
+/** Lab host with an agent and an engine that are connected to each other. */
 export interface EngineHost {
   readonly host: LabHost;
   readonly agent: LabAgent;
   readonly engine: DockerEngine;
 }
 
-/** Machines whose agents are one cluster; the first one is the manager. */
+/** Cluster of hosts with engines. The first host is the manager. */
 export interface EngineCluster extends Cluster {
   readonly hosts: readonly EngineHost[];
 }
 
-/** How machines with engines are made. */
+/** Options for the agent and the engine of each host. */
 export interface EngineHostOptions extends EngineOptions {
-  /** Further flags of each agent, without their dashes. */
+  /** Additional flags for each agent, without leading dashes. */
   readonly agentFlags?: Readonly<Record<string, string>>;
-  /** Further words of `weft init`. */
+  /** Additional arguments for `weft init`. */
   readonly init?: readonly string[];
-  /** The `weft.mjs` to run; the checkout's by default. */
+  /** Path of the `weft.mjs` to run. Defaults to the program under test. */
   readonly program?: string;
 }
 
-/** Flags of an agent that works with the engine of its machine, also before that is started. */
+/** Returns the flags that connect an agent to its host's engine. The engine need not exist yet. */
 export function engineFlags(lab: Lab, host: LabHost): Readonly<Record<string, string>> {
   return {
     'engine-socket': engineSocket(lab, host),
@@ -35,8 +35,9 @@ export function engineFlags(lab: Lab, host: LabHost): Readonly<Record<string, st
 }
 
 /**
- * Adds machines to a lab, each with an agent that is in no cluster yet, and an engine. The agent comes
- * first, as it should on a host: an engine waits at its start for plugins that it needs.
+ * Adds hosts to a lab and starts an agent and an engine on each host. The agents join no cluster.
+ * Each agent starts first, as in production, because a starting engine waits for the plugins that
+ * it needs.
  */
 export async function startEngineHosts(
   lab: Lab,
@@ -62,7 +63,10 @@ export async function startEngineHosts(
   }
 }
 
-/** The same, and makes the agents one cluster. Stop the engines before the lab is closed. */
+/**
+ * Starts hosts with engines and forms a cluster of their agents. Stop the engines before closing
+ * the lab.
+ */
 export async function startEngineCluster(
   lab: Lab,
   count: number,
@@ -73,7 +77,8 @@ export async function startEngineCluster(
   const [manager, ...workers] = agents;
   if (manager === undefined) throw new RangeError('Cannot start a cluster of no hosts');
   try {
-    // Beside the bridge of the engine there is no one address that a host without a default route must mean.
+    // With the engine's bridge and no default route, the agent cannot choose an advertise address
+    // itself.
     const advertise = ({ host }: LabAgent) => ['--advertise-addr', host.address];
     await manager.weft('init', ...advertise(manager), ...(options.init ?? []));
     const { stdout } = await manager.weft('join-token', '-q', 'worker');
@@ -89,7 +94,7 @@ export async function startEngineCluster(
   return { lab, agents, manager, hosts };
 }
 
-/** Kills the engines of machines and removes what the lab cannot. */
+/** Kills the hosts' engines and removes their cgroups, which the lab does not clean up. */
 export async function stopEngines(hosts: readonly EngineHost[]): Promise<void> {
   await Promise.all(hosts.map(({ engine }) => engine.stop()));
 }

@@ -14,41 +14,45 @@ import { Lines } from './lines.ts';
 
 const CGROUPS = '/sys/fs/cgroup';
 const PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
-/** A tmpfs for what dockerd and containerd keep in fixed places, and an /etc that they may write to. */
+/**
+ * Shell commands that give an engine a private /run, /opt and writable /etc. dockerd and containerd
+ * write to these fixed paths.
+ */
 const PRIVATE_MOUNTS = [
   'mount -t tmpfs tmpfs /run',
   'mount -t tmpfs tmpfs /opt',
   'mkdir /run/etc /run/etc.work',
   'mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc.work /etc',
-  // Settings of this machine's engine, and a key that would give all engines the same ID.
+  // The real host's /etc/docker holds its settings and a key that would give all engines the same
+  // ID.
   'rm -rf /etc/docker',
   '{ [ -z "$NAMESERVER" ] || { rm -f /etc/resolv.conf && echo "nameserver $NAMESERVER" >/etc/resolv.conf; }; }',
-  // An engine looks for its plugins in these places, whatever its flags say.
+  // An engine searches these directories for plugins regardless of its flags.
   'mkdir -p /run/docker/plugins /etc/docker/plugins',
   'mount --bind "$PLUGINS" /run/docker/plugins',
   'mount --bind "$PLUGINS" /etc/docker/plugins',
 ];
 
-/** Where an engine and its namespaces are in the files of the lab. */
+/** Paths and DNS setting of an engine's namespaces. */
 export interface EngineFiles {
-  /** All that engine and containers write. */
+  /** Directory for all files that the engine and its containers write. */
   readonly folder: string;
-  /** What the engine finds in the directories of plugins. */
+  /** Directory that is mounted at the engine's plugin directories. */
   readonly plugins: string;
-  /** What the processes in the namespaces print. */
+  /** Log file for the output of all processes in the namespaces. */
   readonly log: string;
-  /** Address of the machine's DNS server; that of the real machine by default. */
+  /** Address of the engine's DNS server. Defaults to the real host's DNS server. */
   readonly nameserver?: string;
 }
 
 /**
- * Namespaces for mounts, processes and host name, in the network namespace of a machine of a lab. The
- * kill of their first process ends all others, and with the last one go mounts and network namespaces;
+ * Mount, PID and UTS namespaces for an engine, inside the network namespace of a lab host. Killing
+ * the init process kills all other processes, which frees their mounts and network namespaces. The
  * cgroups below {@link EngineNamespaces.cgroup} are removed by name.
  */
 export class EngineNamespaces {
   readonly host: LabHost;
-  /** Name of the cgroup, in each tree, that containers are to be put below. */
+  /** Name of the containers' parent cgroup in each cgroup hierarchy. */
   readonly cgroup: string;
   readonly #lab: Lab;
   readonly #log: string;
@@ -64,14 +68,14 @@ export class EngineNamespaces {
     for (const path of [folder, plugins]) mkdirSync(path, { recursive: true });
     const namespaces = 'unshare --mount --uts --pid --fork --kill-child --mount-proc'.split(' ');
     const prepare = [`hostname ${host.name}`, ...PRIVATE_MOUNTS, 'echo ready'].join(' && ');
-    // docker-init reaps what shims and daemons leave behind.
+    // docker-init reaps the orphaned processes of shims and daemons.
     const script = `${prepare} && exec docker-init -- sleep infinity >>"$LOG" 2>&1`;
     const environment = [...this.#environment(), `PLUGINS=${plugins}`, `NAMESERVER=${nameserver}`];
     this.#child = lab.spawn(host, [...environment, ...namespaces, 'sh', '-c', script]);
     process.once('exit', this.#exitHook);
   }
 
-  /** Makes them. @throws {Error} with what could not be mounted */
+  /** Creates the namespaces. @throws {Error} with the error output if a mount fails */
   static async create(lab: Lab, host: LabHost, files: EngineFiles): Promise<EngineNamespaces> {
     const made = new EngineNamespaces(lab, host, files);
     try {
@@ -83,17 +87,21 @@ export class EngineNamespaces {
     }
   }
 
-  /** Their first process, as this process knows it. @throws {Error} if it has ended */
+  /**
+   * Process ID of the namespaces' init process, as seen by the test.
+   *
+   * @throws {Error} if the init process has exited
+   */
   get pid(): number {
     const [first] = childrenOf(this.#child.pid ?? 0);
-    if (first === undefined) throw new Error(`The namespaces of ${this.host.name} have gone`);
+    if (first === undefined) throw new Error(`The namespaces of ${this.host.name} no longer exist`);
     return first;
   }
 
   /**
-   * Starts a command in them; what it prints goes to the log.
+   * Starts a command in the namespaces and appends its output to the log.
    *
-   * @returns a process that ends when the command does; its only child is the command
+   * @returns a wrapper process whose only child is the command, and which exits with the command
    */
   spawn(command: readonly string[]): ChildProcess {
     const enter = ['nsenter', `--target=${this.pid}`, '--mount', '--uts', '--pid', '--'];
@@ -102,7 +110,7 @@ export class EngineNamespaces {
     return this.#lab.spawn(this.host, argv, { stdio: 'ignore' });
   }
 
-  /** Kills everything in them at once, as a crash of the machine would. */
+  /** Kills all processes in the namespaces, as a host crash would, and removes their cgroups. */
   async destroy(): Promise<void> {
     process.removeListener('exit', this.#exitHook);
     if (this.#child.exitCode === null && this.#child.signalCode === null) {
@@ -114,30 +122,33 @@ export class EngineNamespaces {
     this.#removeCgroups();
   }
 
-  /** Nothing of a proxy or of tap comes in from outside. */
+  /**
+   * Returns an `env` command prefix that drops inherited variables, such as proxy settings and test
+   * runner hooks.
+   */
   #environment(): string[] {
     return ['env', '-i', `PATH=${PATH}`, 'HOME=/run', `LOG=${this.#log}`];
   }
 
-  /** Kills the first process; `unshare` ends when all others are gone, too. */
+  /** Kills the init process. `unshare` exits once all processes in the namespaces have exited. */
   #kill(): void {
     const [first] = childrenOf(this.#child.pid ?? 0);
     if (first === undefined) this.#child.kill('SIGKILL');
     else process.kill(first, 'SIGKILL');
   }
 
-  /** For the exit of this process, where nothing can be awaited. */
+  /** Destroys the namespaces synchronously, because an exit handler cannot await. */
   #destroyNow(): void {
     try {
       this.#kill();
     } catch {
-      // The lab was faster.
+      // The lab has already killed the process.
     }
     this.#thaw();
     this.#removeCgroups();
   }
 
-  /** Processes of paused containers do not end before they may go on. */
+  /** Thaws paused containers, because a frozen process cannot exit. */
   #thaw(): void {
     for (const tree of this.#trees()) thaw(tree);
   }
@@ -146,14 +157,17 @@ export class EngineNamespaces {
     for (const tree of this.#trees()) removeCgroup(tree);
   }
 
-  /** There is one tree of cgroups, or with cgroup v1 one for each controller. */
+  /**
+   * Returns the engine's cgroup directories: one with cgroup v2, or one per controller with cgroup
+   * v1.
+   */
   #trees(): readonly string[] {
     const trees = ['', ...readdirSync(CGROUPS)].map((tree) => join(CGROUPS, tree, this.cgroup));
     return trees.filter((tree) => existsSync(tree));
   }
 }
 
-/** Processes that a process has started and not yet waited for; none if it has ended. */
+/** Returns the unreaped children of a process, or an empty list if the process has exited. */
 export function childrenOf(pid: number): number[] {
   try {
     const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8');
@@ -163,7 +177,7 @@ export function childrenOf(pid: number): number[] {
   }
 }
 
-/** Lets the processes of a cgroup and of those below it go on, by the freezer of either version of cgroups. */
+/** Thaws a cgroup and its descendants. Supports the freezers of cgroup v1 and v2. */
 function thaw(path: string): void {
   for (const entry of readdirSync(path, { withFileTypes: true })) {
     if (entry.isDirectory()) thaw(join(path, entry.name));
@@ -176,7 +190,7 @@ function thaw(path: string): void {
   }
 }
 
-/** Removes a cgroup and those below it, as soon as the kernel has reaped the processes in them. */
+/** Removes a cgroup and its descendants. Retries until the kernel has reaped their processes. */
 function removeCgroup(path: string): void {
   for (const entry of readdirSync(path, { withFileTypes: true })) {
     if (entry.isDirectory()) removeCgroup(join(path, entry.name));
@@ -190,5 +204,5 @@ function removeCgroup(path: string): void {
       Atomics.wait(pause, 0, 0, 10);
     }
   }
-  throw new Error(`Cannot remove ${path}: processes are left in it`);
+  throw new Error(`Cannot remove ${path}: the cgroup still has processes`);
 }

@@ -15,8 +15,9 @@ import { PeerTunnels } from '../../src/io/etcd/peer-tunnels.ts';
 import { eventually } from './cluster.ts';
 
 /**
- * Waits for the end of who has the other end of its standard input, be it by SIGKILL, and removes what that has
- * left: members outlive the agent, and so they would outlive a test. They are known by their working directories.
+ * Cleanup script that runs when its stdin closes, even if the test process dies from SIGKILL. etcd
+ * members outlive their agent, so they would outlive the test too. The script finds the members by
+ * working directory, kills them, and deletes their files.
  */
 const GUARD_SCRIPT = `read -r never
 for sockets in "$1"/*/s; do
@@ -29,7 +30,10 @@ done
 until rm -rf "$1"; do sleep 0.1; done
 `;
 
-/** A connection between two hosts. While it is cut, what is sent waits, and neither side hears of anything. */
+/**
+ * Simulated connection between two hosts. While the connection is cut, data waits and neither side
+ * sees an error.
+ */
 class Wire {
   readonly #ends: readonly [Socket, Socket];
   #isCut = false;
@@ -55,15 +59,15 @@ class Wire {
     });
     to.on('drain', () => this.#isCut || from.resume());
     from.on('end', () => to.end());
-    from.on('error', () => {}); // it closes then
+    from.on('error', () => {}); // A 'close' event follows.
     from.on('close', () => this.#isCut || to.destroy());
   }
 }
 
-/** A manager's host: a member of etcd, and an agent that comes and goes. */
+/** Simulated manager host with an etcd member and an agent that can stop and restart. */
 export class EtcdHost {
   readonly place: MemberPlace;
-  /** Why the member that was started last has ended for good. */
+  /** Promise that resolves with the error if the most recently started member fails permanently. */
   lost: Promise<MemberError> | undefined;
   member: EtcdMember | undefined;
   tunnels: PeerTunnels | undefined;
@@ -79,7 +83,11 @@ export class EtcdHost {
     return this.place.name;
   }
 
-  /** Starts an agent, as far as etcd is concerned. @param peers - Names of all members. */
+  /**
+   * Starts the etcd-related parts of an agent: the peer tunnels and the member.
+   *
+   * @param peers - Names of all members.
+   */
   async start(start: MemberStart, peers: readonly string[] = []): Promise<EtcdMember> {
     const { place } = this;
     const connectTo = (peer: string) => this.#hosts.connect(this, peer);
@@ -91,20 +99,23 @@ export class EtcdHost {
     return this.member;
   }
 
-  /** Ends the agent, and not the member. */
+  /** Stops the simulated agent and leaves the etcd member running. */
   async leave(): Promise<void> {
     await this.tunnels?.close();
     await this.member?.release();
   }
 
-  /** Ends both, and removes what the member has. */
+  /** Stops the simulated agent and the etcd member, and deletes the member's data. */
   async erase(): Promise<void> {
     await this.leave();
     await eraseMember(this.place);
   }
 }
 
-/** Hosts with members of etcd, and wires between them. All that they are is gone after the test. */
+/**
+ * Group of simulated hosts with etcd members and connections. Test teardown removes their processes
+ * and files.
+ */
 export class EtcdHosts {
   readonly all: readonly EtcdHost[];
   readonly directory: string;
@@ -126,7 +137,7 @@ export class EtcdHosts {
     this.#server = createServer({ allowHalfOpen: true });
   }
 
-  /** @param t - They are gone after it. */
+  /** Creates `size` hosts without starting their members. The teardown of `t` removes the hosts. */
   static async make(t: Pick<Test, 'teardown'>, size: number): Promise<EtcdHosts> {
     const directory = mkdtempSync(join(tmpdir(), 'weft-members-'));
     const guard = spawn('sh', ['-c', GUARD_SCRIPT, 'weft-guard', directory], {
@@ -142,7 +153,11 @@ export class EtcdHosts {
     return hosts;
   }
 
-  /** Lets a host join, and gives it a vote. @param via - A member. */
+  /**
+   * Adds a host to etcd as a learner and promotes the learner to a voting member.
+   *
+   * @param via - Host of an existing member.
+   */
   async join(host: EtcdHost, via: EtcdHost): Promise<void> {
     const roster = await this.roster(via);
     const members = await eventually(`${host.name} is invited`, async () => {
@@ -151,12 +166,12 @@ export class EtcdHosts {
     });
     for (const { tunnels } of this.all) await tunnels?.setPeers(members);
     await host.start({ kind: 'join', members }, members);
-    await eventually(`${host.name} has a vote`, async () =>
+    await eventually(`${host.name} is a voting member`, async () =>
       (await roster.promote()).includes(host.name) ? true : undefined,
     );
   }
 
-  /** A client of the member on one host alone, closed after the test. */
+  /** Opens a client that connects only to one host's member. Test teardown closes the client. */
   async client({ place }: EtcdHost): Promise<EtcdClient> {
     const endpoints = [`unix:${join(place.socketDirectory, 'client:0')}`];
     const client = await EtcdClient.open({ endpoints, log: SILENT_LOG });
@@ -172,9 +187,9 @@ export class EtcdHosts {
     });
   }
 
-  /** The host whose member leads. */
+  /** Waits until etcd has a leader and returns the leader's host. */
   leader(): Promise<EtcdHost> {
-    return eventually('a member leads', async () => {
+    return eventually('etcd has a leader', async () => {
       for (const host of this.all) {
         const client = await this.client(host);
         const [endpoint = ''] = client.endpoints;
@@ -185,16 +200,18 @@ export class EtcdHosts {
     });
   }
 
-  /** Cuts a host off from all others, or ends that. */
+  /** Isolates a host from all other hosts, or reconnects the host. */
   setCut(host: EtcdHost, isCut: boolean): void {
     host.isCut = isCut;
     for (const { from, to, wire } of this.#wires) wire.setCut(from.isCut || to.isCut);
   }
 
-  /** Connects the tunnels of two hosts. Waits as long as one of them is cut off. */
+  /** Connects the peer tunnels of two hosts. Waits while either host is isolated. */
   async connect(from: EtcdHost, name: string): Promise<Socket> {
     const to = this.all.find((host) => host.name === name);
-    if (to?.tunnels === undefined) throw new Error(`Nobody listens on ${name}`);
+    if (to?.tunnels === undefined) {
+      throw new Error(`Cannot connect to ${name}: the host has no peer tunnels`);
+    }
     while (from.isCut || to.isCut) await new Promise((resolve) => setTimeout(resolve, 20));
     const [near, one] = await this.#pair();
     const [other, far] = await this.#pair();
@@ -204,7 +221,10 @@ export class EtcdHosts {
     return near;
   }
 
-  /** One after the other, so that it is clear which belong together. */
+  /**
+   * Creates a pair of connected sockets. Calls run in sequence, so each accepted socket matches its
+   * client.
+   */
   #pair(): Promise<[Socket, Socket]> {
     this.#lastPair = this.#lastPair.then(async () => {
       const socket = connect({ path: join(this.directory, 'wires'), allowHalfOpen: true });

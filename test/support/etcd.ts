@@ -9,11 +9,11 @@ import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { EtcdClient } from '../../src/io/etcd/etcd-client.ts';
 import { ETCD_TXN_OPS } from '../../src/io/store/etcd-access.ts';
 
-/** Why tests of etcd are skipped; false if they are not. */
+/** Reason for skipping the etcd tests, or false if etcd is installed. */
 export const ETCD_MISSING: string | false =
   spawnSync('etcd', ['--version']).status !== 0 && 'needs the program etcd';
 
-/** One member: a process on unix sockets in a directory that it shares with the others. */
+/** Process of one etcd member. Listens on unix sockets in a directory that all members share. */
 export class EtcdServer {
   readonly name: string;
   readonly url: string;
@@ -23,7 +23,7 @@ export class EtcdServer {
 
   constructor(directory: string, name: string, args: readonly string[]) {
     this.name = name;
-    // A member listens on HOST:PORT of a `unix` URL, which is a file in its working directory.
+    // etcd treats the HOST:PORT of a `unix` URL as a file name in its working directory.
     this.url = `unix:${join(directory, `client-${name}:0`)}`;
     this.#directory = directory;
     this.#args = args;
@@ -41,7 +41,7 @@ export class EtcdServer {
       'listen-peer-urls': peer,
       'initial-advertise-peer-urls': peer,
     };
-    // One that was killed has left it behind.
+    // A killed member leaves its socket file behind.
     rmSync(join(this.#directory, `client-${name}:0`), { force: true });
     const args = Object.entries(options).map(([option, value]) => `--${option}=${value}`);
     this.#process = spawn('setpriv', ['--pdeathsig=KILL', 'etcd', ...args, ...this.#args], {
@@ -50,7 +50,7 @@ export class EtcdServer {
     });
   }
 
-  /** Sends a signal; resolves when the process has ended if that is what it does. */
+  /** Sends a signal to the member. For SIGKILL and SIGTERM, waits until the process has exited. */
   async signal(signal: 'SIGKILL' | 'SIGTERM' | 'SIGSTOP' | 'SIGCONT'): Promise<void> {
     const server = this.#process;
     if (server === undefined || server.exitCode !== null || server.signalCode !== null) return;
@@ -60,7 +60,10 @@ export class EtcdServer {
   }
 }
 
-/** etcd, of as many members as are asked for. It and its files are gone after the test, or with the process. */
+/**
+ * etcd cluster for one test. Its processes and files are removed at teardown or when the test
+ * process dies.
+ */
 export class EtcdCluster {
   readonly servers: readonly EtcdServer[];
 
@@ -68,14 +71,19 @@ export class EtcdCluster {
     this.servers = servers;
   }
 
-  /** @param args - More options of etcd. */
+  /**
+   * Starts `size` members and waits for a leader.
+   *
+   * @param args - Additional etcd flags.
+   */
   static async start(
     t: Pick<Test, 'teardown'>,
     size: number,
     args: readonly string[] = [],
   ): Promise<EtcdCluster> {
     const directory = mkdtempSync(join(tmpdir(), 'weft-etcd-'));
-    // Members end with this process (see start()); then there is nobody else to tidy up.
+    // The members die with this process (see EtcdServer.start). A detached shell then deletes their
+    // files.
     const guard = ['-c', 'read -r never; until rm -rf "$1"; do sleep 0.1; done', 'sh', directory];
     const sweeper = spawn('sh', guard, { stdio: ['pipe', 'ignore', 'ignore'], detached: true });
     const names = Array.from({ length: size }, (_, i) => `n${i + 1}`);
@@ -92,14 +100,18 @@ export class EtcdCluster {
     return cluster;
   }
 
-  /** A client of all members. @param first - The one that it asks first. */
+  /**
+   * Opens a client for all members.
+   *
+   * @param first - Member that the client tries first.
+   */
   client(t: Test, first: EtcdServer | undefined = this.servers[0]): Promise<EtcdClient> {
     const others = this.servers.filter((server) => server !== first);
     const urls = [...(first === undefined ? [] : [first]), ...others].map(({ url }) => url);
     return openClient(t, urls);
   }
 
-  /** The member that leads, once there is one that can do something. */
+  /** Waits until a member reports itself as the leader, and returns that member. */
   async leader(): Promise<EtcdServer> {
     const endpoints = this.servers.map(({ url }) => url);
     const client = await EtcdClient.open({ endpoints, log: SILENT_LOG });
@@ -119,7 +131,7 @@ export class EtcdCluster {
   }
 }
 
-/** A client that is closed after the test. */
+/** Opens an etcd client that test teardown closes. */
 export async function openClient(t: Test, endpoints: readonly string[]): Promise<EtcdClient> {
   const client = await EtcdClient.open({ endpoints, log: SILENT_LOG });
   t.teardown(() => client.close());

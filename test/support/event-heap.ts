@@ -4,7 +4,7 @@ interface Job {
   readonly run: () => void;
 }
 
-/** What is to happen when, in virtual time: a binary heap by time, then by order of arrival. */
+/** Queue of jobs in virtual time: a binary heap ordered by due time, then by insertion order. */
 export class EventHeap {
   readonly #jobs: Job[] = [];
   #order = 0;
@@ -21,7 +21,7 @@ export class EventHeap {
     this.#jobs[place] = job;
   }
 
-  /** Takes the next job out, unless it is after `untilMs`. */
+  /** Removes and returns the earliest job, unless that job is due after `untilMs`. */
   take(untilMs: number): Job | undefined {
     const top = this.#jobs[0];
     if (top === undefined || top.atMs > untilMs) return undefined;

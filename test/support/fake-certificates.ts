@@ -1,12 +1,12 @@
 import { sha256 } from '../../src/io/system.ts';
 import type { CertificateMaker, RootAuthority } from '../../src/pki/authority.ts';
 
-/** A certificate of {@link FAKE_CERTIFICATES}. */
+/** Content of a certificate that {@link FAKE_CERTIFICATES} issues. */
 export interface FakeCertificate {
-  /** Of a node: `cluster/role/node`. */
+  /** Subject name. A node's subject has the form `cluster/role/node`. */
   readonly subject: string;
   readonly publicKey: string;
-  /** Public key of who has signed it. */
+  /** Public key of the signer. */
   readonly issuer: string;
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
@@ -24,7 +24,11 @@ function read(text: string): FakeCertificate {
   return JSON.parse(json);
 }
 
-/** A root as an operator may have one. @param lifeMs - How long it is good for from `nowMs` on. */
+/**
+ * Creates a fake root CA, such as an operator might supply.
+ *
+ * @param lifeMs - Validity period, starting at `nowMs`.
+ */
 export function fakeRoot(key: string, nowMs: number, lifeMs = 1e12): RootAuthority {
   const publicKey = `of ${key}`;
   const times = { notBeforeMs: nowMs, notAfterMs: nowMs + lifeMs };
@@ -34,12 +38,15 @@ export function fakeRoot(key: string, nowMs: number, lifeMs = 1e12): RootAuthori
   };
 }
 
-/** The certificates in `text`: a node's own comes first. */
+/** Parses a chain of fake certificates. The node's own certificate comes first. */
 export function fakeChain(text: string): readonly FakeCertificate[] {
   return text.split('\n').map(read);
 }
 
-/** Certificates in JSON, which prove nothing: for managers whose connections are simulated, too. */
+/**
+ * Certificate maker that issues unsigned JSON certificates, for managers with simulated
+ * connections.
+ */
 export const FAKE_CERTIFICATES: CertificateMaker = {
   newRoot: async (nowMs) => {
     roots += 1;

@@ -4,18 +4,18 @@ import { FakeEngine } from './fake-engine.ts';
 export interface FakeContainer {
   readonly id: string;
   readonly name: string;
-  /** The body of the request that made it. */
+  /** Body of the request that created the container. */
   readonly request: FakeContainerRequest;
   status: string;
   pid: number;
   exitCode: number;
   outOfMemory: boolean;
   health: { Status: string; Log: { ExitCode: number; Output: string }[] } | undefined;
-  /** Networks that it was connected to after it was made. */
+  /** Network connect requests that the container received after its creation. */
   readonly connected: unknown[];
 }
 
-/** What of a request is looked at. */
+/** Fields of a container create request that the fake engine reads. */
 export interface FakeContainerRequest {
   readonly Image: string;
   readonly Labels: Readonly<Record<string, string>>;
@@ -26,21 +26,21 @@ export interface FakeContainerRequest {
 type Answer = readonly [status: number, body: unknown];
 const NO_CONTENT: Answer = [204, undefined];
 
-/** A Docker engine that keeps containers without running anything in them. */
+/** Fake Docker Engine that tracks container state without running any process. */
 export class FakeDocker extends FakeEngine {
-  /** By id. */
+  /** Containers, by ID. */
   readonly containers: Map<string, FakeContainer> = new Map();
   readonly images: Set<string> = new Set();
-  /** `name tag` of each pull. */
+  /** Image pulls so far, each as `name tag`. */
   readonly pulls: string[] = [];
   readonly volumes: unknown[] = [];
-  /** What a log request is answered with. */
+  /** Response body for log requests. */
   logBytes: Uint8Array = new Uint8Array();
-  /** `t` of each stop. */
+  /** Timeout parameter `t` of each stop request. */
   readonly stops: string[] = [];
-  /** Refuses requests that it answers for. */
+  /** Hook for injecting errors. A returned response replaces the normal handling of the request. */
   refuse: (request: string) => Answer | undefined = () => undefined;
-  /** The exit code of a container that is stopped. */
+  /** Exit code that a container gets from a stop request. */
   exitCodeOfStop = 0;
   #made = 0;
 
@@ -52,7 +52,7 @@ export class FakeDocker extends FakeEngine {
     };
   }
 
-  /** Makes a container as if somebody had asked for it. */
+  /** Adds a container directly, without an API request. */
   add(name: string, request: FakeContainerRequest, status = 'created'): FakeContainer {
     this.#made += 1;
     const container: FakeContainer = {
@@ -70,14 +70,14 @@ export class FakeDocker extends FakeEngine {
     return container;
   }
 
-  /** The container of this name. @throws {Error} if there is none */
+  /** Returns the container with the given name or ID. @throws {Error} if no container matches */
   named(name: string): FakeContainer {
     const found = this.#find(name);
     if (found === undefined) throw new Error(`There is no container ${name}`);
     return found;
   }
 
-  /** Lets a container's process end. */
+  /** Simulates the exit of a container's process and emits a `die` event. */
   end(container: FakeContainer, exitCode: number): void {
     container.status = 'exited';
     container.pid = 0;
@@ -93,12 +93,12 @@ export class FakeDocker extends FakeEngine {
     this.happened('destroy', container);
   }
 
-  /** Tells of a container. */
+  /** Emits a container event. */
   happened(action: string, { id, name, request }: FakeContainer, more: object = {}): void {
     this.tell('container', action, id, { ...request.Labels, name, ...more });
   }
 
-  /** Changes a container's health, and tells of it. */
+  /** Sets a container's health status and emits the matching event. */
   setHealth(container: FakeContainer, status: string, output = ''): void {
     const exitCode = status === 'healthy' ? 0 : 1;
     container.health = { Status: status, Log: [{ ExitCode: exitCode, Output: output }] };

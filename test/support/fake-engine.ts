@@ -2,7 +2,10 @@ import { rm } from 'node:fs/promises';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 
-/** Answers one request: a status and a body, of JSON unless it is bytes. */
+/**
+ * Request handler that returns a status and a body. The body is sent as JSON unless it is a byte
+ * array.
+ */
 export type FakeRoute = (request: {
   readonly method: string;
   readonly path: string;
@@ -10,16 +13,18 @@ export type FakeRoute = (request: {
   readonly body: unknown;
 }) => readonly [status: number, body: unknown];
 
-/** A Docker engine that says what a test wants, on a unix socket. */
+/** Fake Docker Engine on a unix socket, with responses that the test defines. */
 export class FakeEngine {
   readonly socketPath: string;
-  /** Answers everything but events. */
+  /** Handler for all requests except pings and event streams. */
   route: FakeRoute = () => [404, { message: 'page not found' }];
-  /** Newest version of the API that the engine has. */
+  /** Highest API version that the engine supports. */
   apiVersion = '1.51';
-  /** Requests, in order and without the version: `GET /containers/json`. */
+  /** Received requests in order, without the version prefix, such as `GET /containers/json`. */
   readonly asked: string[] = [];
-  /** Versions of the API that requests named; empty for requests without one. */
+  /**
+   * API versions of the received requests. An empty string stands for a request without a version.
+   */
   readonly versions: Set<string> = new Set();
   readonly #streams = new Set<ServerResponse>();
   readonly #sockets = new Set<Socket>();
@@ -40,7 +45,7 @@ export class FakeEngine {
     await new Promise<void>((resolve) => server.listen(this.socketPath, resolve));
   }
 
-  /** Ends all connections, and removes the socket. */
+  /** Closes all connections and removes the socket. */
   async stop(): Promise<void> {
     const server = this.#server;
     this.#server = undefined;
@@ -48,12 +53,12 @@ export class FakeEngine {
     if (server !== undefined) await new Promise((resolve) => server.close(resolve));
   }
 
-  /** How many follow the events. */
+  /** Number of open event streams. */
   get followers(): number {
     return this.#streams.size;
   }
 
-  /** Tells all who follow the events. */
+  /** Sends an event to all open event streams. */
   tell(
     Type: string,
     Action: string,

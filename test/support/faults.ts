@@ -7,21 +7,21 @@ import type { Lab } from './lab.ts';
 
 const run = promisify(execFile);
 
-/** Debian's `libfaketime`: it gives a process another wall clock. */
+/** Path of Debian's `libfaketime`, which shifts the wall clock of a process. */
 const FAKETIME = `/usr/lib/${machine()}-linux-gnu/faketime/libfaketimeMT.so.1`;
-/** What a host has for its state, in MiB: etcd alone takes some 300. */
+/** Size of a host's state disk in MiB. etcd alone needs about 300 MiB. */
 const DISK_MIB = 700;
-/** How far clocks jump, forth and back. */
+/** Size of a clock jump, forward or backward. */
 const JUMP_SECONDS = 3_600;
 
-/** What happens to a host. */
+/** Fault that a test injects into a host. */
 export interface Mishap {
   readonly name: string;
-  /** @returns what ends it */
+  /** Injects the fault and returns a function that repairs it. */
   readonly begin: (lab: Lab, agent: LabAgent) => Promise<() => Promise<void>>;
 }
 
-/** Gives an agent that has not started a small disk, and a clock of its own. */
+/** Gives an agent a small disk and an adjustable clock. Call before the agent starts. */
 export function prepareForMishaps(agent: LabAgent): void {
   mkdirSync(agent.stateDirectory, { recursive: true });
   const options = ['-t', 'tmpfs', '-o', `size=${DISK_MIB}m,mode=700`];
@@ -29,7 +29,7 @@ export function prepareForMishaps(agent: LabAgent): void {
   giveOwnClock(agent, 0);
 }
 
-/** Gives an agent that has not started a clock that is `seconds` ahead. */
+/** Gives an agent an adjustable clock that is `seconds` ahead. Call before the agent starts. */
 export function giveOwnClock(agent: LabAgent, seconds: number): void {
   setClock(agent, seconds);
   agent.environment = {
@@ -40,7 +40,7 @@ export function giveOwnClock(agent: LabAgent, seconds: number): void {
   };
 }
 
-/** All that can happen to a host of an agent which was {@link prepareForMishaps prepared}. */
+/** Faults that tests can inject into a host after {@link prepareForMishaps}. */
 export const MISHAPS: readonly Mishap[] = [
   {
     name: 'agent killed',
@@ -75,7 +75,7 @@ export const MISHAPS: readonly Mishap[] = [
     name: 'disk full',
     begin: async (_, agent) => {
       const filler = `${agent.stateDirectory}/filler`;
-      // It fails when nothing is left, which is what it is for.
+      // dd is expected to fail once the disk is full.
       await run('dd', ['if=/dev/zero', `of=${filler}`, 'bs=64k']).catch(() => {});
       return async () => rmSync(filler, { force: true });
     },
@@ -95,17 +95,19 @@ function jump(agent: LabAgent, seconds: number): () => Promise<void> {
   return async () => setClock(agent, 0);
 }
 
-/** Sets the clock of an agent that has its own. */
+/** Sets the clock offset of an agent that was set up with {@link giveOwnClock}. */
 export function setClock(agent: LabAgent, seconds: number): void {
   writeFileSync(clockFile(agent), `${seconds < 0 ? '' : '+'}${seconds}`);
 }
 
-/** Not on the disk that gets full. */
+/**
+ * Returns the path of an agent's clock offset file. The file lies outside the disk that tests fill.
+ */
 function clockFile({ stateDirectory }: LabAgent): string {
   return `${stateDirectory}-clock`;
 }
 
-/** Kills the member of etcd, if the host has one. */
+/** Kills the host's etcd member, if the host has a member. */
 export function killMember({ stateDirectory }: LabAgent): void {
   const path = `${stateDirectory}/manager/etcd/process`;
   if (!existsSync(path)) return;
@@ -113,6 +115,6 @@ export function killMember({ stateDirectory }: LabAgent): void {
   try {
     process.kill(pid, 'SIGKILL');
   } catch {
-    // It had ended.
+    // The member has already exited.
   }
 }

@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
 
-/** A way to a unix socket that fails when a test wants it to. It is gone after the test. */
+/** Proxy for a unix socket with faults that a test controls. Test teardown removes the proxy. */
 export class FaultyPath {
-  /** `unix:/PATH`, as that of the socket. */
+  /** Proxy address in the form `unix:/PATH`, like the target's address. */
   readonly url: string;
   readonly #sockets = new Set<Socket>();
   #isMute = false;
@@ -32,18 +32,18 @@ export class FaultyPath {
     return path;
   }
 
-  /** From now on all that is sent arrives, and no answer comes back. */
+  /** Drops all responses from now on. Requests still reach the target. */
   mute(): void {
     this.#isMute = true;
   }
 
-  /** Breaks all connections, and takes no new ones. */
+  /** Closes all connections and refuses new connections. */
   cut(): void {
     this.#isCut = true;
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** Takes new connections, whatever was before. */
+  /** Closes all connections and clears all faults, so new connections work normally. */
   mend(): void {
     this.cut();
     this.#isCut = false;
@@ -58,7 +58,7 @@ export class FaultyPath {
       [server, client],
     ] as const) {
       this.#sockets.add(socket);
-      socket.on('error', () => {}); // it closes then
+      socket.on('error', () => {}); // A 'close' event follows.
       socket.on('close', () => {
         this.#sockets.delete(socket);
         other.destroy();

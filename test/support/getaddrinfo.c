@@ -1,4 +1,4 @@
-/* Prints the addresses of a name, one a line, as the C library that it is linked to finds them. */
+/* Prints the addresses of a name, one per line, as resolved by the linked C library. */
 #include <arpa/inet.h>
 #include <netdb.h>
 #include <stdio.h>

@@ -1,42 +1,58 @@
 import type { Json } from '../../src/core/store.ts';
 import type { GossipSim } from './gossip-sim.ts';
 
-/** How much goes wrong per second of virtual time; each figure is for the whole cluster. */
+/**
+ * Duration and fault rates of a chaos run. Rates count events in the whole cluster per second of
+ * virtual time.
+ */
 export interface ChaosOptions {
   readonly durationMs: number;
-  /** Endpoints that are set or deleted. */
+  /** Rate of endpoint updates and deletions. */
   readonly changes: number;
-  /** Hosts that die, and start anew some seconds later with a higher generation. */
+  /** Rate of host crashes. A crashed host restarts within seconds with a higher generation. */
   readonly restarts: number;
-  /** Hosts that stall, whose messages wait, or whose clocks jump by up to an hour. */
+  /** Rates of host stalls, message blocks, and clock jumps of up to an hour. */
   readonly stalls: number;
   readonly blocks: number;
   readonly clockJumps: number;
-  /** Nodes that are cut off together, for some seconds at a time: in both directions, and in one. */
+  /**
+   * Nodes per partition. The `cutOff` nodes are isolated as a group, and the `deaf` nodes receive
+   * nothing.
+   */
   readonly cutOff: number;
   readonly deaf: number;
 }
 
-/** A fault of one host, or a cut, lasts at most so long. */
+/** Maximum duration of a host fault or a partition. */
 const FAULT_MS_MAX = 6_000;
 const CLOCK_JUMP_MS_MAX = 3_600_000;
-/** Whom a new life joins by: a node that knows nobody whom anybody knows is lost, and rightly so. */
+/**
+ * Seed nodes for a restarted node. A node whose only seeds are unknown to the cluster could never
+ * rejoin.
+ */
 const SEEDS = ['n0', 'n1', 'n2'];
-/** Keys that endpoints change under: those that nodes begin with, and some more. */
+/** Number of endpoint keys that changes choose from: the initial keys plus some new keys. */
 const KEYS = 120;
 
 /**
- * Lets all that a network and hosts can do to a cluster happen to `sim` for a while, by its own seed, and
- * keeps count of what each node says of itself. Everything is healed at the end, but for the hosts' clocks.
+ * Fault injector for a {@link GossipSim}. Injects network and host faults, chosen by the
+ * simulator's seed, and tracks each node's announced entries. All faults except clock jumps are
+ * repaired at the end.
  */
 export class GossipChaos {
   readonly #sim: GossipSim;
   readonly #options: ChaosOptions;
-  /** What each node announces in its present life, by key: the truth that all others must end up with. */
+  /**
+   * Entries that each node announces in its current generation, by node and key. All nodes must
+   * converge on these entries.
+   */
   readonly #own = new Map<string, Map<string, Json>>();
   readonly #generations = new Map<string, number>();
 
-  /** @param sim - Its nodes are running, and announce what `own` gives. */
+  /**
+   * @param sim - Simulator whose nodes already run. Their current entries become the initial
+   *   expected state.
+   */
   constructor(sim: GossipSim, options: ChaosOptions) {
     this.#sim = sim;
     this.#options = options;
@@ -50,15 +66,18 @@ export class GossipChaos {
     }
   }
 
-  /** Runs the cluster through it, and heals it. */
+  /** Runs the simulation with faults, then repairs the network. */
   run(): void {
     const { durationMs, changes, restarts, stalls, blocks, clockJumps } = this.#options;
-    this.#often(changes, () => this.#change(this.#anyone()));
-    this.#often(restarts, () => this.#restart(this.#anyone()));
-    this.#often(stalls, () => this.#sim.stall(this.#anyone(), this.#upTo(FAULT_MS_MAX)));
-    this.#often(blocks, () => this.#sim.block(this.#anyone(), this.#upTo(FAULT_MS_MAX)));
+    this.#often(changes, () => this.#change(this.#randomNode()));
+    this.#often(restarts, () => this.#restart(this.#randomNode()));
+    this.#often(stalls, () => this.#sim.stall(this.#randomNode(), this.#upTo(FAULT_MS_MAX)));
+    this.#often(blocks, () => this.#sim.block(this.#randomNode(), this.#upTo(FAULT_MS_MAX)));
     this.#often(clockJumps, () =>
-      this.#sim.jumpClock(this.#anyone(), this.#upTo(2 * CLOCK_JUMP_MS_MAX) - CLOCK_JUMP_MS_MAX),
+      this.#sim.jumpClock(
+        this.#randomNode(),
+        this.#upTo(2 * CLOCK_JUMP_MS_MAX) - CLOCK_JUMP_MS_MAX,
+      ),
     );
     for (let atMs = 0; atMs < durationMs; ) {
       this.#sim.after(atMs, () => this.#cut());
@@ -66,13 +85,16 @@ export class GossipChaos {
       this.#sim.after(atMs, () => this.#sim.heal());
       atMs += this.#upTo(FAULT_MS_MAX / 4);
     }
-    // The last restart may still be under way.
+    // The extra time lets the last restart finish.
     this.#sim.run(durationMs + FAULT_MS_MAX);
     this.#sim.heal();
     this.#sim.loss = 0;
   }
 
-  /** What all nodes must see in the end, in the form of {@link GossipSim.visible}. */
+  /**
+   * Returns the entries on which all nodes must converge, in the format of
+   * {@link GossipSim.visible}.
+   */
   expected(): string {
     const entries = [...this.#own].flatMap(([node, own]) =>
       [...own].map(([key, value]) => [node, key, value]),
@@ -102,7 +124,10 @@ export class GossipChaos {
     this.#sim.announce(name);
   }
 
-  /** A new life begins with other endpoints than the last one had. */
+  /**
+   * Kills a node and restarts it after a random delay, with a higher generation and different
+   * endpoints.
+   */
   #restart(name: string): void {
     if (!this.#sim.get(name).running) return;
     this.#sim.kill(name);
@@ -118,12 +143,12 @@ export class GossipChaos {
 
   #cut(): void {
     const { cutOff, deaf } = this.#options;
-    const away = new Set(Array.from({ length: cutOff }, () => this.#anyone()));
-    const hearNothing = new Set(Array.from({ length: deaf }, () => this.#anyone()));
-    this.#sim.partition((from, to) => away.has(from) !== away.has(to) || hearNothing.has(to));
+    const away = new Set(Array.from({ length: cutOff }, () => this.#randomNode()));
+    const receiveNothing = new Set(Array.from({ length: deaf }, () => this.#randomNode()));
+    this.#sim.partition((from, to) => away.has(from) !== away.has(to) || receiveNothing.has(to));
   }
 
-  #anyone(): string {
+  #randomNode(): string {
     return `n${Math.floor(this.#sim.random.next() * this.#sim.nodes.size)}`;
   }
 

@@ -1,5 +1,6 @@
-// One node's gossip as a process of its own, for tests that kill it. `node gossip-node.ts CONFIG`, a JSON
-// object; commands come as lines of JSON on stdin, events and answers go as lines of JSON to stdout.
+// Standalone gossip process for tests that kill nodes. Usage: `node gossip-node.ts CONFIG`, where
+// CONFIG is a JSON object. Reads commands from stdin and writes events and responses to stdout, all
+// as JSON lines.
 import { createInterface } from 'node:readline';
 import type { Json } from '../../src/core/store.ts';
 import type { GossipEvent } from '../../src/gossip/effects.ts';
@@ -10,22 +11,22 @@ import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { GossipTransport } from '../../src/io/gossip-transport.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemLog } from '../../src/io/system.ts';
 
-/** What the process is started with. */
+/** Configuration of the gossip process, passed as its only argument. */
 export interface GossipNodeConfig extends PeerAddress {
   readonly name: string;
   readonly tags: Readonly<Record<string, string>>;
   readonly compression: boolean;
-  /** In base64; without one nothing is encrypted. */
+  /** Encryption key in base64. Without a key, gossip is not encrypted. */
   readonly key?: string | undefined;
 }
 
-/** What it is told to do; it answers each with a line that has the command's `id`. */
+/** Command for the gossip process. The response line carries the command's `id`. */
 export type GossipNodeCommand =
   | { readonly id: number; readonly do: 'join'; readonly seeds: readonly PeerAddress[] }
   | { readonly id: number; readonly do: 'set'; readonly key: string; readonly value: Json }
   | { readonly id: number; readonly do: 'leave' | 'state' };
 
-/** What it knows: the answer to 'state'. */
+/** Response to the `state` command: the node's view of the cluster. */
 export interface GossipNodeState {
   readonly members: readonly {
     readonly name: string;
@@ -34,19 +35,19 @@ export interface GossipNodeState {
     readonly state: string;
     readonly tags: Readonly<Record<string, string>>;
   }[];
-  /** Equal in all nodes whose tables are. */
+  /** Summary of the endpoint table. Nodes with equal tables have equal summaries. */
   readonly summary: string;
   readonly endpoints: readonly string[];
   readonly counters: Readonly<Record<string, number>>;
 }
 
-/** A line of its output. */
+/** Output line of the gossip process. */
 export type GossipNodeLine =
   | { readonly kind: 'ready' }
   | { readonly kind: 'event'; readonly event: GossipEvent }
   | { readonly kind: 'answer'; readonly id: number; readonly state?: GossipNodeState };
 
-function say(line: GossipNodeLine): void {
+function print(line: GossipNodeLine): void {
   process.stdout.write(`${JSON.stringify(line)}\n`);
 }
 
@@ -62,10 +63,10 @@ async function main(config: GossipNodeConfig): Promise<void> {
   gossip.setKeys(keys, { seal: true, strict: true });
   const transport = new GossipTransport(
     { gossip, clock: SYSTEM_CLOCK, log: systemLog('warn') },
-    { onEvent: (event) => say({ kind: 'event', event }) },
+    { onEvent: (event) => print({ kind: 'event', event }) },
   );
   await transport.start();
-  say({ kind: 'ready' });
+  print({ kind: 'ready' });
   const state = (): GossipNodeState => ({
     members: gossip.members().map((member) => ({
       name: member.name,
@@ -84,7 +85,7 @@ async function main(config: GossipNodeConfig): Promise<void> {
     if (command.do === 'join') transport.join(command.seeds);
     else if (command.do === 'set') gossip.table.setLocal(command.key, command.value);
     else if (command.do === 'leave') await transport.leave();
-    say({ kind: 'answer', id, ...(command.do === 'state' && { state: state() }) });
+    print({ kind: 'answer', id, ...(command.do === 'state' && { state: state() }) });
   }
   await transport.close();
 }

@@ -13,11 +13,11 @@ import { type StreamMessage, StreamReader } from '../../src/gossip/push-pull.ts'
 import { EventHeap } from './event-heap.ts';
 import { SimSharing } from './sim-sharing.ts';
 
-/** Payload of one TCP segment: a longer message takes more of them, which takes longer. */
+/** Transfer time of a TCP stream per megabyte, added to the fixed latency {@link STREAM_MS}. */
 const STREAM_MS_PER_MEGABYTE = 10;
 const STREAM_MS = 4;
 
-/** A seeded generator (mulberry32): the same seed is the same run. */
+/** Creates a seeded random generator (mulberry32). The same seed reproduces the same run. */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;
   const next = (): number => {
@@ -35,46 +35,54 @@ export interface SimNode {
   gossip: Gossip;
   running: boolean;
   readonly events: { readonly atMs: number; readonly event: GossipEvent }[];
-  /** What it sent, streams included. */
+  /** Number of packets that the node has sent. Each stream message counts as one packet. */
   packets: number;
   bytes: number;
-  /** Its clock, less the simulator's. */
+  /** Offset of the node's clock from the simulator's clock. */
   clockOffsetMs: number;
-  /** Until then it does nothing: what comes meanwhile waits, and what is due is late. */
+  /** End of the node's stall. Until then, incoming messages and due timers wait. */
   stalledUntilMs: number;
-  /** Until then no message comes in or goes out, though its timers run on. */
+  /**
+   * End of the node's message block. Until then, messages wait in both directions while timers
+   * still run.
+   */
   blockedUntilMs: number;
-  /** When its next tick is due; only the job that was set for this time does it. */
+  /** Time of the node's next tick. Tick jobs that were scheduled for another time do nothing. */
   tickAtMs: number;
 }
 
-/** What {@link GossipSim} is made with. */
 export interface SimOptions {
   readonly seed: number;
-  /** Part of the UDP packets that is lost, 0 to 1. TCP loses nothing, as TCP does. */
+  /** Fraction of UDP packets that are lost, from 0 to 1. TCP streams lose nothing. */
   readonly loss?: number;
-  /** Part of the UDP packets that arrives twice, 0 to 1. */
+  /** Fraction of UDP packets that arrive twice, from 0 to 1. */
   readonly duplication?: number;
-  /** A packet takes at least and at most so long, in milliseconds: a wide range reorders them. */
+  /** Minimum and maximum packet delay in milliseconds. A wide range reorders packets. */
   readonly delayMs?: readonly [number, number];
   readonly tuning?: Partial<GossipTuning>;
-  /** True by default, as in an agent; it takes most of a simulation's time. */
+  /**
+   * True if messages are compressed, which is the default as in an agent. Compression dominates a
+   * simulation's run time.
+   */
   readonly compression?: boolean;
-  /** Told of each event; without it they are kept with their nodes. */
+  /**
+   * Callback for each gossip event. Without a callback, events are stored in
+   * {@link SimNode.events}.
+   */
   readonly onEvent?: (node: SimNode, event: GossipEvent) => void;
 }
 
 /**
- * Many {@link Gossip} machines on one network, in virtual time: packets take 0.2 to 5 ms and may be lost,
- * doubled and reordered, links may be cut in one direction or both, hosts may stall, and clocks jump.
- * Nothing here reads a clock.
+ * Simulated network of {@link Gossip} state machines in virtual time. Packets take 0.2 to 5 ms by
+ * default and may be lost, duplicated or reordered. Tests can cut links in either direction, stall
+ * hosts, and shift clocks. The simulator never reads a real clock.
  */
 export class GossipSim {
   nowMs = 1_000;
   loss: number;
   duplication: number;
   delayMs: readonly [number, number];
-  /** Sent packets, for load figures. */
+  /** Total number of packets sent, for load measurements. */
   packets = 0;
   readonly random: Random;
   readonly nodes: Map<string, SimNode> = new Map();
@@ -92,7 +100,7 @@ export class GossipSim {
     this.random = seededRandom(options.seed);
   }
 
-  /** Adds nodes `n0`, `n1`, ... that join by the first one. */
+  /** Adds nodes `n0`, `n1`, … that join through `n0`. */
   addMany(count: number): void {
     for (let index = 0; index < count; index++) {
       this.add(`n${index}`, index === 0 ? [] : ['n0']);
@@ -100,9 +108,9 @@ export class GossipSim {
   }
 
   /**
-   * Adds nodes `n0`, `n1`, ... that know each other and what each has to say, as after a long time.
+   * Adds nodes `n0`, `n1`, … that have already converged on all members and endpoints.
    *
-   * @param endpoints - Of each node.
+   * @param endpoints - Number of endpoints per node.
    */
   addKnown(count: number, endpoints: number): void {
     const names = Array.from({ length: count }, (_, index) => `n${index}`);
@@ -121,7 +129,7 @@ export class GossipSim {
     for (const node of nodes) this.#arm(node, node.gossip);
   }
 
-  /** Starts a node, or starts it anew after {@link kill}. */
+  /** Starts a node, or restarts a node after {@link kill}. */
   add(name: string, seeds: readonly string[], generation = 1): SimNode {
     const node = this.#newNode(name, generation);
     const { gossip } = node;
@@ -140,7 +148,7 @@ export class GossipSim {
     return [...this.nodes.values()].filter((node) => node.running);
   }
 
-  /** The host is gone without a word. */
+  /** Crashes a host without notifying its peers. */
   kill(name: string): void {
     this.get(name).running = false;
   }
@@ -150,25 +158,25 @@ export class GossipSim {
     this.#perform(node, node.gossip, node.gossip.leave(this.#clockOf(node)));
   }
 
-  /** The host does nothing for `durationMs`, as if it had no CPU. */
+  /** Freezes a host for `durationMs`, as if the host had no CPU. */
   stall(name: string, durationMs: number): void {
     this.get(name).stalledUntilMs = this.nowMs + durationMs;
   }
 
   /**
-   * The host's messages wait for `durationMs`, in both directions, while its timers go on: how the
-   * Lifeguard paper (Dadgar et al., 2018, section V) makes a process slow.
+   * Holds a host's incoming and outgoing messages for `durationMs` while its timers keep running.
+   * The Lifeguard paper (Dadgar et al., 2018, section V) simulates slow processes this way.
    */
   block(name: string, durationMs: number): void {
     this.get(name).blockedUntilMs = this.nowMs + durationMs;
   }
 
-  /** Sets a host's clock forward, or back. */
+  /** Moves a host's clock by `byMs`. A negative value moves the clock backward. */
   jumpClock(name: string, byMs: number): void {
     this.get(name).clockOffsetMs += byMs;
   }
 
-  /** Cuts every direction of a link for which `cut` is true. */
+  /** Drops all traffic from one node to another if `cut` returns true for that direction. */
   partition(cut: (from: string, to: string) => boolean): void {
     this.#cut = cut;
   }
@@ -177,13 +185,17 @@ export class GossipSim {
     this.#cut = undefined;
   }
 
-  /** Begins to tell of what a node changed, as its agent does. */
+  /** Broadcasts a node's local table changes, as its agent would. */
   announce(name: string): void {
     const node = this.get(name);
     this.#perform(node, node.gossip, node.gossip.announce(this.#clockOf(node)));
   }
 
-  /** Asks all others to confirm what `name` and `nodes` announce. @returns the id of the question */
+  /**
+   * Requests confirmation from all other nodes that they have the entries of `name` and `nodes`.
+   *
+   * @returns the ID of the request
+   */
   askConfirmation(name: string, nodes: readonly string[] = []): number {
     const node = this.get(name);
     const { effects, id } = node.gossip.askConfirmation(nodes, this.#clockOf(node));
@@ -191,27 +203,27 @@ export class GossipSim {
     return id;
   }
 
-  /** Hands a packet to a node as if it came from `from`. */
+  /** Delivers a packet to a node as if node `from` had sent it. */
   inject(name: string, bytes: Uint8Array, from: string): void {
     const node = this.get(name);
     const peer = this.peer(from);
     this.#perform(node, node.gossip, node.gossip.packet(bytes, peer, this.#clockOf(node)));
   }
 
-  /** Does `run` after `delayMs` of virtual time. */
+  /** Calls `run` after `delayMs` of virtual time. */
   after(delayMs: number, run: () => void): void {
     this.#heap.add(this.nowMs + delayMs, run);
   }
 
-  /** Runs for `durationMs` of virtual time. */
+  /** Runs the simulation for `durationMs` of virtual time. */
   run(durationMs: number): void {
     this.runUntil(() => false, durationMs);
   }
 
   /**
-   * Runs until `done` holds, looked at every 50 ms of virtual time.
+   * Runs the simulation until `done` returns true. Calls `done` every 50 ms of virtual time.
    *
-   * @returns how long it took, or undefined if it did not hold within `limitMs`
+   * @returns the elapsed virtual time, or undefined if `limitMs` passed first
    */
   runUntil(done: () => boolean, limitMs: number): number | undefined {
     const startMs = this.nowMs;
@@ -228,20 +240,20 @@ export class GossipSim {
     }
   }
 
-  /** State of `member` as `name` sees it. */
+  /** Returns the state of `member` in the member list of node `name`. */
   stateOf(name: string, member: string): string | undefined {
     return this.get(name)
       .gossip.members()
       .find((known) => known.name === member)?.state;
   }
 
-  /** What `name` sees of all endpoints, in an order that can be compared. */
+  /** Returns the endpoints visible to node `name` as sorted JSON, for comparison. */
   visible(name: string): string {
     const entries = [...this.get(name).gossip.table.visible()];
     return JSON.stringify(entries.map(({ node, key, value }) => [node, key, value]).sort());
   }
 
-  /** Whether all running nodes see each other alive and the same endpoints. */
+  /** Checks whether all running nodes see each other as alive and have the same endpoints. */
   converged(): boolean {
     const nodes = this.running();
     const first = nodes[0];
@@ -359,7 +371,10 @@ export class GossipSim {
     });
   }
 
-  /** Opens a stream and writes to it, if both hosts live and reach each other. */
+  /**
+   * Simulates sending a stream request. Calls `serve` only if both hosts run and can reach each
+   * other.
+   */
   #stream(
     node: SimNode,
     gossip: Gossip,
@@ -389,12 +404,14 @@ export class GossipSim {
     });
   }
 
-  /** Does `work` on a node when it is not stalled, if it still lives then. */
+  /**
+   * Runs `work` once the node's stall has ended, unless the node was killed or restarted meanwhile.
+   */
   #awake(node: SimNode, gossip: Gossip, work: () => void): void {
     this.#whenPast(node.stalledUntilMs, node, gossip, work);
   }
 
-  /** Takes a message in when the node is neither stalled nor blocked. */
+  /** Runs the message handler `work` once the node is neither stalled nor blocked. */
   #listening(node: SimNode, gossip: Gossip, work: () => void): void {
     this.#whenPast(Math.max(node.stalledUntilMs, node.blockedUntilMs), node, gossip, work);
   }
@@ -420,7 +437,7 @@ export class GossipSim {
     return this.#cut?.(from.name, target.name) === true ? undefined : target;
   }
 
-  /** Sees to it that a tick comes at the machine's next deadline. */
+  /** Schedules a tick for the next deadline of the node's gossip state machine. */
   #arm(node: SimNode, gossip: Gossip): void {
     if (node.gossip !== gossip) return;
     const delayMs = Math.max(0.01, gossip.nextDeadlineMs() - this.#clockOf(node));
@@ -437,7 +454,7 @@ export class GossipSim {
   }
 }
 
-/** How long what a node wants to say waits in it. */
+/** Returns the time for which a blocked node's outgoing messages must still wait. */
 function waitMs({ blockedUntilMs }: SimNode, nowMs: number): number {
   return Math.max(0, blockedUntilMs - nowMs);
 }

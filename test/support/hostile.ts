@@ -4,21 +4,21 @@ import { PROTO_ICMP, PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/packet
 import { frame, type PacketSpec } from '../routing-mesh/packets.ts';
 import { writeMac } from './macs.ts';
 
-/** Addresses of an overlay that hostile frames are about; all `a.b.c.d`. */
+/** Overlay addresses for malformed test frames, all in dotted IPv4 notation. */
 export interface HostileAddresses {
   readonly sender: string;
   readonly vip: string;
   readonly gateway: string;
-  /** A task that frames are addressed to. */
+  /** Address of the task that receives the frames. */
   readonly task: string;
 }
 
 const BROADCAST = 0xffff_ffff_ffff;
 const GRE = 47;
-/** Most bytes that a frame is made longer by. */
+/** Maximum number of bytes that a mutation appends to a frame. */
 const EXTENSION_BYTES_MAX = 9_000;
 
-/** An ARP request of `sender` for `target`. */
+/** Builds an ARP request from `sender` for `target`. */
 function arpRequest(sender: string, target: string): Uint8Array {
   const bytes = new Uint8Array(42);
   const view = new DataView(bytes.buffer);
@@ -33,7 +33,7 @@ function arpRequest(sender: string, target: string): Uint8Array {
   return bytes;
 }
 
-/** A frame of `spec`, between MACs of the overlay. */
+/** Builds the frame for `spec` with the sender's overlay MAC as source. */
 function overlayFrame(spec: PacketSpec, destinationMac: number): Uint8Array {
   const view = frame(spec);
   writeMac(view, 0, destinationMac);
@@ -42,8 +42,8 @@ function overlayFrame(spec: PacketSpec, destinationMac: number): Uint8Array {
   return new Uint8Array(view.buffer);
 }
 
-/** Frames as tasks send them, of every kind that the switch decides about. */
-function soundFrames(addresses: HostileAddresses): readonly Uint8Array[] {
+/** Returns valid task frames of every kind that the switch handles. */
+function validFrames(addresses: HostileAddresses): readonly Uint8Array[] {
   const { sender, vip, gateway, task } = addresses;
   const taskMac = macOfIpv4(parseIpv4(task));
   const from = `${sender}:40000`;
@@ -82,14 +82,17 @@ function soundFrames(addresses: HostileAddresses): readonly Uint8Array[] {
   ];
 }
 
-/** Changes some bytes of a copy of `bytes`, or its length, or now and then all of it. */
+/**
+ * Returns a copy of `bytes` with random byte changes or a changed length. Occasionally returns
+ * entirely random bytes.
+ */
 export function mutated(bytes: Uint8Array, random: Random): Uint8Array {
   const below = (limit: number): number => Math.floor(random.next() * limit);
   const kind = random.next();
   if (kind < 0.05) return random.bytes(below(200));
   const copy = Uint8Array.from(bytes);
   for (let flips = below(5); flips > 0 && copy.length > 0; flips -= 1) {
-    // Headers are what decides: half of the changes are in them.
+    // Forwarding depends on the headers, so half of the changes target the first 64 bytes.
     const at = below(random.next() < 0.5 ? Math.min(copy.length, 64) : copy.length);
     copy[at] = random.next() < 0.5 ? below(256) : copy[at]! ^ (1 << below(8));
   }
@@ -98,8 +101,8 @@ export function mutated(bytes: Uint8Array, random: Random): Uint8Array {
   return copy;
 }
 
-/** A source of hostile frames: sound ones, each changed a little. */
+/** Returns a generator of malformed frames. Each frame is a random mutation of a valid frame. */
 export function hostileFrames(addresses: HostileAddresses, random: Random): () => Uint8Array {
-  const sound = soundFrames(addresses);
-  return () => mutated(sound[Math.floor(random.next() * sound.length)]!, random);
+  const valid = validFrames(addresses);
+  return () => mutated(valid[Math.floor(random.next() * valid.length)]!, random);
 }

@@ -9,18 +9,18 @@ import { removeControlGroups, unmountBelow } from './leftovers.ts';
 
 const run = promisify(execFile);
 
-/** What a command in a host printed. */
+/** Output of a command that ran on a lab host. */
 export interface Output {
   readonly stdout: string;
   readonly stderr: string;
 }
 
-/** A machine of the lab: a network namespace with `eth0` on the underlay. */
+/** Lab host: a network namespace with `eth0` on the underlay. */
 export interface LabHost {
   readonly name: string;
   /** Name of the network namespace. */
   readonly netns: string;
-  /** Address of `eth0`: IPv4, or the IPv6 one in a lab without IPv4. */
+  /** Address of `eth0`: IPv4, or IPv6 in a lab without IPv4. */
   readonly address: string;
   /** IPv6 address of `eth0`. */
   readonly address6: string;
@@ -28,30 +28,33 @@ export interface LabHost {
 
 const UNDERLAY_PREFIX = '172.30.0';
 const UNDERLAY_PREFIX6 = 'fd30:0:0:30';
-/** Smallest MTU of a link with IPv6 (RFC 8200 section 5). */
+/** Minimum MTU of an IPv6 link (RFC 8200 section 5). */
 const IPV6_MTU_MIN = 1280;
 
-/** What a lab's underlay is made of. */
+/** Settings of a lab's underlay. */
 export interface LabOptions {
-  /** Whether machines have IPv4 addresses beside the IPv6 ones; they have by default. */
+  /** True if hosts get IPv4 addresses in addition to IPv6 addresses. True by default. */
   readonly ipv4?: boolean;
 }
 
 /**
- * Machines made of network namespaces, joined by a bridge in a namespace of its own. Everything that
- * the lab makes, and everything that runs in it, is gone after {@link Lab.close}; names start with
- * {@link Lab.prefix}, so that labs do not meet.
+ * Test network whose hosts are network namespaces, joined by a bridge in a separate namespace.
+ * {@link Lab.close} removes all resources and processes of the lab. Names start with
+ * {@link Lab.prefix}, so concurrent labs do not collide.
  */
 export class Lab {
-  /** `weft-xxxxxx-`: agents of this lab must name their namespaces so, too. */
+  /**
+   * Name prefix of the form `weft-xxxxxx-`. Agents in this lab must use the prefix for their
+   * namespaces too.
+   */
   readonly prefix: string = `weft-${randomBytes(3).toString('hex')}-`;
-  /** A folder for the state of what runs in the lab. */
+  /** Temporary directory for the state of the lab's processes. */
   readonly folder: string = mkdtempSync(join(tmpdir(), 'weft-lab-'));
   readonly hosts: LabHost[] = [];
   readonly #hasIpv4: boolean;
   readonly #children = new Set<ChildProcess>();
   readonly #exitHook = (): void => this.#removeNow();
-  /** A signal ends the process by way of its exit, so that nothing of the lab stays. */
+  /** Signal handler that exits the process normally, so the exit hook cleans up the lab. */
   readonly #signalHook = (): void => process.exit(1);
   #nextHost = 1;
 
@@ -68,10 +71,10 @@ export class Lab {
   }
 
   /**
-   * Adds a machine to the underlay.
+   * Adds a host to the underlay.
    *
-   * @param name - A few letters; part of the namespace's name.
-   * @param mtu - Of its underlay interface, in bytes; below 1280 the machine has no IPv6 there.
+   * @param name - Short host name, which becomes part of the namespace's name.
+   * @param mtu - MTU of the underlay interface in bytes. Below 1280, the interface has no IPv6.
    */
   addHost(name: string, mtu = 1500): LabHost {
     const index = this.#nextHost++;
@@ -98,25 +101,29 @@ export class Lab {
     return host;
   }
 
-  /** Takes a machine's cable out, or plugs it in again. */
+  /** Sets a host's underlay link down or up, like pulling or plugging in its cable. */
   setLink(host: LabHost, up: boolean): void {
     const index = this.hosts.indexOf(host) + 1;
     this.#batch([`link set p${index} ${up ? 'up' : 'down'}`], this.#switch);
   }
 
-  /** Cuts the underlay in two: `hosts` reach each other and no one else, until {@link Lab.mend}. */
+  /** Partitions the underlay so that `hosts` reach only each other, until {@link Lab.mend}. */
   cut(hosts: readonly LabHost[]): void {
     const moves = hosts.map((host) => `link set p${this.hosts.indexOf(host) + 1} master br1`);
     this.#batch(['link add br1 type bridge', 'link set br1 up', ...moves], this.#switch);
   }
 
-  /** Makes one underlay of both parts. */
+  /** Heals the partition that {@link Lab.cut} created. */
   mend(): void {
     const moves = this.hosts.map((_, index) => `link set p${index + 1} master br0`);
     this.#batch([...moves, 'link del br1'], this.#switch);
   }
 
-  /** Runs a command in a machine and waits for it. @throws {Error} if it fails, with its stderr */
+  /**
+   * Runs a command on a host and waits for it to exit.
+   *
+   * @throws {Error} with the command's stderr if the command fails
+   */
   async exec(
     netns: string | LabHost,
     command: readonly string[],
@@ -126,7 +133,7 @@ export class Lab {
     return await run(file, args, { timeout: timeoutMs, maxBuffer: 64 * 1024 * 1024 });
   }
 
-  /** Starts a command in a machine. It ends with the lab at the latest. */
+  /** Starts a command on a host. Closing the lab kills the command if it still runs. */
   spawn(
     netns: string | LabHost,
     command: readonly string[],
@@ -155,12 +162,12 @@ export class Lab {
     execFileSync('bridge', ['-n', netns, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
   }
 
-  /** Processes in a machine's network namespace. */
+  /** Returns the IDs of the processes in a network namespace. */
   pids(netns: string | LabHost): readonly number[] {
     return processesIn(typeof netns === 'object' ? netns.netns : netns);
   }
 
-  /** Ends all processes and removes all namespaces and files of the lab. */
+  /** Kills all processes of the lab and removes its namespaces and files. */
   async close(): Promise<void> {
     const children = [...this.#children].filter((child) => child.exitCode === null);
     const ended = children.map((child) => once(child, 'exit'));
@@ -192,7 +199,7 @@ export class Lab {
         try {
           process.kill(pid, 'SIGKILL');
         } catch {
-          // It ended by itself meanwhile.
+          // The process has already exited.
         }
       }
     }
@@ -206,7 +213,10 @@ export class Lab {
   }
 }
 
-/** Processes in a namespace; none if it has gone, as by an `ip` that outlives the agent that called it. */
+/**
+ * Returns the process IDs in a network namespace, or an empty list if the namespace was deleted. An
+ * `ip` command that outlives its agent can delete a namespace at any time.
+ */
 function processesIn(netns: string): number[] {
   try {
     const pids = execFileSync('ip', ['netns', 'pids', netns], { encoding: 'utf8', stdio: 'pipe' });
@@ -221,8 +231,9 @@ function processesIn(netns: string): number[] {
 }
 
 /**
- * The command line that runs `command` in a network namespace and nothing else of its own. tap hooks
- * into every child of a test through NODE_OPTIONS; an agent is to run here as it does anywhere.
+ * Returns the command line that runs `command` in a network namespace, without entering other
+ * namespaces. Unsets NODE_OPTIONS, through which the tap test runner hooks into child processes, so
+ * agents run as in production.
  */
 export function inNamespace(
   netns: string | LabHost,
@@ -233,7 +244,7 @@ export function inNamespace(
   return ['nsenter', net, '--', 'env', '-u', 'NODE_OPTIONS', ...command];
 }
 
-/** Whether this process may make network namespaces: the system tests need root. */
+/** Checks whether this process runs as root, which a lab needs to create network namespaces. */
 export function canMakeLab(): boolean {
   return process.geteuid?.() === 0;
 }

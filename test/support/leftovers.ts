@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Directories of weft's control groups whose names start with `prefix`. */
+/** Returns the directories of weft's cgroups whose names start with `prefix`. */
 export function controlGroups(prefix: string): string[] {
   return mounts()
     .filter(({ type }) => type === 'cgroup' || type === 'cgroup2')
@@ -10,18 +10,18 @@ export function controlGroups(prefix: string): string[] {
     .filter((path) => path.slice(path.lastIndexOf('/') + 1).startsWith(prefix));
 }
 
-/** Removes control groups whose processes have ended. */
+/** Removes weft's empty cgroups whose names start with `prefix`. */
 export function removeControlGroups(prefix: string): void {
   for (const path of controlGroups(prefix)) {
     try {
       rmdirSync(path);
     } catch {
-      // A process that was killed just now is still in it: a group is no more than a name.
+      // The cgroup still holds a process that was just killed. A leftover cgroup is harmless.
     }
   }
 }
 
-/** Paths of this namespace at or below `folder` that something is mounted on. */
+/** Returns the mount points at or below `folder` in this mount namespace. */
 export function mountsBelow(folder: string): string[] {
   const isBelow = (path: string) => path === folder || path.startsWith(`${folder}/`);
   return mounts()
@@ -29,7 +29,7 @@ export function mountsBelow(folder: string): string[] {
     .filter(isBelow);
 }
 
-/** Takes away what is mounted below `folder`, so that it can be removed. */
+/** Unmounts everything at or below `folder`, so that the folder can be deleted. */
 export function unmountBelow(folder: string): void {
   for (const path of mountsBelow(folder)) execFileSync('umount', ['--lazy', path]);
 }
@@ -47,6 +47,6 @@ function namesIn(directory: string): string[] {
     const entries = readdirSync(directory, { withFileTypes: true });
     return entries.filter((entry) => entry.isDirectory()).map(({ name }) => name);
   } catch {
-    return []; // no group was ever made there
+    return []; // weft never created a cgroup in this hierarchy.
   }
 }

@@ -1,7 +1,7 @@
 import type { ChildProcess } from 'node:child_process';
 import { createInterface } from 'node:readline';
 
-/** Reads a child's standard output line by line, as the test asks for them. */
+/** On-demand line reader for a child process's stdout. */
 export class Lines {
   readonly #iterator: AsyncIterator<string>;
   readonly #errors: string[] = [];
@@ -12,14 +12,14 @@ export class Lines {
     child.stderr?.on('data', (chunk) => this.#errors.push(String(chunk)));
   }
 
-  /** The next line. @throws {Error} if the output has ended, with what the child said on stderr */
+  /** Returns the next line. @throws {Error} with the child's stderr if the output has ended */
   async next(): Promise<string> {
     const { value, done } = await this.#iterator.next();
     if (done === true) throw new Error(`The child's output has ended: ${this.#errors.join('')}`);
     return value;
   }
 
-  /** The next line that matches. */
+  /** Skips lines until a line matches `pattern`, and returns that line. */
   async until(pattern: RegExp): Promise<string> {
     for (;;) {
       const line = await this.next();

@@ -1,6 +1,6 @@
 import type { LinkChange } from '../../src/io/linux/link-events.ts';
 
-// linux/rtnetlink.h, linux/if_link.h and linux/if.h
+// Constants from linux/rtnetlink.h, linux/if_link.h and linux/if.h.
 const RTM_NEWLINK = 16;
 const IFF_UP = 1;
 const IFLA_ADDRESS = 1;
@@ -8,14 +8,13 @@ const IFLA_IFNAME = 3;
 const IFLA_MTU = 4;
 const HEADERS_BYTES = 32;
 
-/** What a message is to be like besides. */
 export interface LinkMessageOptions {
   readonly type?: number;
-  /** How many other attributes come before. */
+  /** Number of unrelated attributes that precede the name and the MAC. */
   readonly others?: number;
 }
 
-/** A message of rtnetlink(7) about a link, as the kernel writes it. */
+/** Builds an rtnetlink(7) link message in the kernel's format. */
 export function linkMessage(
   { name, mac, isUp }: LinkChange,
   { type = RTM_NEWLINK, others = 0 }: LinkMessageOptions = {},
@@ -41,7 +40,7 @@ export function linkMessage(
   return bytes;
 }
 
-/** With what fills it up to a multiple of 4 bytes. */
+/** Encodes a netlink attribute, padded to a multiple of 4 bytes. */
 function attribute(type: number, value: Uint8Array): Uint8Array {
   const bytes = new Uint8Array((4 + value.length + 3) & ~3);
   const view = new DataView(bytes.buffer);

@@ -1,14 +1,16 @@
-// Requests at fixed times, whether earlier ones are answered or not, each on a connection of its own.
-//   load-client.ts RATE SLOW_EVERY_MS SLOW_MS URL...
-// RATE requests a second go to the URLs in turn. Every SLOW_EVERY_MS one is made that takes SLOW_MS to be
-// answered; 0 for none. It prints `ready` at its first answer. At the end of its input it makes no
-// more, waits for all answers, and prints one line of JSON: a LoadReport.
+// Open-loop HTTP load generator. Sends requests on a fixed schedule, each on a new connection.
+//
+//     load-client.ts RATE SLOW_EVERY_MS SLOW_MS URL...
+//
+// Sends RATE requests per second to the URLs in turn. Every SLOW_EVERY_MS (0 for never), adds a
+// request that the server delays by SLOW_MS. Prints `ready` after the first response. When stdin
+// closes, waits for all pending responses and prints a LoadReport as one JSON line.
 import { once } from 'node:events';
 import { get } from 'node:http';
 import { text } from 'node:stream/consumers';
 import type { LoadReport } from './load.ts';
 
-/** Later it is a failure. Longer than the kernel's first four repetitions of a lost SYN take. */
+/** Timeout of a request. Covers the kernel's first four retransmissions of a lost SYN. */
 const TIMEOUT_MS = 40_000;
 
 const [rateText, slowEveryText, slowText, ...urls] = process.argv.slice(2);
@@ -33,7 +35,12 @@ async function ask(query: string): Promise<string> {
   return version;
 }
 
-/** @param dueMs - From when its time is counted: a late start is no excuse. */
+/**
+ * Sends one request and records its latency or its failure.
+ *
+ * @param dueMs - Scheduled start time. Latency counts from this time, even if the request starts
+ *   late.
+ */
 async function measure(query: string, dueMs: number, serviceMs: number): Promise<void> {
   sent += 1;
   try {
@@ -76,7 +83,7 @@ const timer = setInterval(startDue, 2);
 process.stdin.resume();
 await once(process.stdin, 'end');
 clearInterval(timer);
-startDue(); // the timer is late on a busy machine
+startDue(); // The timer may be late on a busy host.
 const seconds = (performance.now() - startMs) / 1_000;
 await Promise.all(open);
 const report: LoadReport = {

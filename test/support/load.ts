@@ -8,33 +8,38 @@ const SERVER = new URL('./version-server.ts', import.meta.url).pathname;
 const CLIENT = new URL('./load-client.ts', import.meta.url).pathname;
 const TARGET = 80;
 
-/** What became of a run of requests. */
+/** Result of a load run. */
 export interface LoadReport {
   readonly requests: number;
-  /** Those that were not answered in time, refused, or cut off. */
+  /** Number of requests that timed out, were refused, or lost their connection. */
   readonly failed: number;
-  /** From when a request was due until it was answered, less what its service took on purpose. */
+  /**
+   * Median latency from a request's scheduled start to its response, excluding the server's
+   * intentional delay.
+   */
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly seconds: number;
-  /** How many answers came from each version of the service. */
+  /** Number of responses from each version of the service. */
   readonly versions: Readonly<Record<string, number>>;
-  /** The version of the last answer. */
+  /** Service version in the last response. */
   readonly last: string;
-  /** The first failures. */
+  /** Messages of the first 20 failures. */
   readonly errors: readonly string[];
 }
 
-/** What a {@link Load} is made of. */
 export interface LoadOptions {
-  /** Requests a second. */
+  /** Requests per second. */
   readonly rate: number;
-  /** Every so often one is made that takes `slowMs` to be answered; none if absent. */
+  /**
+   * Interval between extra requests that the server delays by `slowMs`. If absent, no request is
+   * delayed.
+   */
   readonly slowEveryMs?: number;
   readonly slowMs?: number;
 }
 
-/** A client in a host, which makes requests at fixed times. */
+/** Load generator on a lab host that sends requests on a fixed schedule. */
 export class Load {
   readonly #child: ChildProcess;
   readonly #lines: Lines;
@@ -44,7 +49,7 @@ export class Load {
     this.#lines = new Lines(child);
   }
 
-  /** Begins when the first of `urls` answers. */
+  /** Starts the load generator and waits for the first response from the first URL. */
   static async start(
     lab: Lab,
     host: LabHost,
@@ -57,7 +62,7 @@ export class Load {
     return load;
   }
 
-  /** Makes no more requests, and waits for the answers to all that were made. */
+  /** Stops sending requests, waits for all pending responses, and returns the report. */
   async stop(): Promise<LoadReport> {
     this.#child.stdin?.end();
     return JSON.parse(await this.#lines.next()) as LoadReport;
@@ -65,12 +70,13 @@ export class Load {
 }
 
 /**
- * Creates the service `web`, of programs that say their version and end at once at a stop signal, and waits
- * until it is served by all hosts.
+ * Creates the service `web` and waits until its published port responds on every host. The tasks
+ * respond with their version and exit immediately on a stop signal.
  *
- * @param port - Where it is published.
- * @param network - That it is on; without one it has published ports alone.
- * @returns the URLs of all hosts
+ * @param port - Published port.
+ * @param network - Network of the service. Without a network, the service has only its published
+ *   port.
+ * @returns the service's URL on each host
  */
 export async function createVersionedService(
   cluster: Cluster,

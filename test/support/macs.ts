@@ -5,7 +5,7 @@ export function readMac(view: DataView, offset: number): Mac {
   return view.getUint16(offset) * 0x1_0000_0000 + view.getUint32(offset + 2);
 }
 
-/** The MACs of a frame that starts with `view`. */
+/** Returns the destination and source MACs of the Ethernet frame at the start of `view`. */
 export function macsIn(view: DataView): { readonly destinationMac: Mac; readonly sourceMac: Mac } {
   return { destinationMac: readMac(view, 0), sourceMac: readMac(view, 6) };
 }

@@ -15,31 +15,36 @@ import type { Peer } from '../../src/pki/node-identity.ts';
 import { fakeChain } from './fake-certificates.ts';
 import { type Answer, type ManagerLab, settle } from './manager-lab.ts';
 
-/** What a simulated agent makes of a task that it is to run: the states that it reports. */
+/** Function that returns the states that a simulated agent reports for a newly assigned task. */
 export type Behaviour = (task: TaskAssignment) => readonly TaskState[];
 
 const FINISHED: ReadonlySet<TaskState> = new Set(['complete', 'shutdown', 'failed', 'rejected']);
-/** The first port that it takes where a service leaves it the choice. */
+/**
+ * First port that a simulated agent chooses for host-mode ports without a published port number.
+ */
 export const CHOSEN_PORT = 49_153;
 const RUNS: Behaviour = () => ['accepted', 'preparing', 'starting', 'running'];
 
-/** An agent without a host: it consumes its assignments and reports what `behaviour` says. */
+/**
+ * Simulated agent without a host. Receives assignments and reports the task states that `behaviour`
+ * returns.
+ */
 export class FakeAgent {
   readonly lab: ManagerLab;
   readonly hostname: string;
   readonly identity: JoinResponse;
   behaviour: Behaviour = RUNS;
-  /** Whether tasks that are to be shut down stop at once. */
+  /** True if the agent reports `shutdown` as soon as the manager stops a task. */
   stopsTasks = true;
-  /** Whether it holds the keys of gossip that it is told, and says so. */
+  /** True if the agent confirms the gossip keys in its assignments. */
   confirmsKeys = false;
-  /** What it has said of them. */
+  /** Gossip keys that the agent last reported. */
   gossipKeys: GossipKeysReport | undefined;
   assignments: AssignmentSet | undefined;
   readonly messages: SessionMessage[] = [];
-  /** What it has reported of each task. */
+  /** Last reported state of each task, by task ID. */
   readonly states: Map<string, TaskState> = new Map();
-  /** What its certificate says of it. */
+  /** Role in the agent's certificate. */
   #role: JoinResponse['role'];
   #reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   #isConnected = false;
@@ -52,7 +57,11 @@ export class FakeAgent {
     this.#role = identity.role;
   }
 
-  /** Joins and opens a session. @param fields - Of the request to join, if not the usual ones. */
+  /**
+   * Joins the cluster and opens a session.
+   *
+   * @param fields - Overrides for fields of the join request.
+   */
   static async join(
     lab: ManagerLab,
     hostname: string,
@@ -79,7 +88,7 @@ export class FakeAgent {
     return this.#isConnected;
   }
 
-  /** Who the server takes it for. */
+  /** Identity under which the manager authenticates this agent's requests. */
   get peer(): Peer {
     const { clusterId, nodeId } = this.identity;
     return { kind: 'node', identity: { clusterId, nodeId, role: this.#role } };
@@ -97,14 +106,14 @@ export class FakeAgent {
     return 200;
   }
 
-  /** Falls silent, as a host does that loses its power. */
+  /** Stops the heartbeats and closes the session, to simulate a host that loses power. */
   kill(): void {
     this.#isConnected = false;
     this.#cancelHeartbeat();
     void this.#reader?.cancel();
   }
 
-  /** Falls silent while the connection seems to stay, as behind a cut cable. */
+  /** Stops the heartbeats but leaves the session open, to simulate a cut cable. */
   freeze(): void {
     this.#isConnected = false;
     this.#cancelHeartbeat();
@@ -116,7 +125,7 @@ export class FakeAgent {
     return await this.lab.manager.sessionApi.request(path, { method, ...init }, { peer });
   }
 
-  /** Gets another certificate, and tells who has signed it. */
+  /** Renews the agent's certificate and reports the new issuer to the manager. */
   async renew(): Promise<CertificateResponse> {
     nextRequest += 1;
     const body = { certificateRequest: `request ${nextRequest}` };
@@ -157,7 +166,7 @@ export class FakeAgent {
     await this.report([error === undefined ? status : { ...status, error }]);
   }
 
-  /** A task's ports of this host, with a number for each that its service left open. */
+  /** Returns a task's host-mode ports, and chooses a number for each port that has none. */
   #hostPorts(taskId: string): PortAssignment[] {
     const { hostPorts = [] } = this.assignments?.tasks.find(({ id }) => id === taskId) ?? {};
     return hostPorts.map((port, index) => ({
@@ -166,7 +175,7 @@ export class FakeAgent {
     }));
   }
 
-  /** The tasks that it is to run. */
+  /** Assigned tasks whose desired state is `running`. */
   get running(): TaskAssignment[] {
     return (this.assignments?.tasks ?? []).filter((task) => task.desiredState === 'running');
   }
@@ -206,7 +215,10 @@ export class FakeAgent {
     };
   }
 
-  /** Brings its tasks to what is wanted of them. */
+  /**
+   * Confirms gossip keys if enabled, and reports the task states that follow from the current
+   * assignments.
+   */
   async react(): Promise<void> {
     await this.#confirmKeys();
     for (const task of this.assignments?.tasks ?? []) {
@@ -263,9 +275,9 @@ function describeHost(hostname: string): NodeDescription {
 }
 
 /**
- * Asks to join with what a host says about itself; fields may be set otherwise.
+ * Sends a join request with a sample host description. `fields` overrides the defaults.
  *
- * @param peer - What its connection shows.
+ * @param peer - Identity of the requesting connection.
  */
 export async function joinRequest(
   lab: ManagerLab,

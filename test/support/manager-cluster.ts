@@ -2,13 +2,13 @@ import type { Test } from 'tap';
 import { FakeAgent } from './manager-agent.ts';
 import { type Answer, ManagerLab } from './manager-lab.ts';
 
-/** A manager and the agents of its nodes. */
+/** Manager with the simulated agents of its nodes. */
 export interface Cluster {
   readonly lab: ManagerLab;
   readonly agents: readonly FakeAgent[];
 }
 
-/** Ends with the test. */
+/** Starts a manager and joins `hosts` simulated workers. Test teardown stops the manager. */
 export async function cluster(t: Test, hosts: number): Promise<Cluster> {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
@@ -19,13 +19,17 @@ export async function cluster(t: Test, hosts: number): Promise<Cluster> {
   return { lab, agents };
 }
 
-/** Tasks per host name, as `1 1 1`. */
+/** Returns a service's task count on each host, in a form such as `1 1 1`. */
 export async function spread({ lab, agents }: Cluster, service: string): Promise<string> {
   const tasks = await lab.liveTasks(service);
   return agents.map(({ id }) => tasks.filter((task) => task.NodeID === id).length).join(' ');
 }
 
-/** Updates a service, whatever its version. @param query - More of it, such as `&rollback=previous`. */
+/**
+ * Updates fields of a service's spec, using the service's current version.
+ *
+ * @param query - Additional query parameters, such as `&rollback=previous`.
+ */
 export async function change(
   lab: ManagerLab,
   service: string,

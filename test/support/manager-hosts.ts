@@ -4,7 +4,7 @@ import { formatHostPort } from '../../src/core/ip.ts';
 import { allReady, eventually, LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 
-/** Hosts with agents in one cluster with several managers. */
+/** Cluster of lab agents with several managers. */
 export interface ManagedCluster {
   readonly lab: Lab;
   readonly managers: readonly LabAgent[];
@@ -13,10 +13,10 @@ export interface ManagedCluster {
 }
 
 /**
- * Starts agents on new hosts, the first `managers` of which manage the cluster.
+ * Starts agents on new hosts and forms a cluster. The first `managers` agents become managers.
  *
- * @param request - Of `POST /swarm/init`.
- * @param prepare - Called with each agent before it starts.
+ * @param request - Body of `POST /swarm/init`.
+ * @param prepare - Callback for each agent before the agent starts.
  */
 export async function startManagers(
   lab: Lab,
@@ -40,7 +40,7 @@ export async function startManagers(
   return { lab, agents, managers: agents.slice(0, count), workers: agents.slice(count) };
 }
 
-/** Takes a host into the cluster of `through`. */
+/** Joins `agent` to the cluster of the manager `through`. */
 export async function join(
   through: LabAgent,
   agent: LabAgent,
@@ -50,7 +50,7 @@ export async function join(
   await agent.weft('join', '--token', stdout.trim(), formatHostPort(through.host.address, 2377));
 }
 
-/** Makes a node a manager or a worker, as `docker node promote` and `demote` do. */
+/** Promotes or demotes a node, as `docker node promote` and `docker node demote` do. */
 export async function setRole(
   through: LabAgent,
   { host }: LabAgent,
@@ -67,9 +67,9 @@ export async function setRole(
   });
 }
 
-/** The manager that leads, as one of `agents` knows it; waits until there is one among them. */
+/** Waits until one of `agents` reports a leader that is among `agents`, and returns that leader. */
 export async function leaderOf(agents: readonly LabAgent[]): Promise<LabAgent> {
-  return await eventually('one of the managers leads', async () => {
+  return await eventually('one of the managers is the leader', async () => {
     for (const agent of agents) {
       const nodes = await agent.list('node', 'ls').catch(() => []);
       const leader = nodes.find((node) => Object.values(node).includes('Leader'));
@@ -80,7 +80,7 @@ export async function leaderOf(agents: readonly LabAgent[]): Promise<LabAgent> {
   });
 }
 
-/** Says if an agent answers as a manager. */
+/** Checks whether an agent reports itself as a manager. */
 export async function isManager(agent: LabAgent): Promise<boolean> {
   const { Swarm } = (await agent.api.json('GET', '/info')) as {
     readonly Swarm: { readonly ControlAvailable: boolean };
@@ -88,26 +88,26 @@ export async function isManager(agent: LabAgent): Promise<boolean> {
   return Swarm.ControlAvailable;
 }
 
-/** Prints the ends of the agents' logs if a test has failed. */
+/** Prints the end of each agent's log at teardown if the test failed. */
 export function logOnFailure(t: Test, agents: readonly LabAgent[]): void {
   t.teardown(() => {
     for (const { host, log } of t.passing() ? [] : agents) t.comment(host.name, log.slice(-8_000));
   });
 }
 
-/** One write that was tried: acknowledged, refused, or without an answer. */
+/** Attempted write and its outcome. */
 interface Write {
   readonly name: string;
   readonly outcome: 'acknowledged' | 'refused' | 'unknown';
   readonly tookMs: number;
 }
 
-/** Writes that are under way at a time. */
+/** Number of concurrent writes. */
 const LOOPS = 2;
 
 /**
- * Writes to the cluster all the time, through one manager after the other, and remembers what came of it: what was
- * acknowledged must be there in the end, what was refused must not.
+ * Client that continuously writes to the cluster through each manager in turn and records the
+ * outcomes. In the end, acknowledged writes must exist and refused writes must not.
  */
 export class WriteLedger {
   readonly writes: Write[] = [];
@@ -116,14 +116,17 @@ export class WriteLedger {
   readonly #loops: Promise<void>;
   #isOver = false;
 
-  /** @param agents - Of managers; a write that is not answered by one is tried at the next. */
+  /** @param agents - Managers to write through. Each write goes to the next running manager. */
   constructor(agents: readonly LabAgent[]) {
     this.#agents = agents;
     const loops = Array.from({ length: LOOPS }, (_, loop) => this.#run(loop));
     this.#loops = Promise.all(loops).then(() => {});
   }
 
-  /** Resolves once a write was acknowledged that began after this call, with how long that took. */
+  /**
+   * Waits until a write that began after this call is acknowledged. Returns the wait in
+   * milliseconds.
+   */
   async nextAcknowledged(): Promise<number> {
     const startedAt = performance.now();
     const known = this.#acknowledged().length;
@@ -135,7 +138,11 @@ export class WriteLedger {
     return performance.now() - startedAt;
   }
 
-  /** Ends, and compares with what is there. @returns what is missing, and what should not be there */
+  /**
+   * Stops writing and compares the recorded outcomes with the cluster's configs.
+   *
+   * @returns the acknowledged writes that are missing, and the refused writes that exist
+   */
   async end(
     reader: LabAgent,
   ): Promise<{ readonly missing: readonly string[]; readonly phantoms: readonly string[] }> {
@@ -161,7 +168,7 @@ export class WriteLedger {
     for (let turn = 0; !this.#isOver; turn += 1) {
       const agent = this.#agents[(loop + turn) % this.#agents.length];
       if (agent?.isRunning !== true) {
-        await new Promise((resolve) => setTimeout(resolve, 20)); // as a client that tries again
+        await new Promise((resolve) => setTimeout(resolve, 20)); // Backs off like a real client.
         continue;
       }
       const name = `${this.#name}-${loop}-${turn}`;
@@ -175,7 +182,10 @@ export class WriteLedger {
   }
 }
 
-/** A status of 4xx is a refusal; without an answer, and with 503, it may have been done. */
+/**
+ * Classifies a failed write. Status 4xx is a refusal. After any other failure, such as 503, the
+ * write may have succeeded.
+ */
 function outcomeOf(error: unknown): Write['outcome'] {
   const { detail } = error as { readonly detail?: { readonly status?: number } };
   const status = detail?.status ?? 500;

@@ -9,10 +9,10 @@ import { type InitClusterOptions, initCluster } from '../../src/manager/objects/
 import type { CancelSchedule, Schedule } from '../../src/manager/orchestration/reconcile-pass.ts';
 import { FAKE_CERTIFICATES } from './fake-certificates.ts';
 
-/** Wall-clock time at which every laboratory starts. */
+/** Wall-clock time at which every manager lab starts. */
 const EPOCH_MS = Date.UTC(2026, 0, 1);
 
-/** A clock that stands still until it is told to move, and the timers that hang on it. */
+/** Fake clock with timers. Time moves only when a test advances the clock. */
 export class FakeTime implements Clock {
   #nowMs = 1_000;
   #setMs = 0;
@@ -26,7 +26,7 @@ export class FakeTime implements Clock {
     return EPOCH_MS + this.#nowMs + this.#setMs;
   }
 
-  /** Sets the wall clock: forward, or back if `ms` is negative. */
+  /** Shifts the wall clock by `ms`, backward if negative. The monotonic clock does not change. */
   setClock(ms: number): void {
     this.#setMs += ms;
   }
@@ -37,7 +37,9 @@ export class FakeTime implements Clock {
     return () => this.#timers.delete(key);
   };
 
-  /** Moves on by `ms`, timer by timer, and lets everything happen that a timer sets off. */
+  /**
+   * Advances time by `ms`. Fires the due timers in order and lets promises settle after each timer.
+   */
   async advance(ms: number): Promise<void> {
     const untilMs = this.#nowMs + ms;
     for (;;) {
@@ -53,12 +55,12 @@ export class FakeTime implements Clock {
   }
 }
 
-/** Lets all promises that need no time run to their end. */
+/** Yields to the event loop so that promises that need no timer can settle. */
 export async function settle(): Promise<void> {
   for (let turn = 0; turn < 5; turn += 1) await setImmediate();
 }
 
-/** Chance that a seed replays (mulberry32). */
+/** Creates a seeded random generator (mulberry32). The same seed reproduces the same run. */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;
   const next = (): number => {
@@ -77,14 +79,14 @@ export function sha256(data: Uint8Array): Uint8Array {
   return createHash('sha256').update(data).digest();
 }
 
-/** An answer of the API: its status and its JSON. */
+/** API response with its status and parsed JSON body. */
 export interface Answer {
   readonly status: number;
   // biome-ignore lint/suspicious/noExplicitAny: tests read deep into answers and check what they find.
   readonly body: any;
 }
 
-/** The host that the manager of a lab runs on. */
+/** Description of the host on which a lab's manager runs. */
 export const LAB_HOST: HostFacts = {
   hostname: 'alpha',
   platform: { architecture: 'x86_64', os: 'linux' },
@@ -100,11 +102,11 @@ export interface LabOptions {
   readonly deps?: Partial<ManagerDeps>;
   readonly cluster?: Partial<InitClusterOptions>;
   readonly localNodeId?: () => string | undefined;
-  /** Whether there may be several managers. */
+  /** True if the cluster store supports several managers. */
   readonly isStateShared?: boolean;
 }
 
-/** A manager on a fake clock and a store in memory. */
+/** Real manager with a fake clock and, by default, an in-memory cluster store. */
 export class ManagerLab {
   readonly time: FakeTime = new FakeTime();
   readonly random: Random;
@@ -149,7 +151,7 @@ export class ManagerLab {
       version: '0.1.0',
       host: LAB_HOST,
       nodeId: this.#options.localNodeId ?? (() => undefined),
-      // The lab's manager leads, also while its own host is no node.
+      // The lab's manager is the leader even if its host has not joined as a node.
       leaderId: () => this.#options.localNodeId?.() ?? this.#firstManager ?? 'lab',
       isStateShared: () => this.#options.isStateShared ?? false,
     });
@@ -159,7 +161,7 @@ export class ManagerLab {
     return [...this.manager.state.all('nodes')].find(({ role }) => role === 'manager')?.id;
   }
 
-  /** Ends the manager without warning, and starts another one on the same store. */
+  /** Stops the manager abruptly and starts a new manager on the same store. */
   async restartManager(): Promise<void> {
     this.manager.stop();
     this.manager = this.#newManager();
@@ -187,7 +189,10 @@ export class ManagerLab {
     return this.call('DELETE', path);
   }
 
-  /** The tasks that are wanted now, of one service or of all. */
+  /**
+   * Returns the tasks whose desired state is running, ready or complete. `service` limits the list
+   * to one service.
+   */
   async liveTasks(service?: string): Promise<Answer['body'][]> {
     const { body } = await this.get('/tasks');
     const services = service === undefined ? undefined : await this.get(`/services/${service}`);
@@ -203,7 +208,7 @@ export class ManagerLab {
   }
 }
 
-/** The spec of a service of processes. */
+/** Builds the spec of a replicated service that uses the process runtime. */
 export function serviceSpec(
   name: string,
   replicas: number,

@@ -8,9 +8,10 @@ import type { LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 
 /**
- * What a cluster's only manager has in its store now. A copy is read: the file belongs to the manager alone.
+ * Reads the SQLite cluster store of a single manager. Works on a copy, because the manager has
+ * exclusive use of the file.
  *
- * @returns the values by the keys that have them
+ * @returns a snapshot that lists the stored values by key prefix
  */
 export async function readState(
   lab: Lab,

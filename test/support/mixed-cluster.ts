@@ -1,4 +1,5 @@
-// Agents of serf, and nodes of ours as processes of their own, on addresses of the loopback network.
+// Gossip cluster of serf agents and weft nodes. Each member is a separate process on a loopback
+// address.
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
@@ -15,49 +16,49 @@ const run = promisify(execFile);
 const PORT = 7946;
 const RPC_PORT = 7373;
 
-/** What a member of either kind knows of another one. */
+/** Entry in the member list of a serf agent or a weft node. */
 export interface Known {
   readonly state: string;
   readonly address: string;
   readonly tags: Readonly<Record<string, string>>;
 }
 
-/** A member of either kind. */
+/** Cluster member: a serf agent or a weft node. */
 export interface MixedMember {
   readonly name: string;
   readonly address: string;
-  /** All members that it knows, itself included, by name. */
+  /** Returns this member's member list, including itself, by name. */
   known(): Promise<ReadonlyMap<string, Known>>;
-  /** Ends it without a word. */
+  /** Kills the member's process without notifying its peers. */
   kill(): Promise<void>;
-  /** Lets it leave, and ends it. */
+  /** Leaves the cluster gracefully and waits for the process to exit. */
   leave(): Promise<void>;
 }
 
-/** Each of the commands without its number. */
+/** Union of commands with the `id` field removed from each command. */
 type Unnumbered<Command> = Command extends unknown ? Omit<Command, 'id'> : never;
 
-/** How the members of a cluster talk. */
+/** Gossip settings that all members of a cluster share. */
 export interface MixedClusterOptions {
-  /** First two bytes of the addresses: `127.N`. */
+  /** First two bytes of the members' addresses, in the form `127.N`. */
   readonly prefix: string;
   readonly compressed: boolean;
-  /** 32 bytes in base64; without one nothing is encrypted. */
+  /** Encryption key: 32 bytes in base64. Without a key, gossip is not encrypted. */
   readonly key?: string | undefined;
 }
 
-/** Some agents of each kind that talk alike. */
+/** Cluster of serf agents and weft nodes with the same gossip settings. */
 export class MixedCluster {
   readonly #options: MixedClusterOptions;
   readonly #children = new Set<ChildProcess>();
-  /** What serf agents logged, all lives of all of them. */
+  /** Log lines of all serf agents, including agents that have exited. */
   readonly serfLog: string[] = [];
 
   constructor(options: MixedClusterOptions) {
     this.#options = options;
   }
 
-  /** The address of the cluster's host `number`. */
+  /** Returns the loopback address of host `number`. */
   address(number: number): string {
     return `${this.#options.prefix}.0.${number}`;
   }
@@ -82,12 +83,12 @@ export class MixedCluster {
     if (child.stdout === null || child.stderr === null) throw new Error('No output to read');
     createInterface({ input: child.stdout }).on('line', read);
     createInterface({ input: child.stderr }).on('line', read);
-    child.once('exit', () => running.reject(new Error(`serf ${name} ended:\n${this.#lastLog()}`)));
+    child.once('exit', () => running.reject(new Error(`serf ${name} exited:\n${this.#lastLog()}`)));
     await running.promise;
     return new SerfAgent(name, address, child);
   }
 
-  /** Starts a node of ours, and waits until it runs. */
+  /** Starts a weft gossip node, and waits until it runs. */
   async weft(name: string, number: number, joins: readonly MixedMember[]): Promise<WeftNode> {
     const config: GossipNodeConfig = {
       name,
@@ -107,7 +108,7 @@ export class MixedCluster {
     return node;
   }
 
-  /** Ends whatever still runs. */
+  /** Kills all members that still run. */
   async close(): Promise<void> {
     await Promise.all([...this.#children].map(kill));
   }
@@ -124,7 +125,7 @@ export class MixedCluster {
   }
 }
 
-/** An agent of serf, asked by its own command. */
+/** Running serf agent, controlled through the `serf` CLI. */
 export class SerfAgent implements MixedMember {
   readonly name: string;
   readonly address: string;
@@ -136,11 +137,14 @@ export class SerfAgent implements MixedMember {
     this.child = child;
   }
 
-  /** Runs `serf ARGUMENTS` against this agent. @returns what it printed, however it ended */
+  /**
+   * Runs a `serf` command against this agent and returns its stdout, regardless of the exit code.
+   */
   async command(name: string, ...args: readonly string[]): Promise<string> {
     const rpc = `-rpc-addr=${this.address}:${RPC_PORT}`;
     const { stdout } = await run('serf', [name, rpc, ...args]).catch((error: unknown) => {
-      // `serf reachability` fails when a member does not answer, which is of interest, too.
+      // `serf reachability` fails if a member does not respond. Tests need the output in that case
+      // too.
       if (error instanceof Error && 'stdout' in error) return { stdout: String(error.stdout) };
       throw error;
     });
@@ -172,13 +176,13 @@ export class SerfAgent implements MixedMember {
   }
 }
 
-/** A node of ours, told what to do by lines of JSON. */
+/** Running weft gossip node, controlled through JSON lines on its stdin. */
 export class WeftNode implements MixedMember {
   readonly name: string;
   readonly address: string;
   readonly child: ChildProcess;
   readonly ready: Promise<void>;
-  /** All that it reported. */
+  /** Gossip events that the node has reported. */
   readonly events: GossipEvent[] = [];
   readonly #answers = new Map<number, (state: GossipNodeState | undefined) => void>();
   #nextId = 1;
@@ -191,7 +195,7 @@ export class WeftNode implements MixedMember {
     this.ready = ready.promise;
     const errors: string[] = [];
     child.stderr?.on('data', (chunk) => errors.push(String(chunk)));
-    child.once('exit', () => ready.reject(new Error(`${name} ended: ${errors.join('')}`)));
+    child.once('exit', () => ready.reject(new Error(`${name} exited: ${errors.join('')}`)));
     if (child.stdout === null) throw new Error('No output to read');
     createInterface({ input: child.stdout }).on('line', (text) => {
       const line = JSON.parse(text) as GossipNodeLine;
@@ -201,7 +205,7 @@ export class WeftNode implements MixedMember {
     });
   }
 
-  /** Has it do something, and waits until that is done. */
+  /** Sends a command to the node and waits for the response. */
   async tell(command: Unnumbered<GossipNodeCommand>): Promise<GossipNodeState | undefined> {
     const id = this.#nextId++;
     const answer = Promise.withResolvers<GossipNodeState | undefined>();
@@ -212,7 +216,7 @@ export class WeftNode implements MixedMember {
 
   async state(): Promise<GossipNodeState> {
     const state = await this.tell({ do: 'state' });
-    if (state === undefined) throw new Error('An answer without a state');
+    if (state === undefined) throw new Error('The response to the state command has no state');
     return state;
   }
 

@@ -6,13 +6,15 @@ import { HTTP_PORT, SERVER_COMMAND, type TestClient } from './services.ts';
 const PUBLISHED = 8080;
 const TIMEOUT_MS = 120_000;
 
-/** A node as the managers' API shows it. */
+/** Node object of the manager API, reduced to the fields that these tests read. */
 export interface ApiNode {
   readonly Description: { readonly Hostname: string };
   readonly Status: { readonly State: string; readonly Addr: string; readonly AddrMissing?: true };
 }
 
-/** Agents of one cluster, and the addresses of their hosts, which change. */
+/**
+ * Helper that changes the underlay addresses of a cluster's hosts and tracks the current addresses.
+ */
 export class MovingHosts {
   readonly #lab: Lab;
   readonly #addresses = new Map<LabAgent, string>();
@@ -27,12 +29,12 @@ export class MovingHosts {
     return this.#addresses.get(agent) ?? '';
   }
 
-  /** Takes the address of a host away. */
+  /** Removes a host's current address from `eth0`. */
   remove(agent: LabAgent): void {
     this.#lab.ip([`addr del ${this.#withPrefix(agent)} dev eth0`], agent.host);
   }
 
-  /** Gives a host a new address. @returns the address */
+  /** Adds a new address to a host's `eth0` and returns the address. */
   add(agent: LabAgent): string {
     this.#last += 1;
     const isIpv6 = this.addressOf(agent).includes(':');
@@ -41,13 +43,13 @@ export class MovingHosts {
     return this.addressOf(agent);
   }
 
-  /** Gives a host its address again. */
+  /** Adds a host's current address back to `eth0`. */
   restore(agent: LabAgent): void {
     const options = this.addressOf(agent).includes(':') ? 'nodad' : '';
     this.#lab.ip([`addr add ${this.#withPrefix(agent)} dev eth0 ${options}`], agent.host);
   }
 
-  /** Waits until the managers have the present addresses of all nodes, and all nodes are ready. */
+  /** Waits until the manager lists every node as ready and with its current address. */
   async known(manager: LabAgent): Promise<void> {
     const expected = [...this.#addresses].map(
       ([{ host }, address]) => `${host.name} ready ${address}`,
@@ -68,13 +70,13 @@ export class MovingHosts {
     });
   }
 
-  /** Waits until a published port answers at all nodes, whichever task a request leads to. */
+  /** Waits until ten requests per node to the published port all succeed. */
   async serve(client: TestClient): Promise<void> {
     const urls = [...this.#addresses.values()].map((address) => {
       return `http://${address.includes(':') ? `[${address}]` : address}:${PUBLISHED}/`;
     });
     await eventually(
-      'every host serves',
+      'the published port responds on every host',
       async () => {
         const replies = await client.get(urls, 10 * urls.length);
         return replies.every(({ ok }) => ok) || undefined;
@@ -89,19 +91,21 @@ export class MovingHosts {
   }
 }
 
-/** Creates a service of test-server.ts with a published port. */
+/** Creates the service `web`, which runs test-server.ts behind a published port. */
 export async function createWeb(manager: LabAgent, replicas: number): Promise<void> {
   const publish = ['--publish', `${PUBLISHED}:${HTTP_PORT}`];
   const service = ['--name', 'web', '--runtime', 'process', '--replicas', `${replicas}`];
   await manager.weft('service', 'create', ...service, ...publish, ...SERVER_COMMAND);
 }
 
-/** Prints warnings of the agents' logs if a test fails. */
+/**
+ * Prints the agents' warnings, errors and address-related log lines at teardown if the test failed.
+ */
 export function explain(t: Test, agents: readonly LabAgent[]): void {
   t.teardown(() => {
     for (const { host, log } of t.passing() ? [] : agents) {
       const lines = log.split('\n').filter((line) => /"level":[456]0|address/.test(line));
-      t.comment(`${host.name} says: ${lines.slice(-30).join('\n')}`);
+      t.comment(`Log of ${host.name}: ${lines.slice(-30).join('\n')}`);
     }
   });
 }

@@ -1,5 +1,5 @@
-// What tests of the network driver do with containers: start them on the networks of a cluster, see that they reach
-// each other, and that nothing of them is left.
+// Helpers for tests of the network driver. The helpers start containers on cluster networks, check
+// connectivity, and check for leftovers.
 import { readFileSync } from 'node:fs';
 import type { Test } from 'tap';
 import { eventually } from './cluster.ts';
@@ -13,14 +13,17 @@ import {
 } from './engine-hosts.ts';
 import { Lab } from './lab.ts';
 
-/** An absent driver is asked again by the engine for 15 s, and `docker rm` asks it three times. */
+/**
+ * Timeout of a docker command. The engine retries an absent driver for 15 s, and `docker rm` calls
+ * the driver three times.
+ */
 const ABSENT_MS = 120_000;
-/** Flags of `docker network create`. */
+/** Flags for `docker network create` that select weft's network and IPAM drivers. */
 export const WEFT: readonly string[] = ['-d', 'weft', '--ipam-driver', 'weft'];
-/** How hosts are made whose engines use weft. */
+/** Options for hosts whose engines use the weft driver. */
 export const options = { agentFlags: { 'advertise-addr': 'eth0' } };
 
-/** Runs docker on a host; gives what it printed. */
+/** Runs the docker CLI against a host's engine and returns the trimmed stdout. */
 export async function docker({ engine }: EngineHost, ...args: readonly string[]): Promise<string> {
   return (await engine.docker(args, { timeoutMs: ABSENT_MS })).stdout.trim();
 }
@@ -48,7 +51,9 @@ export async function ping(host: EngineHost, name: string, address: string): Pro
   await docker(host, 'exec', name, 'ping', '-c', '1', '-W', '1', address);
 }
 
-/** Pings until there is an answer: other nodes hear of an address a moment later. */
+/**
+ * Pings from a container until a reply arrives. A new address takes a moment to reach other nodes.
+ */
 export async function reaches(host: EngineHost, name: string, address: string): Promise<void> {
   await eventually(`${name} reaches ${address}`, async () =>
     ping(host, name, address).then(
@@ -58,12 +63,12 @@ export async function reaches(host: EngineHost, name: string, address: string): 
   );
 }
 
-/** Endpoints that are known on a host. */
+/** Returns the endpoints that a host knows, as sorted JSON strings. */
 export async function endpoints({ agent }: EngineHost): Promise<readonly string[]> {
   return (await agent.list('endpoints')).map((one) => JSON.stringify(one)).sort();
 }
 
-/** TAPs of endpoints in the namespace of a host. */
+/** Returns the names of the endpoint TAPs in a host's own network namespace. */
 export async function taps(lab: Lab, { host }: EngineHost): Promise<readonly string[]> {
   const { stdout } = await lab.exec(host, ['ip', '-br', 'link']);
   return [...stdout.matchAll(/^(wt[0-9a-f]{12})\b/gm)].map(([, name = '']) => name);
@@ -74,7 +79,7 @@ interface SavedLease {
   readonly holder?: string;
 }
 
-/** Addresses that a node holds for containers, and spare ones. */
+/** Reads the address leases that a node has saved, including spare leases. */
 export function leases({ agent }: EngineHost): readonly SavedLease[] {
   const text = readFileSync(`${agent.stateDirectory}/address-leases.json`, 'utf8');
   return (JSON.parse(text) as { readonly leases: readonly SavedLease[] }).leases;
@@ -84,7 +89,7 @@ export async function nothingLeft(t: Test, lab: Lab, hosts: readonly EngineHost[
   for (const host of hosts) {
     const { name } = host.host;
     t.same(await taps(lab, host), [], `no TAP is left on ${name}`);
-    await eventually(`addresses of ${name} are given back`, async () =>
+    await eventually(`addresses of ${name} are released`, async () =>
       leases(host).some(({ holder }) => holder !== undefined) ? undefined : true,
     );
     await eventually(`${name} knows no endpoint`, async () =>
@@ -93,7 +98,7 @@ export async function nothingLeft(t: Test, lab: Lab, hosts: readonly EngineHost[
   }
 }
 
-/** Hosts with engines in a cluster. What their agents said is shown if the test fails. */
+/** Starts a cluster of hosts with engines. Test teardown stops the hosts. */
 export async function startHosts(t: Test, count: number): Promise<EngineCluster> {
   const lab = new Lab();
   const cluster = await startEngineCluster(lab, count, options);

@@ -11,7 +11,7 @@ const PORT = 4789;
 const START_EPOCH_MS = 1_790_000_000_000;
 const SECOND_MS = 1_000;
 
-/** Random numbers from a seed (mulberry32). */
+/** Creates a seeded random generator (mulberry32). */
 function seeded(seed: number): Random {
   let state = seed;
   const next = (): number => {
@@ -33,17 +33,20 @@ interface Session {
   keepalivesReceived: number;
 }
 
-/** A node: the channels under test, and a data plane that moves no bytes but keeps the rules. */
+/**
+ * Simulated node: the secure channels under test and a fake data plane. The fake follows the
+ * session rules but carries no payload.
+ */
 export class SimNode {
   readonly id: string;
   readonly keys: KeyPair;
   readonly channels: SecureChannels;
-  /** What was refused here, in order. */
+  /** Reasons for the handshake messages that this node dropped, in order. */
   readonly drops: HandshakeDrop[] = [];
-  /** Effects of all kinds, in order. */
+  /** All effects of this node's secure channels, in order. */
   readonly log: SecureEffect[] = [];
   readonly sessions: Map<number, Session> = new Map();
-  /** Session that data is sent by, per peer. */
+  /** Current session for sending data, by peer ID. */
   readonly sending: Map<string, Session> = new Map();
   endpoint: Endpoint;
 
@@ -64,7 +67,7 @@ export class SimNode {
   }
 }
 
-/** Nodes on a network without delay, on a clock that the test moves. */
+/** Simulated network without delay, on a clock that the test advances. */
 export class NoiseSim {
   #nowMs = 0;
   readonly clock: Clock = {
@@ -72,11 +75,11 @@ export class NoiseSim {
     epochMs: () => START_EPOCH_MS + this.#nowMs,
   };
   readonly nodes: SimNode[] = [];
-  /** Says whether a datagram is lost. */
+  /** Hook that returns true for each datagram that the network must drop. */
   loses: (from: SimNode, to: SimNode | undefined, bytes: Uint8Array) => boolean = () => false;
   readonly #wire: { from: SimNode; at: Endpoint; to: Endpoint; bytes: Uint8Array }[] = [];
 
-  /** @param count - How many nodes, all of which know all others. */
+  /** @param count - Number of nodes. Every node has all other nodes as peers. */
   constructor(count: number, seed = 1) {
     for (let index = 0; index < count; index += 1) {
       this.nodes.push(new SimNode(`n${index}`, 0x0a00_0001 + index, this, seed + index));
@@ -84,13 +87,16 @@ export class NoiseSim {
     for (const node of this.nodes) this.introduce(node, this.nodes);
   }
 
-  /** Tells `node` who its peers are. */
+  /** Sets the peers of `node`. */
   introduce(node: SimNode, others: readonly SimNode[]): void {
     const peers = others.filter((other) => other !== node).map((other) => other.spec);
     this.perform(node, node.channels.setPeers(peers));
   }
 
-  /** Does what `node` was told to do; delivers nothing yet. */
+  /**
+   * Executes the effects of a node's secure channels. Handshake datagrams wait in a queue until
+   * {@link deliver}.
+   */
   perform(node: SimNode, effects: readonly SecureEffect[]): void {
     node.log.push(...effects);
     for (const effect of effects) {
@@ -116,7 +122,7 @@ export class NoiseSim {
     }
   }
 
-  /** Delivers datagrams until none is on its way. */
+  /** Delivers queued datagrams until the queue is empty. */
   deliver(): void {
     for (let next = this.#wire.shift(); next !== undefined; next = this.#wire.shift()) {
       const { from, at, to, bytes } = next;
@@ -130,9 +136,9 @@ export class NoiseSim {
   }
 
   /**
-   * Sends data, or an empty message, as the data plane would: wanting a session where there is none.
+   * Sends data or a keepalive, as the data plane would. Requests a session instead if none exists.
    *
-   * @returns whether it arrived and was authentic
+   * @returns true if the message arrived and passed authentication
    */
   send(from: SimNode, to: SimNode, isEmpty = false): boolean {
     const session = from.sending.get(to.id);
@@ -162,7 +168,7 @@ export class NoiseSim {
     return true;
   }
 
-  /** Lets time pass in steps of a second, with `each` at every step. */
+  /** Advances time in steps of one second and calls `each` after every step. */
   run(seconds: number, each: () => void = () => {}): void {
     for (let second = 0; second < seconds; second += 1) {
       this.advance(SECOND_MS);
@@ -171,7 +177,10 @@ export class NoiseSim {
     }
   }
 
-  /** Moves the clock and does what is due: the data planes' reports first, as each second brings them. */
+  /**
+   * Advances the clock, reports each node's session activity, runs the due timers, and delivers the
+   * resulting datagrams.
+   */
   advance(ms: number): void {
     this.#nowMs += ms;
     for (const node of this.nodes) {

@@ -7,7 +7,7 @@ import {
 import ajvFormats from 'ajv-formats';
 import { readApiDocument } from '../../src/io/api-document.ts';
 
-/** A JSON Schema of the document. */
+/** JSON Schema from the OpenAPI document. */
 export type Schema = AnySchemaObject;
 
 /** A parameter of an operation. */
@@ -18,15 +18,15 @@ export interface Parameter {
   readonly schema: Schema;
 }
 
-/** One method of one path. */
+/** API operation: one HTTP method on one path. */
 export interface Operation {
   readonly id: string;
-  /** In capitals. */
+  /** HTTP method in uppercase. */
   readonly method: string;
-  /** With `{name}` for its parameters. */
+  /** Path template with `{name}` for each path parameter. */
   readonly path: string;
   readonly parameters: readonly Parameter[];
-  /** Of its JSON body, if it takes one. */
+  /** Schema of the JSON request body. Undefined if the operation takes no JSON body. */
   readonly body: Schema | undefined;
   readonly responses: Readonly<Record<string, ResponseObject>>;
 }
@@ -38,18 +38,22 @@ interface ResponseObject {
 }
 
 const DOCUMENT_ID = 'api';
-/** Its answer is a stream of JSON values, whatever its type. */
+/**
+ * ID of the operation that responds with a stream of JSON values, regardless of its content type.
+ */
 const EVENTS = 'SystemEvents';
 const METHODS = ['get', 'head', 'post', 'put', 'delete'];
 
-/** Go's numbers, which JSON Schema has no formats for. */
+/** Ranges of Go's integer types, for which JSON Schema has no formats. */
 const INTEGERS: Readonly<Record<string, readonly [number, number]>> = {
   int64: [-(2 ** 63), 2 ** 63],
   uint64: [0, 2 ** 64],
   uint32: [0, 2 ** 32 - 1],
 };
 
-/** The OpenAPI document that weft serves, as the oracle of what may be asked and answered. */
+/**
+ * OpenAPI document that weft serves. Tests validate requests and responses against this document.
+ */
 export class ApiDocument {
   readonly operations: readonly Operation[];
   readonly #document: Schema;
@@ -78,7 +82,7 @@ export class ApiDocument {
     return found;
   }
 
-  /** `schema` itself, or what it refers to, with all parts of an `allOf` in one. */
+  /** Resolves a schema's `$ref` and merges its `allOf` and `anyOf` parts into one schema. */
   resolve(schema: Schema): Schema {
     if (typeof schema.$ref === 'string') {
       const { $ref, ...beside } = schema;
@@ -90,7 +94,10 @@ export class ApiDocument {
     return parts.map((part) => this.resolve(part)).reduce(joinSchemas, own);
   }
 
-  /** What is wrong with `value`, by path; nothing if `schema` allows it. */
+  /**
+   * Validates `value` against `schema`. Returns one message per violation, each with the field's
+   * path.
+   */
   problems(schema: Schema, value: unknown): string[] {
     const validate = this.#validators.get(schema) ?? this.#ajv.compile(rebase(schema));
     this.#validators.set(schema, validate);
@@ -100,9 +107,9 @@ export class ApiDocument {
   }
 
   /**
-   * The fields of `value` that `schema` does not have.
+   * Returns one message for each field of `value` that `schema` does not define.
    *
-   * @param mayBe - Whether such a field is fine for its value.
+   * @param mayBe - Predicate that permits an undocumented field based on the field's value.
    */
   undocumented(
     schema: Schema,
@@ -128,7 +135,11 @@ export class ApiDocument {
     });
   }
 
-  /** What of an answer is not as the document says. @param text - The body. */
+  /**
+   * Validates a response's status, headers and body against the document. Returns the violations.
+   *
+   * @param text - Response body.
+   */
   responseProblems(operation: Operation, response: Response, text: string): string[] {
     const documented = operation.responses[response.status];
     if (documented === undefined) return [`status ${response.status} is not documented: ${text}`];
@@ -186,7 +197,9 @@ function readOperations(document: Schema): Operation[] {
   );
 }
 
-/** A type or null is that type: what is asked of the two is asked of the type. */
+/**
+ * Returns the non-null alternatives of an `anyOf`, so a nullable type resolves to the plain type.
+ */
 function optional(anyOf: readonly Schema[] | undefined): readonly Schema[] {
   return (anyOf ?? []).filter(({ type }) => type !== 'null');
 }
@@ -204,7 +217,7 @@ function joinSchemas(left: Schema, right: Schema): Schema {
   };
 }
 
-/** The same schema outside the document, with references that still lead into it. */
+/** Copies a schema and makes its references absolute, so the copy compiles outside the document. */
 function rebase(schema: Schema): Schema {
   return JSON.parse(JSON.stringify(schema).replaceAll('"$ref":"#/', `"$ref":"${DOCUMENT_ID}#/`));
 }

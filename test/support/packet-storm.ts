@@ -1,5 +1,5 @@
-// Sends hostile packets; run by tests in a namespace with what to send in argv[2], as JSON. Prints how
-// many left when it is done.
+// Sends malformed packets or a flood from a lab namespace. Takes a {@link Storm} as JSON in
+// argv[2]. Prints the number of packets sent when done.
 import { createSocket } from 'node:dgram';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
@@ -13,7 +13,7 @@ import { ethernetFrame } from '../dataplane/frames.ts';
 import { seededRandom } from './gossip-sim.ts';
 import { type HostileAddresses, hostileFrames, mutated } from './hostile.ts';
 
-/** What to send, and to whom. */
+/** Kind, amount and destination of the traffic to send. */
 export type Storm = { readonly seed: number; readonly count: number } & (
   | {
       readonly kind: 'vxlan';
@@ -24,7 +24,10 @@ export type Storm = { readonly seed: number; readonly count: number } & (
   | { readonly kind: 'gossip'; readonly to: string }
   | { readonly kind: 'tcp'; readonly to: string; readonly ports: readonly number[] }
   | { readonly kind: 'frames'; readonly device: string; readonly addresses: HostileAddresses }
-  /** The same small datagram, as fast as it goes or so often in a millisecond. Says when it begins. */
+  /**
+   * Flood of one small datagram, at full speed or `perMs` times per millisecond. Prints "flooding"
+   * at the start.
+   */
   | {
       readonly kind: 'flood';
       readonly device: string;
@@ -34,13 +37,13 @@ export type Storm = { readonly seed: number; readonly count: number } & (
     }
 );
 
-/** Datagrams between two pauses: a receiver that is busy must have room for them. */
+/** Number of datagrams between two pauses. A busy receiver must be able to buffer one batch. */
 const BATCH = 64;
 /** Maximum number of attempts for each raw frame, on average. */
 const TRIES_PER_FRAME_MAX = 20;
-/** Largest payload of a UDP datagram. */
+/** Maximum payload of a UDP datagram. */
 const DATAGRAM_BYTES_MAX = 65_507;
-// linux/if_packet.h, linux/if_ether.h
+// Constants from linux/if_packet.h and linux/if_ether.h.
 const AF_PACKET = 17;
 const SOCK_RAW = 3;
 const SOL_PACKET = 263;
@@ -48,7 +51,7 @@ const PACKET_VNET_HDR = 15;
 const SOCKADDR_LL_BYTES = 20;
 const VNET_HEADER_BYTES = 10;
 
-/** Sends `count` datagrams made by `next`, in small batches. */
+/** Sends `count` datagrams from the generator `next`, in small batches. */
 async function datagrams(
   to: string,
   port: number,
@@ -89,8 +92,9 @@ function hostileVxlan(vni: number, addresses: HostileAddresses, random: Random):
 }
 
 /**
- * Gossip about a node that does not exist. A sound "alive" is not among it: anyone may announce a
- * member who can send plain gossip, which is what its encryption is for.
+ * Returns a generator of malformed gossip about a nonexistent node. Omits valid "alive" messages,
+ * because unencrypted gossip accepts new members from any sender. Gossip encryption exists to
+ * prevent that.
  */
 function hostileGossip(random: Random): () => Uint8Array {
   const peer = { address: '203.0.113.9', port: 7946 };
@@ -123,7 +127,10 @@ function hostileGossip(random: Random): () => Uint8Array {
   return () => mutated(sound[Math.floor(random.next() * sound.length)]!, random);
 }
 
-/** Connects, says something senseless and hangs up, or leaves it to the other side. */
+/**
+ * Opens `count` TCP connections and sends garbage on each. Closes a connection after 500 ms of
+ * silence unless the server closes it first.
+ */
 async function streams(
   to: string,
   ports: readonly number[],
@@ -139,7 +146,8 @@ async function streams(
       stream.on('connect', () => {
         opened += 1;
         const bytes = random.bytes(Math.floor(random.next() * 4_000));
-        // A push/pull (6) with a header that promises much is the dearest of gossip's streams.
+        // Type 6 is push/pull, the most expensive gossip stream when its header claims a large
+        // size.
         if (random.next() < 0.5) bytes[0] = 6;
         stream.end(random.next() < 0.1 ? `GET /${'x'.repeat(20_000)} HTTP/1.1\r\n\r\n` : bytes);
         stream.setTimeout(500, () => stream.destroy());
@@ -150,7 +158,7 @@ async function streams(
   return opened;
 }
 
-/** A socket for raw Ethernet frames of `device`. */
+/** Opens a packet socket that sends raw Ethernet frames on `device`. */
 function openPacketSocket(device: string, withOffload: boolean): number {
   const fd = check(socket(AF_PACKET, SOCK_RAW, 0), 'socket', 'send frames');
   const address = new Uint8Array(SOCKADDR_LL_BYTES);
@@ -169,7 +177,7 @@ function openPacketSocket(device: string, withOffload: boolean): number {
 
 function flood({ device, from, to, count, perMs }: Extract<Storm, { kind: 'flood' }>): number {
   const fd = openPacketSocket(device, false);
-  const payload = new Uint8Array(22); // with its headers, 64 bytes
+  const payload = new Uint8Array(22); // The frame has 64 bytes including headers.
   const spec = { from: `${from}:9`, to: `${to}:9`, protocol: PROTO_UDP, payload };
   const bytes = ethernetFrame(spec);
   console.log('flooding');
@@ -182,12 +190,15 @@ function flood({ device, from, to, count, perMs }: Extract<Storm, { kind: 'flood
   return sent;
 }
 
-/** Raw Ethernet frames out of `device`, half of them with an offload header as wrong as they are. */
+/**
+ * Sends raw Ethernet frames on `device`. Half of the frames get a random virtio-net offload header.
+ */
 function frames(device: string, count: number, next: () => Uint8Array, random: Random): number {
   const plain = openPacketSocket(device, false);
   const offloaded = openPacketSocket(device, true);
   let sent = 0;
-  // The kernel refuses some headers, and all frames while the agent's queue is full.
+  // The kernel rejects some offload headers. It also rejects all frames while the agent's queue is
+  // full.
   for (let tries = 0; sent < count && tries < count * TRIES_PER_FRAME_MAX; tries += 1) {
     const frame = next();
     if (random.next() < 0.5) {

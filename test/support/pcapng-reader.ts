@@ -1,4 +1,4 @@
-// Reads pcapng as its draft says, and refuses whatever is not exactly that: the oracle of what weft writes.
+// Network interface of a capture, from its pcapng Interface Description Block.
 import { Buffer } from 'node:buffer';
 
 export interface CapturedInterface {
@@ -6,9 +6,9 @@ export interface CapturedInterface {
   readonly description: string;
   readonly linkType: number;
   readonly snaplen: number;
-  /** Power of ten of a timestamp's unit. */
+  /** Timestamp resolution as a negative power of ten: 6 means microseconds. */
   readonly resolution: number;
-  /** From its statistics block, if it has one. */
+  /** Packet counts from the interface's statistics block, if the file has such a block. */
   received?: number;
   dropped?: number;
 }
@@ -28,24 +28,30 @@ export interface CaptureFile {
   readonly packets: readonly CapturedPacket[];
 }
 
-/** @throws {Error} naming the block that breaks the format; also if the last one is cut short */
+/**
+ * Parses a pcapng file strictly by the IETF draft, to validate the captures that weft writes.
+ *
+ * @throws {Error} if a block violates the format or the last block is truncated
+ */
 export function readPcapng(data: Uint8Array): CaptureFile {
   const file = Buffer.from(data.buffer, data.byteOffset, data.byteLength);
   const interfaces: CapturedInterface[] = [];
   const packets: CapturedPacket[] = [];
   let application: string | undefined;
   for (let at = 0; at < file.length; ) {
-    if (at + 12 > file.length) throw new Error(`A block at ${at} is cut short`);
+    if (at + 12 > file.length) throw new Error(`A block at ${at} is truncated`);
     const type = file.readUInt32LE(at);
     const length = file.readUInt32LE(at + 4);
     if (length % 4 !== 0 || length < 12 || at + length > file.length) {
       throw new Error(`A block at ${at} has length ${length} of ${file.length - at}`);
     }
     if (file.readUInt32LE(at + length - 4) !== length) {
-      throw new Error(`A block at ${at} has another length at its end`);
+      throw new Error(`A block at ${at} has a different trailing length`);
     }
     const body = file.subarray(at + 8, at + length - 4);
-    if ((type === 0x0a0d0d0a) !== (at === 0)) throw new Error(`A block of type ${type} at ${at}`);
+    if ((type === 0x0a0d0d0a) !== (at === 0)) {
+      throw new Error(`Unexpected block of type ${type} at ${at}`);
+    }
     if (type === 0x0a0d0d0a) application = readSection(body);
     else if (type === 1) interfaces.push(readInterface(body));
     else if (type === 5) readStatistics(body, interfaces);
@@ -60,7 +66,7 @@ export function readPcapng(data: Uint8Array): CaptureFile {
 function readSection(body: Buffer): string {
   if (body.readUInt32LE(0) !== 0x1a2b3c4d) throw new Error('The byte-order magic is wrong');
   if (body.readUInt16LE(4) !== 1 || body.readUInt16LE(6) !== 0) throw new Error('Not version 1.0');
-  if (body.readBigInt64LE(8) !== -1n) throw new Error('A stream has no section length');
+  if (body.readBigInt64LE(8) !== -1n) throw new Error('Expected the section length -1 of a stream');
   return readOptions(body, 16).get(4)?.toString() ?? '';
 }
 
@@ -77,7 +83,7 @@ function readInterface(body: Buffer): CapturedInterface {
 
 function readPacket(body: Buffer, interfaces: readonly CapturedInterface[]): CapturedPacket {
   const from = interfaces[body.readUInt32LE(0)];
-  if (from === undefined) throw new Error('A packet is of no interface');
+  if (from === undefined) throw new Error('A packet block refers to an unknown interface');
   const captured = body.readUInt32LE(12);
   const options = readOptions(body, 20 + Math.ceil(captured / 4) * 4);
   return {
@@ -92,13 +98,16 @@ function readPacket(body: Buffer, interfaces: readonly CapturedInterface[]): Cap
 
 function readStatistics(body: Buffer, interfaces: readonly CapturedInterface[]): void {
   const of = interfaces[body.readUInt32LE(0)];
-  if (of === undefined) throw new Error('Statistics are of no interface');
+  if (of === undefined) throw new Error('A statistics block refers to an unknown interface');
   const options = readOptions(body, 12);
   of.received = Number(options.get(4)?.readBigUInt64LE());
   of.dropped = Number(options.get(5)?.readBigUInt64LE());
 }
 
-/** Of packets and of statistics, which have it at the same place. */
+/**
+ * Reads the timestamp of a packet block or a statistics block. Both block types use the same
+ * offset.
+ */
 function readTime(body: Buffer): number {
   return body.readUInt32LE(4) * 2 ** 32 + body.readUInt32LE(8);
 }
@@ -109,12 +118,14 @@ function readOptions(body: Buffer, start: number): ReadonlyMap<number, Buffer> {
     const code = body.readUInt16LE(at);
     const length = body.readUInt16LE(at + 2);
     if (code === 0) {
-      if (length !== 0 || at + 4 !== body.length) throw new Error('Something follows the options');
+      if (length !== 0 || at + 4 !== body.length) {
+        throw new Error('Data follows the end-of-options marker');
+      }
       return options;
     }
     options.set(code, body.subarray(at + 4, at + 4 + length));
     at += 4 + Math.ceil(length / 4) * 4;
   }
   if (start === body.length) return options;
-  throw new Error('The options have no end');
+  throw new Error('The end-of-options marker is missing');
 }

@@ -1,9 +1,9 @@
-// Records what the docker CLI prints on a real Docker Swarm of three engines, for each step of the script:
+// Records the docker CLI's output for each script step on a real Docker Swarm of three engines:
 //
 //     node test/support/record-docker-goldens.ts [CLI…]
 //
-// CLI is a program, by default `docker` and Debian's. Needs root, dockerd and busybox. Look at the
-// difference before it is committed: what changes from one recording to the next needs a mask.
+// Each CLI is a docker program. The defaults are `docker` and Debian's CLI. Needs root, dockerd and
+// busybox. Review the diff before committing: text that changes between recordings needs a mask.
 
 import { DockerCliRunner } from './docker-cli.ts';
 import { blockOf, cliMajorOf, writeGolden } from './docker-cli-golden.ts';
@@ -16,7 +16,7 @@ import { Lab } from './lab.ts';
 const given = process.argv.slice(2);
 for (const cli of given.length > 0 ? given : ['docker', DEBIAN_DOCKER]) await record(cli);
 
-/** Runs the script on new engines, and keeps what each chapter gives. */
+/** Runs the script on new engines and writes each chapter's golden file. */
 async function record(cli: string): Promise<void> {
   const major = await cliMajorOf(cli);
   const lab = new Lab();

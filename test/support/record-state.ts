@@ -1,9 +1,11 @@
-// Records the state directories that the program of a commit leaves, with what its API says of them:
+// Records the state directories that a commit's weft writes, together with the objects that its API
+// returns:
 //
 //     node test/support/record-state.ts [COMMIT]
 //
-// Needs root, and the program of that commit in `test/fixtures/releases` (`scripts/bundle-release.mjs`).
-// Writes `test/fixtures/states/COMMIT.tar.br`. A later weft must open all of it.
+// Needs root, and that commit's program in `test/fixtures/releases` (see
+// `scripts/bundle-release.mjs`). Writes `test/fixtures/states/COMMIT.tar.br`. Every later weft
+// version must be able to open the recorded state.
 import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,7 +17,7 @@ import { FIRST_RELEASE, releaseProgram } from './release.ts';
 
 /** Passphrase of the recorded backup. */
 const PASSPHRASE = 'correct horse';
-/** Lists of objects, and objects, that the API has. */
+/** API paths whose responses are recorded. */
 const PATHS = ['swarm', 'nodes', 'networks', 'services', 'tasks', 'secrets', 'configs'];
 
 const [commit = FIRST_RELEASE] = process.argv.slice(2);
@@ -75,7 +77,7 @@ async function fill(agent: LabAgent): Promise<void> {
   await agent.weft(...service, '--name', 'idle', '--replicas', '0', 'sleep', 'infinity');
   await agent.weft('service', 'update', '--detach', '--env-add', 'MODE=new', 'web');
   await eventually(
-    'all tasks are where they are to be',
+    'the update of web is complete',
     async () => {
       const rows = await agent.list('service', 'ls');
       const text = JSON.stringify(rows);
@@ -86,20 +88,20 @@ async function fill(agent: LabAgent): Promise<void> {
   );
 }
 
-/** Notes what the API says, stops the agent, and copies its state directory. */
+/** Saves a manager's API objects, stops the agent, and copies its state directory. */
 async function keep(name: string, agent: LabAgent): Promise<void> {
   const folder = join(target, name);
   mkdirSync(folder);
   const isManager = agent !== undefined && name !== 'worker';
   const objects: Record<string, unknown> = {};
-  // Nothing changes between the answers and the end of the agent but reports of nodes.
+  // Only node status reports can change the state between these requests and the agent's exit.
   for (const path of isManager ? PATHS : [])
     objects[path] = await agent.api.json('GET', `/${path}`);
   writeFileSync(join(folder, 'objects.json'), JSON.stringify(objects, null, 1));
   await agent.stop();
-  // etcd outlives an agent.
+  // etcd keeps running after its agent stops.
   for (const pid of etcdProcesses(agent)) process.kill(pid, 'SIGTERM');
-  await eventually('etcd has ended', async () => etcdProcesses(agent).length === 0 || undefined);
+  await eventually('etcd has exited', async () => etcdProcesses(agent).length === 0 || undefined);
   cpSync(agent.stateDirectory, join(folder, 'state'), { recursive: true });
 }
 
@@ -108,7 +110,7 @@ function etcdProcesses({ host }: LabAgent): readonly number[] {
     try {
       return readFileSync(`/proc/${pid}/comm`, 'utf8').startsWith('etcd');
     } catch {
-      return false; // it has ended
+      return false; // The process has exited.
     }
   });
 }

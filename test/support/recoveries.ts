@@ -5,18 +5,24 @@ import { eventually, LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 import { isManager, leaderOf, setRole } from './manager-hosts.ts';
 
-/** Timeout of steps that start agents and members of etcd on a busy machine. */
+/** Timeout of steps that start agents and etcd members on a busy host. */
 const WAIT_MS = 180_000;
-/** Interval between two looks at the leaders. */
-const LOOK_MS = 500;
-/** Part of a log line that lists the changes which a recovered cluster does not have. */
+/** Interval between two checks for multiple leaders. */
+const POLL_MS = 500;
+/** Pattern for the log field that lists the changes that a recovery lost. */
 const LOST = /"lost":(\[[^\]]*\])/g;
 
-/** Forces and restores a cluster of several managers, and makes managers of the same hosts again. */
+/**
+ * Test driver that recovers a multi-manager cluster by force or from a backup. Afterward, the
+ * driver promotes the original managers again.
+ */
 export class Recoveries {
-  /** Longest time from a meeting of two clusters until the earlier one had no manager. */
+  /**
+   * Longest time from reconnecting the old and the recovered cluster until all old managers had
+   * stopped.
+   */
   longestOverlapMs = 0;
-  /** Names of all objects that managers have listed as given up. */
+  /** Names of all objects that managers have logged as lost in a recovery. */
   readonly #givenUp = new Set<string>();
   readonly #lab: Lab;
   readonly #managers: readonly LabAgent[];
@@ -38,26 +44,29 @@ export class Recoveries {
     return this.#isSplit;
   }
 
-  /** All agents that may manage. */
+  /** All agents that can become managers, including the spare host's agent. */
   get agents(): readonly LabAgent[] {
     return [...this.#managers, this.#spare];
   }
 
-  /** Says if a manager has listed an object as given up. */
+  /** Checks whether a manager has logged an object as lost in a recovery. */
   isGivenUp(name: string): boolean {
     return this.#givenUp.has(name);
   }
 
-  /** Waits until exactly one manager leads. */
+  /** Waits until exactly one manager is a leader. */
   async oneLeads(): Promise<void> {
     const isOne = async (): Promise<true | undefined> => {
       const led = await Promise.all(this.agents.map(clusterLedBy));
       return led.filter((cluster) => cluster !== undefined).length === 1 || undefined;
     };
-    await eventually('exactly one manager leads', isOne, WAIT_MS);
+    await eventually('exactly one manager is a leader', isOne, WAIT_MS);
   }
 
-  /** Cuts one manager off, and lets it go on alone while the others go on, too. */
+  /**
+   * Isolates a random manager and runs `--force-new-cluster` there while the other managers keep
+   * running. Then reconnects the manager.
+   */
   async force(): Promise<void> {
     const alone = this.#pick();
     this.#lab.setLink(alone.host, false);
@@ -69,7 +78,10 @@ export class Recoveries {
     await this.#reunite(alone);
   }
 
-  /** Restores a backup on a host beside the managers while their agents do not run. */
+  /**
+   * Restores a backup on the spare host while the managers' agents are down. Then restarts the
+   * agents and removes the spare host.
+   */
   async restore(): Promise<void> {
     this.#backups += 1;
     const backup = `${this.#lab.folder}/backup-${this.#backups}`;
@@ -100,12 +112,14 @@ export class Recoveries {
     await this.#spare.stop();
   }
 
-  /** Waits until one cluster is left, and promotes the managers of before. */
+  /**
+   * Waits until only the cluster of `winner` remains, then promotes the previous managers again.
+   */
   async #reunite(winner: LabAgent): Promise<void> {
     const others = this.#managers.filter((agent) => agent !== winner);
     const metAtMs = performance.now();
     const latest = await eventually(
-      'the winner leads',
+      'the recovered manager is the leader',
       async () => await clusterLedBy(winner),
       WAIT_MS,
     );
@@ -147,7 +161,11 @@ export class Recoveries {
   }
 }
 
-/** Names the cluster that an agent leads by its last recovery. @returns undefined if the agent does not lead */
+/**
+ * Identifies the cluster that an agent leads by the description of its last recovery.
+ *
+ * @returns undefined if the agent is not a leader
+ */
 async function clusterLedBy({ api }: LabAgent): Promise<string | undefined> {
   const { manager, recovery } = (await api
     .json('GET', '/weft/status')
@@ -156,9 +174,10 @@ async function clusterLedBy({ api }: LabAgent): Promise<string | undefined> {
 }
 
 /**
- * Looks for leaders of two clusters until `signal` ends, except while a recovery splits the hosts on purpose.
+ * Polls for simultaneous leaders of different clusters until `signal` aborts. Ignores the
+ * intentional split during a recovery.
  *
- * @returns a sentence for each pair
+ * @returns one message for each set of simultaneous leaders
  */
 export async function watchLeaders(
   recoveries: Recoveries,
@@ -170,7 +189,7 @@ export async function watchLeaders(
     const led = new Set(await Promise.all(recoveries.agents.map(clusterLedBy)));
     led.delete(undefined);
     if (led.size > 1 && !wasSplit && !recoveries.isSplit) found.add([...led].join(' beside '));
-    await delay(LOOK_MS);
+    await delay(POLL_MS);
   }
   return [...found];
 }

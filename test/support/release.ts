@@ -5,12 +5,15 @@ import { fileURLToPath } from 'node:url';
 import { brotliDecompressSync } from 'node:zlib';
 
 const FIXTURES = fileURLToPath(new URL('../fixtures', import.meta.url));
-/** Below node_modules: a stored program finds its packages there. */
+/**
+ * Directory for unpacked releases. The directory is below node_modules, so the releases can resolve
+ * their dependencies.
+ */
 const CACHE = fileURLToPath(new URL('../../node_modules/.cache/weft/releases', import.meta.url));
 
-/** First commit whose data and program are stored. */
+/** First commit whose state and program are stored as fixtures. */
 export const FIRST_RELEASE = 'f6d55af';
-/** All commits whose data is stored. */
+/** All commits whose state is stored as a fixture. */
 export const RELEASES: readonly string[] = [FIRST_RELEASE];
 
 /** Unpacks a `.tar.br` file of `test/fixtures` into a directory. */
@@ -34,7 +37,7 @@ export function releaseProgram(commit: string): string {
     try {
       renameSync(unpacked, folder);
     } catch (error) {
-      // Another test process was faster.
+      // Another test process may have unpacked the release first.
       rmSync(unpacked, { recursive: true });
       if (!existsSync(folder)) throw error;
     }

@@ -1,7 +1,8 @@
-// A manager that says what it is told: each line of standard input is an assignment set, sent whole to
-// the one node that has joined. Its first line is a token to join by; then each task status that comes back
-// is one.
-//   scripted-manager.ts HOST PORT
+// Fake manager for a single node. Each stdin line is a complete assignment set, which the manager
+// sends to the node. Prints JSON lines: first the join token, then the node's description and each
+// reported task status.
+//
+//     scripted-manager.ts HOST PORT
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
 import type { StatusReport } from '../../src/manager/protocol/session-protocol.ts';

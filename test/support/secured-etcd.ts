@@ -5,7 +5,7 @@ import type { Lab, LabHost } from './lab.ts';
 const PORT = 2379;
 const SUBJECT = '-subj /CN=etcd';
 
-/** What a client of {@link SecuredEtcd} needs: files. */
+/** Paths of the TLS files that a client of {@link SecuredEtcd} needs. */
 interface ClientFiles {
   readonly ca: string;
   readonly cert: string;
@@ -13,8 +13,8 @@ interface ClientFiles {
 }
 
 /**
- * etcd as a company runs it for many: on a host of its own, behind TLS that asks clients for certificates, with users
- * who may read and write what begins with their prefix.
+ * Shared external etcd on its own lab host. Requires TLS client certificates and restricts each
+ * user to a key prefix.
  */
 export class SecuredEtcd {
   readonly url: string;
@@ -30,8 +30,10 @@ export class SecuredEtcd {
   }
 
   /**
-   * @param users - Passwords by name; each has the prefix `NAME/`.
-   * @param args - More options of etcd.
+   * Starts etcd, creates the users, and enables authentication.
+   *
+   * @param users - Passwords by user name. Each user may access the prefix `NAME/`.
+   * @param args - Additional etcd flags.
    */
   static async start(
     lab: Lab,
@@ -72,7 +74,7 @@ export class SecuredEtcd {
       await this.#call('auth/user/add', { name, password });
       if (name !== 'root') {
         await this.#call('auth/role/add', { name });
-        const range = { key: base64(`${name}/`), range_end: base64(`${name}0`) }; // 0 comes after /
+        const range = { key: base64(`${name}/`), range_end: base64(`${name}0`) }; // "0" follows "/" in ASCII.
         await this.#call('auth/role/grant', { name, perm: { permType: 'READWRITE', ...range } });
       }
       await this.#call('auth/user/grant', { user: name, role: name });
@@ -80,7 +82,7 @@ export class SecuredEtcd {
     await this.#call('auth/enable');
   }
 
-  /** By etcd's gateway for JSON. @throws {Error} if it refuses */
+  /** Calls etcd through its JSON gateway. @throws {Error} if the request fails */
   async #call(path: string, request: object = {}): Promise<string> {
     const { ca, cert, key } = this.files;
     const tls = ['--cacert', ca, '--cert', cert, '--key', key];

@@ -11,7 +11,7 @@ export const HTTP_PORT = 80;
 export const UDP_PORT = 5353;
 export const ECHO_PORT = 7;
 
-/** The command of a service of test-server.ts. */
+/** Command line for a service that runs test-server.ts. */
 export const SERVER_COMMAND: readonly string[] = [
   process.execPath,
   SERVER,
@@ -20,7 +20,7 @@ export const SERVER_COMMAND: readonly string[] = [
   String(ECHO_PORT),
 ];
 
-/** One answer of a task, or none. */
+/** Result of one request: the responding task and the client address that it saw, or an error. */
 export interface Reply {
   readonly ok: boolean;
   readonly task?: string;
@@ -28,13 +28,13 @@ export interface Reply {
   readonly error?: string;
 }
 
-/** SHA-256 of what one end sent and of what the other end got. */
+/** SHA-256 digests of the data that one side sent and the other side received. */
 export interface Transfer {
   readonly sent: string;
   readonly received: string;
 }
 
-/** A client in a network namespace, which keeps connections open from one command to the next. */
+/** Client process in a network namespace. Connections stay open between commands. */
 export class TestClient {
   readonly #child: ChildProcess;
   readonly #lines: Lines;
@@ -44,7 +44,7 @@ export class TestClient {
     this.#lines = new Lines(child);
   }
 
-  /** Starts a client in a host or in the namespace of a task. */
+  /** Starts a client on a host or in a task's network namespace. */
   static async start(lab: Lab, netns: string | LabHost): Promise<TestClient> {
     const client = new TestClient(lab.spawn(netns, [process.execPath, CLIENT]));
     await client.#lines.until(/^ready$/);
@@ -52,20 +52,23 @@ export class TestClient {
   }
 
   /**
-   * Makes `count` requests to the URLs in turn, ten at a time, each on its own connection.
+   * Sends `count` requests to the URLs in turn, ten at a time, each on a new connection.
    *
-   * @param timeoutMs - Give a short one where no answer is expected.
+   * @param timeoutMs - Timeout of each request. Use a short timeout if no response is expected.
    */
   get(urls: readonly string[], count: number, timeoutMs?: number): Promise<readonly Reply[]> {
     return this.#ask({ do: 'get', urls, count, timeoutMs });
   }
 
-  /** Makes a request to each URL at the same time, all by one local port; `count` times, by one port after the other. */
+  /**
+   * Requests all URLs concurrently from the same local port. Runs `count` rounds on consecutive
+   * ports, starting at `port`.
+   */
   getByOnePort(urls: readonly string[], port: number, count: number): Promise<readonly Reply[]> {
     return this.#ask({ do: 'getByOnePort', urls, port, count });
   }
 
-  /** Milliseconds until a request succeeds, one being sent every 50 ms. */
+  /** Sends a request every 50 ms and returns the milliseconds until the first success. */
   firstAnswer(url: string): Promise<number> {
     return this.#ask({ do: 'firstAnswer', url });
   }
@@ -78,12 +81,15 @@ export class TestClient {
     return this.#ask({ do: 'download', url: `${base}/download?bytes=${bytes}` });
   }
 
-  /** Which of the payload sizes came back by UDP as they were sent. */
+  /** Sends one UDP datagram of each size and returns the sizes that were echoed intact. */
   echo(host: string, port: number, sizes: readonly number[]): Promise<readonly number[]> {
     return this.#ask({ do: 'echo', host, port, sizes });
   }
 
-  /** The same by IPv6, with a destination options header before each UDP header. */
+  /**
+   * Works like {@link echo}, but over IPv6 with a destination options header before each UDP
+   * header.
+   */
   echoWithOptions(
     host: string,
     port: number,
@@ -93,43 +99,48 @@ export class TestClient {
   }
 
   /**
-   * Sends `count` datagrams of `bytes` at once to a port that echoes them.
+   * Sends a burst of `count` datagrams of `bytes` bytes each to an echo port.
    *
-   * @returns the number of datagrams and a hash of all of them, for what was sent and for the answers
+   * @returns the datagram count and digest, for the sent and for the echoed datagrams
    */
   burst(host: string, port: number, count: number, bytes: number): Promise<Transfer> {
     return this.#ask({ do: 'burst', host, port, count, bytes });
   }
 
   /**
-   * Who answers by UDP, asked `count` times from as many source ports.
+   * Sends a UDP request from each of `count` source ports and returns which task responded.
    *
-   * @param attempts - Datagrams to each, one a second. Give a few where no answer is expected.
+   * @param attempts - Maximum datagrams per source port, one per second. Use a low number if no
+   *   response is expected.
    */
   who(host: string, port: number, count: number, attempts?: number): Promise<readonly Reply[]> {
     return this.#ask({ do: 'who', host, port, count, attempts });
   }
 
-  /** Opens a TCP connection that stays. @throws {Error} if nobody accepts it */
+  /** Opens a persistent TCP connection named `id`. @throws {Error} if the connection fails */
   open(id: string, host: string, port: number): Promise<boolean> {
     return this.#ask({ do: 'open', id, host, port });
   }
 
-  /** Says a line on connection `id`. @returns `TASK LINE`, or null if the connection is lost */
+  /** Sends a line on connection `id`. @returns `TASK LINE`, or null if the connection is lost */
   say(id: string, text: string): Promise<string | null> {
     return this.#ask({ do: 'say', id, text });
   }
 
   /**
-   * Sends datagrams to a port that echoes them, until {@link endBeat}.
+   * Sends heartbeat datagrams to an echo port until {@link endBeat}.
    *
-   * @param everyMs - Interval between two. A TAP's queue of 500 frames holds those of 25 s, or of 5 s with 10 ms.
+   * @param everyMs - Interval between datagrams. A TAP's 500-frame queue holds 25 s of heartbeats
+   *   by default, or 5 s at 10 ms.
    */
   beat(id: string, host: string, port: number, everyMs = 50): Promise<boolean> {
     return this.#ask({ do: 'beat', id, host, port, everyMs });
   }
 
-  /** The longest that heartbeat `id` had no answer, what was sent, and how much was answered. */
+  /**
+   * Stops heartbeat `id`. Returns the longest gap between responses and the counts of sent and
+   * echoed datagrams.
+   */
   endBeat(
     id: string,
   ): Promise<{ readonly longestMs: number; readonly sent: number; readonly answers: number }> {
@@ -144,7 +155,7 @@ export class TestClient {
   }
 }
 
-/** A task that is wanted, as the API shows it, and where it is. */
+/** Task whose desired state is `running`, with the agent and namespace in which the task runs. */
 export interface PlacedTask {
   readonly id: string;
   readonly slot: number;
@@ -153,9 +164,9 @@ export interface PlacedTask {
   readonly netns: string;
   readonly pid: number;
   readonly state: string;
-  /** On the first network. */
+  /** IPv4 address on the task's first network. */
   readonly address: string;
-  /** The IPv6 one there; empty if that network has none. */
+  /** IPv6 address on the task's first network. Empty if that network has no IPv6. */
   readonly address6: string;
 }
 
@@ -171,7 +182,7 @@ interface ApiTask {
   readonly NetworksAttachments?: readonly { readonly Addresses: readonly string[] }[];
 }
 
-/** All tasks of a service that are wanted, in the order of their slots. */
+/** Returns a service's placed tasks whose desired state is `running`, sorted by slot. */
 export async function tasksOf(cluster: Cluster, service: string): Promise<readonly PlacedTask[]> {
   const { manager, lab, agents } = cluster;
   const tasks = (await manager.api.json('GET', '/tasks', {
@@ -203,7 +214,10 @@ export async function tasksOf(cluster: Cluster, service: string): Promise<readon
     .sort((a, b) => a.slot - b.slot);
 }
 
-/** Waits until exactly `count` tasks of a service are wanted and all of them run. */
+/**
+ * Waits until a service has exactly `count` tasks with desired state `running`, and all of them
+ * run.
+ */
 export async function runningTasks(
   cluster: Cluster,
   service: string,
@@ -225,16 +239,16 @@ function withoutPrefix(address = ''): string {
   return address.replace(/\/.*$/, '');
 }
 
-/** A service's VIPs on one network, and the gateways there. */
+/** VIPs of a service on one network, with that network's gateways. */
 export interface Vips {
   readonly vip: string;
   readonly gateway: string;
-  /** Both are empty on a network without IPv6. */
+  /** IPv6 VIP. On a network without IPv6, `vip6` and `gateway6` are empty. */
   readonly vip6: string;
   readonly gateway6: string;
 }
 
-/** The VIPs of a service on a network of its own. */
+/** Returns a service's VIPs on one of its networks, with that network's gateways. */
 export async function vipOf({ manager }: Cluster, service: string, network: string): Promise<Vips> {
   const found = (await manager.api.json('GET', `/networks/${network}`)) as {
     readonly Id: string;
@@ -254,7 +268,7 @@ export async function vipOf({ manager }: Cluster, service: string, network: stri
   };
 }
 
-/** What `GET /weft/status` of an agent says, as far as tests look at it. */
+/** Response of an agent's `GET /weft/status`, reduced to the fields that tests read. */
 export interface AgentStatus {
   readonly problems?: readonly string[];
   readonly node: { readonly id?: string; readonly hostname: string };
@@ -310,7 +324,7 @@ export async function statusOf(agent: LabAgent): Promise<AgentStatus> {
   return (await agent.api.json('GET', '/weft/status')) as AgentStatus;
 }
 
-/** Names of the live members of an agent's gossip, in order. */
+/** Returns the sorted names of the gossip members that an agent considers alive. */
 export async function aliveMembers(agent: LabAgent): Promise<readonly string[]> {
   const { gossip } = await statusOf(agent);
   const alive = gossip?.members.filter(({ state }) => state === 'alive') ?? [];

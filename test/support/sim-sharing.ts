@@ -3,10 +3,13 @@ import type { EndpointRecord } from '../../src/gossip/endpoint-record.ts';
 import type { Sharing } from '../../src/gossip/gossip-config.ts';
 import type { Member } from '../../src/gossip/member.ts';
 
-/** Versions of one node's record, or of its membership, that are remembered. */
+/** Maximum number of cached versions of one node's endpoint record or member entry. */
 const REMEMBERED_MAX = 8;
 
-/** What thousands of simulated nodes know of each other, once. */
+/**
+ * Cache that lets thousands of simulated nodes share one copy of each member entry and endpoint
+ * record.
+ */
 export class SimSharing implements Sharing {
   readonly #members = new Map<string, Member[]>();
   readonly #records = new Map<string, EndpointRecord[]>();

@@ -1,6 +1,6 @@
 import type { ApiRequest } from './api-lab.ts';
 
-/** Stand for the ids of the secret and the config of a laboratory. */
+/** Placeholders for the IDs of a lab's secret and config. */
 export const SECRET_ID = '@secret';
 export const CONFIG_ID = '@config';
 
@@ -11,7 +11,10 @@ const ETCD = {
   Password: 'x',
 };
 
-/** Sound bodies, with most fields in them, so that one wrong value is all that is wrong. */
+/**
+ * Valid request bodies with most fields set, by operation ID. Tests make one value invalid at a
+ * time.
+ */
 export const BODIES: Readonly<Record<string, unknown>> = {
   ServiceCreate: service('new'),
   ServiceUpdate: service('web'),
@@ -63,7 +66,7 @@ export const BODIES: Readonly<Record<string, unknown>> = {
   GossipKeyInstall: { Key: btoa('0123456789abcdef') },
 };
 
-/** What is asked besides a body, so that one wrong value is all that is wrong. */
+/** Valid path and query parameters, by operation ID. Tests make one value invalid at a time. */
 export const REQUESTS: Readonly<Record<string, ApiRequest>> = {
   NodeInspect: { id: 'alpha' },
   NodeUpdate: { id: 'beta' },

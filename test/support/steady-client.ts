@@ -1,8 +1,10 @@
-// Requests at a steady rate, to notice an outage and its end.
-//   steady-client.ts RATE URL
-// An `http` URL gets each request on a connection of its own. `udp://HOST:PORT` gets datagrams from one socket,
-// which an echo server returns. For each line of input it waits until a second's requests in a row have
-// succeeded, and prints a line of JSON: an Outage since the line before.
+// Sends requests at a steady rate to detect the start and the end of an outage.
+//
+//     steady-client.ts RATE URL
+//
+// With an `http` URL, each request uses a new connection. With `udp://HOST:PORT`, one socket sends
+// datagrams to an echo server. After each stdin line, waits for one second of consecutive
+// successful requests. Then prints the Outage since the previous report as a JSON line.
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { get } from 'node:http';
@@ -16,14 +18,14 @@ const rate = Number(rateText);
 const url = new URL(text);
 const ask = url.protocol === 'udp:' ? askByUdp() : askByHttp;
 
-/** Start times of requests without an answer yet. */
+/** Start times of pending requests. */
 const open = new Set<number>();
 let failed = 0;
 let firstFailureMs = 0;
 let lastFailureMs = Number.NEGATIVE_INFINITY;
 /** Start times of successful requests. */
 let succeeded: number[] = [];
-/** From when on successes count; undefined while nobody waits. */
+/** Time from which successes count toward a steady second. Undefined while no report is pending. */
 let waitingSinceMs: number | undefined;
 
 async function askByHttp(): Promise<void> {
@@ -36,7 +38,7 @@ async function askByHttp(): Promise<void> {
 function askByUdp(): () => Promise<void> {
   const socket = createSocket('udp4');
   const waiting = new Map<string, () => void>();
-  socket.on('error', () => {}); // a refusal is a missing answer
+  socket.on('error', () => {}); // A refused datagram counts as a timeout.
   socket.on('message', (message) => waiting.get(message.toString())?.());
   let next = 1;
   return () =>
@@ -67,10 +69,10 @@ async function request(): Promise<void> {
     lastFailureMs = Math.max(lastFailureMs, startMs);
   }
   open.delete(startMs);
-  tellIfSteady();
+  reportIfSteady();
 }
 
-function tellIfSteady(): void {
+function reportIfSteady(): void {
   if (waitingSinceMs === undefined) return;
   const sinceMs = Math.max(waitingSinceMs, lastFailureMs);
   succeeded = succeeded.filter((startMs) => startMs > sinceMs);

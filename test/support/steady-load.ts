@@ -4,30 +4,33 @@ import { Lines } from './lines.ts';
 
 const CLIENT = new URL('./steady-client.ts', import.meta.url).pathname;
 
-/** Requests that failed, and the time from the first to the last of them. */
+/** Number of failed requests, and the time from the first failure to the last. */
 export interface Outage {
   readonly failed: number;
   readonly ms: number;
 }
 
-/** A client that makes requests all the time. */
+/** Client process that sends requests continuously at a fixed rate. */
 export class SteadyLoad {
   readonly #child: ChildProcess;
   readonly #lines: Lines;
 
-  /** @param url - `http://…`, or `udp://HOST:PORT` of an echo server. */
+  /** @param url - Target: `http://…`, or `udp://HOST:PORT` for an echo server. */
   constructor(lab: Lab, host: LabHost, url: string, rate = 50) {
     this.#child = lab.spawn(host, [process.execPath, CLIENT, String(rate), url]);
     this.#lines = new Lines(this.#child);
   }
 
-  /** Waits until all requests of a second have succeeded. @returns what failed since the last call */
+  /**
+   * Waits for one second of consecutive successful requests. Returns the failures since the
+   * previous call.
+   */
   async steady(): Promise<Outage> {
     this.#child.stdin?.write('\n');
     return JSON.parse(await this.#lines.next()) as Outage;
   }
 
-  /** Makes no more requests. */
+  /** Stops the client process. */
   stop(): void {
     this.#child.stdin?.end();
   }

@@ -4,15 +4,18 @@ import { syncBuiltinESMExports } from 'node:module';
 
 type Step = (...given: unknown[]) => Promise<unknown>;
 
-/** What changes a disk, in `node:fs/promises` and on an open file. */
+/**
+ * Operations that change the disk: functions of `node:fs/promises`, followed by methods of an open
+ * file.
+ */
 const STEPS = ['mkdir', 'open', 'rename', 'rm'] as const;
 const HANDLE_STEPS = ['writeFile', 'sync', 'close'] as const;
 
 /**
- * Runs `work` as on a machine that stops after `count` steps on files: the next one never comes back. What
- * was done by then is on the disk, synced or not.
+ * Runs `work` and simulates a crash after `count` file operations: the next operation never
+ * returns. Earlier operations remain on disk, whether synced or not.
  *
- * @returns whether `work` came to its end before
+ * @returns true if `work` finished before the crash
  */
 export async function stoppedAfter(count: number, work: () => Promise<unknown>): Promise<boolean> {
   const { promise: stopped, resolve: stop } = Promise.withResolvers<boolean>();

@@ -1,6 +1,8 @@
-// Moves pseudo-random bytes over TCP and says what arrived; run by tests in two namespaces.
-//   stream.ts serve PORT            accepts one connection; prints "listening", then "BYTES SHA256"
-//   stream.ts send HOST PORT BYTES  sends, waits for the other end to close, prints "BYTES SHA256"
+// Transfers random bytes over TCP and prints their count and digest. Tests run the sender and the
+// server in two network namespaces.
+//
+//     stream.ts serve PORT            accepts one connection; prints "listening", then "BYTES SHA256"
+//     stream.ts send HOST PORT BYTES  sends, waits for the server to close, prints "BYTES SHA256"
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
@@ -27,7 +29,7 @@ if (mode === 'serve') {
   const hash = createHash('sha256');
   let bytes = 0;
   while (bytes < Number(total)) {
-    // A length that fits no segment: boundaries fall everywhere.
+    // The chunk size is prime, so chunk boundaries fall at varying offsets within TCP segments.
     const chunk = randomBytes(Math.min(65_521, Number(total) - bytes));
     hash.update(chunk);
     bytes += chunk.length;

@@ -1,5 +1,5 @@
-// The client of the system tests: takes one command per line of JSON, answers each with a line of JSON.
-// See `TestClient` in services.ts, which runs it in a namespace.
+// Client process for the end-to-end tests. Reads one command per JSON line and prints one JSON line
+// per result. `TestClient` in services.ts runs this process in a network namespace.
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
@@ -8,19 +8,22 @@ import { connect, isIPv6, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { check, socket as openSocket, setsockopt } from '../../src/io/linux/ffi.ts';
 
-/** Timeout of a request: several repetitions of a lost SYN, and a machine that stands still for seconds. */
+/** Timeout of a request. Covers several SYN retransmissions and a host that stalls for seconds. */
 const TIMEOUT_MS = 10_000;
 const CONCURRENCY = 10;
-/** A connection that says nothing for so long is lost: many retransmissions have been made by then. */
+/** Timeout after which a silent connection counts as lost. Covers many retransmissions. */
 const SILENCE_MS = 20_000;
 
-// linux/socket.h, linux/net.h
+// Constants from linux/socket.h and linux/net.h.
 const AF_INET6 = 10;
 const SOCK_DGRAM = 2;
-// linux/in6.h: options that the kernel puts into a header of their own, in front of UDP's.
+// Socket option from linux/in6.h that adds a destination options header before the UDP header.
 const IPPROTO_IPV6 = 41;
 const IPV6_DSTOPTS = 59;
-/** RFC 8200 sections 4.2 and 4.6: next header (the kernel's), no further 8 bytes, PadN of 4 bytes. */
+/**
+ * Destination options header (RFC 8200 sections 4.2 and 4.6). Fields: next header (set by the
+ * kernel), length 0, and 4 bytes of PadN.
+ */
 const DESTINATION_OPTIONS = Uint8Array.of(0, 0, 1, 4, 0, 0, 0, 0);
 
 interface Reply {
@@ -30,7 +33,7 @@ interface Reply {
   readonly error?: string;
 }
 
-/** What a command may say; each uses some of it. */
+/** Command from the test. Each command uses only some of the fields. */
 interface Command {
   readonly do: string;
   readonly urls?: readonly string[];
@@ -54,7 +57,6 @@ const connections = new Map<
   { readonly socket: Socket; readonly lines: AsyncIterator<string> }
 >();
 
-/** Options of {@link exchange}. */
 interface ExchangeOptions {
   readonly body?: Uint8Array | undefined;
   readonly localPort?: number | undefined;
@@ -103,7 +105,10 @@ async function getMany({ urls = [], count = 1, timeoutMs }: Command): Promise<Re
   return replies;
 }
 
-/** Makes a request to each URL at the same time, all by one local port; then by the next port, `count` times. */
+/**
+ * Requests all URLs concurrently from the same local port. Runs `count` rounds on consecutive
+ * ports.
+ */
 async function getByOnePort({ urls = [], port = 0, count = 1 }: Command): Promise<Reply[]> {
   const replies: Reply[] = [];
   for (let turn = 0; turn < count; turn += 1) {
@@ -131,7 +136,10 @@ async function download(url: string): Promise<{ sent: string; received: string; 
   };
 }
 
-/** Asks every 50 ms on a new connection. @returns milliseconds until the first answer came */
+/**
+ * Sends a request on a new connection every 50 ms. Returns the milliseconds until the first
+ * success.
+ */
 async function firstAnswer(url: string): Promise<number> {
   const startedAt = performance.now();
   return await new Promise((resolve) => {
@@ -144,13 +152,15 @@ async function firstAnswer(url: string): Promise<number> {
   });
 }
 
-/** Options of {@link ask}. */
 interface AskOptions {
   readonly attempts?: number;
   readonly destinationOptions?: boolean;
 }
 
-/** Sends one datagram and waits for the answer, a second for each attempt: UDP may lose it. */
+/**
+ * Sends a datagram and waits for the response. Resends once per second, because UDP may lose
+ * datagrams.
+ */
 async function ask(
   host: string,
   port: number,
@@ -172,7 +182,10 @@ async function ask(
   }
 }
 
-/** A socket with an extension header in all that it sends. Node has no such option, but takes a socket. */
+/**
+ * Creates a UDP socket that adds a destination options header to every datagram. Node.js lacks this
+ * socket option but can adopt a file descriptor.
+ */
 async function socketWithOptions(): Promise<UdpSocket> {
   const fd = check(openSocket(AF_INET6, SOCK_DGRAM, 0), 'socket', 'AF_INET6');
   const { length } = DESTINATION_OPTIONS;
@@ -185,7 +198,7 @@ async function socketWithOptions(): Promise<UdpSocket> {
   return socket;
 }
 
-/** Payload sizes that came back as they were sent. */
+/** Sends one datagram of each size and returns the sizes that were echoed intact. */
 async function echoed(command: Command): Promise<number[]> {
   const { host = '', port = 0, sizes = [], destinationOptions = false } = command;
   const good: number[] = [];
@@ -197,7 +210,10 @@ async function echoed(command: Command): Promise<number[]> {
   return good;
 }
 
-/** Sends datagrams of one size all at once. The digests do not depend on the order, which UDP does not keep. */
+/**
+ * Sends a burst of equal-sized datagrams and collects the echoes. The digests ignore order, because
+ * UDP may reorder datagrams.
+ */
 async function burst(command: Command): Promise<{ sent: string; received: string }> {
   const { host = '', port = 0, count = 1, bytes = 1 } = command;
   const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4');
@@ -238,7 +254,10 @@ async function open(id: string, host: string, port: number): Promise<boolean> {
   return true;
 }
 
-/** Says a line on an open connection; the reply is `TASK LINE`, null if the connection is lost. */
+/**
+ * Sends a line on an open connection. Returns the reply `TASK LINE`, or null if the connection is
+ * lost.
+ */
 async function say(id: string, text: string): Promise<string | null> {
   const connection = connections.get(id);
   if (connection === undefined || connection.socket.destroyed) return null;
@@ -246,7 +265,7 @@ async function say(id: string, text: string): Promise<string | null> {
   const silence = new Promise<null>((resolve) => {
     setTimeout(() => resolve(null), SILENCE_MS).unref();
   });
-  // A reset ends the lines, or throws what the socket says.
+  // A connection reset either ends the line iterator or rejects with the socket's error.
   const line = connection.lines.next().then(
     ({ value, done }) => (done === true ? null : value),
     () => null,
@@ -254,10 +273,13 @@ async function say(id: string, text: string): Promise<string | null> {
   return await Promise.race([line, silence]);
 }
 
-/** Timeout of the answers after the last datagram of a heartbeat. */
+/** Timeout for outstanding responses after a heartbeat's last datagram. */
 const LAST_ANSWER_MS = 20_000;
 
-/** Datagrams at a steady pace, and which of them were answered when. */
+/**
+ * Sender of UDP datagrams at a fixed interval. Counts the responses and measures the longest gap
+ * between them.
+ */
 class Heartbeat {
   readonly #socket = createSocket('udp4');
   readonly #timer: NodeJS.Timeout;
@@ -273,7 +295,7 @@ class Heartbeat {
       this.#note();
       this.#onAnswer();
     });
-    // A host that refuses for a moment is no different from one that is silent.
+    // A refused datagram counts the same as a lost datagram.
     this.#socket.on('error', () => {});
     this.#timer = setInterval(() => {
       this.#sent += 1;
@@ -281,7 +303,7 @@ class Heartbeat {
     }, everyMs);
   }
 
-  /** Stops, and waits for the answers that are under way. */
+  /** Stops sending and waits for the outstanding responses. */
   async end(): Promise<{ longestMs: number; sent: number; answers: number }> {
     clearInterval(this.#timer);
     this.#note();

@@ -1,7 +1,12 @@
-// The service of the system tests; every answer names the task that gave it and the client it saw.
-//   test-server.ts HTTP_PORT UDP_PORT ECHO_PORT
-// HTTP: GET /, POST /upload (answers with the body's SHA-256), GET /download?bytes=N (SHA-256 in a header).
-// UDP: a datagram "who" is answered with JSON, every other one with itself. ECHO_PORT: TCP, line by line.
+// Server that the end-to-end tests run as a service. Reports its task name and the client's
+// address.
+//
+//     test-server.ts HTTP_PORT UDP_PORT ECHO_PORT
+//
+// - HTTP: `GET /` returns the task and the client. `POST /upload` returns the body's SHA-256.
+//   `GET /download?bytes=N` returns random bytes, with their SHA-256 in a header.
+// - UDP: the datagram "who" returns the task and the client. Other datagrams are echoed.
+// - ECHO_PORT: each TCP line is echoed with the task name as prefix.
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { createServer as createHttpServer } from 'node:http';
@@ -32,7 +37,7 @@ createHttpServer(async (request, response) => {
   }
 }).listen(httpPort, () => console.log(`serving on port ${httpPort}`));
 
-const udp = createSocket('udp6'); // takes IPv4 as well
+const udp = createSocket('udp6'); // The socket also accepts IPv4.
 udp.on('message', (message, peer) => {
   const answer = message.toString('latin1') === 'who' ? identity(peer.address) : message;
   udp.send(answer, peer.port, peer.address);

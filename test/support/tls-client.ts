@@ -1,5 +1,5 @@
-// Asks managers in the name of whoever it is told: a line of JSON on standard input is a request, and one on
-// standard output its answer. See `TlsClient` in tls-manager.ts.
+// Client process that calls managers with the TLS credentials given in each request. Reads requests
+// from stdin and prints responses, both as JSON lines. See `TlsClient` in tls-manager.ts.
 import { createInterface } from 'node:readline';
 import { HttpClient } from '../../src/io/http-client.ts';
 import { tlsClientOptions } from '../../src/io/pki/tls-options.ts';

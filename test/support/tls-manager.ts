@@ -13,7 +13,10 @@ import type { NodeIdentity } from '../../src/pki/node-identity.ts';
 import type { Lab, LabHost } from './lab.ts';
 import { Lines } from './lines.ts';
 
-/** Makes certificates that TLS takes now, for as long as was asked: the clock of a lab stands elsewhere. */
+/**
+ * Returns a certificate maker that shifts each validity period to start at the real current time.
+ * TLS checks the real clock, while a manager lab runs on a fake clock.
+ */
 export function currentCertificates(): CertificateMaker {
   const maker = certificateMaker();
   return {
@@ -27,7 +30,7 @@ export function currentCertificates(): CertificateMaker {
   };
 }
 
-/** What is asked of a manager, and in whose name. */
+/** Request to a manager, with the TLS credentials to use. */
 export interface TlsRequest {
   readonly host: string;
   readonly trust: ManagerTrust;
@@ -36,14 +39,14 @@ export interface TlsRequest {
   readonly body?: unknown;
 }
 
-/** What came of it; status 0 if there was no answer. */
+/** Result of a request to a manager. The status is 0 if no response arrived. */
 export interface TlsAnswer {
   readonly status: number;
   readonly message?: string;
   readonly value?: unknown;
 }
 
-/** Asks managers of a lab from one of its machines. */
+/** TLS client that calls managers from a lab host. */
 export class TlsClient {
   readonly #child: ChildProcess;
   readonly #lines: Lines;
@@ -66,7 +69,7 @@ export class TlsClient {
   }
 }
 
-/** Signs as managers do. */
+/** Test CA that signs certificates as a manager does. */
 export class TestAuthority {
   readonly root: RootAuthority;
   readonly #maker = certificateMaker();
@@ -79,14 +82,14 @@ export class TestAuthority {
     return new TestAuthority(await certificateMaker().newRoot(Date.now()));
   }
 
-  /** A join token of this authority's cluster. */
+  /** Join token for this CA's cluster. */
   get token(): string {
     const digest = Buffer.from(this.#maker.read(this.root.certificate).digest).toString('hex');
     const digits = BigInt(`0x${digest}`).toString(36).padStart(50, '0');
     return `SWMTKN-1-${digits}-${'x'.repeat(25)}`;
   }
 
-  /** As nodes are told whose certificate they are to have. */
+  /** Public key of the CA, in the format in which assignments name the expected issuer. */
   get publicKey(): string {
     return this.#maker.read(this.root.certificate).publicKey;
   }
@@ -99,14 +102,14 @@ export class TestAuthority {
     return await this.#maker.issue({ request, identity, ...validity }, this.root);
   }
 
-  /** What a node proves itself with. */
+  /** Creates a node's TLS identity: a key, a signed certificate, and the trust root. */
   async identify(identity: NodeIdentity, validity?: Validity): Promise<TlsIdentity> {
     const { key, request } = await newCertificateRequest();
     const certificate = await this.issue(request, identity, validity);
     return { certificate, key, trust: this.root.certificate };
   }
 
-  /** Serves as a manager of this authority's cluster. */
+  /** Starts an HTTPS server with a manager certificate from this CA. */
   async serve(listener: RequestListener, host: string, port: number): Promise<Server> {
     const manager = { nodeId: 'manager', role: 'manager', clusterId: 'cluster' } as const;
     const server = createServer(tlsServerOptions(await this.identify(manager)), listener);

@@ -1,7 +1,7 @@
-/** What was told, in its order: tests wait for what they expect to hear. */
+/** Ordered record of items. Tests can wait for an expected item to appear. */
 export class Transcript<Item> {
   readonly all: Item[] = [];
-  /** BOUNDED by the callers of {@link Transcript.until}. */
+  /** Checks of the pending waits. BOUNDED by the callers of {@link Transcript.until}. */
   readonly #waiting = new Set<() => void>();
 
   readonly add = (item: Item): void => {
@@ -9,7 +9,10 @@ export class Transcript<Item> {
     for (const check of this.#waiting) check();
   };
 
-  /** The first item from `start` on that fits, be it there already or not. */
+  /**
+   * Returns the first matching item at or after index `start`. Waits if no recorded item matches
+   * yet.
+   */
   until(fits: (item: Item) => boolean, start = 0): Promise<Item> {
     const { promise, resolve } = Promise.withResolvers<Item>();
     const check = (): void => {

@@ -1,7 +1,7 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { parseListeners } from '../../src/io/linux/listeners.ts';
 
-/** The UDP port that the kernel gave the socket `fd` of this process. */
+/** Returns the UDP port that the kernel assigned to this process's socket `fd`. */
 export function udpPortOf(fd: number): number {
   const inode = Number(/\d+/.exec(readlinkSync(`/proc/self/fd/${fd}`))?.[0]);
   const sockets = ['udp', 'udp6'].flatMap((table) =>

@@ -1,8 +1,10 @@
-// A server that says which version of a service it is, and ends at once at a stop signal, as a program
-// does that does not know of any.
-//   version-server.ts PORT [LATE_PORT LATE_MS]
-// It opens LATE_PORT as well, LATE_MS after PORT.
-// GET /: the version. GET /?ms=N: the same, N milliseconds later.
+// HTTP server that responds with its service version. Has no signal handler, so a stop signal kills
+// the server immediately.
+//
+//     version-server.ts PORT [LATE_PORT LATE_MS]
+//
+// Also opens LATE_PORT, LATE_MS after PORT. `GET /` returns the version. `GET /?ms=N` returns the
+// version after N milliseconds.
 import { createServer, type Server } from 'node:http';
 
 const { VERSION = 'none', WEFT_TASK_NAME = '' } = process.env;

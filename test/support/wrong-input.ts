@@ -1,24 +1,26 @@
 import type { ApiDocument, Schema } from './openapi.ts';
 
-/** Where a field is: its names and indexes, from the outside in. */
+/** Location of a field: its keys and array indexes, outermost first. */
 export type FieldPath = readonly (string | number)[];
 
-/** A field of a request, as the document describes it. */
+/** Request field with its schema from the OpenAPI document. */
 export interface Field {
   readonly path: FieldPath;
   readonly schema: Schema;
 }
 
-/** Stands for a value in the text of a body until that is put in. */
+/** Placeholder that marks where a raw value goes in a serialized body. */
 const PLACE = '\u{e000}PLACE\u{e000}';
-/** The entry that is changed of a map. */
+/** Key of the map entry that tests change. */
 const MAP_KEY = 'key';
-/** A field that no object has. */
+/** Field name that no schema defines. */
 export const BOGUS = 'Bogus';
 
 const repeat = (text: string, times: number) => JSON.stringify(text.repeat(times));
 
-/** Values that fields get, as JSON texts: each is of another type or size than most fields expect. */
+/**
+ * Invalid field values as JSON texts. Each value has a type or size that most fields do not expect.
+ */
 export const WRONG_VALUES: readonly string[] = [
   ...['null', 'true', 'false', '0', '-0', '1', '-1', '1.5', '1e3', '1e-7', '1e400', '-1e400'],
   ...['65536', '4294967296', '9007199254740993', '9223372036854775808', '18446744073709551616'],
@@ -33,7 +35,7 @@ export const WRONG_VALUES: readonly string[] = [
   ...[`${'['.repeat(100)}${']'.repeat(100)}`, `${'{"a":'.repeat(100)}1${'}'.repeat(100)}`],
 ];
 
-/** Texts that parameters get. */
+/** Invalid values for request parameters. */
 export const WRONG_TEXTS: readonly string[] = [
   ...['', ' ', 'x', '0', '-1', '1.5', 'NaN', '1e9', '65536', '9007199254740993'],
   ...['18446744073709551616', 'true', 'null', '[]', '{}', '"x"', '__proto__', 'constructor'],
@@ -41,7 +43,7 @@ export const WRONG_TEXTS: readonly string[] = [
   'x'.repeat(100_000),
 ];
 
-/** What a `filters` parameter gets, besides. */
+/** Additional invalid values for the `filters` parameter. */
 export const WRONG_FILTERS: readonly string[] = [
   ...['1', '"x"', 'null', '[1]', '{"name":1}', '{"name":"x"}', '{"name":[1]}', '{"name":[null]}'],
   ...['{"name":{"x":1}}', '{"name":{"x":"true"}}', '{"name":{"x":{}}}', '{"name":null}'],
@@ -52,8 +54,8 @@ export const WRONG_FILTERS: readonly string[] = [
 ];
 
 /**
- * All fields of a body, at every depth: items of lists and entries of maps are one each. Every object
- * has one more, which is none of it.
+ * Lists all fields of a body schema, recursively. Each array or map contributes one element. Each
+ * object also contributes the undefined field {@link BOGUS}.
  */
 export function fieldsOf(document: ApiDocument, schema: Schema, path: FieldPath = []): Field[] {
   const resolved = document.resolve(schema);
@@ -68,14 +70,17 @@ export function fieldsOf(document: ApiDocument, schema: Schema, path: FieldPath 
   return [...own, ...parts.flatMap(below)];
 }
 
-/** `A.B[0].C`. */
+/** Formats a field path as `A.B[0].C`. */
 export function formatPath(path: FieldPath): string {
   return path
     .map((part, at) => (typeof part === 'number' ? `[${part}]` : at === 0 ? part : `.${part}`))
     .join('');
 }
 
-/** The JSON text of `body` with `raw` at `path`; what lies on the way there is made. */
+/**
+ * Serializes `body` with each change's raw JSON text at its path. Creates missing parent objects
+ * and arrays.
+ */
 export function bodyWith(
   body: unknown,
   changes: readonly (readonly [FieldPath, string])[],
@@ -88,7 +93,7 @@ export function bodyWith(
   );
 }
 
-/** The JSON text of `body` without the field at `path`. */
+/** Serializes `body` without the field at `path`. */
 export function bodyWithout(body: unknown, path: FieldPath): string {
   return JSON.stringify(put(structuredClone(body), path, undefined));
 }
@@ -105,7 +110,7 @@ function put(into: unknown, [head, ...rest]: FieldPath, value: unknown): unknown
   return { ...fields, [head]: put(fields[head], rest, value) };
 }
 
-/** The value at `path`; undefined if there is none. */
+/** Returns the value at `path`, or undefined if the path does not exist. */
 export function valueAt(value: unknown, path: FieldPath): unknown {
   return path.reduce<unknown>(
     (at, part) =>
@@ -117,8 +122,8 @@ export function valueAt(value: unknown, path: FieldPath): unknown {
 }
 
 /**
- * Whether a message says which field it is about: by its path, by the path of what holds it, or by its
- * own name, which people write in several words.
+ * Checks whether an error message identifies a field by its path, an ancestor's path, or its name.
+ * The name may be written as separate words.
  */
 export function namesField(message: string, path: FieldPath): boolean {
   const name = String(path.findLast((part) => typeof part === 'string'));
@@ -135,7 +140,7 @@ function escapePattern(text: string): string {
   return text.replaceAll(/[.*+?^${}()|[\]\\]/g, '\\$&');
 }
 
-/** `value` as Go reads it: null is absent. */
+/** Removes null fields recursively, because Go treats a null field as absent. */
 export function withoutNulls(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutNulls);
   if (typeof value !== 'object' || value === null) return value;
@@ -143,7 +148,7 @@ export function withoutNulls(value: unknown): unknown {
   return Object.fromEntries(kept.map(([key, field]) => [key, withoutNulls(field)]));
 }
 
-/** Whether `value` is nothing, all the way down, as Go's clients send what is not set. */
+/** Checks whether `value` holds only zero values, which Go clients send for unset fields. */
 export function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
   if (typeof value !== 'object' || value === null) return !value;

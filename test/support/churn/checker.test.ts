@@ -7,7 +7,7 @@ const EMPTY: NamespaceFact = { taps: [], table: [], rules: [], routes: [] };
 const NET = 'shop';
 const MAC = '02:00:00:00:00:05';
 
-/** A labelled container on the network, by the driver. */
+/** Discovered container that the network driver attached to the overlay. */
 const web: ContainerFact = {
   id: 'w1',
   name: 'Front',
@@ -16,7 +16,7 @@ const web: ContainerFact = {
   labels: { 'weft.service': 'web' },
   ends: [{ network: NET, address: '10.0.0.5', address6: 'fd00::5', mac: MAC, aliases: ['w1'] }],
 };
-/** One of the default bridge, which the agent has given an interface. */
+/** Discovered container on the default bridge. The agent added its overlay interface. */
 const bridged: ContainerFact = {
   id: 'b1',
   name: 'bridged',
@@ -77,8 +77,8 @@ function hostOf(name: string, more: Partial<HostFact>): HostFact {
   };
 }
 
-/** A cluster in which all is well. */
-function sound(): ClusterFacts & { readonly hosts: [HostFact, HostFact] } {
+/** Returns the facts of a consistent cluster. */
+function consistent(): ClusterFacts & { readonly hosts: [HostFact, HostFact] } {
   return {
     hosts: [
       hostOf('alpha', {
@@ -106,9 +106,11 @@ const baseline = new Map([
   ['beta', EMPTY],
 ]);
 
-/** The sentences of a cluster that is like {@link sound}, but for what `change` does to its first host. */
+/**
+ * Applies `change` to the first host of a consistent cluster and returns the checker's messages.
+ */
 function found(change: (host: HostFact) => Partial<HostFact>, more: Partial<ClusterFacts> = {}) {
-  const facts = sound();
+  const facts = consistent();
   const [alpha, beta] = facts.hosts;
   return differences(
     { ...facts, ...more, hosts: [{ ...alpha, ...change(alpha) }, beta] },
@@ -116,21 +118,21 @@ function found(change: (host: HostFact) => Partial<HostFact>, more: Partial<Clus
   );
 }
 
-test('nothing differs where all is well', async (t) => {
-  t.same(differences(sound(), baseline), []);
+test('reports no differences for a consistent cluster', async (t) => {
+  t.same(differences(consistent(), baseline), []);
   t.same(
-    found(() => ({ endpoints: [...sound().hosts[0].endpoints].reverse() })),
+    found(() => ({ endpoints: [...consistent().hosts[0].endpoints].reverse() })),
     [],
   );
 });
 
-test('what is missing, and what is left, is found', async (t) => {
+test('reports missing and leftover endpoints, switch ports, TAPs and rules', async (t) => {
   const stopped = { ...web, status: 'exited' };
   t.match(
     found(() => ({ containers: [stopped] })),
     [
-      "alpha: endpoint 10.0.0.5 of w1 on shop, node alpha, is nobody's",
-      "beta: endpoint 10.0.0.5 of w1 on shop, node alpha, is nobody's",
+      'alpha: endpoint 10.0.0.5 of w1 on shop, node alpha, has no container',
+      'beta: endpoint 10.0.0.5 of w1 on shop, node alpha, has no container',
       'alpha: its switch has 1 ports, expected 0',
     ],
   );
@@ -150,7 +152,7 @@ test('what is missing, and what is left, is found', async (t) => {
   );
 });
 
-test('an endpoint is as its container', async (t) => {
+test('reports an endpoint whose fields differ from its container', async (t) => {
   const change = (more: object) =>
     found(({ endpoints: [first, second] }) => ({
       endpoints: [{ ...first, ...more } as EndpointReport, second as EndpointReport],
@@ -162,7 +164,7 @@ test('an endpoint is as its container', async (t) => {
   t.same(change({ node: 'beta' }), [`${of} its node is beta, expected alpha`]);
 });
 
-test('paused and ill containers do not serve', async (t) => {
+test('expects that paused, unhealthy and starting containers are not eligible backends', async (t) => {
   for (const one of [{ status: 'paused' }, { health: 'unhealthy' }, { health: 'starting' }]) {
     const texts = found(() => ({ containers: [{ ...web, ...one }] }));
     t.match(texts.join('\n'), /its state is active, expected warm or draining/);
@@ -170,12 +172,12 @@ test('paused and ill containers do not serve', async (t) => {
   }
 });
 
-test('namespaces of containers have what is theirs', async (t) => {
+test("reports wrong TAPs and routing rules in a container's namespace", async (t) => {
   const change = (more: Partial<NamespaceFact>) =>
     found(() => ({ namespaces: new Map([['w1', { ...inside('10.0.0.5', 'fd00::5'), ...more }]]) }));
   t.same(change({ taps: [] }), ['alpha: Front has no TAP with 10.0.0.5']);
   t.same(change({ rules: ['from 10.0.0.5 lookup 4789'] }), [
-    'alpha: Front has no rule for what it sends from fd00::5',
+    'alpha: Front has no routing rule for source address fd00::5',
   ]);
   const [tap] = inside('10.0.0.5', 'fd00::5').taps;
   if (tap === undefined) throw new Error('There is no TAP');
@@ -187,7 +189,7 @@ test('namespaces of containers have what is theirs', async (t) => {
   );
 });
 
-test('names are answered with what they name, and those of lately with nothing', async (t) => {
+test('reports wrong DNS answers and answers for removed names', async (t) => {
   const change = (name: string, answer: readonly string[]) =>
     found(({ names }) => {
       const answers = new Map(names.get(NET)).set(name, answer);
@@ -201,12 +203,12 @@ test('names are answered with what they name, and those of lately with nothing',
   t.same(change('gone', ['ETIMEOUT']).length, 1);
 });
 
-test('leases are those that are used, and a few spare ones', async (t) => {
-  const { leases } = sound();
+test('reports missing, unused, misplaced and excess spare leases', async (t) => {
+  const { leases } = consistent();
   const change = (list: typeof leases) => found(() => ({}), { leases: list });
   t.same(change(leases.slice(1)), ['10.0.0.5 of shop is used without a lease']);
   const lost = { network: NET, host: 'alpha', address: '10.0.0.9', spare: false };
-  t.same(change([...leases, lost]), ['10.0.0.9 of shop is leased to alpha, but nobody has it']);
+  t.same(change([...leases, lost]), ['10.0.0.9 of shop is leased to alpha, but unused']);
   const spares = Array.from({ length: 9 }, (_, index) => {
     return { ...lost, address: `10.0.1.${index}`, spare: true };
   });

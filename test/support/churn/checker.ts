@@ -2,20 +2,26 @@ import type { EndpointReport } from '../../../src/node/diagnostics/endpoint-repo
 import type { ClusterFacts, HostFact, LeaseFact, NamespaceFact } from './facts.ts';
 import { isAlive, type TrueEnd, trueEnds } from './truth.ts';
 
-/** Spare leases of one node on one network that are no leak. */
+/** Maximum number of spare leases per node and network. More count as a leak. */
 const SPARES_MAX = 8;
-/** How answers leave a container by the network that the question came from: each end has a table of routes. */
+/**
+ * Policy routing rule that sends replies out through the network of the request. Each endpoint has
+ * its own routing table.
+ */
 const OVERLAY_RULE = /^from (\S+) lookup 4[78]\d\d$/;
 
-/** What must be as it was before the first container: what each host has for itself. */
+/**
+ * State of each host's network namespace before the test's containers start, by host name. This
+ * state must not change.
+ */
 export type Baseline = ReadonlyMap<string, NamespaceFact>;
 
 /**
- * Compares what engines say runs with all that weft has of it. Nothing may be missing, and nothing may be
- * left of what is gone.
+ * Compares the containers that the engines report with weft's state. Finds missing state and
+ * leftovers of removed containers.
  *
- * @param baseline - By name of the host.
- * @returns a sentence for each difference; none if all is well
+ * @param baseline - Initial namespace state, by host name.
+ * @returns one message for each difference
  */
 export function differences(facts: ClusterFacts, baseline: Baseline): string[] {
   const ends = trueEnds(facts);
@@ -28,7 +34,7 @@ export function differences(facts: ClusterFacts, baseline: Baseline): string[] {
   ];
 }
 
-/** What gossip shows on one host, against all engines. */
+/** Compares one host's endpoint table with the containers of all engines. */
 function endpointDifferences({ name, endpoints }: HostFact, ends: readonly TrueEnd[]): string[] {
   const known = new Map(endpoints.map((one) => [`${one.network} ${one.taskId}`, one]));
   const found: string[] = [];
@@ -42,7 +48,9 @@ function endpointDifferences({ name, endpoints }: HostFact, ends: readonly TrueE
     else found.push(...endpointFaults(end, endpoint).map((text) => `${name}: ${text}`));
   }
   for (const { network, address, task, node } of known.values()) {
-    found.push(`${name}: endpoint ${address} of ${task} on ${network}, node ${node}, is nobody's`);
+    found.push(
+      `${name}: endpoint ${address} of ${task} on ${network}, node ${node}, has no container`,
+    );
   }
   return found;
 }
@@ -56,7 +64,8 @@ function endpointFaults(end: TrueEnd, endpoint: EndpointReport): string[] {
     ['IPv6 address', endpoint.address6 ?? '', [address6]],
     ['MAC', endpoint.mac, [mac]],
     ['service', endpoint.service, [service]],
-    // Nothing is balanced to who is behind no service.
+    // The state matters only for load balancing, so an endpoint without a service may have any
+    // state.
     ['state', endpoint.state, service === '' ? [undefined] : state],
   ];
   return expected
@@ -66,7 +75,7 @@ function endpointFaults(end: TrueEnd, endpoint: EndpointReport): string[] {
     });
 }
 
-/** What is in the containers of a host. */
+/** Checks the TAPs, routing rules and nftables table in each container namespace of a host. */
 function namespaceDifferences(host: HostFact, ends: readonly TrueEnd[]): string[] {
   return host.containers.filter(isAlive).flatMap(({ id, name }) => {
     const found = host.namespaces.get(id);
@@ -94,13 +103,13 @@ function containerFaults(
     }
     for (const one of [address, address6]) {
       if (one === undefined || sources.includes(one)) continue;
-      found.push(`no rule for what it sends from ${one}`);
+      found.push(`no routing rule for source address ${one}`);
     }
   }
   const expected = endpoints.flatMap(({ address, address6 }) => [address, address6]);
   for (const [index, rule] of ours.entries()) {
     if (expected.includes(sources[index])) continue;
-    found.push(`the rule "${rule}" for an address that it has not`);
+    found.push(`the rule "${rule}" for an address that it does not hold`);
   }
   if (taps.length > own.length) found.push(`${taps.length} TAPs, expected ${own.length}`);
   if (own.length === 0 && table.length > 0)
@@ -108,7 +117,10 @@ function containerFaults(
   return found;
 }
 
-/** What a host has for itself: nothing of it is one container's. */
+/**
+ * Checks a host's switch port count and compares its namespace with the baseline. Containers must
+ * leave nothing in that namespace.
+ */
 function hostDifferences(
   host: HostFact,
   ends: readonly TrueEnd[],
@@ -133,7 +145,7 @@ function hostDifferences(
   return found;
 }
 
-/** What a host answers to names, those of lately among them. */
+/** Checks a host's DNS answers, including the answers for removed names. */
 function nameDifferences(host: HostFact, facts: ClusterFacts, ends: readonly TrueEnd[]): string[] {
   const addresses = new Map(
     host.endpoints.map(({ network, taskId, address }) => [`${network} ${taskId}`, address]),
@@ -147,7 +159,7 @@ function nameDifferences(host: HostFact, facts: ClusterFacts, ends: readonly Tru
   };
   for (const { network, container, names, service, serves } of ends) {
     const address = addresses.get(`${network} ${container.id}`);
-    // Its own names lead to a container even while it takes no flows of its service.
+    // A container's own names resolve even while the container is not an eligible backend.
     for (const name of names) add(network, name, address);
     if (service !== undefined && serves) add(network, `tasks.${service}`, address);
   }
@@ -170,7 +182,10 @@ interface Address {
   readonly address: string;
 }
 
-/** Each host is asked for its own: what the others know of it is compared elsewhere. */
+/**
+ * Returns the addresses of each host's local endpoints. {@link endpointDifferences} checks the
+ * remote endpoints.
+ */
 function addressesOf(hosts: readonly HostFact[]): Address[] {
   return hosts.flatMap(({ name, endpoints }) =>
     endpoints
@@ -198,7 +213,7 @@ function leaseDifferences(leases: readonly LeaseFact[], used: readonly Address[]
       found.push(`${keyOf(lease)} is leased to ${host}, but on ${owner.host}`);
     }
     if (owner !== undefined) continue;
-    if (!spare) found.push(`${keyOf(lease)} is leased to ${host}, but nobody has it`);
+    if (!spare) found.push(`${keyOf(lease)} is leased to ${host}, but unused`);
     const key = `${host} on ${network}`;
     spares.set(key, (spares.get(key) ?? 0) + 1);
   }

@@ -19,40 +19,43 @@ import {
 } from './plan.ts';
 import { NETWORK_LABEL, SERVICE_LABEL } from './truth.ts';
 
-/** A file that makes the check of a container fail. */
-const ILL = '/tmp/ill';
+/** File whose presence makes a container's health check fail. */
+const UNHEALTHY_FILE = '/tmp/ill';
 const NANOSECONDS = 1e9;
-/** Of one of the services. */
+/** Published port of the `web` service. */
 const PUBLISHED_PORT = 18_080;
-/** Until all that happened is known everywhere: a lease is given back, gossip has told everybody. */
+/** Timeout for the cluster to converge: leases are released and gossip has reached every node. */
 const SETTLE_MS = 30_000;
 const SETTLE_POLL_MS = 500;
-/** Services that labelled containers join, and their ports; a published one is before the colon. */
+/**
+ * Discovered services and their `weft.port` labels. The number before a colon is the published
+ * port.
+ */
 const SERVICES = [
   { name: 'web', port: `${PUBLISHED_PORT}:80` },
   { name: 'api', port: '80' },
 ] as const;
 
-/** How a churn goes. */
+/** Parameters of a run that starts, changes and removes containers at random. */
 export interface ChurnOptions {
-  /** The same seed chooses the same: what is done at which time is not of its choosing. */
+  /** Seed for the random choices. The seed does not determine the timing of the actions. */
   readonly seed: number;
   readonly containers: number;
   readonly networks: NetworkNames;
 }
 
-/** What became of it. */
+/** Statistics of a finished churn run. */
 export interface ChurnReport {
   readonly actions: number;
-  /** Names that went. */
+  /** Number of DNS names that were removed. */
   readonly names: number;
-  /** For how long a name was answered that had gone, at most. */
+  /** Longest time for which a removed name still resolved. */
   readonly longestStaleMs: number;
 }
 
 /**
- * Brings the services of labelled containers about, which stay for some minutes, and looks at what hosts
- * have for themselves then.
+ * Creates the discovered services with temporary containers and returns the hosts' baseline. The
+ * services outlive those containers by several minutes.
  */
 export async function prepareServices(
   observer: Observer,
@@ -72,8 +75,8 @@ export async function prepareServices(
 }
 
 /**
- * Lets containers come and go on all hosts at once, and compares at times when nothing happens what the
- * engines say with all that weft has of it.
+ * Test driver that starts, changes and removes containers on all hosts in parallel. Between runs,
+ * the driver compares the engines' containers with weft's state.
  */
 export class Churn {
   readonly #observer: Observer;
@@ -82,8 +85,8 @@ export class Churn {
   readonly #random: Random;
   readonly #slots: readonly Slot[];
   readonly #watch: NameWatch;
-  /** Names that containers have had, by network. BOUNDED by the actions of a test. */
-  readonly #lately = new Map<string, Set<string>>();
+  /** Current and former container names, by network. BOUNDED by the number of actions in a test. */
+  readonly #usedNames = new Map<string, Set<string>>();
   #actions = 0;
 
   constructor(observer: Observer, baseline: Baseline, options: ChurnOptions) {
@@ -104,7 +107,10 @@ export class Churn {
     });
   }
 
-  /** Does things to containers for so long: one after the other on each host, all hosts at once. */
+  /**
+   * Performs random container actions for the given time. Hosts work in parallel, each on one
+   * action at a time.
+   */
   async run(milliseconds: number): Promise<void> {
     const endMs = performance.now() + milliseconds;
     await this.#onEachHost(async (slots) => {
@@ -122,25 +128,31 @@ export class Churn {
     });
   }
 
-  /** @returns what still differs when there was time enough; nothing if all is well */
+  /**
+   * Waits until weft's state matches the engines. Returns the differences that remain at the
+   * timeout.
+   */
   async settle(): Promise<readonly string[]> {
     const deadlineMs = performance.now() + SETTLE_MS;
     for (;;) {
-      const facts = await this.#observer.facts(this.#lately);
+      const facts = await this.#observer.facts(this.#usedNames);
       const found = differences(facts, this.#baseline);
       if (found.length === 0 || performance.now() > deadlineMs) return found;
       await delay(SETTLE_POLL_MS);
     }
   }
 
-  /** Waits for the last names to go. @returns what was answered for too long */
+  /**
+   * Waits until the last removed names stop resolving. Returns the stale DNS answers and the
+   * statistics.
+   */
   async end(): Promise<{ readonly stale: readonly string[]; readonly report: ChurnReport }> {
     await this.#watch.end();
     const { stale, count: names, longestMs: longestStaleMs } = this.#watch;
     return { stale, report: { actions: this.#actions, names, longestStaleMs } };
   }
 
-  /** Ends it at any time, also after a failure. */
+  /** Stops the DNS polling. Safe to call at any time, including after a failure. */
   async stop(): Promise<void> {
     await this.#watch.stop();
   }
@@ -167,7 +179,7 @@ export class Churn {
       this.#remember(...one);
     }
     try {
-      await this.#tell(api, slot, verb, name);
+      await this.#callEngine(api, slot, verb, name);
     } catch (error) {
       throw new Error(`Cannot ${verb} ${name}, a ${slot.kind} container`, { cause: error });
     }
@@ -175,8 +187,12 @@ export class Churn {
     for (const one of before) if (!has(after, one)) this.#watch.gone(...one);
   }
 
-  /** @param name - Of the container before it is done. */
-  async #tell(api: EngineApi, slot: Slot, verb: Verb, name: string): Promise<void> {
+  /**
+   * Performs an action on a container through the engine's API.
+   *
+   * @param name - Container name before the action. Differs from `slot.name` for a rename.
+   */
+  async #callEngine(api: EngineApi, slot: Slot, verb: Verb, name: string): Promise<void> {
     const { second } = this.#options.networks;
     switch (verb) {
       case 'run':
@@ -189,21 +205,21 @@ export class Churn {
       case 'disconnect':
         return await api.network(name, second, verb);
       case 'sicken':
-        return await api.exec(name, ['touch', ILL]);
+        return await api.exec(name, ['touch', UNHEALTHY_FILE]);
       case 'heal':
-        return await api.exec(name, ['rm', '-f', ILL]);
+        return await api.exec(name, ['rm', '-f', UNHEALTHY_FILE]);
       default:
         return await api.act(name, verb);
     }
   }
 
   #remember(network: string, name: string): void {
-    const known = this.#lately.get(network) ?? new Set();
-    this.#lately.set(network, known.add(name));
+    const known = this.#usedNames.get(network) ?? new Set();
+    this.#usedNames.set(network, known.add(name));
   }
 }
 
-/** What the engine is told of a container. */
+/** Returns the body of the engine request that creates a slot's container. */
 export function bodyOf(
   { id, kind }: Pick<Slot, 'id' | 'kind'>,
   { first }: NetworkNames,
@@ -213,7 +229,7 @@ export function bodyOf(
   const labels = { [SERVICE_LABEL]: name, [NETWORK_LABEL]: first, 'weft.port': port };
   const onWeft = { HostConfig: { NetworkMode: first } };
   const check = {
-    Test: ['CMD-SHELL', `[ ! -e ${ILL} ]`],
+    Test: ['CMD-SHELL', `[ ! -e ${UNHEALTHY_FILE} ]`],
     Interval: NANOSECONDS,
     Timeout: 10 * NANOSECONDS,
     Retries: 1,

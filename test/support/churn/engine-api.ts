@@ -2,7 +2,7 @@ import { HttpClient } from '../../../src/io/http-client.ts';
 import type { DockerEngine } from '../docker-engine.ts';
 import type { ContainerFact } from './facts.ts';
 
-/** How a container is made: Docker's body of `POST /containers/create`. */
+/** Body of Docker's `POST /containers/create` request. */
 export type ContainerBody = Readonly<Record<string, unknown>>;
 
 interface Inspected {
@@ -23,13 +23,16 @@ interface InspectedEnd {
   readonly Aliases: readonly string[] | null;
 }
 
-/** A container, and its network namespace as this machine's root can open it: absent if it has none. */
+/**
+ * Container with the path at which root can open its network namespace. The path is absent if the
+ * container has no namespace.
+ */
 export interface ObservedContainer {
   readonly fact: ContainerFact;
   readonly namespacePath?: string;
 }
 
-/** An engine's API, without a process for each call. */
+/** HTTP client for an engine's API. Avoids starting a docker CLI process for each call. */
 export class EngineApi {
   readonly #engine: DockerEngine;
   readonly #client: HttpClient;
@@ -41,13 +44,13 @@ export class EngineApi {
     this.#client = new HttpClient(address, { peerName, timeoutMs: 60_000 });
   }
 
-  /** Makes a container and starts it. */
+  /** Creates and starts a container. */
   async run(name: string, body: ContainerBody): Promise<void> {
     await this.#client.json('POST', '/containers/create', { query: { name }, body });
     await this.#client.json('POST', `/containers/${name}/start`);
   }
 
-  /** Does something to a container that needs no answer: `stop`, `kill`, `rename`, … */
+  /** Performs a container action that returns no data, such as `stop`, `kill` or `rename`. */
   async act(
     name: string,
     action: string,
@@ -56,14 +59,14 @@ export class EngineApi {
     await this.#client.json('POST', `/containers/${name}/${action}`, { query });
   }
 
-  /** Puts a container on a network, or takes it off. */
+  /** Connects a container to a network, or disconnects the container. */
   async network(name: string, network: string, action: 'connect' | 'disconnect'): Promise<void> {
     await this.#client.json('POST', `/networks/${network}/${action}`, {
       body: { Container: name },
     });
   }
 
-  /** Runs a command in a container; does not wait for its end. */
+  /** Starts a command in a container without waiting for the command to exit. */
   async exec(name: string, command: readonly string[]): Promise<void> {
     const body = { Cmd: command };
     const made = await this.#client.json('POST', `/containers/${name}/exec`, { body });
@@ -71,12 +74,16 @@ export class EngineApi {
     await this.#client.json('POST', `/exec/${Id}/start`, { body: { Detach: true } });
   }
 
-  /** Removes a container, running or not. */
+  /** Removes a container, even a running container. */
   async remove(name: string): Promise<void> {
     await this.#client.json('DELETE', `/containers/${name}`, { query: { force: 1, v: 1 } });
   }
 
-  /** All containers of the engine. @param networks - Names of those of driver weft. */
+  /**
+   * Lists and inspects all containers of the engine.
+   *
+   * @param networks - Names of the networks that use the weft driver.
+   */
   async containers(networks: readonly string[]): Promise<readonly ObservedContainer[]> {
     const query = { all: 1 };
     const listed = await this.#client.json('GET', '/containers/json', { query });

@@ -1,84 +1,90 @@
 import type { EndpointReport } from '../../../src/node/diagnostics/endpoint-report.ts';
 
-/** A container as its engine shows it. */
+/** Container as reported by its engine. */
 export interface ContainerFact {
   readonly id: string;
-  /** Without the slash before it. */
+  /** Container name without Docker's leading slash. */
   readonly name: string;
-  /** Docker's word: `created`, `running`, `paused`, `exited`, … */
+  /** Docker's container status, such as `created`, `running`, `paused` or `exited`. */
   readonly status: string;
-  /** Docker's word; absent if it has no check. */
+  /** Docker's health status. Absent if the container has no health check. */
   readonly health?: string;
   readonly labels: Readonly<Record<string, string>>;
-  /** Its ends on networks of driver weft, by the name of the network. */
+  /** Endpoints of the container on networks that use the weft driver. */
   readonly ends: readonly EndFact[];
 }
 
-/** A container's end on one network, as the engine shows it. */
+/** Endpoint of a container on one network, as reported by the engine. */
 export interface EndFact {
   readonly network: string;
   readonly address: string;
-  /** Empty on a network without IPv6. */
+  /** IPv6 address. Empty on a network without IPv6. */
   readonly address6: string;
   readonly mac: string;
-  /** What the engine finds the container by there, besides its name. */
+  /** Additional DNS names of the container on this network. */
   readonly aliases: readonly string[];
 }
 
-/** What is in one network namespace, as the kernel shows it. */
+/** Contents of one network namespace, as reported by the kernel. */
 export interface NamespaceFact {
-  /** Interfaces that are TAPs. */
+  /** TAP interfaces in the namespace. */
   readonly taps: readonly TapFact[];
-  /** Lines of the table `inet weft` of nftables; none if there is no such table. */
+  /** Lines of the nftables table `inet weft`. Empty if the table does not exist. */
   readonly table: readonly string[];
-  /** Rules of policy routing of both families that are not the kernel's own, as `from 10.0.0.2 lookup 4789`. */
+  /**
+   * IPv4 and IPv6 policy routing rules except the kernel's defaults, such as `from 10.0.0.2 lookup
+   * 4789`.
+   */
   readonly rules: readonly string[];
-  /** Routes of all tables that lead over an interface of the agent's, as `ip route` prints them. */
+  /** Routes through the agent's interfaces, from all routing tables, in `ip route` format. */
   readonly routes: readonly string[];
 }
 
-/** A TAP and its addresses that are not link-local. */
+/** TAP interface with its addresses, excluding link-local addresses. */
 export interface TapFact {
   readonly name: string;
   readonly mac: string;
   readonly addresses: readonly string[];
 }
 
-/** All of one host. */
+/** Observed state of one host. */
 export interface HostFact {
   readonly name: string;
   readonly containers: readonly ContainerFact[];
-  /** By container id: those that have a namespace. */
+  /** Network namespaces of the containers, by container ID. */
   readonly namespaces: ReadonlyMap<string, NamespaceFact>;
-  /** The host's own. */
+  /** Network namespace of the host itself. */
   readonly namespace: NamespaceFact;
-  /** Ports of the agent's switch, the host's own not among them. */
+  /** Number of switch ports, excluding the host interface. */
   readonly ports: number;
-  /** What this host knows of all hosts. */
+  /** Endpoints of the whole cluster, as known to this host. */
   readonly endpoints: readonly EndpointReport[];
-  /** What it answers, by network and then by name: sorted addresses, none where there is no such name. */
+  /**
+   * Sorted addresses that the host's DNS server returns, by network and name. Empty for an unknown
+   * name.
+   */
   readonly names: ReadonlyMap<string, ReadonlyMap<string, readonly string[]>>;
 }
 
-/** An address that the manager has given to a node. */
+/** Address that the manager has leased to a node. */
 export interface LeaseFact {
   readonly network: string;
-  /** Name of the host that holds it. */
+  /** Name of the host that holds the lease. */
   readonly host: string;
   readonly address: string;
   readonly address6?: string;
-  /** Whether nobody has it yet. */
+  /** True if no container uses the address yet. */
   readonly spare: boolean;
 }
 
-/** A service and its virtual address on one network. */
+/** Service and its VIP on one network. */
 export interface ServiceFact {
   readonly name: string;
   readonly network: string;
   readonly vip: string;
 }
 
-/** All of a cluster, at a moment when nothing changes. */
+/** Observed state of the whole cluster, taken while no container changes. */
 export interface ClusterFacts {
   readonly hosts: readonly HostFact[];
   readonly leases: readonly LeaseFact[];

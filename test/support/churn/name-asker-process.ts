@@ -1,14 +1,16 @@
-// Asks DNS servers from the namespace that it runs in: takes one question per line of JSON, answers each
-// with a line of JSON. See `NameAsker`, which runs it. A resolver of a library would avoid a server after an
-// answer that it does not like; here each question is one datagram, and its answer counts.
+// DNS client process that `NameAsker` runs in a network namespace. Reads one query per JSON line
+// and prints one JSON line per result. Each query is a single datagram, because a resolver library
+// would avoid a server after a failure.
 import { createSocket } from 'node:dgram';
 import { createInterface } from 'node:readline';
 import type { NameAnswer, NameQuestion } from './name-asker.ts';
 
-/** A local name is answered at once: what takes longer is no answer. */
+/**
+ * Timeout of a query. Local names resolve immediately, so a slower response counts as a failure.
+ */
 const TIMEOUT_MS = 2_000;
 const PORT = 53;
-// RFC 1035 section 4.1
+// DNS message format (RFC 1035 section 4.1).
 const HEADER_BYTES = 12;
 const RECURSION_DESIRED = 0x0100;
 const RCODE_MASK = 0x000f;
@@ -28,7 +30,7 @@ function queryFor(name: string, id: number): Buffer {
   return Buffer.concat([header, ...labels, Buffer.of(0, 0, TYPE_A, 0, CLASS_IN)]);
 }
 
-/** Behind a name, which ends with a zero byte or with a pointer. */
+/** Returns the offset after a DNS name, which ends with a zero byte or a compression pointer. */
 function skipName(message: Buffer, start: number): number {
   let offset = start;
   for (;;) {

@@ -2,31 +2,31 @@ import type { ChildProcess } from 'node:child_process';
 import type { Lab, LabHost } from '../lab.ts';
 import { Lines } from '../lines.ts';
 
-/** A name, and the address of the server that is asked for its IPv4 addresses. */
+/** DNS query for the A records of `name`, addressed to `server`. */
 export interface NameQuestion {
   readonly server: string;
   readonly name: string;
 }
 
-/** Sorted addresses, none where there is no such name; or why there was no answer. */
+/** Result of a query: the sorted addresses or an error. The list is empty for an unknown name. */
 export type NameAnswer = { readonly addresses: readonly string[] } | { readonly error: string };
 
 const SCRIPT = new URL('./name-asker-process.ts', import.meta.url).pathname;
 
-/** Asks DNS servers from a host of the lab, any number of questions at once. */
+/** DNS client that runs on a lab host and supports concurrent queries. */
 export class NameAsker {
   readonly #child: ChildProcess;
-  /** BOUNDED by the questions that are asked at once. */
+  /** Callbacks of pending queries, by ID. BOUNDED by the number of concurrent queries. */
   readonly #waiting = new Map<number, (answer: NameAnswer) => void>();
   #nextId = 1;
-  /** Why it asks no more. */
+  /** Error that ended the client process. Undefined while the process runs. */
   #end: string | undefined;
 
   private constructor(child: ChildProcess) {
     this.#child = child;
   }
 
-  /** Starts it in a host; it ends with the lab. */
+  /** Starts the client process on a host. The process exits when the lab closes. */
   static async start(lab: Lab, host: LabHost): Promise<NameAsker> {
     const child = lab.spawn(host, [process.execPath, SCRIPT]);
     const asker = new NameAsker(child);
@@ -36,7 +36,7 @@ export class NameAsker {
     return asker;
   }
 
-  /** Asks one question. */
+  /** Sends one query and waits for the result. */
   async ask(question: NameQuestion): Promise<NameAnswer> {
     if (this.#end !== undefined) return { error: this.#end };
     const id = this.#nextId++;

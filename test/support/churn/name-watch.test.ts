@@ -2,7 +2,10 @@ import { test } from 'tap';
 import type { NameAnswer } from './name-asker.ts';
 import { NameWatch } from './name-watch.ts';
 
-/** Two hosts that answer what stands in `answers` under their name and that of what is asked for. */
+/**
+ * Creates a watch over two fake hosts. The hosts resolve names from `answers`, whose keys are `HOST
+ * NAME`.
+ */
 function watchOf(answers: Map<string, readonly string[]>, staleMs: number): NameWatch {
   const ask = (host: string) => async (_: string, name: string) =>
     ({ addresses: answers.get(`${host} ${name}`) ?? [] }) as NameAnswer;
@@ -15,7 +18,7 @@ function watchOf(answers: Map<string, readonly string[]>, staleMs: number): Name
   );
 }
 
-test('a name that all hosts forget in time is not stale', async (t) => {
+test('does not report a removed name that stops resolving in time', async (t) => {
   const answers = new Map([['alpha c1', ['10.0.0.1']]]);
   const watch = watchOf(answers, 60_000);
   watch.start();
@@ -27,15 +30,15 @@ test('a name that all hosts forget in time is not stale', async (t) => {
   t.equal(watch.count, 2);
 });
 
-test('a name that one host still has is stale there, once', async (t) => {
+test('reports a stale name once, for the host that still resolves it', async (t) => {
   const watch = watchOf(new Map([['beta c1', ['10.0.0.1']]]), 0);
   watch.start();
   watch.gone('shop', 'c1');
   await watch.end();
-  t.match(watch.stale, [/^beta: c1 on shop is 10\.0\.0\.1 \d+ ms after it has gone$/]);
+  t.match(watch.stale, [/^beta: c1 on shop is 10\.0\.0\.1 \d+ ms after its removal$/]);
 });
 
-test('a name that comes back may be answered', async (t) => {
+test('does not report a removed name that a container uses again', async (t) => {
   const watch = watchOf(new Map([['beta c1', ['10.0.0.1']]]), 60_000);
   watch.start();
   watch.gone('shop', 'c1');

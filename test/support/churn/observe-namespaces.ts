@@ -1,9 +1,9 @@
 import type { Lab, LabHost } from '../lab.ts';
 import type { NamespaceFact, TapFact } from './facts.ts';
 
-/** What the agent's interfaces in a host, and in containers, are called in routes. */
+/** Pattern for routes through the agent's interfaces, on a host or in a container. */
 const AGENT_ROUTE = / dev (?:weft|eth)\d+ table 4789|dev weft\d+/;
-/** Rules that every namespace has. */
+/** Default policy routing rules of every network namespace. */
 const KERNEL_RULES = new Set([
   'from all lookup local',
   'from all lookup main',
@@ -11,7 +11,10 @@ const KERNEL_RULES = new Set([
 ]);
 const SEPARATOR = '=== ';
 
-/** Prints all of one namespace; a table that is not there is no line. */
+/**
+ * Shell script that prints a namespace's addresses, rules, routes and nftables table. A missing
+ * table prints nothing.
+ */
 const SCRIPT = `
   ip -j -d addr
   echo '${SEPARATOR}rules'; ip -4 rule; ip -6 rule
@@ -26,10 +29,10 @@ interface Link {
 }
 
 /**
- * Looks into the network namespace of a host, or of one of its containers.
+ * Inspects the network namespace of a host or of one of its containers.
  *
- * @param path - Of the container's namespace, as this process can open it.
- * @returns nothing if the namespace has gone meanwhile
+ * @param path - Path at which this process can open the container's namespace. Omit for the host.
+ * @returns undefined if the inspection fails, for example because the namespace was deleted
  */
 export async function observeNamespace(
   lab: Lab,
@@ -44,7 +47,7 @@ export async function observeNamespace(
   }
 }
 
-/** Reads what the script prints. */
+/** Parses the output of {@link SCRIPT}. */
 export function readNamespace(text: string): NamespaceFact {
   const [links = '[]', rules = '', routes = '', table = ''] = text.split(
     new RegExp(`^${SEPARATOR}\\w+\n`, 'm'),

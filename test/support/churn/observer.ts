@@ -9,13 +9,16 @@ import type { AskHost } from './name-watch.ts';
 import { observeNamespace } from './observe-namespaces.ts';
 import { SERVICE_LABEL } from './truth.ts';
 
-/** The switch's port of the host itself. */
+/** Number of switch ports that the host interface occupies. */
 const HOST_PORTS = 1;
 
 interface NetworkObject {
   readonly Id: string;
   readonly Name: string;
-  /** `overlay` if it is the cluster's; engines have networks of the same names that stand for these. */
+  /**
+   * Network driver: `overlay` for a cluster network. Each engine also has a local network of the
+   * same name.
+   */
   readonly Driver: string;
   readonly IPAM: {
     readonly Config: readonly { readonly Subnet: string; readonly Gateway: string }[];
@@ -29,17 +32,17 @@ interface ServiceObject {
   };
 }
 
-/** A host, and the means to ask all that is on it. */
+/** Host with clients for its engine and its DNS server. */
 export interface ObservedHost extends EngineHost {
   readonly api: EngineApi;
   readonly asker: NameAsker;
 }
 
-/** Looks at engines, kernels and agents of a cluster whose networks are there on every host. */
+/** Collector of engine, kernel and agent state. The observed networks must exist on every host. */
 export class Observer {
   readonly hosts: readonly ObservedHost[];
   readonly #cluster: EngineCluster;
-  /** By name. */
+  /** Observed networks, by name. */
   readonly #networks: ReadonlyMap<string, NetworkObject>;
 
   private constructor(
@@ -52,7 +55,11 @@ export class Observer {
     this.#networks = new Map(networks.map((network) => [network.Name, network]));
   }
 
-  /** @param networks - Names of the cluster's networks that are looked at. */
+  /**
+   * Creates an observer and starts a DNS client on each host.
+   *
+   * @param networks - Names of the cluster networks to observe.
+   */
   static async create(cluster: EngineCluster, networks: readonly string[]): Promise<Observer> {
     const { lab, manager } = cluster;
     const started = cluster.hosts.map(async (host) => ({
@@ -67,24 +74,32 @@ export class Observer {
     return new Observer(cluster, await Promise.all(started), wanted);
   }
 
-  /** Asks a host's own DNS server, as containers of that host do. */
+  /**
+   * Returns a function that queries a host's DNS server at the gateway address, as containers do.
+   */
   asksOf({ asker }: ObservedHost): AskHost {
     return (network, name) => asker.ask({ server: this.#gateway(network), name });
   }
 
-  /** What hosts have for themselves. */
+  /** Returns the current state of each host's own network namespace. */
   async baseline(): Promise<Baseline> {
     const { lab } = this.#cluster;
     const looked = this.hosts.map(async ({ host }) => {
       const found = await observeNamespace(lab, host);
-      if (found === undefined) throw new Error(`Cannot look into ${host.name}`);
+      if (found === undefined) {
+        throw new Error(`Cannot inspect the network namespace of ${host.name}`);
+      }
       return [host.name, found] as const;
     });
     return new Map(await Promise.all(looked));
   }
 
-  /** Looks at everything. @param lately - Names that were there, and are asked for as well, by network. */
-  async facts(lately: ReadonlyMap<string, ReadonlySet<string>>): Promise<ClusterFacts> {
+  /**
+   * Collects the state of the whole cluster.
+   *
+   * @param usedNames - Current and former container names to resolve as well, by network.
+   */
+  async facts(usedNames: ReadonlyMap<string, ReadonlySet<string>>): Promise<ClusterFacts> {
     const services = await this.#services();
     const containers = await Promise.all(
       this.hosts.map(({ api }) => api.containers([...this.#networks.keys()])),
@@ -92,7 +107,7 @@ export class Observer {
     const names = this.#namesOf(
       containers.flat().map(({ fact }) => fact),
       services,
-      lately,
+      usedNames,
     );
     const hosts = this.hosts.map((host, index) => this.#host(host, containers[index] ?? [], names));
     return { hosts: await Promise.all(hosts), leases: await this.#leases(), services };
@@ -109,7 +124,9 @@ export class Observer {
       return found === undefined ? [] : [[fact.id, found] as const];
     });
     const namespace = await observeNamespace(lab, host);
-    if (namespace === undefined) throw new Error(`Cannot look into ${host.name}`);
+    if (namespace === undefined) {
+      throw new Error(`Cannot inspect the network namespace of ${host.name}`);
+    }
     const status = (await agent.api.json('GET', '/weft/status')) as {
       readonly dataPlane: { readonly ports: number };
     };
@@ -136,11 +153,11 @@ export class Observer {
     };
   }
 
-  /** All names that anybody has or had. */
+  /** Returns all current and former container and service names, by network. */
   #namesOf(
     containers: readonly ContainerFact[],
     services: readonly ServiceFact[],
-    lately: ReadonlyMap<string, ReadonlySet<string>>,
+    usedNames: ReadonlyMap<string, ReadonlySet<string>>,
   ): ReadonlyMap<string, ReadonlySet<string>> {
     const labelled = containers.flatMap(({ labels }) => labels[SERVICE_LABEL] ?? []);
     const common = [
@@ -154,7 +171,7 @@ export class Observer {
     return new Map(
       [...this.#networks.keys()].map((network) => {
         const own = aliases.filter((end) => end.network === network).flatMap((end) => end.aliases);
-        return [network, new Set([...common, ...own, ...(lately.get(network) ?? [])])] as const;
+        return [network, new Set([...common, ...own, ...(usedNames.get(network) ?? [])])] as const;
       }),
     );
   }
@@ -178,7 +195,7 @@ export class Observer {
     );
   }
 
-  /** From the manager's store: its API does not tell of leases. */
+  /** Reads the leases from the cluster store, because the manager's API does not expose them. */
   async #leases(): Promise<LeaseFact[]> {
     const { lab, manager } = this.#cluster;
     const state = await readState(lab, manager);

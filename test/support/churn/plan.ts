@@ -1,28 +1,31 @@
 import type { Random } from '../../../src/core/capabilities.ts';
 
-/** What a container is to weft. */
+/**
+ * Container kinds: outside weft, on an overlay, discovered, discovered on the default bridge,
+ * discovered with a health check.
+ */
 export const KINDS = ['plain', 'weft', 'labelled', 'labelled-bridge', 'checked'] as const;
-/** One of {@link KINDS}. */
+/** Container kind from {@link KINDS}. */
 export type Kind = (typeof KINDS)[number];
 
-/** A place for one container after the other. */
+/** Slot that holds one container at a time. */
 export interface Slot {
   readonly id: number;
-  /** Index of its host. */
+  /** Index of the slot's host. */
   readonly host: number;
   readonly kind: Kind;
-  /** Of the container that is there; it had others. */
+  /** Current name of the container. Changes with each rename. */
   name: string;
   status: 'absent' | 'running' | 'paused' | 'exited';
-  /** Whether it is on the second network, too. */
+  /** True if the container is also connected to the second network. */
   isConnected: boolean;
-  /** Whether its check fails. */
+  /** True if the container's health check fails. */
   isIll: boolean;
-  /** How often it has been named. */
+  /** Number of renames so far. */
   names: number;
 }
 
-/** What can be done to a container. */
+/** Action on a container. */
 export type Verb =
   | 'run'
   | 'start'
@@ -38,7 +41,7 @@ export type Verb =
   | 'heal'
   | 'remove';
 
-/** Makes `count` places, spread over hosts and kinds. */
+/** Creates `count` empty slots, spread evenly over the hosts and container kinds. */
 export function makeSlots(count: number, hosts: number): Slot[] {
   return Array.from({ length: count }, (_, id) => ({
     id,
@@ -52,7 +55,10 @@ export function makeSlots(count: number, hosts: number): Slot[] {
   }));
 }
 
-/** What can be done to a container as it is; what is more likely is there more than once. */
+/**
+ * Returns the actions that are valid in a slot's current state. Repeated entries raise an action's
+ * probability.
+ */
 export function verbsFor({ status, kind, isConnected, isIll }: Slot): readonly Verb[] {
   if (status === 'absent') return ['run'];
   if (status === 'exited') return ['start', 'start', 'start', 'rename', 'remove'];
@@ -64,13 +70,13 @@ export function verbsFor({ status, kind, isConnected, isIll }: Slot): readonly V
   ];
 }
 
-/** Chooses what is done to a place. */
+/** Chooses a random valid action for a slot. */
 export function chooseVerb(slot: Slot, random: Random): Verb {
   const verbs = verbsFor(slot);
   return verbs[Math.floor(random.next() * verbs.length)] ?? 'remove';
 }
 
-/** What a place is like after something was done. */
+/** Updates a slot's state to reflect an action. */
 export function applyVerb(slot: Slot, verb: Verb): void {
   switch (verb) {
     case 'run':
@@ -107,13 +113,15 @@ export function applyVerb(slot: Slot, verb: Verb): void {
   }
 }
 
-/** Networks of the test: containers are born on the first one, and connected to the second one. */
+/**
+ * Networks of the test. Containers start on the first network and may later connect to the second.
+ */
 export interface NetworkNames {
   readonly first: string;
   readonly second: string;
 }
 
-/** By which names, on which networks, a container is to be found: pairs of network and name. */
+/** Returns the pairs of network and name under which a slot's container must resolve. */
 export function namesOf(
   { status, kind, name, isConnected }: Slot,
   { first, second }: NetworkNames,

@@ -1,32 +1,32 @@
 import type { ClusterFacts, ContainerFact, HostFact } from './facts.ts';
 
-/** Labels by which a container joins a service. */
+/** Labels with which a container joins a discovered service. */
 export const SERVICE_LABEL = 'weft.service';
 export const NETWORK_LABEL = 'weft.network';
 
-/** An end on a network that there must be, by what an engine says. */
+/** Endpoint that must exist according to an engine's container list. */
 export interface TrueEnd {
   readonly host: string;
   readonly container: ContainerFact;
   readonly network: string;
-  /** Absent where the engine does not know: the agent made the end by itself. */
+  /** IPv4 address. Absent if the agent created the endpoint without the engine. */
   readonly address?: string;
   readonly address6?: string;
   readonly mac?: string;
-  /** What the container is found by on the network, in lower case. */
+  /** Lowercase DNS names of the container on the network. */
   readonly names: readonly string[];
-  /** The service that it joins there; absent if it joins none. */
+  /** Service that the container joins on this network, if any. */
   readonly service?: string;
-  /** Whether it is among the addresses of its service. */
+  /** True if the container must be an eligible backend of its service. */
   readonly serves: boolean;
 }
 
-/** What there must be, by what the engines of all hosts say. */
+/** Derives the expected endpoints from the containers of all engines. */
 export function trueEnds({ hosts }: ClusterFacts): readonly TrueEnd[] {
   return hosts.flatMap((host) => host.containers.flatMap((one) => endsOf(host, one)));
 }
 
-/** Whether a container has processes, and so a network namespace of its own. */
+/** Checks whether a container has processes, and therefore its own network namespace. */
 export function isAlive({ status }: ContainerFact): boolean {
   return status === 'running' || status === 'paused';
 }

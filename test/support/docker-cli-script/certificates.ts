@@ -4,7 +4,7 @@ import { step } from './step.ts';
 const TLS = "node ls --format '{{.Hostname}} {{.TLSStatus}}'";
 const ROTATION = "info --format '{{.Swarm.Cluster.RootRotationInProgress}}'";
 
-/** Certificates, the root that they come from, and what managers are locked by. */
+/** Chapter on join tokens, certificates, CA rotation and autolock. */
 export const CERTIFICATES: Chapter = {
   name: 'certificates',
   steps: [

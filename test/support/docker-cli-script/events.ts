@@ -3,7 +3,7 @@ import { IDLE, QUICK, step } from './step.ts';
 
 const FORMAT = "--format '{{.Type}} {{.Action}} {{.Scope}} {{.Actor.Attributes.name}}'";
 
-/** What events tell of objects that come, change and go. */
+/** Chapter on the events for created, updated and removed objects. */
 export const EVENTS: Chapter = {
   name: 'events',
   steps: [
@@ -30,7 +30,7 @@ export const EVENTS: Chapter = {
       `events --since {since} --until {now} --filter type=network --filter scope=swarm ${FORMAT}`,
       {
         weft: {
-          reason: 'a network has its subnet from the first moment: that is no change',
+          reason: 'weft allocates the subnet at creation, so no update event follows',
           exitCode: 0,
           stdout: 'network create swarm app\nnetwork remove swarm app',
         },

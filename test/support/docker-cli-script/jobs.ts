@@ -3,7 +3,7 @@ import { IDLE, QUICK, step } from './step.ts';
 
 const DONE = 'weft/busybox sh -c true';
 
-/** Services whose tasks come to an end. */
+/** Chapter on replicated and global jobs. */
 export const JOBS: Chapter = {
   name: 'jobs',
   steps: [

@@ -1,7 +1,7 @@
 import type { Chapter } from '../docker-cli.ts';
 import { step } from './step.ts';
 
-/** The end of the cluster. */
+/** Chapter in which all nodes leave the cluster. */
 export const LEAVE: Chapter = {
   name: 'leave',
   steps: [

@@ -2,17 +2,17 @@ import type { Chapter } from '../docker-cli.ts';
 import { refused, step } from './step.ts';
 
 const NOT_MADE = {
-  reason: 'a network that overlaps another one is not made',
+  reason: 'weft does not create a network with an overlapping subnet',
   exitCode: 1,
   stderr: 'not found',
 };
-/** CLIs have different words for it. */
+/** Mask for the "not found" error, whose wording differs between CLI versions. */
 const NOT_FOUND = [
   /^.*(?:network overlap not found|No such network: overlap)(?:\nexit status 1)?$/gm,
   'not found',
 ] as const;
 
-/** Overlay networks: options, lists, and what is refused. */
+/** Chapter on overlay networks: options, lists and rejected requests. */
 export const NETWORKS: Chapter = {
   name: 'networks',
   steps: [
@@ -29,7 +29,7 @@ export const NETWORKS: Chapter = {
     step("network ls --filter label=tier=db --format '{{.Name}}'"),
     step("network ls --filter name=ba --filter driver=overlay --format '{{.Name}}'", {
       weft: {
-        reason: 'a part of a name is enough, as it is documented and as it is for other networks',
+        reason: 'the name filter matches substrings, as documented and as for other networks',
         exitCode: 0,
         stdout: 'back',
       },
@@ -46,7 +46,7 @@ export const NETWORKS: Chapter = {
     step("network inspect ingress --format '{{.Ingress}} {{(index .IPAM.Config 0).Subnet}}'"),
     step('network create -d overlay front'),
     step('network create -d overlay --subnet 10.90.0.0/25 overlap', {
-      // The Swarm finds out later, and the network never works.
+      // Docker Swarm accepts the request and detects the overlap later, so the network never works.
       weft: refused(
         'rpc error: code = InvalidArgument desc = Cannot use 10.90.0.0/25 as a subnet: it overlaps 10.90.0.0/24 of network back',
       ),

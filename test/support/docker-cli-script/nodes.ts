@@ -3,7 +3,7 @@ import { refused, step } from './step.ts';
 
 const ROLES = "node ls --format '{{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}'";
 
-/** Nodes: lists, labels, availability, roles, and one that leaves and comes back. */
+/** Chapter on nodes: lists, labels, availability, roles, leaving and rejoining. */
 export const NODES: Chapter = {
   name: 'nodes',
   steps: [
@@ -26,7 +26,7 @@ export const NODES: Chapter = {
     ),
     step('node inspect host2'),
     step('node inspect --pretty host2', {
-      // Plugins are others.
+      // weft and Docker list different plugins.
       masks: { patterns: [[/^Plugins:\n(?: .*\n)+/gm, 'Plugins: <PLUGINS>\n']] },
     }),
     step("node inspect host2 nosuch --format '{{.Description.Hostname}}'"),
@@ -57,14 +57,14 @@ export const NODES: Chapter = {
     step(ROLES, {
       until: /host2 Ready Active Reachable/,
       weft: {
-        reason: 'it was not promoted',
+        reason: 'weft refused to promote the node',
         exitCode: 0,
         stdout: '<NODE-1> Ready Active Leader\n<NODE-2> Ready Active\n<NODE-3> Ready Active',
       },
     }),
     step('node demote host2', {
       weft: {
-        reason: 'it was not promoted',
+        reason: 'weft refused to promote the node',
         exitCode: 0,
         stdout: 'Node <ID> is already a worker.',
       },
@@ -74,7 +74,7 @@ export const NODES: Chapter = {
     step(ROLES, { until: /host3 Down/ }),
     step("node inspect host3 --format '{{.ID}} {{.Status.State}} {{.Status.Message}}'", {
       weft: {
-        reason: 'a node that leaves says so, and its heartbeat has not failed',
+        reason: 'a leaving node notifies the manager, so no heartbeat fails',
         exitCode: 0,
         stdout: '<ID> down node left the cluster',
       },

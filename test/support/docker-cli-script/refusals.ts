@@ -1,7 +1,7 @@
 import type { Chapter } from '../docker-cli.ts';
 import { IDLE, QUICK, step } from './step.ts';
 
-/** Wrong uses. */
+/** Chapter on invalid commands and their error messages. */
 export const REFUSALS: Chapter = {
   name: 'refusals',
   steps: [

@@ -12,7 +12,10 @@ import { STACKS } from './stacks.ts';
 import { SWARM } from './swarm.ts';
 import { UPDATES } from './updates.ts';
 
-/** The whole script: a cluster is made in the first chapter and is gone after the last one. */
+/**
+ * Chapters in execution order. The first chapter creates the cluster and the last chapter dissolves
+ * it.
+ */
 export const SCRIPT: readonly Chapter[] = [
   SWARM,
   CERTIFICATES,

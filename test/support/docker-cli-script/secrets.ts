@@ -1,7 +1,7 @@
 import type { Chapter, Step } from '../docker-cli.ts';
 import { refused, step } from './step.ts';
 
-/** Secrets and configs have the same commands. */
+/** Returns the steps for secrets or for configs, which have the same commands. */
 function stepsOf(kind: 'secret' | 'config'): readonly Step[] {
   return [
     step(`${kind} create first -`, { input: 'one\n' }),
@@ -11,7 +11,7 @@ function stepsOf(kind: 'secret' | 'config'): readonly Step[] {
     step(`${kind} ls --filter label=tier=db --format '{{.Name}}'`),
     step(`${kind} ls --filter name=first --format '{{.Name}} {{.Labels}}'`),
     step(`${kind} ls --filter name=second --format '{{json .}}'`, {
-      masks: { patterns: [[/tier=db,owner=me/g, 'owner=me,tier=db']] }, // in no order
+      masks: { patterns: [[/tier=db,owner=me/g, 'owner=me,tier=db']] }, // The label order varies.
     }),
     step(`${kind} ls --filter nosuch=1`),
     step(`${kind} inspect first`),
@@ -32,18 +32,18 @@ function stepsOf(kind: 'secret' | 'config'): readonly Step[] {
       ),
     }),
     step(`${kind} rm third`, {
-      // CLIs have different words for it.
+      // The wording of this error differs between CLI versions.
       masks: {
         patterns: [[/^.*(?:\w+ third not found|No such \w+: third)$/gm, 'not found']],
       },
-      weft: { reason: 'it was not made', exitCode: 1, stderr: 'not found' },
+      weft: { reason: 'weft refused to create the object', exitCode: 1, stderr: 'not found' },
     }),
     step(`${kind} ls`),
   ];
 }
 
-/** Secrets. */
+/** Chapter on the `docker secret` commands. */
 export const SECRETS: Chapter = { name: 'secrets', steps: stepsOf('secret') };
 
-/** Configs. */
+/** Chapter on the `docker config` commands. */
 export const CONFIGS: Chapter = { name: 'configs', steps: stepsOf('config') };

@@ -3,7 +3,9 @@ import { IDLE, QUICK, step } from './step.ts';
 
 const NODES = { nodes: true } as const;
 
-/** Services of all modes: how they are made, listed, inspected, scaled and removed. */
+/**
+ * Chapter on creating, listing, inspecting, scaling and removing replicated and global services.
+ */
 export const SERVICES: Chapter = {
   name: 'services',
   steps: [
@@ -65,12 +67,12 @@ export const SERVICES: Chapter = {
     step('service ls --filter name=ports', { until: /1\/1/ }),
     step('service ps ports', {
       until: /Running +Running/,
-      // The engine has a port of each family of addresses.
+      // The engine lists each port once per address family.
       masks: {
         nodes: true,
         patterns: [
           [/(\*:[^,\s]+)(?:,\1)+/g, '$1'],
-          [/(\S+udp),(\S+tcp)/g, '$2,$1'], // in no order
+          [/(\S+udp),(\S+tcp)/g, '$2,$1'], // The port order varies.
         ],
       },
     }),
@@ -102,7 +104,7 @@ export const SERVICES: Chapter = {
     step('secret rm token'),
     step('config rm settings'),
     step('network rm app', {
-      // weft has their names here.
+      // weft names the network and the service, while Docker Swarm prints their IDs.
       masks: {
         patterns: [
           [/network \S+ is in use by service \S+/g, 'network <N> is in use by service <S>'],

@@ -28,13 +28,13 @@ networks:
     driver: overlay
 `;
 
-/** The same with more of one service, and without the other one. */
+/** Variant of {@link COMPOSE} with three `web` replicas and no `worker` service. */
 const SMALLER = COMPOSE.replace(/ {2}worker:[\s\S]*?(?=networks:\n {2}front)/, '').replace(
   'replicas: 2',
   'replicas: 3',
 );
 
-/** Stacks of services, by compose files. */
+/** Chapter on stacks deployed from Compose files. */
 export const STACKS: Chapter = {
   name: 'stacks',
   steps: [

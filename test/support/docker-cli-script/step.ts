@@ -1,16 +1,25 @@
 import type { Step, WeftAnswer } from '../docker-cli.ts';
 
-/** What every service of a script is created with: no registry is asked, and stops are quick. */
+/**
+ * Flags for every `service create` in the script. The flags avoid registry lookups and stop tasks
+ * immediately.
+ */
 export const QUICK = '--no-resolve-image --label weft.runtime=process --stop-signal SIGKILL';
-/** An image of every engine, and a command that it has as well as a host. */
+/**
+ * Image and command of an idle task. Every test engine has the image, and the command also exists
+ * on hosts.
+ */
 export const IDLE = 'weft/busybox sleep 1000000';
 
-/** A use of the docker CLI, on the first node unless it says otherwise. */
+/** Defines a step that runs the docker CLI, by default on the first node. */
 export function step(args: string, more: Partial<Omit<Step, 'args'>> = {}): Step {
   return { on: 1, ...more, args };
 }
 
-/** A refusal of what weft does not have: its own sentence is the reason. */
+/**
+ * Returns the expected result for a request that only weft refuses. The error message doubles as
+ * the reason.
+ */
 export function refused(sentence: string): WeftAnswer {
   return { reason: sentence, exitCode: 1, stderr: `Error response from daemon: ${sentence}` };
 }

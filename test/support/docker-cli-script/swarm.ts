@@ -4,7 +4,9 @@ import { refused, step } from './step.ts';
 const STATE =
   "info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}} {{.Swarm.Nodes}} {{.Swarm.Managers}}'";
 
-/** From three hosts in no cluster to a Swarm of a manager and two workers, and its settings. */
+/**
+ * Chapter that forms a cluster of one manager and two workers, then changes the cluster's settings.
+ */
 export const SWARM: Chapter = {
   name: 'swarm',
   steps: [

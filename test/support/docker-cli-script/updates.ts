@@ -1,7 +1,7 @@
 import type { Chapter } from '../docker-cli.ts';
 import { IDLE, QUICK, step } from './step.ts';
 
-/** Services that change while they run, and go back. */
+/** Chapter on service updates and rollbacks. */
 export const UPDATES: Chapter = {
   name: 'updates',
   steps: [
@@ -74,7 +74,7 @@ export const UPDATES: Chapter = {
     step('service rollback fresh'),
     step(
       "service update --no-resolve-image --restart-condition none --update-monitor 2s --update-failure-action pause --args 'nonsense' fresh",
-      // Why it failed is the runtime's to say.
+      // The error text depends on the task runtime.
       { masks: { patterns: [[/^1\/1:.*$/gm, '1/1: <ERROR>']] } },
     ),
     step("service inspect fresh --format '{{.UpdateStatus.State}} {{.UpdateStatus.Message}}'", {

@@ -1,4 +1,6 @@
-// Fills in what Go's text/template makes of the templates in cases.json:  go run record.go <cases.json >new.json
+// Records the output of Go's text/template for each template in cases.json.
+//
+//	go run record.go <cases.json >new.json
 package main
 
 import (
@@ -11,10 +13,10 @@ import (
 
 type file struct {
 	Data  any          `json:"data"`
-	Cases [][2]*string `json:"cases"` // template and output; null where Go refuses the template, or the data
+	Cases [][2]*string `json:"cases"` // Pairs of template and output. The output is null if parsing or execution fails.
 }
 
-// Functions of the docker CLI (cli/templates).
+// Template functions of the docker CLI (cli/templates).
 var functions = template.FuncMap{
 	"json": func(value any) string {
 		var text bytes.Buffer
@@ -48,7 +50,7 @@ var functions = template.FuncMap{
 	},
 }
 
-// Whole numbers of JSON are integers of Go.
+// Converts whole JSON numbers from float64 to int, recursively.
 func withIntegers(value any) any {
 	switch typed := value.(type) {
 	case map[string]any:
