@@ -4,57 +4,74 @@ export interface ListenAddress {
   readonly port: number;
 }
 
-/** How an agent answers for names. */
+/** Options of the agent's DNS server. */
 export interface DnsOptions {
-  /** Where the host's own programs ask; absent: nowhere. */
+  /**
+   * Address of the stub resolver for the host's own programs. Absent if the stub resolver is off.
+   */
   readonly stub?: ListenAddress;
-  /** Who is asked for all other names; none: those that the host asks. Addresses. */
+  /**
+   * Upstream resolvers for names outside the cluster, as IP addresses. An empty list selects the
+   * host's resolvers.
+   */
   readonly upstreams: readonly ListenAddress[];
 }
 
-/** How much the agent logs, most first. */
+/** Log levels, from most to least verbose. */
 export const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
-/** So many of something that tasks may reserve, or one of it by name. */
+/** Generic resource that tasks can reserve: a count of interchangeable units, or one named unit. */
 export type NodeResource =
   | { readonly kind: string; readonly count: number }
   | { readonly kind: string; readonly name: string };
 
-/** The configuration of one agent, checked. */
+/** Validated configuration of an agent. */
 export interface AgentOptions {
-  /** What must survive a restart of the machine. Absolute. */
+  /** Absolute path of the directory for files that must survive a reboot. */
   readonly stateDirectory: string;
-  /** What must survive the process, and not a boot. Absolute. */
+  /** Absolute path of the directory for files that survive an agent restart but not a reboot. */
   readonly runDirectory: string;
-  /** The API's unix socket. Absolute. */
+  /** Absolute path of the API's Unix socket. */
   readonly socketPath: string;
-  /** The Docker engine's unix socket, which need not be served; absent: there is to be none. Absolute. */
+  /**
+   * Absolute path of the Docker Engine's Unix socket. The engine may be down. Absent if the agent
+   * uses no engine.
+   */
   readonly engineSocketPath?: string;
-  /** Where this host's engine finds its network driver; absent: nowhere. Absolute. */
+  /**
+   * Absolute path of the network driver's socket for this host's engine. Absent if the driver is
+   * off.
+   */
   readonly dockerPluginSocketPath?: string;
-  /** IP address or interface at which other nodes reach this one; absent: the default route's. */
+  /**
+   * IP address or interface at which other nodes reach this node. Defaults to the address of the
+   * default route.
+   */
   readonly advertiseAddress?: string;
-  /** Where a manager takes sessions of agents. */
+  /** Address on which a manager accepts sessions of nodes. */
   readonly listenAddress: ListenAddress;
-  /** UDP and TCP port of memberlist's protocol. */
+  /** UDP and TCP port of the memberlist protocol. */
   readonly gossipPort: number;
   /** UDP port of VXLAN. */
   readonly dataPathPort: number;
-  /** Threads that handle packets; absent: as many as suit the machine. */
+  /** Number of packet threads. The default depends on the host's CPU cores. */
   readonly packetThreads?: number;
-  /** False if UDP is never segmented or joined by the kernel. */
+  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
-  /** Where `/metrics` is served; absent: nowhere. */
+  /** Address that serves `/metrics`. Absent if metrics are off. */
   readonly metricsAddress?: ListenAddress;
-  /** Absent: nothing here answers for names. */
+  /** DNS options. Absent if the agent serves no DNS. */
   readonly dns?: DnsOptions;
   readonly logLevel: LogLevel;
-  /** This node's name in the cluster. */
+  /** Name of this node in the cluster. */
   readonly hostname: string;
-  /** What the names of tasks' network namespaces start with: agents that share a kernel differ in it. */
+  /**
+   * Name prefix of the tasks' network namespaces. Agents that share a kernel need different
+   * prefixes.
+   */
   readonly netnsPrefix: string;
-  /** What constraints on `engine.labels.*` see. */
+  /** Labels that `engine.labels.*` constraints match. */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly NodeResource[];
 }

@@ -8,11 +8,12 @@ import { systemLog } from './io/system.ts';
 /**
  * Runs an agent until SIGTERM or SIGINT.
  *
- * @throws {Error} if it cannot start, or if a part without which it is of no use has died
+ * @throws {Error} if the agent cannot start, or an essential component fails
  */
 export async function runAgent(options: AgentOptions): Promise<void> {
   limitFreeMemory();
-  // They load their code while this thread loads the rest: what the last agent left is waiting.
+  // The packet threads load their code while this thread loads the rest. Packets of running tasks
+  // wait until both finish.
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const threads = Array.from({ length: packetThreads }, () => new PacketThread());
   const { HostAgent } = await import('./host-agent.ts');
@@ -32,11 +33,13 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     collectWhenIdle();
     await stopped.promise.finally(() => agent.stop());
   } finally {
-    await Promise.all(threads.map((thread) => thread.close())); // if this host is in no cluster
+    await Promise.all(threads.map((thread) => thread.close())); // No node owns them outside a cluster.
   }
 }
 
-/** Explains an error of the system that names a file, such as a file in place of a directory. */
+/**
+ * Adds context to a system error that names a path, such as a file found where a directory belongs.
+ */
 function toStartError(error: unknown): unknown {
   const hasPath = error instanceof Error && 'syscall' in error && 'path' in error;
   return hasPath ? new Error(`Cannot start the agent: ${error.message}`, { cause: error }) : error;

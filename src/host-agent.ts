@@ -16,31 +16,41 @@ import { SYSTEM_CLOCK } from './io/system.ts';
 import { ClusterLifecycle } from './node/cluster-lifecycle.ts';
 import { isForEngine, type SwarmRole, withEngine } from './node/containers/engine-api.ts';
 import { HostReconciler } from './node/host-network/host-reconciler.ts';
+import { hostFacts } from './node/host-options.ts';
 import { localApi } from './node/local-api.ts';
 import type { ManagerHost } from './node/manager/manager-host.ts';
-import { hostFacts, nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
+import { nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
 
-/** The configuration of an agent, with what it lacked. */
+/** Interval between checks that the agent's socket files still exist. */
+const SOCKET_INTERVAL_MS = 2_000;
+
+/** API paths that a host can serve without the cluster state. */
+const HOST_PATHS: ReadonlySet<string> = new Set(['/_ping', '/info', '/version']);
+
+/** Agent configuration with the number of packet threads resolved. */
 export interface HostAgentOptions extends AgentOptions {
   readonly packetThreads: number;
 }
 
-/** Interval between looks at the files of the agent's sockets. */
-const SOCKET_INTERVAL_MS = 2_000;
-
-/** One host's agent: wires its parts to the machine, and starts and stops them in order. */
+/**
+ * Agent of one host. Wires the components to the operating system, and starts and stops them in
+ * order.
+ */
 export class HostAgent {
   readonly #options: HostAgentOptions;
   readonly #log: Log;
   readonly #engine: Engine;
   readonly #watcher: EngineWatcher;
-  /** Undefined until the host is known to have all that weft needs. */
+  /**
+   * Subscription to the kernel's network changes. Undefined until the host has passed the
+   * prerequisite checks.
+   */
   #changes: KernelChanges | undefined;
   readonly #reconciler: HostReconciler;
   readonly #membership: ClusterLifecycle;
   readonly #servers: HttpServer[] = [];
 
-  /** @param onFailure - Told of a failure after which the agent is of no use. */
+  /** @param onFailure - Called after a fatal failure of the agent. */
   constructor(options: HostAgentOptions, log: Log, onFailure: (error: Error) => void) {
     this.#options = options;
     this.#log = log;
@@ -56,10 +66,11 @@ export class HostAgent {
   }
 
   /**
-   * Serves the API, and takes up the work where the last agent left it.
+   * Serves the API and resumes the work of the previous agent.
    *
-   * @param threads - For this host's data plane, if it is in a cluster.
-   * @throws {Error} if something that weft needs is missing or taken; nothing stays running then
+   * @param threads - Packet threads for the data plane, used if this host is in a cluster.
+   * @throws {Error} if a prerequisite is missing or a resource is in use; nothing keeps running
+   *   then
    */
   async start(threads: readonly PacketThread[]): Promise<void> {
     this.#membership.recall();
@@ -85,7 +96,7 @@ export class HostAgent {
     this.#log.info({ socket: socketPath, inCluster }, 'agent ready');
   }
 
-  /** Lets go of everything. Tasks and the flows of their clients go on until the next agent. */
+  /** Stops the agent. Tasks keep running, and their flows are kept for the next agent. */
   async stop(): Promise<void> {
     await this.#reconciler.close();
     for (const server of this.#servers) await server.close();
@@ -94,7 +105,7 @@ export class HostAgent {
     this.#changes?.close();
   }
 
-  /** Keeps the file of a server's socket where clients look for it. */
+  /** Registers a server, and recreates its socket file whenever the file is deleted. */
   #serveSocket(path: string, server: HttpServer): void {
     this.#servers.push(server);
     this.#reconciler.add({
@@ -107,8 +118,9 @@ export class HostAgent {
   }
 
   /**
-   * Answers the engine about its networks of driver weft, also in no cluster: with a refusal, which is faster
-   * than the engine's own search for a driver. Without it all else goes on.
+   * Serves weft's network driver to the engine. Outside a cluster the driver refuses requests,
+   * which is faster than the engine's search for a missing driver. The agent continues if the
+   * socket cannot be opened.
    */
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;
@@ -118,7 +130,10 @@ export class HostAgent {
       const api = pluginApi({ log: this.#log, driver });
       this.#serveSocket(path, await serveHttp(api, { kind: 'unix', path }));
     } catch (error) {
-      this.#log.warn({ path, error: String(error) }, 'the engine does not get a network driver');
+      this.#log.warn(
+        { path, error: String(error) },
+        'cannot serve the network driver to the engine',
+      );
     }
   }
 
@@ -159,7 +174,9 @@ export class HostAgent {
     }).fetch;
   }
 
-  /** Loaded last: packets wait for nothing that only counts them. */
+  /**
+   * Serves `/metrics`. Loads the metrics code last, so that it does not delay packet forwarding.
+   */
   async #publishMetrics(address: ListenAddress): Promise<void> {
     const { agentMetrics } = await import('./node/agent-metrics.ts');
     const metrics = agentMetrics(
@@ -192,14 +209,14 @@ async function requirePrerequisites(): Promise<void> {
   throw new Error(`Cannot start the agent: this host lacks\n${lines.join('\n')}`);
 }
 
-/** What a host says of itself needs no state of the cluster. */
-const OF_HOST: ReadonlySet<string> = new Set(['/_ping', '/info', '/version']);
-
-/** A manager answers once it has the cluster's state; until then people hear of its host, or wait. */
+/**
+ * Returns the manager's API if the manager should serve `path`. Until the manager is ready, the
+ * host serves {@link HOST_PATHS} itself and other requests wait.
+ */
 function managerApiFor(
   path: string,
   manager: ClusterLifecycle['manager'],
 ): ManagerHost['api'] | undefined {
   if (manager === undefined || manager.isLocked || manager.isLeaving) return undefined;
-  return manager.isReady || !OF_HOST.has(path) ? manager.api : undefined;
+  return manager.isReady || !HOST_PATHS.has(path) ? manager.api : undefined;
 }

@@ -15,29 +15,55 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import type { AddressChoice, Identity } from './files/identity.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 
-/** Time that a lost address has to return before the node uses another one of the same interface. */
+/**
+ * Delay before the node replaces a lost address with another existing address of the same
+ * interface.
+ */
 const RETURN_MS = 2_000;
-/** Time that an interface has to get an address before the node uses another interface. */
+/** Delay before the node replaces a lost address with an address of another interface. */
 const OTHER_DEVICE_MS = 15_000;
-/** MTU of an interface that no agent has seen. */
+/** MTU to assume if no agent has recorded the interface's MTU. */
 const MTU_BYTES_DEFAULT = 1_500;
 
-/** The address at which other nodes reach a member, and how it was chosen. */
+/**
+ * Delay from a kernel notification to the check of the addresses. One check covers a burst of
+ * changes.
+ */
+const CHECK_DELAY_MS = 500;
+/** Interval between searches for a replacement while the advertised address is missing. */
+const SEARCH_INTERVAL_MS = 1_000;
+
+/** Advertised address of a node, and how the address was chosen. */
 export interface Advertised {
   readonly advertiseAddress: string;
   readonly addressChoice?: Partial<AddressChoice>;
 }
 
-/** An underlay, and what gave its address: see {@link AddressChoice}. */
+/** Underlay of a node, and the request or flag that selected it. See {@link AddressChoice}. */
 export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
   readonly underlay: Underlay;
 }
 
+export interface AddressWatchDeps {
+  readonly log: Log;
+  /** Underlay at the start of the watch. */
+  readonly underlay: Underlay;
+  /**
+   * Finds the advertised address or a replacement. `missingMs` is the time since the address was
+   * lost.
+   */
+  readonly locate: (missingMs: number) => Promise<Underlay>;
+  /** Called when the host loses the address and when the address returns. */
+  readonly onMissing: (isMissing: boolean) => void;
+  /** Called once, when the node must restart on another underlay. The watch is closed by then. */
+  readonly onMoved: (underlay: Underlay) => void;
+}
+
 /**
- * Finds the address of a member that starts. Another address takes the place of a lost one, unless a request or a flag
- * gave the address. A new `--advertise-addr` of the agent changes the address, too.
+ * Finds the underlay of a node at agent startup. Replaces a lost address, unless a request or flag
+ * named that address. A changed `--advertise-addr` also changes the address.
  *
- * @param flag - The agent's `--advertise-addr`.
+ * @param flag - Value of the agent's `--advertise-addr`.
  */
 export async function findMemberUnderlay(
   ip: IpCommand,
@@ -66,11 +92,13 @@ export async function findMemberUnderlay(
   return { underlay: await finder.locate(RETURN_MS), ...given };
 }
 
-/** Finds the address of a member again after changes of the host's interfaces. */
+/**
+ * Finder of a node's advertised address, or its replacement, after the host's interfaces change.
+ */
 export class UnderlayFinder {
   readonly #ip: IpCommand;
   readonly #advertised: Advertised;
-  /** Addresses that the host had beside the advertised one. */
+  /** Addresses that the host had when the advertised address was last present. */
   #others: ReadonlySet<string> = new Set();
 
   constructor(ip: IpCommand, advertised: Advertised) {
@@ -79,11 +107,11 @@ export class UnderlayFinder {
   }
 
   /**
-   * Finds the interface that has the address, or another address in its place.
+   * Finds the interface that has the advertised address, or finds a replacement address.
    *
-   * @param missingMs - Time since the host lost the address: it may return, so only an address that is new takes its
-   *   place at once.
-   * @returns an underlay that `isMissing` while there is nothing to use in place of the address
+   * @param missingMs - Time since the host lost the address. The address may return, so at first
+   *   only a newly added address replaces it.
+   * @returns an underlay with `isMissing` set if there is no replacement
    */
   async locate(missingMs: number): Promise<Underlay> {
     const { advertiseAddress: address, addressChoice = {} } = this.#advertised;
@@ -107,7 +135,8 @@ export class UnderlayFinder {
 }
 
 /**
- * Makes the identity of a node that starts, or goes on, at an address.
+ * Returns the identity of a node that starts or restarts on the given underlay, with a new
+ * generation.
  *
  * @param nowMs - Milliseconds since the Unix epoch.
  */
@@ -119,7 +148,7 @@ export function identityAt(
   const { advertiseAddress, addressChoice: before, listenAddress } = identity;
   const { address, device, mtuBytes } = underlay;
   const hasMoved = address !== advertiseAddress;
-  // A clock that was set back must not make this life look older than the last one.
+  // The generation must increase even if the clock was set back.
   const generation = Math.max(nowMs, identity.generation + 1);
   const movedAtMs = hasMoved ? generation : before?.movedAtMs;
   const renewed = (text: string): string => {
@@ -141,7 +170,11 @@ export function identityAt(
   };
 }
 
-/** @throws {Error} if nodes at one address could not reach the other */
+/**
+ * Checks that a new advertised address has the same IP family as the previous address.
+ *
+ * @throws {Error} if the families differ, because the other nodes could not reach this node
+ */
 function requireFamily(address: string, before: string): void {
   if (isSameFamily(parseIp(address), parseIp(before))) return;
   const family = before.includes(':') ? 'an IPv6' : 'an IPv4';
@@ -150,31 +183,13 @@ function requireFamily(address: string, before: string): void {
   );
 }
 
-/** Interval from a message of the kernel to the look at the addresses. One look covers a burst of changes. */
-const LOOK_INTERVAL_MS = 500;
-/** Interval between two searches for an address while the advertised one is missing. */
-const SEARCH_INTERVAL_MS = 1_000;
-
-/** Functions and facts that an {@link AddressWatch} needs. */
-export interface AddressWatchDeps {
-  readonly log: Log;
-  /** The address at the start of the watch. */
-  readonly underlay: Underlay;
-  /** Finds the address, or another one in its place, once the address has been missing for some time. */
-  readonly locate: (missingMs: number) => Promise<Underlay>;
-  /** Called when the host loses the address and when the address returns. */
-  readonly onMissing: (isMissing: boolean) => void;
-  /** Called once, when the node must start anew by another underlay. The watch has ended then. */
-  readonly onMoved: (underlay: Underlay) => void;
-}
-
-/** Watches the address at which other nodes reach this one. */
+/** Watcher that detects when this host loses or changes its advertised address. */
 export class AddressWatch {
   readonly #deps: AddressWatchDeps;
   readonly #events: AddressEvents | undefined;
   readonly #timer: NodeJS.Timeout;
   #missingSinceMs: number | undefined;
-  /** Undefined before the first search. */
+  /** Earliest time of the next periodic search. Undefined before the first search. */
   #searchAtMs: number | undefined;
   #isClosed = false;
 
@@ -183,8 +198,8 @@ export class AddressWatch {
     this.#events = openEvents(deps.log);
     if (deps.underlay.isMissing === true) this.#missingSinceMs = SYSTEM_CLOCK.nowMs();
     this.#timer = setTimeout(
-      () => void this.#look().then(() => this.#plan()),
-      LOOK_INTERVAL_MS,
+      () => void this.#check().then(() => this.#schedule()),
+      CHECK_DELAY_MS,
     ).unref();
   }
 
@@ -195,15 +210,18 @@ export class AddressWatch {
     this.#events?.close();
   }
 
-  /** Plans the next look. While the host has the address, only a message of the kernel causes a look. */
-  #plan(): void {
+  /**
+   * Schedules the next check. While the host has its address, only a kernel notification triggers a
+   * check.
+   */
+  #schedule(): void {
     if (this.#isClosed) return;
     if (this.#events === undefined || this.#missingSinceMs !== undefined) this.#timer.refresh();
     else this.#events.wait(() => this.#timer.refresh());
   }
 
-  /** Never rejects. */
-  async #look(): Promise<void> {
+  /** Searches for the address if the kernel reported a change or a search is due. Never rejects. */
+  async #check(): Promise<void> {
     const nowMs = SYSTEM_CLOCK.nowMs();
     const hasChanged = this.#events?.take() === true;
     const needsSearch = this.#missingSinceMs !== undefined || this.#events === undefined;
@@ -213,23 +231,26 @@ export class AddressWatch {
     try {
       const missingMs = this.#missingSinceMs === undefined ? 0 : nowMs - this.#missingSinceMs;
       const found = await this.#deps.locate(missingMs);
-      if (!this.#isClosed) this.#judge(found);
+      if (!this.#isClosed) this.#handle(found);
     } catch (error) {
       this.#deps.log.warn({ error: String(error) }, 'cannot read the addresses of this host');
     }
   }
 
-  #judge(found: Underlay): void {
+  #handle(found: Underlay): void {
     const { underlay, log, onMissing, onMoved } = this.#deps;
     const { address } = underlay;
     const wasMissing = this.#missingSinceMs !== undefined;
     if (found.isMissing === true) {
       if (wasMissing) return;
       this.#missingSinceMs = SYSTEM_CLOCK.nowMs();
-      log.warn({ address }, 'this host has lost the address that other nodes reach it by');
+      log.warn({ address }, 'this host has lost the address that it advertises');
       onMissing(true);
     } else if (found.address !== address || underlay.isMissing === true) {
-      log.warn({ before: address, address: found.address }, 'the node goes on at another address');
+      log.warn(
+        { before: address, address: found.address },
+        'restarting the node at another address',
+      );
       this.close();
       onMoved(found);
     } else if (wasMissing) {
@@ -240,7 +261,10 @@ export class AddressWatch {
   }
 }
 
-/** Without the kernel's messages the watch searches at every look. */
+/**
+ * Subscribes to the kernel's address notifications. Returns undefined on failure, and the watch
+ * then polls.
+ */
 function openEvents(log: Log): AddressEvents | undefined {
   try {
     return AddressEvents.open();

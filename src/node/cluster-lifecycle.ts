@@ -34,13 +34,8 @@ import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
 import { clusterInitOptions, stateSettings } from './init-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
-import {
-  leavingManager,
-  loadManager,
-  managerOptions,
-  promotionText,
-} from './manager/manager-promotion.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
+import { leavingManager, loadManager, managerOptions, promotionText } from './manager-promotion.ts';
 import type { Node } from './node.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
@@ -49,52 +44,51 @@ import { seekManagers, untilReady } from './seek-managers.ts';
 import { requestJoin } from './session/join-client.ts';
 import { ManagerRequests } from './session/manager-requests.ts';
 
-/** What {@link ClusterLifecycle} works with. */
 export type ClusterLifecycleDeps = Pick<
   ClusterMemberDeps,
   'log' | 'engine' | 'reconciler' | 'onFailure'
 >;
 
-/** How this host has got into a cluster. */
+/** Local results of creating or joining a cluster. */
 interface Joining extends ChosenAddresses {
-  /** Of its certificate. */
+  /** Private key of the node's certificate. */
   readonly key: string;
   readonly managers: readonly string[];
-  /** Of a cluster that it creates. */
+  /** Manager of the new cluster, if this host created the cluster. */
   readonly manager?: ManagerHost;
 }
 
-/** State that the last agent has left, and the node's present address. */
+/** Identity and certificate that the previous agent saved, and the node's current underlay. */
 type RecalledMember = Pick<MemberFacts, 'identity' | 'tls'> & ChosenUnderlay;
 
-/** Takes this host into a cluster and out of it, one change at a time. */
+/** Cluster membership of this host. Runs `init`, `join` and `leave`, one change at a time. */
 export class ClusterLifecycle {
   readonly #deps: ClusterLifecycleDeps;
   readonly #options: HostOptions;
-  readonly #home: NodeFiles;
+  readonly #files: NodeFiles;
   readonly #ip = new IpCommand();
-  /** Undefined while this host is in no cluster. */
+  /** Node and manager of this host. Undefined while the host is not in a cluster. */
   #member: ClusterMember | undefined;
   #changes: Promise<unknown> = Promise.resolve();
-  /** Set while a host that is in no cluster yet gets its keys. */
+  /** True while a join or init writes keys on a host that is not in a cluster yet. */
   #writesKeys = false;
   #obstacle: string | undefined;
-  /** What is left of the last agent, before anything is made of it. */
+  /** Pending read of the membership that the previous agent saved. */
   #recalled: Promise<RecalledMember | undefined> = Promise.resolve(undefined);
-  /** This host's identity while its node starts, or starts anew at another address. */
+  /** Identity of this host while its node starts, or restarts at another address. */
   #starting: Identity | undefined;
   readonly #gate = new RequestGate();
   #addressWatch: AddressWatch | undefined;
-  /** Packet threads that have loaded their code, until the first node of this agent takes them. */
+  /** Preloaded packet threads. The first node that this agent starts takes them. */
   #threads: readonly PacketThread[] | undefined;
 
   constructor(deps: ClusterLifecycleDeps, options: HostOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#home = new NodeFiles(options.stateDirectory, deps.log);
+    this.#files = new NodeFiles(options.stateDirectory, deps.log);
   }
 
-  /** Who this host is; undefined while it is in no cluster. */
+  /** Identity of this host's node. Undefined while the host is not in a cluster. */
   get identity(): Identity | undefined {
     return this.#member?.identity ?? this.#starting;
   }
@@ -107,12 +101,12 @@ export class ClusterLifecycle {
     return this.#member?.manager;
   }
 
-  /** What this host proves itself with; undefined while it is in no cluster. */
+  /** Certificate of this host's node. Undefined while the host is not in a cluster. */
   get certificate(): NodeCertificate | undefined {
     return this.#member?.certificate;
   }
 
-  /** State of this host's manager; undefined on a worker. */
+  /** Condition of this host's manager. Undefined on a worker. */
   get standing(): ManagerCondition | undefined {
     return this.#member?.standing;
   }
@@ -122,36 +116,45 @@ export class ClusterLifecycle {
     return this.#member?.recovery.report;
   }
 
-  /** Faults of this host's directories and interfaces, and of other nodes, with the command or event that ends them. */
+  /**
+   * Problems with this host's directories, clock and interfaces, and with other nodes. Each message
+   * names the remedy.
+   */
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
     const hasPorts = this.node?.assignments?.services.some(({ ports }) => ports.length > 0);
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
     const others = this.manager?.warnings ?? [];
     const clock = this.node?.session.clock.warning;
-    return [this.#obstacle, this.#home.problem, room, clock, ...closed, ...others].filter(
+    return [this.#obstacle, this.#files.problem, room, clock, ...closed, ...others].filter(
       (problem) => problem !== undefined,
     );
   }
 
-  /** Reason why this host is in no cluster, although it has files of one. */
+  /** Reason why this host is not in a cluster although it has cluster files. */
   get obstacle(): string | undefined {
     return this.#obstacle;
   }
 
-  /** Waits for the start, or for the move to another address. @returns false if that takes too long */
+  /**
+   * Waits until the node has started, or has restarted at another address.
+   *
+   * @returns false after a timeout
+   */
   async hasStarted(): Promise<boolean> {
     return await this.#gate.hasStarted();
   }
 
-  /** Begins to look who this host was, and by which interface: {@link resume} goes on from there. */
+  /**
+   * Starts reading the saved identity and locating the underlay. {@link resume} uses the result.
+   */
   recall(): void {
     this.#recalled = this.#recall();
-    this.#recalled.catch(() => {}); // it is thrown where it is waited for
+    this.#recalled.catch(() => {}); // `resume` awaits the promise and handles the error.
   }
 
   async #recall(): Promise<RecalledMember | undefined> {
-    const known = await this.#home.recall();
+    const known = await this.#files.recall();
     if (known === undefined) return undefined;
     this.#starting = known.identity;
     const { advertiseAddress: flag } = this.#options;
@@ -162,16 +165,16 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Takes up what {@link recall} has found: first the packets of an earlier agent's tasks, then the rest.
+   * Resumes the membership that {@link recall} found. Restores packet forwarding for running tasks
+   * first. If the node's files are missing or damaged, the host stays outside the cluster and
+   * {@link problems} explains why.
    *
-   * @param threads - For the data plane; taken once this host is in a cluster.
-   * If the files of the node are missing or damaged, this host is in no cluster, and {@link problems} says why.
-   *
-   * @throws {Error} if another file is damaged, or a port is taken
+   * @param threads - Packet threads for the data plane, used once this host is in a cluster.
+   * @throws {Error} if another file is damaged, or a port is in use
    */
   async resume(threads: readonly PacketThread[]): Promise<void> {
     this.#threads = threads;
-    // Who asks for a new cluster meanwhile must not get it in place of this one.
+    // A concurrent `init` must not replace the cluster that is being resumed.
     await this.#exclusively(async () => {
       const recalled = await this.#recalled.catch((error: unknown) => {
         if (!(error instanceof FileError)) throw error;
@@ -187,7 +190,7 @@ export class ClusterLifecycle {
     const { runDirectory } = this.#options;
     const generation = await nextGeneration(runDirectory, known.generation, SYSTEM_CLOCK.epochMs());
     const identity = identityAt(known, chosen, generation);
-    await this.#home.identity.keep(identity);
+    await this.#files.identity.keep(identity);
     const { underlay } = chosen;
     if (underlay.isMissing === true) {
       const { address } = underlay;
@@ -203,7 +206,7 @@ export class ClusterLifecycle {
     void this.#gate.open(member.manager);
   }
 
-  /** Watches the address of a member from now on. */
+  /** Starts watching the node's advertised address. */
   #watchAddress(member: ClusterMember): void {
     const { underlay, identity } = member;
     const finder = new UnderlayFinder(this.#ip, identity);
@@ -218,7 +221,10 @@ export class ClusterLifecycle {
     });
   }
 
-  /** Starts the node anew at another address, as a new agent would: tasks and their connections go on. */
+  /**
+   * Restarts the node at another address, like an agent restart. Tasks and their connections
+   * survive.
+   */
   async #move(member: ClusterMember, underlay: Underlay): Promise<void> {
     if (this.#member !== member) return;
     const { identity, certificate } = member;
@@ -239,20 +245,21 @@ export class ClusterLifecycle {
   /**
    * Creates a cluster with this host as its manager.
    *
-   * @returns the node's id
-   * @throws {LocalApiError} if a field is wrong or the host is in a cluster; nothing stays then
+   * @returns the node's ID
+   * @throws {LocalApiError} if a field is invalid or the host is already in a cluster; the host is
+   *   then unchanged
    */
   async init(request: InitRequest): Promise<string> {
     return await this.#entering(async () => {
       const { Restore: restore, ForceNewCluster: isForced = false } = request;
       if (isForced && restore === undefined) return await this.#forceNewCluster();
-      const wishes = clusterInitOptions(request);
-      await this.#requireRoom(request);
+      const requested = clusterInitOptions(request);
+      await this.#prepareInit(request);
       const addresses = await chooseAddresses(this.#ip, request, this.#options);
       const cluster = {
         dataPathPort: this.#options.dataPathPort,
         hostRoutes: await hostRoutes(this.#ip, HOST_DEVICE),
-        ...wishes,
+        ...requested,
       };
       const { log } = this.#deps;
       const options = managerOptions(this.#options, log, addresses, () => this.#member);
@@ -269,7 +276,7 @@ export class ClusterLifecycle {
         const managers = [formatHostPort(addresses.underlay.address, joining.managerPort)];
         const member = await this.#become(joined, { ...addresses, key, managers, manager });
         await manager.serve(member.certificate.identity);
-        await manager.untilLed();
+        await manager.waitForLeader();
         member.connect();
         await untilReady(member.node);
         return joined.nodeId;
@@ -281,11 +288,12 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Makes this host a node of a cluster. One that is a node of it already, but whose certificate has expired, gets
-   * another one and goes on. One that reaches no manager looks for managers at the given addresses.
+   * Joins this host to a cluster. An existing node with an expired certificate gets a new
+   * certificate. An existing node that reaches no manager searches for managers at the given
+   * addresses.
    *
-   * @throws {LocalApiError} if no manager takes this host in; nothing stays then
-   * @throws {Error} if this host cannot serve as a node: the managers are told that it left
+   * @throws {LocalApiError} if no manager admits this host; the host is then unchanged
+   * @throws {Error} if the node cannot start; the host then reports its leave to the managers
    */
   async join(request: JoinClusterRequest): Promise<void> {
     await this.#entering(async () => {
@@ -309,14 +317,18 @@ export class ClusterLifecycle {
         await member.followRole();
       } catch (error) {
         if (error instanceof HttpError) throw this.#postponePromotion(error);
-        // The managers have let it in already: a node that never was must not stay in their list as ready.
-        await this.#tellManagers(request.RemoteAddrs, { ...joined, key });
+        // The managers have already admitted the node. A node that failed to start must not stay
+        // listed as ready.
+        await this.#reportLeave(request.RemoteAddrs, { ...joined, key });
         throw error;
       }
     });
   }
 
-  /** Keeps a node that has joined, and that the managers cannot let in as one of them yet. */
+  /**
+   * Schedules a retry for a node that joined but cannot become a manager yet. Returns the error for
+   * the client.
+   */
   #postponePromotion(cause: HttpError): LocalApiError {
     this.#member?.retryRole();
     const message = `This node has joined, and becomes a manager by itself once this is resolved: ${cause.message}`;
@@ -324,9 +336,9 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Stops this host's tasks and takes it out of the cluster.
+   * Stops this host's tasks and leaves the cluster.
    *
-   * @param force - Also if it is a manager; the cluster ends with the last one.
+   * @param force - True to leave even as a manager. The cluster ends when its last manager leaves.
    */
   async leave(force: boolean): Promise<void> {
     if (force) this.#member?.stopWaiting();
@@ -337,27 +349,44 @@ export class ClusterLifecycle {
       }
       const { manager, likelyManagers, certificate } = this.#requireMember();
       if (manager !== undefined && !force) throw leavingManager(manager);
-      await this.#tellManagers(likelyManagers, certificate.identity);
+      await this.#reportLeave(likelyManagers, certificate.identity);
       await this.#forget();
     });
   }
 
-  /** Moves the cluster's state from a file of this manager to etcd. @throws {LocalApiError} if there is no manager */
+  /**
+   * Migrates the cluster state from this manager's SQLite file to etcd.
+   *
+   * @throws {LocalApiError} if this host is not a manager
+   */
   async moveState(state: InitState): Promise<void> {
     await this.#exclusively(() => this.#requireManager().moveState(stateSettings(state)));
   }
 
-  /** Writes a backup of the cluster's state. @throws {LocalApiError} if this host is no manager */
+  /**
+   * Writes a backup of the cluster state.
+   *
+   * @throws {LocalApiError} if this host is not a manager
+   */
   async backUp({ Path, Secret }: BackupRequest): Promise<void> {
     await this.#requireManager().backUp(Path, Secret);
   }
 
-  /** Where the cluster's state is. @throws {LocalApiError} if this host is no manager */
+  /**
+   * Returns the location of the cluster store and the list of managers.
+   *
+   * @throws {LocalApiError} if this host is not a manager
+   */
   async store(): Promise<StoreReport> {
     return await this.#requireManager().store();
   }
 
-  /** Opens the state of a manager that is locked. @throws {ManagerError} NOT_LOCKED; {StoreError} */
+  /**
+   * Unlocks this host's manager.
+   *
+   * @throws {ManagerError} NOT_LOCKED
+   * @throws {StoreError} if `unlockKey` is wrong
+   */
   async unlock(unlockKey: string): Promise<void> {
     const { manager } = this.#requireMember();
     if (manager?.isLocked !== true) {
@@ -366,13 +395,16 @@ export class ClusterLifecycle {
     await manager.unlock(unlockKey);
   }
 
-  /** Lets go of everything; tasks and flows go on until the next agent. */
+  /**
+   * Stops the node and the manager. Tasks keep running, and their flows are kept for the next
+   * agent.
+   */
   async close(): Promise<void> {
     this.#addressWatch?.close();
     this.#member?.stopWaiting();
     await this.#changes;
     await this.#member?.close();
-    this.#home.close();
+    this.#files.close();
   }
 
   #exclusively<Result>(change: () => Promise<Result>): Promise<Result> {
@@ -381,19 +413,24 @@ export class ClusterLifecycle {
     return done;
   }
 
-  /** A change that takes this host into a cluster. Where it fails, the keys that it has written are removed. */
+  /**
+   * Runs an init or join exclusively. Deletes the newly written keys if the host ends up outside a
+   * cluster.
+   */
   #entering<Result>(change: () => Promise<Result>): Promise<Result> {
     return this.#exclusively(async () => {
       try {
         return await change();
       } finally {
-        if (this.#member === undefined && this.#writesKeys) await this.#home.removeKeys();
+        if (this.#member === undefined && this.#writesKeys) await this.#files.removeKeys();
         this.#writesKeys = false;
       }
     });
   }
 
-  /** Goes on with the state that this manager has, when too few others are left. */
+  /**
+   * Recovers the cluster from this manager's state after a loss of quorum. Returns the node's ID.
+   */
   async #forceNewCluster(): Promise<string> {
     await this.#requireManager().forceNewCluster();
     return this.#requireMember().identity.nodeId;
@@ -414,11 +451,16 @@ export class ClusterLifecycle {
 
   async #orphan(): Promise<OrphanedState> {
     const { OrphanedState: Orphan } = await import('./orphaned-state.ts');
-    return new Orphan(this.#home, this.#options, this.#deps.log);
+    return new Orphan(this.#files, this.#options, this.#deps.log);
   }
 
-  /** Prepares for a new cluster. A backup may replace a damaged state. @throws {LocalApiError} */
-  async #requireRoom({ Restore: restore }: InitRequest): Promise<void> {
+  /**
+   * Checks that this host may create a cluster. For a restore, first leaves a cluster whose state
+   * is damaged.
+   *
+   * @throws {LocalApiError} if the host is in a cluster or has the state of one
+   */
+  async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
     if (restore !== undefined && this.manager?.isDamaged === true) {
       const { readBackup } = await import('../io/store/backup.ts');
       await readBackup(restore.Path, restore.Secret);
@@ -439,18 +481,21 @@ export class ClusterLifecycle {
 
   async #joinRequest(addresses: ChosenAddresses): Promise<HostJoinRequest> {
     this.#writesKeys = this.#member === undefined;
-    return await newJoinRequest(this.#options, addresses, await this.#home.encryptionKey.load());
+    return await newJoinRequest(this.#options, addresses, await this.#files.encryptionKey.load());
   }
 
-  /** Makes this host the node that the managers have let in. Keys are kept apart from who it is. */
+  /**
+   * Saves the managers' join response and starts the node. Keys are saved separately from the
+   * identity.
+   */
   async #become(
     { gossipKeys, certificate, trust, ...joined }: JoinResponse,
     { key, underlay, wanted, listenAddress, managers, manager }: Joining,
   ): Promise<ClusterMember> {
-    if (gossipKeys === undefined) await this.#home.gossipKeys.remove();
-    else await this.#home.gossipKeys.write(gossipKeys);
+    if (gossipKeys === undefined) await this.#files.gossipKeys.remove();
+    else await this.#files.gossipKeys.write(gossipKeys);
     const tls = { certificate, trust, key };
-    await this.#home.certificate.write(tls);
+    await this.#files.certificate.write(tls);
     const identity = {
       ...joined,
       listenAddress,
@@ -460,11 +505,11 @@ export class ClusterLifecycle {
       gossipPort: this.#options.gossipPort,
       generation: Date.now(),
     };
-    await this.#home.identity.write(identity);
+    await this.#files.identity.write(identity);
     try {
       return await this.#enter({ identity, tls, underlay, ...(manager && { manager }) });
     } catch (error) {
-      await this.#home.identity.remove();
+      await this.#files.identity.remove();
       throw error;
     }
   }
@@ -485,7 +530,7 @@ export class ClusterLifecycle {
     const member = await ClusterMember.start(
       {
         ...this.#deps,
-        home: this.#home,
+        files: this.#files,
         exclusively: (change) => this.#exclusively(change),
         onRemoved: () => {
           this.#exclusively(() => this.#forget()).catch(this.#deps.onFailure);
@@ -502,7 +547,10 @@ export class ClusterLifecycle {
     return member;
   }
 
-  /** Brings a node back to its cluster: after its certificate has expired, its managers have moved, or a recovery. */
+  /**
+   * Reconnects a node to its cluster after its certificate expired, its managers moved, or the
+   * cluster was recovered.
+   */
   async #joinAgain(
     member: ClusterMember,
     request: JoinClusterRequest,
@@ -516,7 +564,7 @@ export class ClusterLifecycle {
     if (!isExpired) {
       if (node.manager !== undefined) {
         if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
-        if (!node.session.isOutdated) return; // the node has found the recovered cluster by itself
+        if (!node.session.isOutdated) return; // The node already found the recovered cluster.
       }
       await seekManagers(node, managers, () => node.session.isUnknown);
     }
@@ -524,11 +572,14 @@ export class ClusterLifecycle {
       await this.#certifyAgain(member, request, digest);
       await seekManagers(node, managers);
     }
-    // A node takes its address on the ingress network at its start.
+    // A node reads its ingress address only at startup, so a changed address needs a restart.
     if (node.assignments?.ingressAddress !== ingressAddress) await this.#move(member, underlay);
   }
 
-  /** Gets a new certificate. The old one proves who the node is, and the token that the node may return. */
+  /**
+   * Requests a new certificate. The old certificate identifies the node, and the join token
+   * authorizes its return.
+   */
   async #certifyAgain(
     { certificate, underlay, identity }: ClusterMember,
     request: JoinClusterRequest,
@@ -545,17 +596,17 @@ export class ClusterLifecycle {
     await certificate.replace({ certificate: joined.certificate, trust: joined.trust, key });
   }
 
-  async #tellManagers(managers: readonly string[], tls: TlsIdentity): Promise<void> {
+  async #reportLeave(managers: readonly string[], tls: TlsIdentity): Promise<void> {
     const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
     await requests.leave().catch((error: unknown) => {
-      this.#deps.log.warn({ error: String(error) }, 'managers were not told of the leave');
+      this.#deps.log.warn({ error: String(error) }, 'cannot report the leave to a manager');
     });
   }
 
-  /** Ends a cluster that this host has not got into. */
+  /** Deletes a newly created cluster after this host failed to become its first node. */
   async #abandon(manager: ManagerHost): Promise<void> {
     this.#addressWatch?.close();
-    await this.#home.identity.remove();
+    await this.#files.identity.remove();
     await (this.#member ?? manager).leave();
     this.#member = undefined;
   }

@@ -12,31 +12,16 @@ import type { HostReconciler } from './host-network/host-reconciler.ts';
 import { describeHost, type HostOptions } from './host-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import type { ManagerHostOptions } from './manager/manager-lifecycle.ts';
-import { followRole, loadManager, managerOptions } from './manager/manager-promotion.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
+import { followRole, loadManager, managerOptions } from './manager-promotion.ts';
 import { Node } from './node.ts';
 import { NodeRecovery } from './node-recovery.ts';
 import { ManagerRequests } from './session/manager-requests.ts';
 
-/** What a {@link ClusterMember} works with. */
-export interface ClusterMemberDeps {
-  readonly log: Log;
-  /** This host's Docker engine; undefined if none is to be used. */
-  readonly engine: HostEngine | undefined;
-  readonly reconciler: HostReconciler;
-  readonly home: NodeFiles;
-  /** Told of a failure after which the agent is of no use. */
-  readonly onFailure: (error: Error) => void;
-  /** Makes a change when those before it are done: of a host's role, or of whether it is in a cluster. */
-  readonly exclusively: (change: () => Promise<void>) => Promise<void>;
-  /** The cluster has removed this host. */
-  readonly onRemoved: () => void;
-}
-
-/** Before a role that could not be taken up is tried again. */
+/** Delay before retrying a failed promotion or demotion. */
 const ROLE_RETRY_MS = 1_000;
 
-/** States that the leader gets, by the standing of this host's manager. */
+/** Manager state to report to the leader for each condition of this host's manager. */
 const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManagerState>> = {
   leading: 'reachable',
   following: 'reachable',
@@ -45,17 +30,34 @@ const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManage
   waiting: 'unreachable',
 };
 
-/** Who a host is in its cluster. */
+export interface ClusterMemberDeps {
+  readonly log: Log;
+  /** Docker Engine of this host. Undefined if the agent uses no engine. */
+  readonly engine: HostEngine | undefined;
+  readonly reconciler: HostReconciler;
+  readonly files: NodeFiles;
+  /** Called after a fatal failure of the agent. */
+  readonly onFailure: (error: Error) => void;
+  /** Runs a change of this host's role or membership after all earlier changes have finished. */
+  readonly exclusively: (change: () => Promise<void>) => Promise<void>;
+  /** Called when the cluster has removed this node. */
+  readonly onRemoved: () => void;
+}
+
+/** Identity, certificate and underlay with which a host starts its node. */
 export interface MemberFacts {
   readonly identity: Identity;
   readonly tls: TlsIdentity;
-  /** The interface that other nodes reach it by. */
+  /** Interface and address at which other nodes reach this host. */
   readonly underlay: Underlay;
-  /** Of a cluster that this host creates: it is there before the first node. */
+  /** Manager of a cluster that this host is creating. That manager exists before the first node. */
   readonly manager?: ManagerHost;
 }
 
-/** This host in its cluster: what it proves itself with, its node, and its manager while it is one. */
+/**
+ * Components of a host that is in a cluster: its certificate, its node and, on a manager, the
+ * manager.
+ */
 export class ClusterMember {
   readonly certificate: NodeCertificate;
   readonly recovery: NodeRecovery;
@@ -68,7 +70,7 @@ export class ClusterMember {
   /** Reason why the last attempt to become a manager failed. */
   #promotionFailure: string | undefined;
   #roleRetry: NodeJS.Timeout | undefined;
-  /** Ends with this host's part in the cluster, and before whoever is in the way of that. */
+  /** Controller that cancels a pending promotion when this host stops or leaves the cluster. */
   readonly #ending = new AbortController();
 
   private constructor(
@@ -76,7 +78,7 @@ export class ClusterMember {
     options: HostOptions,
     { identity, tls, underlay, manager }: MemberFacts,
   ) {
-    const { log, home } = deps;
+    const { log, files } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#identity = identity;
@@ -87,7 +89,7 @@ export class ClusterMember {
         clock: SYSTEM_CLOCK,
         random: SYSTEM_RANDOM,
         log,
-        file: home.certificate,
+        file: files.certificate,
         renew: async (request) =>
           (await this.#manager?.renewCertificate(request)) ??
           (await this.requests.renewCertificate(request)),
@@ -103,7 +105,7 @@ export class ClusterMember {
       node: () => this.#node,
       checkManager: async () => {
         await this.#manager?.recovery.check();
-        if (this.#isPromotedAnew(this.#node?.session.assignments)) void this.#keepFollowingRole();
+        if (this.#isPromotedAgain(this.#node?.session.assignments)) void this.#keepFollowingRole();
       },
     });
   }
@@ -111,8 +113,8 @@ export class ClusterMember {
   /**
    * Starts this host's node.
    *
-   * @param threads - For the data plane, if they have been made already.
-   * @throws {Error} if a port is taken or a file is damaged; nothing runs then
+   * @param threads - Preloaded packet threads for the data plane, if any.
+   * @throws {Error} if a port is in use or a file is damaged; nothing keeps running then
    */
   static async start(
     deps: ClusterMemberDeps,
@@ -134,7 +136,7 @@ export class ClusterMember {
     return this.#identity;
   }
 
-  /** Undefined while it starts, and once it has ended. */
+  /** Node of this host. Undefined while the node starts and after it has stopped. */
   get node(): Node | undefined {
     return this.#node;
   }
@@ -143,7 +145,7 @@ export class ClusterMember {
     return this.#manager;
   }
 
-  /** State of this host's manager, from its promotion on; undefined on a worker. */
+  /** Condition of this host's manager, including a pending promotion. Undefined on a worker. */
   get standing(): ManagerCondition | undefined {
     if (this.#manager !== undefined || this.#identity.role !== 'manager')
       return this.#manager?.standing;
@@ -151,7 +153,7 @@ export class ClusterMember {
     return { state: 'starting', ...(reason !== undefined && { reason }) };
   }
 
-  /** What this host asks of managers by itself. */
+  /** Client for this host's requests to managers outside the session. */
   get requests(): ManagerRequests {
     return new ManagerRequests({
       trust: () => this.certificate.identity,
@@ -159,18 +161,18 @@ export class ClusterMember {
     });
   }
 
-  /** Managers that may answer, the likeliest first; none while there is no node. */
+  /** Addresses of the managers, with the most likely to respond first. Empty while no node runs. */
   get likelyManagers(): readonly string[] {
     return this.#node?.likelyManagers ?? [];
   }
 
-  /** Takes up the manager that this host had under the last agent, if it had one. */
+  /** Restarts this host's manager if the host was a manager under the previous agent. */
   async resumeManager(): Promise<void> {
     const { role, nodeId } = this.#identity;
     if (role === 'manager') {
       const { ManagerHost } = await loadManager();
       const options = this.#managerOptions();
-      // The last agent may have ended in the middle of a promotion.
+      // The previous agent may have exited in the middle of a promotion.
       const hasOthers = (this.#node?.assignments?.managers.length ?? 0) > 1;
       if (hasOthers && !(await ManagerHost.hasState(options))) this.retryRole();
       else this.#manager = await ManagerHost.open(options, this.certificate.identity, nodeId);
@@ -178,27 +180,31 @@ export class ClusterMember {
     if (role !== this.certificate.owner.role) this.retryRole();
   }
 
-  /** Starts the session. Call it once this host's own manager listens, which the session may ask first. */
+  /**
+   * Starts the session. Call this after the local manager listens, because the session may try that
+   * manager first.
+   */
   connect(): void {
     this.#node?.session.start(this.likelyManagers);
   }
 
-  /** Takes up the role of the certificate in the background, as soon as that is possible. */
+  /** Schedules background attempts to switch to the role in the certificate, until one succeeds. */
   retryRole(): void {
     clearTimeout(this.#roleRetry);
     this.#roleRetry = setTimeout(() => void this.#keepFollowingRole(), ROLE_RETRY_MS).unref();
   }
 
   /**
-   * Begins or ends to be a manager, as the certificate says. To be called {@link ClusterMemberDeps.exclusively}.
+   * Starts or removes the manager to match the role in the certificate. Must run inside
+   * {@link ClusterMemberDeps.exclusively}.
    *
-   * @throws {Error} if the other managers cannot let it in yet
+   * @throws {Error} if the other managers cannot admit this host yet
    */
   async followRole(): Promise<void> {
     if (this.#node === undefined) return;
     const { role } = this.certificate.owner;
     if (role !== this.#identity.role) await this.#remember({ role });
-    if (this.#isPromotedAnew(this.#node.session.assignments)) {
+    if (this.#isPromotedAgain(this.#node.session.assignments)) {
       await this.#manager?.leave();
       this.#manager = undefined;
     }
@@ -218,29 +224,32 @@ export class ClusterMember {
     this.#node?.session.managerChanged();
   }
 
-  /** This host is about to stop, or to leave: it does not wait any longer for others to let it be a manager. */
+  /** Cancels a pending promotion, because this host is about to stop or leave the cluster. */
   stopWaiting(): void {
-    this.#ending.abort(new Error('This host leaves its cluster, or stops'));
+    this.#ending.abort(new Error('This host is leaving its cluster or stopping'));
   }
 
   /**
-   * Stops this host's tasks and ends its part in the cluster: nothing stays of it here.
+   * Stops this host's tasks, leaves the cluster and deletes the node's files.
    *
-   * @param keepsState - Leaves the manager's state where it is.
+   * @param keepsState - True to keep the manager's cluster state on disk.
    */
   async leave(keepsState = false): Promise<void> {
-    const { home } = this.#deps;
+    const { files } = this.#deps;
     this.recovery.watch.close();
     await this.#node?.leave();
     this.#node = undefined;
     await this.#manager?.leave(keepsState);
     this.#manager = undefined;
-    await home.identity.remove();
+    await files.identity.remove();
     await this.certificate.close();
-    await home.removeKeys();
+    await files.removeKeys();
   }
 
-  /** Lets go of everything; tasks and flows go on until the next agent. */
+  /**
+   * Stops the node and the manager. Tasks keep running, and their flows are kept for the next
+   * agent.
+   */
   async close(): Promise<void> {
     this.recovery.watch.close();
     await this.certificate.close();
@@ -250,10 +259,10 @@ export class ClusterMember {
   }
 
   async #startNode(threads: readonly PacketThread[] | undefined): Promise<void> {
-    const { log, engine, reconciler, home, onFailure, onRemoved } = this.#deps;
+    const { log, engine, reconciler, files, onFailure, onRemoved } = this.#deps;
     const { stateDirectory, runDirectory, netnsPrefix, packetThreads, dns } = this.#options;
     const { udpSegmentation } = this.#options;
-    const encryptionKey = await home.encryptionKey.load();
+    const encryptionKey = await files.encryptionKey.load();
     this.#node = await Node.start(
       {
         clock: SYSTEM_CLOCK,
@@ -279,8 +288,8 @@ export class ClusterMember {
         netnsPrefix,
         udpSegmentation,
         description: describeHost(this.#options, encryptionKey),
-        gossipKeyFile: home.gossipKeys,
-        assignmentFile: home.assignments,
+        gossipKeyFile: files.gossipKeys,
+        assignmentFile: files.assignments,
         stateDir: stateDirectory,
         runDir: runDirectory,
         underlayMtuBytes: this.underlay.mtuBytes,
@@ -293,13 +302,17 @@ export class ClusterMember {
   }
 
   async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {
-    // The certificate of a superseded manager names the role already, so no renewal starts the promotion.
-    if (this.#isPromotedAnew(assignments)) void this.#keepFollowingRole();
+    // A superseded manager's certificate already has the manager role, so no renewal triggers the
+    // promotion.
+    if (this.#isPromotedAgain(assignments)) void this.#keepFollowingRole();
     await this.recovery.assigned(assignments, before);
   }
 
-  /** Says if the recovered cluster wants this host as a manager, while the host still has a superseded state. */
-  #isPromotedAnew(assignments: AssignmentSet | undefined): boolean {
+  /**
+   * Checks whether the recovered cluster has promoted this host while its old manager is still
+   * superseded.
+   */
+  #isPromotedAgain(assignments: AssignmentSet | undefined): boolean {
     return (
       this.#manager?.recovery.isSuperseded === true &&
       assignments?.certificate.role === 'manager' &&
@@ -309,7 +322,7 @@ export class ClusterMember {
 
   async #remember(change: Partial<Identity>): Promise<void> {
     this.#identity = { ...this.#identity, ...change };
-    await this.#deps.home.identity.keep(this.#identity);
+    await this.#deps.files.identity.keep(this.#identity);
   }
 
   #managerOptions(): ManagerHostOptions {
@@ -319,18 +332,18 @@ export class ClusterMember {
 
   #certificateChanged(): void {
     this.#manager?.setIdentity(this.certificate.identity);
-    this.#node?.describeAnew();
+    this.#node?.certificateChanged();
     void this.#keepFollowingRole();
   }
 
-  /** Never rejects. */
+  /** Switches to the role in the certificate, and schedules a retry on failure. Never rejects. */
   async #keepFollowingRole(): Promise<void> {
     const { log, exclusively } = this.#deps;
     try {
       await exclusively(() => this.followRole());
     } catch (error) {
       if (this.#node === undefined || this.#ending.signal.aborted) return;
-      log.warn({ error: String(error) }, 'cannot change over to the role of this node yet');
+      log.warn({ error: String(error) }, 'cannot switch to the new role of this node yet');
       this.retryRole();
     }
   }

@@ -1,8 +1,9 @@
-import { machineFacts } from '../io/host-facts.ts';
+import { machineFacts, systemFacts } from '../io/host-facts.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
 import { packageVersion } from '../io/package-version.ts';
 import { newCertificateRequest } from '../io/pki/node-key.ts';
+import type { HostFacts } from '../manager/api/system-objects.ts';
 import type {
   GenericResource,
   JoinRequest,
@@ -11,36 +12,45 @@ import type {
 import type { ChosenAddresses } from './common/swarm-addresses.ts';
 import type { NamesOptions } from './names/names.ts';
 
-/** Set-up of this host that does not depend on a cluster. */
+/** Settings of this host that do not depend on a cluster. */
 export interface HostOptions {
   readonly stateDirectory: string;
   readonly runDirectory: string;
   readonly hostname: string;
-  /** Address or interface to advertise unless a request says otherwise. */
+  /** Address or interface to advertise, unless the init or join request names one. */
   readonly advertiseAddress?: string;
-  /** Where a manager of this host takes sessions unless a request says otherwise. */
+  /**
+   * Address on which this host's manager accepts sessions, unless the init or join request names
+   * one.
+   */
   readonly listenAddress: { readonly host: string; readonly port: number };
   readonly gossipPort: number;
-  /** UDP port of VXLAN in a cluster that this host creates; one that it joins has its own. */
+  /**
+   * UDP port of VXLAN for a cluster that this host creates. A joining host uses the cluster's port.
+   */
   readonly dataPathPort: number;
   readonly packetThreads: number;
-  /** False if UDP is never segmented or joined by the kernel. */
+  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
   readonly netnsPrefix: string;
-  /** What the node says about itself. */
+  /** Labels that the node reports to the managers. */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly GenericResource[];
-  /** Absent: the node answers for no names. */
+  /** DNS options. Absent if the node serves no DNS. */
   readonly dns?: NamesOptions;
 }
 
-/** What a host says of itself to be let into a cluster. */
+/** Host's part of a join request, and the private key that belongs to it. */
 export interface HostJoinRequest extends Omit<JoinRequest, 'token' | 'availability'> {
-  /** Of the certificate that it asks for: secret, and not to be sent. */
+  /** Private key of the requested certificate. Must never be sent. */
   readonly key: string;
 }
 
-/** @param encryptionKey - The private key of the host's encrypted channels. */
+/**
+ * Builds this host's join request with a new certificate key.
+ *
+ * @param encryptionKey - Private key for the host's encrypted sessions with peers.
+ */
 export async function newJoinRequest(
   options: HostOptions,
   { underlay, listenAddress }: ChosenAddresses,
@@ -57,7 +67,10 @@ export async function newJoinRequest(
   };
 }
 
-/** What managers know of a host, but for what its engine and its certificate add. */
+/**
+ * Builds the node description for the managers. The node adds the engine and certificate details
+ * later.
+ */
 export function describeHost(
   { hostname, labels, genericResources }: HostOptions,
   encryptionKey: Uint8Array,
@@ -72,4 +85,13 @@ export function describeHost(
     runtimes: ['process'],
     genericResources,
   };
+}
+
+/** Collects the facts about this host for `docker info` and `docker version`. */
+export function hostFacts(options: {
+  readonly hostname: string;
+  readonly stateDirectory: string;
+}): HostFacts {
+  const { hostname, stateDirectory } = options;
+  return { ...machineFacts(), ...systemFacts(), hostname, stateDirectory };
 }

@@ -1,13 +1,17 @@
+import { NANOSECONDS_PER_MS } from '../core/durations.ts';
 import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
 import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
-import type { InitGossip, InitRequest, InitState } from './common/swarm-requests.ts';
-import { ETCD_PREFIX } from './manager/cluster-store.ts';
+import {
+  ETCD_PREFIX,
+  type InitGossip,
+  type InitRequest,
+  type InitState,
+} from './common/swarm-requests.ts';
 import type { StateSettings } from './manager/manager-files.ts';
 
-const NANOSECONDS_PER_MS = 1e6;
-
 /**
- * What a request says of the cluster that it makes; the rest is the host's to say.
+ * Converts an init request to the options of the new cluster. The host supplies the remaining
+ * options.
  */
 export function clusterInitOptions(
   request: InitRequest,
@@ -22,14 +26,17 @@ export function clusterInitOptions(
   };
 }
 
-/** `AutoLockManagers` is the same wish as the one in the spec (moby `daemon/cluster/swarm.go`). */
+/**
+ * Returns the request's cluster spec. The top-level `AutoLockManagers` sets the spec's field of
+ * that name (moby `daemon/cluster/swarm.go`).
+ */
 function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpecRequest {
   return AutoLockManagers === true
     ? { ...Spec, EncryptionConfig: { AutoLockManagers: true } }
     : Spec;
 }
 
-/** Where the cluster's state is to be. */
+/** Converts the `State` field of a request to the settings of the cluster store. */
 export function stateSettings(State: InitState = {}): StateSettings {
   if (State.Etcd === undefined)
     return { kind: State.HighlyAvailable === true ? 'members' : 'file' };
@@ -48,15 +55,15 @@ export function stateSettings(State: InitState = {}): StateSettings {
   };
 }
 
-function gossipOptions(wish: InitGossip): InitGossipOptions {
+function gossipOptions(gossip: InitGossip): InitGossipOptions {
   return {
-    ...(wish.Encryption === undefined ? {} : { encryption: wish.Encryption }),
-    ...(wish.Profile === undefined ? {} : { profile: wish.Profile }),
-    ...(wish.Compression === undefined ? {} : { compression: wish.Compression }),
-    ...(wish.Label === undefined ? {} : { label: wish.Label }),
-    ...(wish.Key === undefined ? {} : { key: wish.Key }),
-    ...(wish.KeyRotation === undefined
+    ...(gossip.Encryption === undefined ? {} : { encryption: gossip.Encryption }),
+    ...(gossip.Profile === undefined ? {} : { profile: gossip.Profile }),
+    ...(gossip.Compression === undefined ? {} : { compression: gossip.Compression }),
+    ...(gossip.Label === undefined ? {} : { label: gossip.Label }),
+    ...(gossip.Key === undefined ? {} : { key: gossip.Key }),
+    ...(gossip.KeyRotation === undefined
       ? {}
-      : { keyRotationMs: Math.ceil(wish.KeyRotation / NANOSECONDS_PER_MS) }),
+      : { keyRotationMs: Math.ceil(gossip.KeyRotation / NANOSECONDS_PER_MS) }),
   };
 }

@@ -24,66 +24,69 @@ import {
 } from './common/swarm-requests.ts';
 import type { Diagnostics } from './diagnostics/diagnostics.ts';
 import { diagnosticsApi } from './diagnostics/diagnostics-api.ts';
-import { promotionText } from './manager/manager-promotion.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
+import { promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 
-/** What brings a host into a cluster is short. */
+/** Maximum size of a request body on the agent's own routes, such as init and join. */
 const BODY_BYTES_MAX = 1024 * 1024;
 
-/** What an agent does for its own host, whether that is in a cluster or not. */
+/** Operations that the local API needs from the agent, inside or outside a cluster. */
 export interface LocalAgent {
-  /** weft's own version. */
+  /** Version of weft. */
   readonly weftVersion: string;
-  /** The OpenAPI document of all that is served here. */
+  /** Returns the OpenAPI document of the whole API. */
   readonly apiDocument: () => Promise<Json>;
-  /** The manager's API, if this host is a manager that has an answer for this path. */
+  /** Returns the manager's API, or undefined unless this host's manager can serve `path`. */
   readonly managerApi: (
     path: string,
   ) => ((request: Request) => Response | Promise<Response>) | undefined;
-  /** Waits for a bounded time until the node and the manager of this host have started. @returns whether they have */
+  /** Waits until this host's node and manager have started. Returns false after a timeout. */
   readonly hasStarted: () => Promise<boolean>;
   readonly isInCluster: () => boolean;
-  /** Reason why this host is in no cluster, although it has files of one; undefined without such files. */
+  /**
+   * Returns the reason why this host is not in a cluster despite its cluster files. Returns
+   * undefined without such files.
+   */
   readonly obstacle: () => string | undefined;
-  /** @returns the node's id */
+  /** Creates a cluster and returns the node's ID. */
   readonly init: (request: InitRequest) => Promise<string>;
   readonly join: (request: JoinClusterRequest) => Promise<void>;
   readonly leave: (force: boolean) => Promise<void>;
-  /** Opens the state of a manager that is locked. */
+  /** Unlocks this host's manager. */
   readonly unlock: (unlockKey: string) => Promise<void>;
-  /** Whether this host's manager needs an unlock key. */
+  /** Checks whether this host's manager waits for its unlock key. */
   readonly isLocked: () => boolean;
-  /** Returns the state of this host's manager; undefined on a worker. */
+  /** Returns the condition of this host's manager, or undefined on a worker. */
   readonly standing: () => ManagerCondition | undefined;
   /** Returns the last recovery of this host's cluster. */
   readonly recovery: () => RecoveryReport | undefined;
-  /** Where the cluster's state is, if this host is a manager. */
+  /** Returns the location of the cluster store. Rejects unless this host is a manager. */
   readonly store: () => Promise<StoreReport>;
   readonly moveState: (state: InitState) => Promise<void>;
   readonly backUp: (request: BackupRequest) => Promise<void>;
-  /** Docker's `/info`, for a host that is no manager. */
-  readonly info: () => Readonly<Record<string, unknown>>;
-  /** Docker's `/version`. */
-  readonly version: () => Readonly<Record<string, unknown>>;
-  /** What `weft status` shows. */
+  /** Returns Docker's `/info` response for a host that is not a manager. */
+  readonly info: () => object;
+  /** Returns Docker's `/version` response. */
+  readonly version: () => object;
+  /** Returns the data that `weft status` shows. */
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
-  /** What can be seen of this host's packets, if it is in a cluster. */
+  /** Returns the node's network diagnostics, or undefined outside a cluster. */
   readonly insight: () => Diagnostics | undefined;
 }
 
 const STARTING = 'The weft agent is starting: try again in a moment';
 const NOT_IN_CLUSTER =
   'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.';
-/** moby `daemon/cluster/errors.go`. */
+/** Docker's message for a locked manager (moby `daemon/cluster/errors.go`). */
 const LOCKED =
   'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.';
 const NOT_A_MANAGER =
   "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
 
 /**
- * The API on the agent's own unix socket: what concerns this host is answered here, the cluster's
- * objects by the manager, if this host is one.
+ * Builds the API on the agent's Unix socket. Serves requests about this host directly. Passes
+ * requests about cluster objects to this host's manager, if there is one.
  */
 export function localApi(agent: LocalAgent): Hono {
   const app = new Hono();
@@ -97,7 +100,8 @@ export function localApi(agent: LocalAgent): Hono {
   });
   app.use(engineApi(agent.weftVersion));
   app.use(async (context, next) => {
-    // Before, a node would look like one in no cluster, and a manager like a worker.
+    // Requests wait for startup. Before that, a node would appear to be outside a cluster, and a
+    // manager would appear to be a worker.
     if (await agent.hasStarted()) return await next();
     return context.json({ message: STARTING }, 503, { 'retry-after': '1' });
   });
@@ -149,7 +153,10 @@ export function localApi(agent: LocalAgent): Hono {
   return app;
 }
 
-/** Says why this host cannot answer for the cluster. Clients wait for a promotion that nothing obstructs. */
+/**
+ * Responds with 503 and the reason why this host cannot serve cluster requests. Adds `Retry-After`
+ * while a promotion proceeds normally.
+ */
 function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
   if (agent.isLocked()) return context.json({ message: LOCKED }, 503);
   if (!agent.isInCluster()) return context.json({ message: notInCluster(agent.obstacle()) }, 503);
@@ -166,7 +173,10 @@ function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
   return context.json({ message: NOT_A_MANAGER + reason }, 503);
 }
 
-/** Advises no new cluster where that would refuse, because this host has files of an earlier one. */
+/**
+ * Returns the message for a host outside a cluster. Does not suggest `init` if the host still has
+ * files of an earlier cluster.
+ */
 function notInCluster(obstacle: string | undefined): string {
   if (obstacle === undefined) return NOT_IN_CLUSTER;
   return `This node is not a swarm manager. ${obstacle}`;
@@ -176,7 +186,10 @@ async function readBody<Body>({ req }: Context, schema: z.ZodType<Body>): Promis
   return parseBody(schema, await req.text());
 }
 
-/** What is wrong with a key or a backup is for whoever has given it; of a store that may answer later, to try again. */
+/**
+ * Maps an error to an HTTP status: 400 for a bad unlock key or backup, 503 for a temporarily
+ * unavailable store.
+ */
 function statusOf(error: Error): 400 | 500 | 503 {
   if (error instanceof BackupError) return 400;
   if (!(error instanceof StoreError)) return 500;

@@ -5,7 +5,7 @@ import type { PeerReport } from './diagnostics/peer-report.ts';
 import type { Node } from './node.ts';
 import type { PathReport } from './tables/path-monitor.ts';
 
-/** Adds the metrics of the node, if there is one, to `metrics`. */
+/** Adds the node's metrics to `metrics`. Most have no samples outside a cluster. */
 export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): void {
   addTrafficMetrics(metrics, node);
   addThreadMetrics(metrics, node);
@@ -29,7 +29,7 @@ export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): 
   metrics.add({
     name: 'weft_published_port_conflicts',
     kind: 'gauge',
-    help: 'Published ports that this host cannot serve because a process of its own listens there.',
+    help: 'Published ports that this host cannot serve because a local process listens on them.',
     labels: [],
     read: () => [{ labels: {}, value: node()?.publishedPorts.conflicts.length ?? 0 }],
   });
@@ -141,7 +141,7 @@ function addTableMetrics(metrics: Metrics, node: () => Node | undefined): void {
   metrics.add({
     name: 'weft_flow_evictions_total',
     kind: 'counter',
-    help: 'Flows that made room for others before their time.',
+    help: 'Flows that were evicted before their timeout to make room for new flows.',
     labels: [],
     read: () => {
       const value = node()?.dataPlane.counters.traffic()['flows-evicted'];
@@ -208,7 +208,7 @@ function addGossipMetrics(metrics: Metrics, node: () => Node | undefined): void 
   metrics.add({
     name: 'weft_gossip_health_score',
     kind: 'gauge',
-    help: 'Lifeguard awareness of this node: 0 keeps up with the protocol, more does not.',
+    help: 'Lifeguard awareness score of this node: 0 is healthy, higher values mean that it lags.',
     labels: [],
     read: () => {
       const current = node();
@@ -217,13 +217,13 @@ function addGossipMetrics(metrics: Metrics, node: () => Node | undefined): void 
   });
 }
 
-/** How far the endpoint tables of this node are from those of the others. */
+/** Adds metrics that show how far this node's endpoint table lags behind its peers. */
 function addConvergenceMetrics(metrics: Metrics, node: () => Node | undefined): void {
   const stats = () => node()?.peers.syncStats();
   metrics.add({
     name: 'weft_gossip_update_age_seconds',
     kind: 'gauge',
-    help: "Age of each node's newest change of its endpoints when it came here, by both nodes' clocks.",
+    help: "Delay until each node's latest endpoint change arrived here, including clock skew.",
     labels: ['node'],
     read: () =>
       Array.from(stats()?.lagMs ?? [], ([name, lagMs]) => {
@@ -233,14 +233,14 @@ function addConvergenceMetrics(metrics: Metrics, node: () => Node | undefined): 
   metrics.add({
     name: 'weft_gossip_digest_mismatches_total',
     kind: 'counter',
-    help: 'Digests of other nodes that differed from this one: some of them are of changes under way.',
+    help: 'Endpoint table digests from peers that differed from the local digest, including changes in flight.',
     labels: [],
     read: () => [{ labels: {}, value: stats()?.mismatches ?? 0 }],
   });
   metrics.add({
     name: 'weft_gossip_repairs_total',
     kind: 'counter',
-    help: 'Changes that came by comparing tables, because their broadcast did not.',
+    help: 'Changes that anti-entropy delivered because their broadcast was missed.',
     labels: [],
     read: () => [{ labels: {}, value: stats()?.repairs ?? 0 }],
   });
@@ -250,7 +250,7 @@ function addGossipKeyMetrics(metrics: Metrics, node: () => Node | undefined): vo
   metrics.add({
     name: 'weft_gossip_keys',
     kind: 'gauge',
-    help: 'Keys that this node opens gossip by; 0 if gossip is not encrypted.',
+    help: 'Keys with which this node decrypts gossip; 0 if gossip is not encrypted.',
     labels: [],
     read: () => {
       const current = node();
@@ -262,7 +262,7 @@ function addGossipKeyMetrics(metrics: Metrics, node: () => Node | undefined): vo
 function addApplyMetrics(metrics: Metrics, node: () => Node | undefined): void {
   metrics.addHistogram({
     name: 'weft_endpoint_apply_seconds',
-    help: 'From when gossip tells of a change of another node until the data plane has it.',
+    help: 'Time from receiving an endpoint change of a peer by gossip until the data plane has applied it.',
     read: () => node()?.peers.applyTimes.seconds,
   });
 }
@@ -317,7 +317,7 @@ function addEncryptionMetrics(metrics: Metrics, node: () => Node | undefined): v
   metrics.add({
     name: 'weft_handshake_drops_total',
     kind: 'counter',
-    help: 'Handshake messages of encrypted networks that were not acted upon, by reason.',
+    help: 'Handshake messages of encrypted networks that were dropped, by reason.',
     labels: ['reason'],
     read: () => byName(node()?.encryption.drops() ?? {}, 'reason'),
   });

@@ -13,55 +13,59 @@ import type { HostReconciler } from './host-network/host-reconciler.ts';
 import type { NamesOptions } from './names/names.ts';
 import type { RecoveryWatch } from './session/recovery-watch.ts';
 
-/** What a {@link Node} works with. */
+/** Dependencies and callbacks of a node. */
 export interface NodeDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** What this node proves itself with. */
+  /** Certificate with which this node authenticates. */
   readonly certificate: NodeCertificate;
-  /** The cluster has removed this node, or a part without which it cannot go on has died. */
+  /** Called when the cluster has removed this node. */
   readonly onRemoved: () => void;
+  /** Called after a fatal failure of one of the node's components. */
   readonly onFailure: (error: Error) => void;
-  /** Gossip has declared another node dead. */
+  /** Called when gossip declares another node dead. */
   readonly onPeerFailed: (nodeId: string) => void;
   /** Returns the state of this host's manager. */
   readonly managerState: () => ReportedManagerState;
-  /** Takes assignments before the node applies them. */
+  /** Called with new assignments before the node applies them. */
   readonly onAssigned: (
     assignments: AssignmentSet,
     before: AssignmentSet | undefined,
   ) => Promise<void>;
-  /** Tells the cluster that this host follows from the clusters before a recovery. */
+  /**
+   * Tracker that distinguishes the cluster that this host follows from the clusters before a
+   * recovery.
+   */
   readonly recoveries: RecoveryWatch;
-  /** This host's Docker engine, which need not answer; undefined if none is to be used. */
+  /** Docker Engine of this host, which may be down. Undefined if the agent uses no engine. */
   readonly engine: HostEngine | undefined;
-  /** Watches the parts of this host's network state. */
+  /** Reconciler that repairs this host's network configuration. */
   readonly reconciler: HostReconciler;
 }
 
-/** How a node is set up. */
+/** Settings of a node. */
 export interface NodeOptions {
   readonly identity: Identity;
   readonly description: NodeDescription;
-  /** The private key of its encrypted channels. */
+  /** Private key for the node's encrypted sessions with peers. */
   readonly encryptionKey: Uint8Array;
-  /** Where the keys of gossip are kept: those of the answer to the join are in it already. */
+  /** File of the gossip keys. Already holds the keys from the join response. */
   readonly gossipKeyFile: GossipKeyFile;
   readonly assignmentFile: AssignmentFile;
-  /** What must survive a restart of the machine. */
+  /** Directory for files that must survive a reboot. */
   readonly stateDir: string;
-  /** What must survive the process, but not the machine: on a tmpfs. */
+  /** Directory on a tmpfs for files that survive an agent restart but not a reboot. */
   readonly runDir: string;
   /** MTU of the interface that has the advertised address, in bytes. */
   readonly underlayMtuBytes: number;
-  /** No interface has the advertised address: the node does not gossip. */
+  /** True if no interface has the advertised address. The node then does not gossip. */
   readonly isAddressMissing: boolean;
   readonly packetThreads: number;
-  /** False if UDP is never segmented or joined by the kernel. */
+  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
-  /** What the names of tasks' network namespaces start with. */
+  /** Name prefix of the tasks' network namespaces. */
   readonly netnsPrefix: string;
-  /** Absent: this node answers for no names. */
+  /** DNS options. Absent if the node serves no DNS. */
   readonly names?: NamesOptions;
 }

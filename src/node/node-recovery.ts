@@ -4,17 +4,16 @@ import { describeRecovery, isBefore, type RecoveredSide } from '../manager/proto
 import type { AssignmentSet } from '../manager/protocol/session-protocol.ts';
 import type { Identity, RecoveryLosses } from './files/identity.ts';
 import type { Node } from './node.ts';
-import { RecoveryWatch, readSide, SIDE_KEY } from './session/recovery-watch.ts';
+import { RecoveryWatch, readSide, SIDE_KEY, undoAdvice } from './session/recovery-watch.ts';
 
 /** Maximum length of one list of lost changes in `weft status`. The log has the whole list. */
 const LIST_CHARS_MAX = 400;
 
-/** Parts of a host that a {@link NodeRecovery} needs. */
 export interface NodeRecoveryDeps {
   readonly log: Log;
   readonly trust: () => ManagerTrust;
   readonly identity: () => Identity;
-  /** Saves a change of the identity. */
+  /** Saves a change to the node's identity file. */
   readonly remember: (change: Pick<Identity, 'recovered' | 'losses'>) => Promise<void>;
   readonly node: () => Node | undefined;
   /** Stops this host's manager if the recovery supersedes its state. */
@@ -23,13 +22,16 @@ export interface NodeRecoveryDeps {
 
 /** Last recovery of the cluster, as `weft status` shows it. */
 export interface RecoveryReport extends RecoveryLosses {
-  /** `forced on host1 at 2026-01-31T12:00:00Z`. */
+  /** Summary such as `forced on host1 at 2026-01-31T12:00:00Z`. */
   readonly description: string;
-  /** Command that returns to the state in `backup`. */
+  /** Command that undoes the recovery by restoring `backup`. */
   readonly advice?: string;
 }
 
-/** Moves this host over to a recovered cluster, announces that by gossip, and records what the host has lost. */
+/**
+ * Node's side of a recovery. Switches this host to the recovered cluster, announces the switch by
+ * gossip, and records lost tasks and changes.
+ */
 export class NodeRecovery {
   readonly watch: RecoveryWatch;
   readonly #deps: NodeRecoveryDeps;
@@ -45,7 +47,7 @@ export class NodeRecovery {
     );
   }
 
-  /** Undefined if this host knows of no recovery. */
+  /** Last recovery for `weft status`. Undefined if this host knows of no recovery. */
   get report(): RecoveryReport | undefined {
     const { recovered, losses = {} } = this.#deps.identity();
     if (recovered === undefined) return undefined;
@@ -53,7 +55,7 @@ export class NodeRecovery {
     return { description: describeRecovery(recovered.recovery), ...losses, ...advice };
   }
 
-  /** Announces the followed cluster again after a start of the node. */
+  /** Repeats the gossip announcement of the recovered cluster after the node starts. */
   resume(): void {
     const { followed } = this.watch;
     if (followed === undefined) return;
@@ -62,7 +64,10 @@ export class NodeRecovery {
     this.#announce(isAssigned ? { ...followed, managers: assigned.managers } : followed);
   }
 
-  /** Takes assignments before the node applies them, and names the tasks that a recovered cluster ends. */
+  /**
+   * Inspects assignments before the node applies them. Records the tasks that stop because the
+   * recovered cluster lacks them.
+   */
   async assigned(
     { recovery, managers, tasks }: AssignmentSet,
     before: AssignmentSet | undefined,
@@ -76,12 +81,15 @@ export class NodeRecovery {
     const names = ended.map(({ name }) => name);
     this.#deps.log.warn(
       { tasks: names, recovery: describeRecovery(recovery) },
-      'tasks end that the cluster does not have, or has replaced',
+      'stopping tasks that the recovered cluster lacks or has replaced',
     );
-    await this.noteLosses({ tasks: names });
+    await this.recordLosses({ tasks: names });
   }
 
-  /** Says if one of `managers` manages the latest recovered cluster. This host follows that cluster from then on. */
+  /**
+   * Checks whether one of `managers` manages the latest recovered cluster. If so, this host starts
+   * following that cluster.
+   */
   async isManagedAt(managers: readonly string[]): Promise<boolean> {
     for (const manager of managers) {
       const side = await readSide(manager, this.#deps.trust).catch(() => undefined);
@@ -94,7 +102,7 @@ export class NodeRecovery {
   }
 
   /** Adds to the losses that `weft status` shows. */
-  async noteLosses({ changes, ...others }: RecoveryLosses): Promise<void> {
+  async recordLosses({ changes, ...others }: RecoveryLosses): Promise<void> {
     const { identity, remember } = this.#deps;
     const cut = changes && { changes: changes.map(shortened) };
     await remember({ losses: { ...identity().losses, ...others, ...cut } });
@@ -107,7 +115,8 @@ export class NodeRecovery {
     this.#announce(side);
     void checkManager();
     await remember({ recovered: side, losses: {} });
-    // The recovered cluster may have other gossip keys. The other nodes must hear the announcement before this node changes keys.
+    // The recovered cluster may use other gossip keys. Peers must receive the announcement before
+    // this node switches keys.
     await node()?.peers.settled([]);
     if (this.watch.followed === side && node()?.session.isOutdated === true) node()?.seek(managers);
   }
@@ -119,11 +128,6 @@ export class NodeRecovery {
     this.#announced = text;
     node.peers.announce(SIDE_KEY, JSON.parse(text));
   }
-}
-
-/** Names the command that lets a superseded state take the place of the recovered cluster. */
-export function undoAdvice(backup: string): string {
-  return `on a host outside the cluster, with a copy of the backup: weft init --force-new-cluster --restore ${backup}`;
 }
 
 function isWanted({ desiredState }: AssignmentSet['tasks'][number]): boolean {

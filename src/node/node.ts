@@ -36,33 +36,33 @@ import { UnderlayTransport } from './tables/underlay.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
 import { NodeTasks } from './tasks/node-tasks.ts';
 
-/** What a node is made of that is there before it, and goes after it. */
-interface Ground {
+/** Resources that are opened before a node is constructed and closed with the node. */
+interface NodeResources {
   readonly keeper: FdStore;
   readonly known: AssignmentCache;
   readonly tunnels: UnderlayTransport;
-  /** By which this node gossips until it is started anew. */
+  /** Gossip settings, which stay fixed until the node restarts. */
   readonly settings: GossipSettings;
 }
 
 /**
- * This host as a node of a cluster: data plane, gossip, tasks and the session with a manager, and how
- * what one says reaches the others. Everything but the session goes on without a manager.
+ * This host as a node of a cluster. Connects the data plane, gossip, tasks and the session with the
+ * leader. Everything except the session keeps working without a manager.
  */
 export class Node {
-  /** Undefined if this node answers for none. */
+  /** DNS service of this node. Undefined if DNS is off. */
   readonly names: Names | undefined;
-  /** The ports of this host that lead into the cluster. */
+  /** Publisher of the cluster's ports on this host. */
   readonly publishedPorts: PortPublisher;
-  /** What this node has to do with its host's engine; undefined if none is to be used. */
+  /** Integration with this host's Docker Engine. Undefined if the agent uses no engine. */
   readonly engineSide: DockerIntegration | undefined;
-  /** What operators look into. */
+  /** Diagnostics for operators, such as captures and flow listings. */
   readonly insight: Diagnostics;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
   readonly #keeper: FdStore;
-  readonly #known: AssignmentCache;
+  readonly #cache: AssignmentCache;
   readonly #tunnels: UnderlayTransport;
   readonly #opener: TapOpener;
   readonly #tables: NodeTables;
@@ -72,21 +72,21 @@ export class Node {
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #nextPortId = 1;
-  /** Assignments that came since the last step began; see {@link NewestOnly}. */
+  /** Assignments that wait to be applied. Only the newest set is kept: see {@link NewestOnly}. */
   readonly #assignments: NewestOnly<AssignmentSet>;
-  /** What is worked off one after the other. */
+  /** Tail of the queue of steps that must run one at a time. */
   #work: Promise<void> = Promise.resolve();
   /** Aborted when the node is closed. */
   readonly #stopped = new AbortController();
 
-  private constructor(deps: NodeDeps, options: NodeOptions, ground: Ground) {
-    const { keeper, known, tunnels, settings } = ground;
+  private constructor(deps: NodeDeps, options: NodeOptions, resources: NodeResources) {
+    const { keeper, known, tunnels, settings } = resources;
     const { log } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#isAddressMissing = options.isAddressMissing;
     this.#keeper = keeper;
-    this.#known = known;
+    this.#cache = known;
     this.#tunnels = tunnels;
     this.#opener = new TapOpener(keeper);
     this.#gossip = this.#makeGossip(settings);
@@ -109,17 +109,18 @@ export class Node {
     this.engineSide = this.#makeEngineSide();
     this.#tasks = this.#makeTasks();
     this.#assignments = new NewestOnly((newest) =>
-      this.#inTurn('assignments', async () => await this.#assigned(newest())),
+      this.#enqueue('assignments', async () => await this.#assigned(newest())),
     );
     this.#session = this.#makeSession();
     this.insight = this.#makeInsight();
   }
 
   /**
-   * Starts the node: what ran under an earlier agent is taken over. The caller starts the session.
+   * Starts the node and adopts the tasks of the previous agent. The caller starts the session.
    *
-   * @param threads - For the data plane, if they have been made already: as many as there are to be.
-   * @throws {Error} if a port is taken or a file is damaged; nothing runs then
+   * @param threads - Preloaded packet threads, if any. Their number must match
+   *   `options.packetThreads`.
+   * @throws {Error} if a port is in use or a file is damaged; nothing keeps running then
    */
   static async start(
     deps: NodeDeps,
@@ -142,9 +143,9 @@ export class Node {
       threads,
     );
     const known = new AssignmentCache(options.assignmentFile);
-    const told = await known.read().catch(() => undefined);
-    // What a manager has said since is newer than what was said at the join.
-    const settings = told?.gossip ?? identity.gossip ?? GOSSIP_SETTINGS_BEFORE;
+    const cached = await known.read().catch(() => undefined);
+    // Gossip settings in the cached assignments are newer than those from the join response.
+    const settings = cached?.gossip ?? identity.gossip ?? GOSSIP_SETTINGS_BEFORE;
     node = new Node(deps, options, { keeper, known, tunnels, settings });
     try {
       await node.#start();
@@ -159,7 +160,7 @@ export class Node {
     return this.#gossip.peers;
   }
 
-  /** The keys that this node gossips by. */
+  /** Keys that encrypt this node's gossip. */
   get gossipKeys(): GossipKeys {
     return this.#gossip.keys;
   }
@@ -173,22 +174,22 @@ export class Node {
     return this.#tunnels.paths;
   }
 
-  /** Encrypted channels to the other nodes. */
+  /** Encrypted sessions with peers. */
   get encryption(): Encryption {
     return this.#tunnels.encryption;
   }
 
-  /** MTU of the tasks' interfaces on networks that are not encrypted, in bytes. */
+  /** MTU of task interfaces on unencrypted networks, in bytes. */
   get overlayMtuBytes(): number {
     return this.#tunnels.innerMtuBytes;
   }
 
-  /** What the managers said last. */
+  /** Latest assignments from the leader. */
   get assignments(): AssignmentSet | undefined {
-    return this.#known.current;
+    return this.#cache.current;
   }
 
-  /** The manager that answers, as `host:port`. */
+  /** Address (`host:port`) of the connected manager. Undefined without a session. */
   get manager(): string | undefined {
     return this.#manager;
   }
@@ -201,12 +202,15 @@ export class Node {
     return this.#tasks.executor;
   }
 
-  /** What a task wrote; undefined if this node does not know the task. */
+  /** Returns a task's log, or undefined if this node does not know the task. */
   taskLogs(taskId: string, options: LogOptions): AsyncIterable<LogRecord> | undefined {
     return this.#tasks.logs(taskId, options);
   }
 
-  /** Names what listens on ports of this host, except the sockets of weft's own name servers. */
+  /**
+   * Returns the names of the processes that listen on `ports` of this host. Ignores weft's own DNS
+   * sockets.
+   */
   async portHolders(ports: readonly PortName[]): Promise<ReadonlyMap<PortName, string>> {
     return await portHolders(
       await possiblyHeld(ports),
@@ -219,16 +223,16 @@ export class Node {
     return this.#isAddressMissing;
   }
 
-  /** Reports to the managers that this host has lost its advertised address, or has it again. */
+  /** Reports to the leader that this host has lost or regained its advertised address. */
   addressMissing(isMissing: boolean): void {
     this.#isAddressMissing = isMissing;
     this.#session.descriptionChanged();
   }
 
   /**
-   * Looks for the cluster at other addresses than those that this node knows.
+   * Searches for the cluster's managers and gossip members at additional addresses.
    *
-   * @param managers - `HOST[:PORT]`.
+   * @param managers - Addresses as `HOST[:PORT]`.
    */
   seek(managers: readonly string[]): void {
     const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
@@ -237,12 +241,12 @@ export class Node {
     this.#session.seek(managers);
   }
 
-  /** The managers are to hear of another certificate. */
-  describeAnew(): void {
+  /** Reports the node's new certificate to the leader. */
+  certificateChanged(): void {
     this.#session.descriptionChanged();
   }
 
-  /** Stops all tasks and takes this host out of the cluster's data plane. */
+  /** Stops all tasks and removes this host from the cluster's data plane. */
   async leave(): Promise<void> {
     await this.#session.close();
     await this.#removeTasks();
@@ -251,22 +255,25 @@ export class Node {
     await this.#tasks.forget();
     await this.peers.leave();
     await this.publishedPorts.remove();
-    await this.#known.removeFile();
+    await this.#cache.removeFile();
     await this.close();
     await this.#keeper.end();
     await removeFile(flowFileIn(this.#options.runDir));
   }
 
-  /** Containers of an engine that does not answer cannot be ended: they are left to it. */
+  /**
+   * Removes all tasks. Stops waiting if the engine is unreachable, and leaves its containers in
+   * place.
+   */
   async #removeTasks(): Promise<void> {
     const removed = this.tasks.removeAll().then(() => 'removed');
     const lost = this.engineSide?.whenLost();
     const outcome = await Promise.race(lost === undefined ? [removed] : [removed, lost]);
     if (outcome === 'removed') return;
-    this.#deps.log.warn({}, 'containers of tasks may stay: their engine does not answer');
+    this.#deps.log.warn({}, 'task containers may keep running: the engine does not respond');
   }
 
-  /** Lets go of everything: tasks keep running, with their interfaces, for the next agent. */
+  /** Stops the node. Tasks keep running and keep their interfaces for the next agent. */
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#stopped.abort();
@@ -297,7 +304,7 @@ export class Node {
         random,
         log,
         onFailed: onPeerFailed,
-        onSide: (nodeId, announced) => recoveries.hear(nodeId, announced),
+        onSide: (nodeId, announced) => recoveries.receiveAnnouncement(nodeId, announced),
         onChanged: () => this.#viewChanged(),
         onMoved: () => this.#session.managersMoved(),
         applied: () => this.#applied(),
@@ -322,13 +329,13 @@ export class Node {
         dataPlane: this.dataPlane,
         opener: this.#opener,
         log: this.#deps.log,
-        known: this.#known,
+        known: this.#cache,
         tables: this.#tables,
         signal: this.#stopped.signal,
         reconciler: this.#deps.reconciler,
         nextPortId: () => this.#nextPortId++,
         portHolders: (ports) => this.portHolders(ports),
-        inTurn: (what, step) => this.#inTurn(what, step),
+        inTurn: (what, step) => this.#enqueue(what, step),
         failed: (error, what) => this.#failed(error, what),
       },
       {
@@ -350,7 +357,7 @@ export class Node {
         random,
         log,
         engine,
-        known: this.#known,
+        known: this.#cache,
         tunnels: this.#tunnels,
         ports: this.#ports,
         view: this.peers.view,
@@ -377,7 +384,7 @@ export class Node {
       {
         clock,
         log,
-        known: this.#known,
+        known: this.#cache,
         tunnels: this.#tunnels,
         ports: this.#ports,
         view: this.peers.view,
@@ -450,40 +457,43 @@ export class Node {
   }
 
   /**
-   * Packets wait in the kernel until all is as the last agent had it. Other nodes hear of this one when
-   * it has its endpoints again, and services are balanced from then on: a table without them would end
-   * the flows of tasks that never stopped.
+   * Restores the previous agent's state while packets queue in the kernel. Restores the endpoints
+   * before it balances services and starts gossip. A table without those endpoints would end the
+   * flows of tasks that never stopped.
    */
   async #start(): Promise<void> {
     await this.#gossip.recall();
     await this.#tasks.recall();
-    const told = await this.#known.read();
-    if (told !== undefined) await this.#know(told);
+    const cached = await this.#cache.read();
+    if (cached !== undefined) await this.#define(cached);
     await this.engineSide?.recall();
     await Promise.all([
       this.#tasks.restore(),
       this.engineSide?.restore(),
-      told && this.publishedPorts.open(told),
+      cached && this.publishedPorts.open(cached),
     ]);
     await this.#tables.balance();
-    await this.#answerNames(told); // before the first packet: what asks then waits at a socket
+    await this.#defineNames(cached); // Before forwarding starts, so that DNS queries find a socket.
     await this.dataPlane.serve();
     this.#keeper.dropOffered();
-    if (told !== undefined) await this.publishedPorts.publish(told);
+    if (cached !== undefined) await this.publishedPorts.publish(cached);
     await this.#gossip.start();
-    this.peers.join(told?.gossipSeeds ?? []);
+    this.peers.join(cached?.gossipSeeds ?? []);
     this.engineSide?.start();
   }
 
-  /** See {@link DrainingDeps.settled}. */
+  /**
+   * Waits until this node and `nodes` have applied this node's changes. Returns the nodes that did
+   * not confirm. See {@link DrainingDeps.settled}.
+   */
   async #settled(nodes: readonly string[]): Promise<readonly string[]> {
     const [missing] = await Promise.all([this.peers.settled(nodes), this.#applied()]);
     return missing;
   }
 
-  /** Resolves when this node does what the managers and the nodes have said until now. */
+  /** Waits until this node has applied all assignments and gossip updates received so far. */
   async #applied(): Promise<void> {
-    await this.#work; // published ports are part of it
+    await this.#work; // The queued steps include changes to published ports.
     await this.#tables.apply();
   }
 
@@ -501,14 +511,17 @@ export class Node {
     this.engineSide?.managerAnswers();
   }
 
-  /** Managers that may answer, the one that does first. */
+  /** Addresses of the managers, with the connected manager first. */
   get likelyManagers(): readonly string[] {
     const { managers } = this.assignments ?? this.#options.identity;
     const likely = this.#locate(managers);
     return [...new Set(this.#manager === undefined ? likely : [this.#manager, ...likely])];
   }
 
-  /** Adds the addresses that managers have by now. */
+  /**
+   * Extends a list of manager addresses with the addresses that gossip currently reports for those
+   * managers.
+   */
   #locate(managers: readonly string[]): readonly string[] {
     const { nodeId, advertiseAddress } = this.#options.identity;
     const loopback = advertiseAddress.includes(':') ? '::1' : '127.0.0.1';
@@ -521,41 +534,47 @@ export class Node {
     });
   }
 
-  /** @param told - Its keys and contents are secrets, and go no further. */
+  /**
+   * Applies assignments from the leader. Gossip keys, secrets and configs are split off, so that
+   * the assignment cache never holds them.
+   */
   async #assigned({ gossipKeys, contents = [], ...assignments }: AssignmentSet): Promise<void> {
     if (this.#isClosed) return;
     this.#deps.certificate.expect(assignments.certificate);
     await this.#deps.onAssigned(assignments, this.assignments);
     await this.#gossip.takeKeys(gossipKeys);
     this.#gossip.compareSettings(assignments.gossip);
-    // Networks, names and this host's own port are there before tasks need them.
-    await this.#know(assignments);
-    await this.#answerNames(assignments);
+    // Networks, DNS names and the host interface must exist before tasks start.
+    await this.#define(assignments);
+    await this.#defineNames(assignments);
     await this.publishedPorts.prepare(assignments);
     this.peers.join(assignments.gossipSeeds);
-    await this.#known.write(assignments);
+    await this.#cache.write(assignments);
     await this.#tasks.assign(assignments.tasks, contents);
     await this.publishedPorts.publish(assignments);
   }
 
-  async #answerNames(assignments: AssignmentSet | undefined): Promise<void> {
+  async #defineNames(assignments: AssignmentSet | undefined): Promise<void> {
     if (assignments === undefined) return;
     try {
       this.names?.define(assignments, await canHaveIpv6(this.overlayMtuBytes));
     } catch (error) {
-      this.#failed(error, 'names'); // networks and tasks do not depend on them
+      this.#failed(error, 'names'); // Networks and tasks work without DNS.
     }
   }
 
-  async #know(assignments: AssignmentSet): Promise<void> {
-    const hasOtherNodes = assignments.nodes !== this.#known.current?.nodes;
-    this.#known.current = assignments;
+  async #define(assignments: AssignmentSet): Promise<void> {
+    const hasOtherNodes = assignments.nodes !== this.#cache.current?.nodes;
+    this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();
     this.engineSide?.assignmentsChanged();
   }
 
-  /** Handles an interface that somebody has deleted. The host's own one is made anew, and a task is replaced. */
+  /**
+   * Handles an interface that another process deleted. Replaces the affected task. The reconciler
+   * recreates the host interface.
+   */
   #portGone(portId: number): void {
     const { log } = this.#deps;
     if (portId === this.publishedPorts.hostPortId) {
@@ -567,8 +586,8 @@ export class Node {
     if (id !== undefined) this.#tasks.executor.cutOff(id);
   }
 
-  /** Does a step when those before it are done. */
-  #inTurn(what: string, step: () => Promise<void>): void {
+  /** Queues a step to run after all earlier steps, and logs its failure. */
+  #enqueue(what: string, step: () => Promise<void>): void {
     this.#work = this.#work.then(step).catch((error: unknown) => this.#failed(error, what));
   }
 

@@ -13,23 +13,23 @@ import type { HostOptions } from './host-options.ts';
 import { fileState } from './manager/cluster-store.ts';
 import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
 
-/** Reason why a host is in no cluster, although it has files of one. */
+/** Reason why a host is not in a cluster although it has cluster files. */
 export interface Obstacle {
-  /** Names the file and the command that helps. */
+  /** Message for the operator that names the faulty file and the remedy. */
   readonly message: string;
   /**
-   * Operations that the host refuses: to replace the state of a cluster, or to change anything. A worker may
-   * join again, so nothing is forbidden there.
+   * Operations that the host refuses: replacing the cluster state, or any change. A worker may
+   * simply rejoin, so it refuses nothing.
    */
   readonly forbids: 'nothing' | 'replacement' | 'changes';
 }
 
 type OrphanOptions = Pick<HostOptions, 'stateDirectory' | 'runDirectory' | 'netnsPrefix'>;
 
-/** Backups that are made of orphaned states: each is the newest. */
+/** Maximum number of backups to keep when an orphaned state is backed up. */
 const BACKUPS_KEPT = 24;
 
-/** State of a cluster on a host that has lost the files of its node. */
+/** Cluster state on a host whose node files are missing or damaged. */
 export class OrphanedState {
   readonly #node: NodeFiles;
   readonly #manager: ManagerFiles;
@@ -43,7 +43,9 @@ export class OrphanedState {
     this.#log = log;
   }
 
-  /** Explains why this host is in no cluster; undefined if it has no files of one. */
+  /**
+   * Explains why this host is not in a cluster. Returns undefined if the host has no cluster files.
+   */
   async explain(): Promise<Obstacle | undefined> {
     const fault = await this.#node.recall().then(
       (known) => known && `This host is node ${known.identity.nodeId} of a cluster`,
@@ -53,7 +55,7 @@ export class OrphanedState {
       },
     );
     if (typeof fault === 'string') {
-      return { message: `${fault}: start the agent anew`, forbids: 'changes' };
+      return { message: `${fault}: restart the agent`, forbids: 'changes' };
     }
     if (fault?.detail.code === 'FILE_NEWER') {
       const message = `${fault.message}. Install that weft. Nothing was changed`;
@@ -73,20 +75,23 @@ export class OrphanedState {
     return { message, forbids: 'nothing' };
   }
 
-  /** Logs and returns why this host is in no cluster, and saves the state; undefined if it has no files of one. */
+  /**
+   * Backs up an orphaned cluster state, then logs and returns why this host is not in a cluster.
+   * Returns undefined if the host has no cluster files.
+   */
   async report(): Promise<string | undefined> {
     if ((await this.explain())?.forbids === 'replacement') await this.#backUp();
     const problem = (await this.explain())?.message;
     if (problem !== undefined)
-      this.#log.error({ problem }, 'this host cannot go on in its cluster');
+      this.#log.error({ problem }, 'this host cannot resume its cluster membership');
     return problem;
   }
 
   /**
-   * Requires that a new cluster takes the place of none.
+   * Checks that creating or joining a cluster would not overwrite an existing cluster state.
    *
-   * @param mayReplace - A backup is to replace the state on purpose.
-   * @throws {LocalApiError} if this host has the state of a cluster, or files of a newer weft
+   * @param mayReplace - True if the operator restores a backup over the state on purpose.
+   * @throws {LocalApiError} if this host has a cluster state, or files of a newer weft
    */
   async requireNone(mayReplace = false): Promise<void> {
     const obstacle = await this.explain();
@@ -96,9 +101,9 @@ export class OrphanedState {
   }
 
   /**
-   * Deletes all but the backups.
+   * Deletes all cluster files of this host except the backups.
    *
-   * @returns false if there is nothing
+   * @returns false if the host has no cluster files
    * @throws {LocalApiError} without `force`, or if a newer weft wrote the files
    */
   async eraseOnPurpose(force: boolean): Promise<boolean> {
@@ -109,7 +114,10 @@ export class OrphanedState {
     return true;
   }
 
-  /** Backs the state up if it can be read, so that the newest backup lacks nothing. Never rejects. */
+  /**
+   * Backs up the cluster state if it is readable, so that the newest backup is complete. Never
+   * rejects.
+   */
   async #backUp(): Promise<void> {
     try {
       const key = await this.#manager.stateKey.read();
@@ -149,7 +157,10 @@ export class OrphanedState {
     await this.#node.removeKeys();
   }
 
-  /** Ends the processes of the lost node. Its containers end when this host is in a cluster again. */
+  /**
+   * Stops the process tasks of the lost node. Its containers are stopped when this host next joins
+   * a cluster.
+   */
   async #endTasks(): Promise<void> {
     const { stateDirectory, netnsPrefix } = this.#options;
     const deps = { clock: SYSTEM_CLOCK, log: this.#log };

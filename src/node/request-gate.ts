@@ -1,25 +1,31 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ManagerHost } from './manager/manager-host.ts';
 
-/** Timeout of a request that waits for the start of the agent. */
-const PATIENCE_MS = 10_000;
-/** Time that the manager of this host has to reach the cluster's state before the host answers without it. */
+/** Timeout for a request that waits for the agent to start. */
+const START_TIMEOUT_MS = 10_000;
+/**
+ * Timeout for this host's manager to open the cluster store. After the timeout, the host serves
+ * requests without the store.
+ */
 const MANAGER_START_MS = 10_000;
 
-/** Holds requests back while this host cannot answer what it is to a cluster: at its start, and when it moves. */
+/**
+ * Gate that delays API requests while this host's cluster role is unknown: during startup and
+ * during an address change.
+ */
 export class RequestGate {
   #started = Promise.withResolvers<true>();
 
-  /** Waits for the start. @returns false if that takes too long */
+  /** Waits until the gate opens. Returns false after a timeout. */
   async hasStarted(): Promise<boolean> {
     const { promise: late, resolve } = Promise.withResolvers<false>();
-    const timer = setTimeout(() => resolve(false), PATIENCE_MS);
+    const timer = setTimeout(() => resolve(false), START_TIMEOUT_MS);
     const hasStarted = await Promise.race([this.#started.promise, late]);
     clearTimeout(timer);
     return hasStarted;
   }
 
-  /** Lets requests pass once the manager of this host has the cluster's state, or takes too long. */
+  /** Opens the gate once this host's manager has opened the cluster store, or after a timeout. */
   async open(manager?: ManagerHost): Promise<void> {
     const { resolve } = this.#started;
     if (manager !== undefined && !manager.isLocked) {
@@ -28,7 +34,7 @@ export class RequestGate {
     resolve(true);
   }
 
-  /** Holds requests back until the next {@link RequestGate.open}. */
+  /** Delays requests until the next {@link RequestGate.open}. */
   close(): void {
     this.#started = Promise.withResolvers();
   }

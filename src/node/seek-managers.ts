@@ -3,19 +3,19 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from './common/local-api-error.ts';
 import type { Node } from './node.ts';
 
-/** Timeout for a manager of the cluster to answer: several managers need some seconds to agree on a leader. */
+/** Timeout for a manager to respond. Several managers need some seconds to elect a leader. */
 const TIMEOUT_MS = 50_000;
-/** Timeout for the first report of a node that has joined. */
+/** Timeout for the first status report of a node that has just joined. */
 const READY_TIMEOUT_MS = 10_000;
-/** Interval between two looks at the session. */
-const LOOK_MS = 100;
+/** Interval between checks of the session's state. */
+const POLL_INTERVAL_MS = 100;
 
 /**
  * Finds the managers of a node's cluster after their addresses have changed.
  *
- * @param managers - `HOST[:PORT]` of some of them.
- * @param isEnough - Ends the search early.
- * @throws {LocalApiError} if none answers
+ * @param managers - `HOST[:PORT]` of some of the managers.
+ * @param isEnough - Returns true to end the search early.
+ * @throws {LocalApiError} if no manager responds
  */
 export async function seekManagers(
   node: Node,
@@ -30,12 +30,18 @@ export async function seekManagers(
   );
 }
 
-/** Waits until the managers count a node as ready. A node that takes longer goes on trying by itself. */
+/**
+ * Waits until the managers consider a node ready. Returns silently after a timeout, while the node
+ * keeps trying.
+ */
 export async function untilReady(node: Node | undefined): Promise<void> {
   await waitFor(() => node === undefined || isReady(node), READY_TIMEOUT_MS);
 }
 
-/** Says if a node has reported to the cluster that it follows, and has assignments of that cluster. */
+/**
+ * Checks whether a node has reported to the cluster that it follows and has applied that cluster's
+ * assignments.
+ */
 function isReady({ session, assignments }: Node): boolean {
   if (!session.hasReported || session.isOutdated || assignments === undefined) return false;
   return assignments.recovery?.id === session.assignments?.recovery?.id;
@@ -43,6 +49,6 @@ function isReady({ session, assignments }: Node): boolean {
 
 async function waitFor(condition: () => boolean, timeoutMs: number): Promise<boolean> {
   const deadlineMs = SYSTEM_CLOCK.nowMs() + timeoutMs;
-  while (!condition() && SYSTEM_CLOCK.nowMs() < deadlineMs) await delay(LOOK_MS);
+  while (!condition() && SYSTEM_CLOCK.nowMs() < deadlineMs) await delay(POLL_INTERVAL_MS);
   return condition();
 }

@@ -1,6 +1,6 @@
+import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
 import { formatIpPort } from '../core/ip.ts';
 import { formatPortRange } from '../core/port-ranges.ts';
-import { machineFacts, systemFacts } from '../io/host-facts.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
 import {
   type HostFacts,
@@ -9,7 +9,6 @@ import {
   versionObject,
 } from '../manager/api/system-objects.ts';
 import { API_VERSION, API_VERSION_MIN } from '../manager/api/version-routing.ts';
-import type { DockerObject } from '../manager/http/docker-json.ts';
 import { isFinished } from '../manager/state/task-states.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { namesAddresses } from './diagnostics/name-lookup.ts';
@@ -17,13 +16,13 @@ import type { Identity } from './files/identity.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import type { Node } from './node.ts';
 
-/** What this host is to a cluster. */
+/** Parts of this host's cluster membership that `weft status` reads. */
 type HostMembership = Pick<
   ClusterLifecycle,
   'identity' | 'node' | 'certificate' | 'standing' | 'problems' | 'recovery'
 >;
 
-/** What `weft status` shows of this host, in a cluster or not. */
+/** Builds the data that `weft status` shows for this host, inside or outside a cluster. */
 export async function nodeStatus(
   version: string,
   hostname: string,
@@ -92,7 +91,7 @@ export async function nodeStatus(
   };
 }
 
-/** Published TCP ports on which tasks of this node do not listen, by task id. */
+/** Returns the published TCP ports on which this node's tasks do not listen, by task ID. */
 function closedPortsOf(node: Node): ReadonlyMap<string, readonly string[]> {
   return new Map(
     [...node.peers.view.own()].flatMap(({ taskId, closedPorts = [] }) =>
@@ -114,7 +113,7 @@ function certificateStatus({
   };
 }
 
-/** What is known of the paths to the other nodes' VTEPs; times in milliseconds. */
+/** Returns the state of the paths to the peers' VTEPs. Times are in milliseconds. */
 function pathStatus({ paths }: Node): readonly Readonly<Record<string, unknown>>[] {
   return paths.reports().map(({ node, address, port, state, mtuBytes, roundTrips, lossRatio }) => ({
     node,
@@ -127,7 +126,7 @@ function pathStatus({ paths }: Node): readonly Readonly<Record<string, unknown>>
   }));
 }
 
-/** The encrypted channels to the other nodes. */
+/** Returns the state of the encrypted sessions with peers. */
 function sessionStatus(node: Node): readonly Readonly<Record<string, unknown>>[] {
   return node.encryption.status().map(({ peerId, endpoint, state, sessionAgeMs }) => ({
     node: peerId,
@@ -137,23 +136,14 @@ function sessionStatus(node: Node): readonly Readonly<Record<string, unknown>>[]
   }));
 }
 
-/** What this machine is, for `docker info` and `docker version`. */
-export function hostFacts(options: {
-  readonly hostname: string;
-  readonly stateDirectory: string;
-}): HostFacts {
-  const { hostname, stateDirectory } = options;
-  return { ...machineFacts(), ...systemFacts(), hostname, stateDirectory };
-}
-
-/** Docker's `GET /info` of a host that is no manager, or a locked one. */
+/** Builds Docker's `GET /info` response for a host that has no manager or a locked manager. */
 export function nodeInfo(
   version: string,
   host: HostFacts,
   identity: Identity | undefined,
   node: Node | undefined,
   isLocked: boolean,
-): DockerObject {
+): SystemInfo {
   const statuses = node?.tasks.statuses() ?? [];
   return infoObject(host, {
     version,
@@ -169,8 +159,11 @@ export function nodeInfo(
   });
 }
 
-/** Docker's `SwarmInfo` of a worker, which knows its managers by their addresses only. */
-function workerSwarm(identity: Identity, node: Node | undefined, isLocked: boolean): DockerObject {
+/**
+ * Builds Docker's `SwarmInfo` for a worker. A worker knows the addresses of its managers but not
+ * their IDs.
+ */
+function workerSwarm(identity: Identity, node: Node | undefined, isLocked: boolean): SwarmInfo {
   const managers = node?.assignments?.managers ?? identity.managers;
   return {
     ...INACTIVE_SWARM,
@@ -181,7 +174,7 @@ function workerSwarm(identity: Identity, node: Node | undefined, isLocked: boole
   };
 }
 
-/** Docker's `GET /version` of a host that is no manager. */
-export function nodeVersion(version: string, host: HostFacts): DockerObject {
+/** Builds Docker's `GET /version` response for a host that is not a manager. */
+export function nodeVersion(version: string, host: HostFacts): SystemVersion {
   return versionObject(host, { weft: version, api: API_VERSION, apiMin: API_VERSION_MIN });
 }

@@ -10,7 +10,7 @@ import {
 import type { Identity } from '../../src/node/files/identity.ts';
 import { locateManagers } from '../../src/node/session/manager-requests.ts';
 
-/** Addresses of each interface of a host, and the interface of the default route. */
+/** Addresses of each interface of a host. */
 interface HostLinks {
   readonly [device: string]: readonly string[];
 }
@@ -55,13 +55,7 @@ for (const [title, links, addressChoice, flag, expected] of [
     undefined,
     `${OLD} missing`,
   ],
-  [
-    'takes no address that it made up itself',
-    { eth0: ['169.254.3.4'] },
-    ETH0,
-    undefined,
-    `${OLD} missing`,
-  ],
+  ['takes no link-local address', { eth0: ['169.254.3.4'] }, ETH0, undefined, `${OLD} missing`],
   [
     'waits for its interface before it takes another one',
     { eth0: [], eth1: ['198.51.100.1'] },
@@ -70,7 +64,7 @@ for (const [title, links, addressChoice, flag, expected] of [
     `${OLD} missing`,
   ],
   [
-    'chooses anew if its file does not say how the address was chosen',
+    'chooses a new address if its file does not record how the address was chosen',
     { eth3: ['192.0.2.3'] },
     undefined,
     undefined,
@@ -106,16 +100,16 @@ for (const [title, links, addressChoice, flag, expected] of [
     '198.51.100.1',
   ],
   [
-    'prefers the request to a flag of that time',
+    'prefers the requested address to an unchanged flag',
     { eth0: [OLD, '192.0.2.4'] },
     { ...ETH0, wanted: OLD, flag: '192.0.2.4' },
     '192.0.2.4',
     OLD,
   ],
-  ['ignores a flag that this host cannot follow', { eth0: [OLD] }, ETH0, '192.0.2.4', OLD],
+  ['ignores a flag with an address that the host lacks', { eth0: [OLD] }, ETH0, '192.0.2.4', OLD],
   ['ignores a flag of the other family', { eth0: [OLD, 'fd00::1'] }, ETH0, 'fd00::1', OLD],
   [
-    'chooses anew without its flag',
+    'chooses a new address after its flag is removed',
     { eth0: ['192.0.2.2'] },
     { ...ETH0, wanted: OLD, flag: OLD },
     undefined,
@@ -128,7 +122,7 @@ for (const [title, links, addressChoice, flag, expected] of [
   string | undefined,
   string,
 ])[]) {
-  test(`a member that starts ${title}`, async (t) => {
+  test(`a starting node ${title}`, async (t) => {
     const known = { advertiseAddress: OLD, ...(addressChoice && { addressChoice }) };
     const { underlay } = await findMemberUnderlay(ipOf(links), known, flag, SILENT_LOG);
     t.equal(`${underlay.address}${underlay.isMissing ? ' missing' : ''}`, expected);
@@ -136,7 +130,7 @@ for (const [title, links, addressChoice, flag, expected] of [
   });
 }
 
-test('while the agent runs, only a new address takes the place of a lost one at once', async (t) => {
+test('only a newly added address immediately replaces a lost address of a running node', async (t) => {
   const links = { eth0: [OLD, '192.0.2.7'], eth1: ['198.51.100.1'] };
   let now: HostLinks = links;
   let route = 'eth0';
@@ -151,7 +145,11 @@ test('while the agent runs, only a new address takes the place of a lost one at 
   const finder = new UnderlayFinder(ip, { advertiseAddress: OLD, addressChoice: ETH0 });
   t.match(await finder.locate(0), { address: OLD, device: 'eth0', mtuBytes: 1400 });
   now = { ...links, eth0: ['192.0.2.7'] };
-  t.match(await finder.locate(100), { isMissing: true }, 'a second address, as of keepalived');
+  t.match(
+    await finder.locate(100),
+    { isMissing: true },
+    'ignores a secondary address, such as one of keepalived',
+  );
   t.match(await finder.locate(3_000), { address: '192.0.2.7' });
   now = { ...links, eth0: ['192.0.2.7', '192.0.2.8'] };
   t.match(await finder.locate(100), { address: '192.0.2.8' });
@@ -161,7 +159,7 @@ test('while the agent runs, only a new address takes the place of a lost one at 
   t.match(await finder.locate(20_000), { address: '198.51.100.1', device: 'eth1' });
 });
 
-test('a member that has moved says since when, and its other addresses follow', (t) => {
+test('a node that changes its address records the time and updates its listen and manager addresses', (t) => {
   const identity: Identity = {
     clusterId: 'c',
     nodeId: 'n',
@@ -187,11 +185,15 @@ test('a member that has moved says since when, and its other addresses follow', 
     managers: ['192.0.2.2:2400', 'manager.example.com:2377'],
     addressChoice: { movedAtMs: 60 },
   });
-  t.equal(identityAt(moved, at('192.0.2.2'), 70).addressChoice?.movedAtMs, 60, 'and keeps it');
+  t.equal(
+    identityAt(moved, at('192.0.2.2'), 70).addressChoice?.movedAtMs,
+    60,
+    'a restart keeps the time',
+  );
   t.end();
 });
 
-test('managers are looked for where gossip has them, too', (t) => {
+test('locateManagers() adds the addresses that gossip reports for managers', (t) => {
   const nodes = [
     { id: 'a', address: '192.0.2.1' },
     { id: 'b', address: 'fd00::2' },

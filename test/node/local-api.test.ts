@@ -15,7 +15,7 @@ import type {
 import { clusterInitOptions } from '../../src/node/init-options.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 
-/** An agent that takes note of what it is asked. */
+/** Creates a local API on a fake agent that records its calls. */
 function fakeAgent(more: Partial<LocalAgent> = {}): {
   readonly call: (
     method: string,
@@ -49,7 +49,7 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
     insight: () => undefined,
     ...more,
   };
-  // The fields that other routes need are not asked for here.
+  // These tests do not use the routes that need the missing fields.
   const api = localApi(agent as unknown as LocalAgent);
   return {
     asked,
@@ -64,7 +64,7 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
   };
 }
 
-/** What `docker swarm init` of version 28 sends without a flag. */
+/** Request body that `docker swarm init` version 28 sends without flags. */
 const STOCK_INIT = {
   ListenAddr: '0.0.0.0:2377',
   AdvertiseAddr: '',
@@ -86,7 +86,7 @@ const STOCK_INIT = {
   SubnetSize: 0,
 };
 
-test('what the docker CLI sends to make a cluster is understood', async (t) => {
+test('POST /swarm/init accepts the request body of the docker CLI', async (t) => {
   const agent = fakeAgent();
   t.same(await agent.call('POST', '/v1.50/swarm/init', STOCK_INIT), { status: 200, body: 'node1' });
   t.match(agent.asked, [{ addressPools: [], gossip: {} }]);
@@ -102,24 +102,28 @@ test('what the docker CLI sends to make a cluster is understood', async (t) => {
   t.same(EncryptionConfig, { AutoLockManagers: false });
   await agent.call('POST', '/swarm/init', { ...STOCK_INIT, AutoLockManagers: true });
   const spec = { ...rest, EncryptionConfig: { AutoLockManagers: true } };
-  t.same((agent.asked[2] as { spec: object }).spec, spec, 'one wish in two places');
+  t.same(
+    (agent.asked[2] as { spec: object }).spec,
+    spec,
+    'the top-level flag sets the field of the spec',
+  );
 });
 
 for (const [title, fields, status, says] of [
-  ['a new cluster by half', { ForceNewCluster: 1 }, 400, /ForceNewCluster/],
-  ['etcd without a server', { State: { Etcd: { Endpoints: [] } } }, 400, /State\.Etcd\.Endpoints/],
+  ['a ForceNewCluster that is not a boolean', { ForceNewCluster: 1 }, 400, /ForceNewCluster/],
+  ['etcd without endpoints', { State: { Etcd: { Endpoints: [] } } }, 400, /State\.Etcd\.Endpoints/],
+  ['a relative backup path', { Restore: { Path: 'backup' } }, 400, /Restore\.Path.*absolute path/],
+  ['an AutoLockManagers that is not a boolean', { AutoLockManagers: 1 }, 400, /AutoLockManagers/],
   [
-    'a backup that is anywhere',
-    { Restore: { Path: 'backup' } },
+    'a system port for VXLAN',
+    { DataPathPort: 80 },
     400,
-    /Restore\.Path.*absolute path/,
+    /DataPathPort.*\(1024-49151\); 80 was given/,
   ],
-  ['half an autolock', { AutoLockManagers: 1 }, 400, /AutoLockManagers/],
-  ['a port of the system', { DataPathPort: 80 }, 400, /DataPathPort.*\(1024-49151\); 80 was given/],
-  ['a port of clients', { DataPathPort: 50_000 }, 400, /DataPathPort/],
+  ['an ephemeral port for VXLAN', { DataPathPort: 50_000 }, 400, /DataPathPort/],
   ['tiny subnets', { SubnetSize: 30 }, 400, /SubnetSize: subnet size is out of range/],
   ['a pool that is a number', { DefaultAddrPool: [10] }, 400, /DefaultAddrPool\[0\]/],
-  ['an odd availability', { Availability: 'lazy' }, 400, /Availability.*"lazy" was given/],
+  ['an unknown availability', { Availability: 'lazy' }, 400, /Availability.*"lazy" was given/],
   ['a number for an address', { ListenAddr: 5 }, 400, /ListenAddr: expected a string/],
   ['an unknown field', { Quorum: 3 }, 400, /Quorum is not supported/],
   ['a spec that is a list', { Spec: [] }, 400, /Spec/],
@@ -132,7 +136,7 @@ for (const [title, fields, status, says] of [
   });
 }
 
-test('POST /swarm/join and /swarm/leave pass on what they were asked', async (t) => {
+test('POST /swarm/join and /swarm/leave pass their arguments to the agent', async (t) => {
   const agent = fakeAgent();
   const join = {
     ListenAddr: '0.0.0.0:2377',
@@ -163,7 +167,7 @@ test('POST /swarm/join and /swarm/leave pass on what they were asked', async (t)
   }
 });
 
-test('a manager that is locked answers one question: what opens it', async (t) => {
+test('a locked manager refuses cluster requests and accepts an unlock request', async (t) => {
   const agent = fakeAgent({ isInCluster: () => true, isLocked: () => true });
   for (const path of ['/nodes', '/v1.41/swarm', '/swarm/unlockkey']) {
     t.same(await agent.call('GET', path), {
@@ -199,7 +203,7 @@ test('a manager that is locked answers one question: what opens it', async (t) =
   }
 });
 
-test("the cluster's state is shown, moved and backed up", async (t) => {
+test('the store routes show, migrate and back up the cluster state', async (t) => {
   const path = '/backup';
   const backUp = () =>
     Promise.reject(new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'it is short' }));
@@ -223,7 +227,7 @@ test("the cluster's state is shown, moved and backed up", async (t) => {
   });
 });
 
-test('refusals have the status and words of the engine', async (t) => {
+test('errors have the same status and message as in Docker', async (t) => {
   for (const [error, status, message] of [
     [new LocalApiError(503, 'This node is already part of a swarm.'), 503, /^This node/],
     [malformed('invalid join token', 'JoinToken'), 400, /^invalid join token$/],
@@ -248,7 +252,7 @@ test('refusals have the status and words of the engine', async (t) => {
   }
 });
 
-test('a host that has lost files of its node names them, and advises no new cluster', async (t) => {
+test('a host with missing node files names them instead of suggesting a new cluster', async (t) => {
   const agent = fakeAgent({ obstacle: () => 'Cannot use node.json: the file is missing' });
   t.same(await agent.call('GET', '/services'), {
     status: 503,
@@ -258,7 +262,7 @@ test('a host that has lost files of its node names them, and advises no new clus
   });
 });
 
-test('nothing is said of a cluster while the agent starts', async (t) => {
+test('requests fail with 503 while the agent starts', async (t) => {
   const { call, asked } = fakeAgent({ hasStarted: async () => false });
   for (const [method, path] of [
     ['GET', '/nodes'],
@@ -277,7 +281,7 @@ test('nothing is said of a cluster while the agent starts', async (t) => {
   t.same(asked, []);
 });
 
-/** `ip` of a host with eth0 at 192.0.2.5 and eth1 at 198.51.100.5. */
+/** Fake `ip` command of a host with eth0 at 192.0.2.5 and eth1 at 198.51.100.5. */
 class FakeIp extends IpCommand {
   override async interfaces(): ReturnType<IpCommand['interfaces']> {
     const link = (name: string, address: string) => ({
@@ -295,13 +299,13 @@ class FakeIp extends IpCommand {
   }
 }
 
-test('addresses are given as Docker has them: with or without a port, or by interface', async (t) => {
+test('addresses are accepted as in Docker: with or without a port, or as an interface', async (t) => {
   const defaults = { listenAddress: { host: '0.0.0.0', port: 2_377 }, advertiseAddress: 'eth1' };
-  const choose = async (wishes: Partial<InitRequest>) => {
-    const { listenAddress, underlay } = await chooseAddresses(new FakeIp(), wishes, defaults);
+  const choose = async (request: Partial<InitRequest>) => {
+    const { listenAddress, underlay } = await chooseAddresses(new FakeIp(), request, defaults);
     return `${listenAddress} ${underlay.address}`;
   };
-  for (const [wishes, expected] of [
+  for (const [request, expected] of [
     [{}, '0.0.0.0:2377 198.51.100.5'],
     [{ ListenAddr: '', AdvertiseAddr: '', DataPathAddr: '' }, '0.0.0.0:2377 198.51.100.5'],
     [{ AdvertiseAddr: 'eth0' }, '0.0.0.0:2377 192.0.2.5'],
@@ -313,9 +317,9 @@ test('addresses are given as Docker has them: with or without a port, or by inte
     [{ ListenAddr: '192.0.2.5', AdvertiseAddr: 'eth0' }, '192.0.2.5:2377 192.0.2.5'],
     [{ ListenAddr: '[::]:2377', AdvertiseAddr: 'eth0' }, '[::]:2377 192.0.2.5'],
   ] as const) {
-    t.equal(await choose(wishes), expected, JSON.stringify(wishes));
+    t.equal(await choose(request), expected, JSON.stringify(request));
   }
-  for (const [wishes, message] of [
+  for (const [request, message] of [
     [{ AdvertiseAddr: 'eth9' }, /"eth9": expected an IP address or interface of this host/],
     [{ AdvertiseAddr: '203.0.113.1' }, /"203\.0\.113\.1"/],
     [{ AdvertiseAddr: 'eth0:2400' }, /another port than ListenAddr/],
@@ -324,6 +328,6 @@ test('addresses are given as Docker has them: with or without a port, or by inte
     [{ ListenAddr: 'eth9' }, /"eth9"/],
     [{ AdvertiseAddr: 'eth0', DataPathAddr: 'eth1' }, /DataPathAddr.*one address for both/],
   ] as const) {
-    await t.rejects(choose(wishes), { message }, JSON.stringify(wishes));
+    await t.rejects(choose(request), { message }, JSON.stringify(request));
   }
 });

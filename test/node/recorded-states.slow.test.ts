@@ -1,5 +1,6 @@
-// The state directories of earlier versions, as `test/support/record-state.ts` has recorded them: all of them open, and
-// the API says of every object what it said then.
+// Compatibility with the state directories of earlier releases, which
+// `test/support/record-state.ts` recorded. Every directory must open, and the API must return the
+// recorded objects.
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -13,21 +14,25 @@ import { StateKeyFile } from '../../src/io/store/state-key.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../src/io/system.ts';
 import { Manager } from '../../src/manager/manager.ts';
 import { NodeFiles } from '../../src/node/files/node-files.ts';
+import { hostFacts } from '../../src/node/host-options.ts';
 import { ClusterStore } from '../../src/node/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/node/manager/manager-files.ts';
-import { hostFacts } from '../../src/node/status.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
 import { RELEASES, unpackFixture } from '../support/release.ts';
 
-/** As in `test/support/record-state.ts`. */
+/** Backup passphrase that `test/support/record-state.ts` uses. */
 const PASSPHRASE = 'correct horse';
 
 type Objects = Readonly<Record<string, unknown>>;
 
 const readJson = (path: string): Objects => JSON.parse(readFileSync(path, 'utf8'));
 
-/** Compares what a manager says of its cluster with what was recorded. @param read - Reads the text of objects. */
+/**
+ * Compares the objects that a manager's API returns with the recorded objects.
+ *
+ * @param read - Parses the JSON text of the objects.
+ */
 async function sameObjects(
   t: Test,
   store: Store,
@@ -65,15 +70,15 @@ async function sameObjects(
   }
 }
 
-/** Opens the state as a manager does that starts. */
+/** Opens the cluster store in the same way as a starting manager. */
 async function openState(t: Test, folder: string, unlockKey?: string): Promise<Store> {
   const stateDirectory = join(folder, 'state');
-  const home = new ManagerFiles(stateDirectory);
+  const files = new ManagerFiles(stateDirectory);
   const { nodeId } = readJson(join(stateDirectory, 'node.json'));
   const unused = () => {
-    throw new Error('A manager that is alone asks nobody');
+    throw new Error('A single manager must not contact other managers');
   };
-  const runDirectory = mkdtempSync(join(tmpdir(), 'weft-')); // the path of a socket is short
+  const runDirectory = mkdtempSync(join(tmpdir(), 'weft-')); // Socket paths must be short.
   const options = {
     runDirectory,
     log: SILENT_LOG,
@@ -82,64 +87,65 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
     invitation: unused,
     addressOf: () => undefined,
   };
-  const source = new ClusterStore(home, options, String(nodeId));
+  const clusterStore = new ClusterStore(files, options, String(nodeId));
   if (unlockKey !== undefined) {
-    t.same(await home.stateKey.read(), { kind: 'locked' });
-    await source.unlock(unlockKey);
+    t.same(await files.stateKey.read(), { kind: 'locked' });
+    await clusterStore.unlock(unlockKey);
   }
-  const state = await source.open();
+  const state = await clusterStore.open();
   t.teardown(async () => {
     await state.close();
-    await source.erase();
+    await clusterStore.erase();
     rmSync(runDirectory, { recursive: true });
   });
   return state.store;
 }
 
 for (const release of RELEASES) {
-  test(`the state directories of ${release} open whole`, (t) => openAll(t, release));
+  test(`the state directories of ${release} open with all their objects`, (t) =>
+    openAll(t, release));
 }
 
 async function openAll(t: Test, release: string): Promise<void> {
   const folder = t.testdir();
   unpackFixture(`states/${release}`, folder);
 
-  t.test('a manager', async (t) => {
+  t.test('opens the state of a manager', async (t) => {
     await sameObjects(t, await openState(t, join(folder, 'manager')), join(folder, 'manager'));
   });
 
-  t.test('a locked manager', async (t) => {
+  t.test('opens the state of a locked manager', async (t) => {
     const unlockKey = readFileSync(join(folder, 'unlock-key'), 'utf8');
     const locked = join(folder, 'locked');
     await sameObjects(t, await openState(t, locked, unlockKey), locked);
   });
 
-  t.test('a manager with etcd', async (t) => {
+  t.test('opens the state of a manager with managed etcd', async (t) => {
     await sameObjects(t, await openState(t, join(folder, 'etcd')), join(folder, 'etcd'));
   });
 
-  t.test('a backup with a passphrase', async (t) => {
+  t.test('restores a backup with a passphrase', async (t) => {
     const backup = await readBackup(join(folder, 'passphrase.backup'), PASSPHRASE);
     const store = new MemoryStore();
     const stateKeyFile = new StateKeyFile(join(t.testdir(), 'state.key'));
     await restoreBackup(backup, { store, stateKeyFile });
-    // Versions of objects are revisions of their store.
+    // Object versions are store revisions, which differ after a restore.
     const read = (text: string) =>
       JSON.parse(text, (key, value) => (key === 'Version' ? undefined : value));
     await sameObjects(t, new SealedStore(store, backup.stateKey), join(folder, 'manager'), read);
   });
 
-  t.test('the files of a node', async (t) => {
+  t.test('reads the files of a node', async (t) => {
     for (const name of ['manager', 'worker', 'locked', 'etcd']) {
       const directory = join(folder, name, 'state');
-      const home = new NodeFiles(directory, SILENT_LOG);
-      const known = await home.recall();
+      const files = new NodeFiles(directory, SILENT_LOG);
+      const known = await files.recall();
       t.same(known?.identity, readJson(join(directory, 'node.json')), `${name}: identity`);
       t.same(known?.tls, readJson(join(directory, 'certificate.json')), 'certificate');
-      t.same(await home.gossipKeys.read(), readJson(join(directory, 'gossip-keys.json')));
-      t.same(await home.assignments.read(), readJson(join(directory, 'assignments.json')));
+      t.same(await files.gossipKeys.read(), readJson(join(directory, 'gossip-keys.json')));
+      t.same(await files.assignments.read(), readJson(join(directory, 'assignments.json')));
       const key = readFileSync(join(directory, 'encryption.key'), 'utf8');
-      t.equal(`${Buffer.from(await home.encryptionKey.load()).toString('base64')}\n`, key);
+      t.equal(`${Buffer.from(await files.encryptionKey.load()).toString('base64')}\n`, key);
       const tasks = readdirSync(join(directory, 'assigned-tasks')).sort();
       t.ok(tasks.length > 0, 'it has tasks');
       t.same(

@@ -1,17 +1,17 @@
 import { LocalApiError } from './local-api-error.ts';
 
-/** Something that an operator names. */
+/** Object that an operator can refer to by name or ID. */
 export interface Named {
   readonly id: string;
   readonly name: string;
-  /** What else it is called. */
+  /** Alternative names of the object. */
   readonly aliases?: readonly string[];
 }
 
 /**
- * A task under its short name.
+ * Returns a task under its short name (`web.1`), with the full name as an alias.
  *
- * @param task - Its name is `web.1.<id>`.
+ * @param task - Task with a full name such as `web.1.<id>`.
  */
 export function namedTask({ id, name }: Named): Named {
   return {
@@ -21,15 +21,14 @@ export function namedTask({ id, name }: Named): Named {
   };
 }
 
-/** Names that a refusal lists at most. */
+/** Maximum number of names that an error message lists. */
 const NAMES_MAX = 10;
 
 /**
- * The one of `candidates` that an operator means: by its name, an alias, its id, or the start of
- * its id that only one has.
+ * Finds the candidate that `reference` identifies by name, alias, ID or unique ID prefix.
  *
- * @param these - What they are, in the plural, to complete "among the …".
- * @throws {LocalApiError} naming the candidates if it is none of them, or several
+ * @param these - Plural noun for the candidates, which completes "among the …" in errors.
+ * @throws {LocalApiError} if no candidate or several candidates match; the message lists them
  */
 export function findNamed<Item extends Named>(
   these: string,
@@ -62,7 +61,7 @@ function list(names: readonly string[]): string {
   return [shown.slice(0, -1).join(', '), shown.at(-1)].filter(Boolean).join(' or ');
 }
 
-/** A port of the switch, under the id and name (`web.1`) of its task. */
+/** Switch port, identified by the ID and short name (`web.1`) of its task. */
 export interface NamedPort extends Named {
   readonly portId: number;
   readonly networkId: string;

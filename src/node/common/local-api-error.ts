@@ -1,4 +1,4 @@
-/** A refusal with the HTTP status that fits it. The message is for the operator. */
+/** Error of the local API, with an HTTP status and a message for the operator. */
 export class LocalApiError extends Error {
   override readonly name = 'LocalApiError';
   readonly status: 400 | 404 | 409 | 503;

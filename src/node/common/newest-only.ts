@@ -1,20 +1,20 @@
 /**
- * Values of which only the newest is of use, each of them complete: those that are replaced before their
- * turn comes are skipped. BOUNDED: one value waits at most.
+ * Queue that keeps only the newest value, for values that each supersede all earlier ones. A value
+ * that is replaced while it waits is skipped. BOUNDED: at most one value waits.
  */
 export class NewestOnly<Value> {
   readonly #plan: (newest: () => Value) => void;
   #waiting: { value: Value } | undefined;
 
   /**
-   * @param plan - Plans a step for later. The step must call `newest` once when its turn comes; values that are
-   *   offered after that get another step.
+   * @param plan - Schedules a step, which must call `newest` exactly once when it runs. A value
+   *   offered after that call schedules another step.
    */
   constructor(plan: (newest: () => Value) => void) {
     this.#plan = plan;
   }
 
-  /** Takes a value in place of the one that waits. */
+  /** Queues a value, and replaces any value that is still waiting. */
   offer(value: Value): void {
     if (this.#waiting !== undefined) {
       this.#waiting.value = value;

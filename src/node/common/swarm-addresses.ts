@@ -6,43 +6,46 @@ import { malformed, notAvailable } from '../../manager/spec/manager-error.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
 
-/** What a request says about addresses, as `HOST[:PORT]` where HOST may be an interface. */
-type AddressWishes = Pick<InitRequest, 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'>;
+/**
+ * Address fields of an init or join request. Each is `HOST[:PORT]`, where HOST may be an interface.
+ */
+type RequestedAddresses = Pick<InitRequest, 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'>;
 
-/** What the agent's own flags say. */
+/** Default addresses from the agent's flags. */
 export interface AddressDefaults {
   /** Address or interface to advertise. */
   readonly advertiseAddress?: string;
   readonly listenAddress: { readonly host: string; readonly port: number };
 }
 
-/** By which addresses a host takes part in a cluster. */
+/** Addresses with which a host takes part in a cluster. */
 export interface ChosenAddresses {
-  /** Where it takes sessions if it is a manager: `ADDRESS:PORT`. */
+  /** Address (`ADDRESS:PORT`) on which the host accepts sessions while it is a manager. */
   readonly listenAddress: string;
-  /** The interface that other nodes reach it by. */
+  /** Interface and address at which other nodes reach the host. */
   readonly underlay: Underlay;
-  /** The address or interface that the request or the agent's flag gave for `underlay`. */
+  /** Address or interface that the request or the agent's flag named for `underlay`. */
   readonly wanted?: string;
 }
 
 /**
- * Chooses the addresses of a host that is about to enter a cluster, as the engine does (moby
+ * Chooses the addresses of a host that creates or joins a cluster, as Docker does (moby
  * `daemon/cluster/listen_addr.go`).
  *
  * @throws {LocalApiError} if this host has no such address or interface
- * @throws {ManagerError} MALFORMED, or NOT_AVAILABLE if it is to be reached otherwise by VXLAN, or at another port
+ * @throws {ManagerError} MALFORMED for invalid syntax; NOT_AVAILABLE for a separate data path
+ *   address or advertised port
  */
 export async function chooseAddresses(
   ip: IpCommand,
-  wishes: AddressWishes,
+  request: RequestedAddresses,
   defaults: AddressDefaults,
 ): Promise<ChosenAddresses> {
-  const listen = await listenOn(ip, wishes.ListenAddr, defaults.listenAddress);
+  const listen = await listenOn(ip, request.ListenAddr, defaults.listenAddress);
   const listenAddress = formatHostPort(listen.host, listen.port);
-  const wanted = advertised(wishes.AdvertiseAddr, defaults, listen.port);
+  const wanted = advertised(request.AdvertiseAddr, defaults, listen.port);
   const underlay = await underlayOf(ip, wanted);
-  const { DataPathAddr } = wishes;
+  const { DataPathAddr } = request;
   if (DataPathAddr && (await underlayOf(ip, DataPathAddr)).address !== underlay.address) {
     throw notAvailable(
       `DataPathAddr (--data-path-addr) ${DataPathAddr} is not the advertised address ${underlay.address}: weft uses one address for both`,
@@ -61,7 +64,7 @@ async function listenOn(
   return { host: isIpAddress(host) ? host : (await underlayOf(ip, host)).address, port };
 }
 
-/** Returns the address or interface to advertise; undefined if the host is to choose. */
+/** Returns the address or interface to advertise, or undefined if the agent must choose one. */
 function advertised(
   wanted: string | undefined,
   defaults: AddressDefaults,

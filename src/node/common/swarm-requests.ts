@@ -4,9 +4,14 @@ import { closedObject } from '../../manager/spec/closed-object.ts';
 import { type ClusterSpecRequest, clusterSpecSchema } from '../../manager/spec/cluster-spec.ts';
 import { flagSchema } from '../../manager/spec/common-spec.ts';
 
-/** Body of `POST /swarm/init` (Docker Engine API). Empty texts, 0 and false stand for the default. */
+/**
+ * Body of `POST /swarm/init` (Docker Engine API). An empty string, 0 or false selects the default.
+ */
 export interface InitRequest {
-  /** `HOST[:PORT]`, where HOST is an address or an interface, here and below. */
+  /**
+   * Address as `HOST[:PORT]`, where HOST is an IP address or an interface. The next two fields have
+   * the same format.
+   */
   readonly ListenAddr?: string | undefined;
   readonly AdvertiseAddr?: string | undefined;
   readonly DataPathAddr?: string | undefined;
@@ -17,25 +22,25 @@ export interface InitRequest {
   readonly AutoLockManagers?: boolean | undefined;
   readonly Availability?: Availability | undefined;
   readonly Spec?: ClusterSpecRequest | undefined;
-  /** weft's own, like the next. */
+  /** Gossip settings. This field, `State` and `Restore` are weft extensions. */
   readonly Gossip?: InitGossip | undefined;
   readonly State?: InitState | undefined;
-  /** A backup to go on from: a file of this host. */
+  /** Backup file on this host from which to restore the cluster. */
   readonly Restore?: { readonly Path: string; readonly Secret?: string | undefined } | undefined;
 }
 
-/** Where the cluster's state is to be; by default in a file of this manager, which is the only one then. */
+/** Choice of the cluster store. The default is a SQLite file, which allows only one manager. */
 export interface InitState {
-  /** In etcd that weft runs on all managers. */
+  /** True to use managed etcd, which weft runs on all managers. */
   readonly HighlyAvailable?: boolean | undefined;
-  /** In etcd that others run. */
+  /** Settings of an external etcd. */
   readonly Etcd?:
     | {
-        /** `https://HOST:PORT` or `http://HOST:PORT`. */
+        /** Client URLs, each `https://HOST:PORT` or `http://HOST:PORT`. */
         readonly Endpoints: readonly string[];
-        /** What the cluster's keys begin with. */
+        /** Prefix of the cluster's keys. */
         readonly Prefix?: string | undefined;
-        /** PEM, like the next two. */
+        /** CA certificate in PEM format. `Certificate` and `Key` are PEM too. */
         readonly Ca?: string | undefined;
         readonly Certificate?: string | undefined;
         readonly Key?: string | undefined;
@@ -45,16 +50,16 @@ export interface InitState {
     | undefined;
 }
 
-/** How a new cluster is to gossip; what is left out has a default. */
+/** Gossip settings of a new cluster. Omitted fields use defaults. */
 export interface InitGossip {
   readonly Encryption?: boolean | undefined;
   readonly Profile?: GossipProfile | undefined;
   readonly Compression?: boolean | undefined;
-  /** 1 to 255 bytes of UTF-8. */
+  /** Label of the gossip packets: 1 to 255 bytes of UTF-8. */
   readonly Label?: string | undefined;
-  /** The first key: 16, 24 or 32 bytes in base64. */
+  /** Initial gossip key: 16, 24 or 32 bytes in base64. */
   readonly Key?: string | undefined;
-  /** Nanoseconds; 0 is never. */
+  /** Interval between key rotations in nanoseconds. Zero disables rotation. */
   readonly KeyRotation?: number | undefined;
 }
 
@@ -68,14 +73,17 @@ export interface JoinClusterRequest {
   readonly Availability?: Availability | undefined;
 }
 
-/** What a new node is there for; empty: `active`. */
+/** Scheduling availability of a new node. An empty string means `active`. */
 type Availability = 'active' | 'pause' | 'drain' | '';
 
-/** The ports that may carry VXLAN, and the longest prefix of a subnet (moby `daemon/cluster/listen_addr.go`). */
+/**
+ * Minimum and maximum VXLAN port, and maximum subnet prefix length (moby
+ * `daemon/cluster/listen_addr.go`).
+ */
 const DATA_PATH_PORT_MIN = 1_024;
 const DATA_PATH_PORT_MAX = 49_151;
 const SUBNET_SIZE_MAX = 29;
-/** Managers that are asked one after the other. */
+/** Maximum number of manager addresses in a join request. The host tries them in order. */
 const REMOTE_ADDRS_MAX = 64;
 
 const text = z.string('expected a string').optional();
@@ -85,7 +93,6 @@ const availability = z
 
 const absolutePath = z.string().regex(/^\//, 'expected an absolute path');
 
-/** Reads an {@link InitState}. */
 export const stateSchema: z.ZodType<InitState> = closedObject({
   HighlyAvailable: flagSchema.optional(),
   Etcd: closedObject({
@@ -103,25 +110,23 @@ export const stateSchema: z.ZodType<InitState> = closedObject({
 
 /** Body of `POST /weft/store/backup`. */
 export interface BackupRequest {
-  /** A file of this host that is to be made. */
+  /** Path of the backup file to create on this host. */
   readonly Path: string;
-  /** What opens it; by default what managers are locked by, if they are. */
+  /** Secret needed to restore the backup. Defaults to the unlock key if autolock is on. */
   readonly Secret?: string | undefined;
 }
 
-/** Reads a {@link BackupRequest}. */
 export const backupSchema: z.ZodType<BackupRequest> = closedObject({
   Path: absolutePath,
   Secret: text,
 });
 
-/** Reads the body of `POST /swarm/unlock`. */
+/** Schema of the body of `POST /swarm/unlock`. */
 export const unlockSchema: z.ZodType<{ readonly UnlockKey: string }> = z.strictObject(
   { UnlockKey: z.string('expected an unlock key') },
   'expected a JSON object',
 );
 
-/** Reads an {@link InitRequest}. */
 export const initSchema: z.ZodType<InitRequest> = z.strictObject(
   {
     ListenAddr: text,
@@ -158,7 +163,6 @@ export const initSchema: z.ZodType<InitRequest> = z.strictObject(
   'expected a JSON object',
 );
 
-/** Reads a {@link JoinClusterRequest}. */
 export const joinSchema: z.ZodType<JoinClusterRequest> = z.strictObject(
   {
     ListenAddr: text,
@@ -173,3 +177,6 @@ export const joinSchema: z.ZodType<JoinClusterRequest> = z.strictObject(
   },
   'expected a JSON object',
 );
+
+/** Default prefix of a cluster's keys in etcd. */
+export const ETCD_PREFIX = 'weft/';

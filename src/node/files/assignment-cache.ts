@@ -8,7 +8,10 @@ import type {
   TaskAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 
-/** Managers write the rest, and an agent reads what it knows of it. */
+/**
+ * Schema of saved assignments. Checks only the main lists, because the leader may add fields that
+ * this agent does not know.
+ */
 const assignmentsSchema = z.custom<AssignmentSet>(
   (value) =>
     typeof value === 'object' &&
@@ -19,7 +22,7 @@ const assignmentsSchema = z.custom<AssignmentSet>(
   { error: 'expected networks, services, tasks and nodes' },
 );
 
-/** The file in the state directory that holds the last assignments, without their secrets. */
+/** File in the state directory that holds the latest assignments, without their secrets. */
 export class AssignmentFile extends VersionedFile<AssignmentSet> {
   constructor(path: string, pending?: PendingWrites) {
     const advice = `remove it (rm ${path}) and start the agent: a manager sends the assignments again`;
@@ -27,9 +30,15 @@ export class AssignmentFile extends VersionedFile<AssignmentSet> {
   }
 }
 
-/** What the managers said last, and the file from which an agent that starts anew has it without them. */
+/**
+ * Latest assignments from the leader, in memory and on disk. The file lets an agent restart while
+ * no manager is reachable.
+ */
 export class AssignmentCache {
-  /** Undefined until a manager, or the file, has said anything. BOUNDED by what a manager assigns. */
+  /**
+   * Latest assignments. Undefined until they arrive from the leader or the file. BOUNDED by the
+   * leader's assignments.
+   */
   current: AssignmentSet | undefined;
   readonly #file: AssignmentFile;
 
@@ -45,32 +54,32 @@ export class AssignmentCache {
     return this.current?.services ?? [];
   }
 
-  /** The network with this id. */
   network(id: string): NetworkAssignment | undefined {
     return this.networks.find((network) => network.id === id);
   }
 
-  /** The service with this id. */
   service(id: string): ServiceAssignment | undefined {
     return this.services.find((service) => service.id === id);
   }
 
-  /** The task of this node with this id. */
   task(id: string): TaskAssignment | undefined {
     return this.current?.tasks.find((task) => task.id === id);
   }
 
-  /** Reads the file; undefined if there is none. @throws {FileError} if it is damaged, or of a newer weft */
+  /**
+   * Reads the saved assignments. Returns undefined if the file does not exist.
+   *
+   * @throws {FileError} if the file is damaged or a newer weft wrote it
+   */
   async read(): Promise<AssignmentSet | undefined> {
     return await this.#file.read();
   }
 
-  /** Writes the file, later if the disk takes no data now. */
+  /** Saves the assignments. Retries in the background if the disk refuses the write. */
   async write(assignments: AssignmentSet): Promise<void> {
     await this.#file.keep(assignments);
   }
 
-  /** Removes the file. */
   async removeFile(): Promise<void> {
     await this.#file.remove();
   }

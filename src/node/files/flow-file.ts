@@ -8,33 +8,33 @@ const MIB = 1024 * 1024;
 /** Unit of `blocks` in stat(2). */
 const BLOCK_BYTES = 512;
 
-/** Path of a node's flow table. */
+/** Returns the path of the file that backs a node's flow table. */
 export function flowFileIn(runDirectory: string): string {
   return `${runDirectory}/flows`;
 }
 
 /**
- * Checks that the flow table can grow to its full size. The kernel ends the agent (SIGBUS) when the file system has no
- * room for a flow.
+ * Checks that the flow table can grow to its full size. The kernel kills the agent (SIGBUS) when
+ * the file system has no room for a flow.
  *
- * @returns the problem and what to do; undefined if there is room
+ * @returns a message with the problem and its remedy; undefined if there is room
  */
 export function flowFileProblem(runDirectory: string): string | undefined {
   const path = flowFileIn(runDirectory);
   const file = statSync(path, { throwIfNoEntry: false });
-  if (file === undefined) return undefined; // this host is in no cluster
+  if (file === undefined) return undefined; // This host is not in a cluster.
   const { blocks, bavail, bsize } = statfsSync(runDirectory);
-  const isUnlimited = blocks === 0; // tmpfs with size=0
+  const isUnlimited = blocks === 0; // A tmpfs with size=0 has no limit.
   const neededBytes = flowTableBytes(FLOW_CAPACITY) - file.blocks * BLOCK_BYTES;
   if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
   const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
-  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Without them the agent ends: make room`;
+  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or the agent may crash`;
 }
 
 /**
- * Chooses the gossip generation of an agent that starts: above all earlier ones, or other nodes would take its messages
- * for old ones. The clock alone is not enough, because it can be set back. The state directory may be read-only or full,
- * so the run directory keeps the generation, too.
+ * Chooses a gossip generation above all earlier ones, so that peers do not discard the new agent's
+ * messages as stale. The clock alone is not enough, because it can be set back. The run directory
+ * also stores the generation, because the state directory may be read-only or full.
  *
  * @param last - Generation in the node's identity file.
  */
@@ -47,6 +47,6 @@ export async function nextGeneration(
   const text = await readFile(path, 'utf8').catch(() => '');
   const ofBoot = /^\d{1,15}\n$/.test(text) ? Number(text) : 0;
   const generation = Math.max(nowMs, last + 1, ofBoot + 1);
-  await replaceFile(path, `${generation}\n`).catch(() => {}); // the identity file has it as a rule
+  await replaceFile(path, `${generation}\n`).catch(() => {}); // The identity file normally has a copy.
   return generation;
 }

@@ -6,49 +6,57 @@ import { type RecoveredSide, recoveredSideSchema } from '../../manager/protocol/
 
 /** Origin of a node's advertised address, and the interface that has the address. */
 export interface AddressChoice {
-  /** Address or interface that a request or a flag gave; absent if the agent chose the address by itself. */
+  /** Address or interface that a request or flag named. Absent if the agent chose the address. */
   readonly wanted?: string;
-  /** The agent's own `--advertise-addr` at that time. */
+  /** Value of the agent's `--advertise-addr` when the address was chosen. */
   readonly flag?: string;
-  /** The interface that had the address last. */
+  /** Interface that last had the address. */
   readonly device: string;
   readonly mtuBytes: number;
-  /** Time at which the node took this address in place of another one, in milliseconds since the Unix epoch. */
+  /**
+   * Time at which this address replaced an earlier address, in milliseconds since the Unix epoch.
+   */
   readonly movedAtMs?: number;
 }
 
-/** Who this node is in its cluster. Kept in the state directory; its certificate is beside it. */
+/**
+ * Identity and addresses of this node in its cluster. Saved in the state directory, next to the
+ * certificate.
+ */
 export interface Identity {
   readonly clusterId: string;
   readonly nodeId: string;
   readonly role: 'worker' | 'manager';
-  /** Address, without port, at which the other nodes reach this one. */
+  /** IP address, without a port, at which other nodes reach this node. */
   readonly advertiseAddress: string;
-  /** Absent in the files of older agents. */
+  /** Origin of the advertised address. Absent in files that older agents wrote. */
   readonly addressChoice?: AddressChoice;
   /** UDP port of VXLAN, the same on every node of the cluster. */
   readonly dataPathPort: number;
   readonly gossipPort: number;
-  /** `host:port` on which this node takes sessions while it is a manager. */
+  /** Address (`host:port`) on which this node accepts sessions while it is a manager. */
   readonly listenAddress: string;
-  /** `host:port` of the managers known when the node joined. */
+  /** Addresses (`host:port`) of the managers that were known when the node joined. */
   readonly managers: readonly string[];
-  /** The largest gossip generation used so far: the next start must use a larger one. */
+  /** Highest gossip generation used so far. The next start must use a higher generation. */
   readonly generation: number;
-  /** How the cluster gossips, as told when this node joined; absent if it joined before there were settings. */
+  /**
+   * Gossip settings from the join response. Absent if the node joined under a weft version without
+   * such settings.
+   */
   readonly gossip?: GossipSettings | undefined;
   /** Recovered cluster that this node follows; absent if the node knows of no recovery. */
   readonly recovered?: RecoveredSide;
   readonly losses?: RecoveryLosses;
 }
 
-/** Losses of a host that has changed over to a recovered cluster. */
+/** Tasks and changes that a host lost when it switched to a recovered cluster. */
 export interface RecoveryLosses {
-  /** Names of the tasks that ended. */
+  /** Names of the tasks that were stopped. */
   readonly tasks?: readonly string[];
-  /** Changes that this host's manager had, and the recovered cluster lacks. */
+  /** Changes in this host's former cluster state that the recovered cluster lacks. */
   readonly changes?: readonly string[];
-  /** Path of the backup that has these changes. */
+  /** Path of the backup that contains the lost changes. */
   readonly backup?: string;
 }
 
@@ -87,7 +95,10 @@ const identitySchema: z.ZodType<Identity> = z.object({
     .exactOptional(),
 });
 
-/** The file in the state directory that holds the node's identity. A host without this file is in no cluster. */
+/**
+ * File in the state directory that holds the node's identity. A host without this file is not in a
+ * cluster.
+ */
 export class IdentityFile extends VersionedFile<Identity> {
   constructor(path: string, pending?: PendingWrites) {
     super(path, { schema: identitySchema, migrations: [] }, pending);

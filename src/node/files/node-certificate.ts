@@ -13,33 +13,38 @@ import type {
 import { renewalAtMs, renewalRetryMs, type Validity } from '../../pki/certificate-life.ts';
 import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
 
-/** What {@link NodeCertificate} works with. */
 export interface NodeCertificateDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
   readonly file: TlsIdentityFile;
-  /** Asks a manager for the next one. */
+  /** Requests a new certificate from a manager. */
   readonly renew: (request: CertificateRequest) => Promise<CertificateResponse>;
-  /** There is another one, or another root to trust. */
+  /** Called when the certificate or the trusted root CAs change. */
   readonly changed: () => void;
-  /** Without it, the system's. */
+  /** Timer for renewals. Defaults to the system timer. */
   readonly schedule?: Schedule;
 }
 
-/** What this node proves itself with: kept on disk, and renewed before it expires or when a manager says so. */
+/**
+ * TLS certificate of this node. Saved on disk, and renewed before it expires or when the leader
+ * requires a change.
+ */
 export class NodeCertificate {
   readonly #deps: NodeCertificateDeps;
   #identity: TlsIdentity;
-  /** What a manager has said last. */
-  #wish: CertificateAssignment | undefined;
-  /** The identity that was last found to match the wish. Parsing certificates takes milliseconds. */
-  #fit: TlsIdentity | undefined;
+  /** Role, issuer and trusted CAs that the leader assigned last. */
+  #assignment: CertificateAssignment | undefined;
+  /**
+   * Certificate that last matched the leader's assignment. Cached because parsing a certificate
+   * takes milliseconds.
+   */
+  #matching: TlsIdentity | undefined;
   #cancel = (): void => {};
-  #askedAtMs = -Infinity;
+  #requestedAtMs = -Infinity;
   #failures = 0;
   #isClosed = false;
-  /** What is worked off one after the other. */
+  /** Tail of the queue of steps that must run one at a time. */
   #work: Promise<void> = Promise.resolve();
 
   constructor(deps: NodeCertificateDeps, identity: TlsIdentity) {
@@ -48,12 +53,12 @@ export class NodeCertificate {
     this.#planRenewal();
   }
 
-  /** For connections that begin now. */
+  /** Current certificate, key and trusted CAs for new connections. */
   get identity(): TlsIdentity {
     return this.#identity;
   }
 
-  /** Who it says that this node is. */
+  /** Node ID, cluster ID and role that the certificate names. */
   get owner(): NodeIdentity {
     const [certificate] = readCertificates(this.#identity.certificate);
     const owner = identityOf(certificate?.toLegacyObject().subject ?? {});
@@ -61,13 +66,13 @@ export class NodeCertificate {
     throw new Error('Cannot use the certificate of this node: it names no node');
   }
 
-  /** What managers and people are told of it. */
+  /** Issuer and trusted CAs, as the node reports them to the managers. */
   get description(): NodeTls {
     const { subject, publicKey } = issuerOf(this.#identity);
     return { trustRoot: this.#identity.trust, issuerSubject: subject, issuerPublicKey: publicKey };
   }
 
-  /** From when to when it counts. */
+  /** Validity period of the certificate. */
   get validity(): Validity {
     const [certificate] = readCertificates(this.#identity.certificate);
     return {
@@ -77,24 +82,26 @@ export class NodeCertificate {
   }
 
   /**
-   * A manager has said how the certificate is to be: one that is not is renewed at once. Returns at once, too. What is
-   * said again, as with all that changes in a cluster, is no reason to ask earlier than planned after a failure.
+   * Renews the certificate in the background if its role or issuer differs from the leader's
+   * assignment. Every assignment update repeats these values, so unchanged values do not shorten
+   * the backoff after a failed renewal.
    */
-  expect(wish: CertificateAssignment): void {
-    this.#inTurn(async () => {
-      const { role, issuerPublicKey, trust } = wish;
-      const isNews = role !== this.#wish?.role || issuerPublicKey !== this.#wish.issuerPublicKey;
-      this.#wish = wish;
-      const isFit =
-        (!isNews && this.#fit === this.#identity) ||
+  expect(assignment: CertificateAssignment): void {
+    this.#enqueue(async () => {
+      const { role, issuerPublicKey, trust } = assignment;
+      const hasChanged =
+        role !== this.#assignment?.role || issuerPublicKey !== this.#assignment.issuerPublicKey;
+      this.#assignment = assignment;
+      const isMatching =
+        (!hasChanged && this.#matching === this.#identity) ||
         (this.owner.role === role && issuerOf(this.#identity).publicKey === issuerPublicKey);
-      this.#fit = isFit ? this.#identity : undefined;
+      this.#matching = isMatching ? this.#identity : undefined;
       if (trust !== this.#identity.trust) await this.#keep({ ...this.#identity, trust });
-      if (!isFit && (isNews || this.#failures === 0)) await this.#renew();
+      if (!isMatching && (hasChanged || this.#failures === 0)) await this.#renew();
     });
   }
 
-  /** Takes another one that was not asked for here. */
+  /** Installs a certificate that was obtained elsewhere, for example by rejoining the cluster. */
   async replace(identity: TlsIdentity): Promise<void> {
     const done = this.#work.then(async () => {
       await this.#keep(identity);
@@ -105,7 +112,7 @@ export class NodeCertificate {
     await done;
   }
 
-  /** Plans nothing more. */
+  /** Cancels the scheduled renewal and waits for running steps. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancel();
@@ -115,7 +122,7 @@ export class NodeCertificate {
   async #renew(): Promise<void> {
     if (this.#isClosed) return;
     const { log, clock, renew } = this.#deps;
-    this.#askedAtMs = clock.epochMs();
+    this.#requestedAtMs = clock.epochMs();
     try {
       const { key, request } = await newCertificateRequest();
       const { certificate, trust } = await renew({ certificateRequest: request });
@@ -142,15 +149,15 @@ export class NodeCertificate {
     const nowMs = clock.epochMs();
     const atMs =
       this.#failures === 0
-        ? renewalAtMs(this.validity, random, this.#askedAtMs)
+        ? renewalAtMs(this.validity, random, this.#requestedAtMs)
         : nowMs + renewalRetryMs(this.#failures, this.validity, random);
     const waitMs = Math.max(0, atMs - nowMs);
-    this.#cancel = schedule(clock.nowMs() + waitMs, () => this.#inTurn(() => this.#renew()));
+    this.#cancel = schedule(clock.nowMs() + waitMs, () => this.#enqueue(() => this.#renew()));
   }
 
-  #inTurn(step: () => Promise<void>): void {
+  #enqueue(step: () => Promise<void>): void {
     this.#work = this.#work.then(step).catch((error: unknown) => {
-      this.#deps.log.error({ error: String(error) }, 'a step with the certificate failed');
+      this.#deps.log.error({ error: String(error) }, 'cannot update the certificate');
     });
   }
 }

@@ -17,18 +17,33 @@ import { KEY_BYTES } from '../../noise/crypto.ts';
 import { AssignmentFile } from './assignment-cache.ts';
 import { type Identity, IdentityFile } from './identity.ts';
 
-/** What a node keeps on its host's disk: who it is, and its keys, each for a purpose of its own. */
+/** File mode that lets only the owner read and write. */
+const PRIVATE_MODE = 0o600;
+
+/** Key lengths of AES-128, AES-192 and AES-256. */
+const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
+
+const keySchema = z
+  .string()
+  .refine((text) => GOSSIP_KEY_BYTES.includes(parseBase64(text)?.length ?? 0), {
+    error: 'expected 16, 24 or 32 bytes in base64',
+  });
+const keysSchema: z.ZodType<GossipKeysAssignment> = z.object({
+  mode: z.enum(GOSSIP_KEY_MODES),
+  keys: z.array(z.object({ id: z.string().min(1), key: keySchema })),
+});
+
+/** Files of a node in the state directory: identity, certificate, keys and cached assignments. */
 export class NodeFiles {
   readonly #pending: PendingWrites;
   readonly identity: IdentityFile;
   readonly certificate: TlsIdentityFile;
-  /** Of the encrypted channels to other nodes. */
+  /** File of the private key for encrypted sessions with peers. */
   readonly encryptionKey: EncryptionKeyFile;
   readonly gossipKeys: GossipKeyFile;
-  /** Last assignments of the managers. */
+  /** File of the latest assignments from the leader. */
   readonly assignments: AssignmentFile;
 
-  /** @param stateDirectory - The agent's. */
   constructor(stateDirectory: string, log: Log) {
     const pending = new PendingWrites(log, stateDirectory);
     this.#pending = pending;
@@ -39,21 +54,21 @@ export class NodeFiles {
     this.assignments = new AssignmentFile(`${stateDirectory}/assignments.json`, pending);
   }
 
-  /** Says why files wait to be written; undefined if none does. */
+  /** Reason why file writes are pending. Undefined if all files are written. */
   get problem(): string | undefined {
     return this.#pending.problem;
   }
 
-  /** Writes nothing more. */
+  /** Stops retrying pending writes. */
   close(): void {
     this.#pending.close();
   }
 
   /**
-   * Who this host was when the last agent ended, and what it proved that with.
+   * Reads the identity and certificate that the previous agent saved.
    *
-   * @returns `undefined` if it was in no cluster
-   * @throws {FileError} if a file is damaged or of a newer weft, or the certificate is missing
+   * @returns undefined if the host was not in a cluster
+   * @throws {FileError} if a file is damaged or from a newer weft, or the certificate is missing
    */
   async recall(): Promise<{ identity: Identity; tls: TlsIdentity } | undefined> {
     const identity = await this.identity.read();
@@ -64,7 +79,7 @@ export class NodeFiles {
     throw new FileError({ code: 'FILE_DAMAGED', path, reason: 'the file is missing' });
   }
 
-  /** Removes what the node could prove itself with, and speak to others by. */
+  /** Deletes the node's certificate, encryption key and gossip keys. */
   async removeKeys(): Promise<void> {
     await this.certificate.remove();
     await this.encryptionKey.remove();
@@ -72,12 +87,9 @@ export class NodeFiles {
   }
 }
 
-/** Only the owner may read or write it. */
-const PRIVATE_MODE = 0o600;
-
 /**
- * The file in the state directory that holds the private key of this node's encrypted channels, in base64. That is
- * version 1 of its format; a later version is JSON.
+ * File in the state directory that holds this node's private key for encrypted sessions with peers.
+ * Format version 1 is plain base64. Later versions are JSON.
  */
 export class EncryptionKeyFile {
   readonly #path: string;
@@ -87,11 +99,11 @@ export class EncryptionKeyFile {
   }
 
   /**
-   * The key of an earlier agent, or a new one, which is then on disk.
+   * Reads the key, or generates and saves a key if the file does not exist.
    *
-   * @returns 32 bytes
-   * @throws {FileError} FILE_DAMAGED or FILE_NEWER if the file holds no key that this weft can read;
-   *   DISK_REFUSES if there is no file, and none can be written
+   * @returns the 32-byte key
+   * @throws {FileError} FILE_DAMAGED or FILE_NEWER if this weft cannot read the key; DISK_REFUSES
+   *   if a new key cannot be saved
    */
   async load(): Promise<Uint8Array> {
     const text = await readFile(this.#path, 'utf8').catch((error: NodeJS.ErrnoException) => {
@@ -107,7 +119,7 @@ export class EncryptionKeyFile {
     throw new FileError(
       { code: 'FILE_DAMAGED', path: this.#path, reason },
       {
-        advice: `remove it (rm ${this.#path}) and start the agent: the node makes itself a new one`,
+        advice: `remove it (rm ${this.#path}) and start the agent: the node generates a new key`,
       },
     );
   }
@@ -116,7 +128,7 @@ export class EncryptionKeyFile {
     await removeFile(this.#path);
   }
 
-  /** Closes the file to other users. A read-only disk keeps it as it is. */
+  /** Restricts the key file to its owner. Leaves the mode unchanged on a read-only disk. */
   async #makePrivate(): Promise<void> {
     const { mode } = await stat(this.#path);
     if ((mode & 0o777) === PRIVATE_MODE) return;
@@ -132,22 +144,9 @@ export class EncryptionKeyFile {
   }
 }
 
-/** AES-128, AES-192 and AES-256. */
-const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
-
-const keySchema = z
-  .string()
-  .refine((text) => GOSSIP_KEY_BYTES.includes(parseBase64(text)?.length ?? 0), {
-    error: 'expected 16, 24 or 32 bytes in base64',
-  });
-const keysSchema: z.ZodType<GossipKeysAssignment> = z.object({
-  mode: z.enum(GOSSIP_KEY_MODES),
-  keys: z.array(z.object({ id: z.string().min(1), key: keySchema })),
-});
-
 /**
- * The file in the state directory that holds the keys of gossip, so that a node can speak to the
- * others while no manager answers. Only its owner may read it.
+ * File in the state directory that holds the gossip keys, so that a node can gossip while no
+ * manager is reachable. Only the owner may read the file.
  */
 export class GossipKeyFile extends VersionedFile<GossipKeysAssignment> {
   constructor(path: string, pending?: PendingWrites) {

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import type { Json, Store } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
-import type { Leadership, LeadershipState, Term } from '../../io/etcd/leadership.ts';
+import type { Leadership, LeadershipState } from '../../io/etcd/leadership.ts';
 import type { MemberStart } from '../../io/etcd/member-flags.ts';
 import type { ManagerTrust } from '../../io/manager-client.ts';
 import {
@@ -20,6 +20,7 @@ import { SYSTEM_CLOCK } from '../../io/system.ts';
 import { RecordFormats } from '../../manager/state/record-formats.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import type { Peer } from '../../pki/node-identity.ts';
+import { ETCD_PREFIX } from '../common/swarm-requests.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
 import {
   type EtcdSettings,
@@ -29,59 +30,104 @@ import {
   stateSettingsSchema,
 } from './manager-files.ts';
 
-/** What a node gets that becomes a manager. Secret. */
+/** Schema of the invitation that the leader sends to a new manager. An invitation holds secrets. */
 const invitationSchema = z.object({
   settings: stateSettingsSchema,
-  /** In base64. */
+  /** Key that encrypts the cluster state, in base64. */
   stateKey: z.string(),
-  /** Of etcd's members; absent if weft runs none. */
+  /** Names of the etcd members. Absent unless the cluster uses managed etcd. */
   members: z.array(z.string()).exactOptional(),
   managers: z.array(z.object({ nodeId: z.string(), address: z.string() })),
 });
 
-/** Whose state a backup is, and what opens it. */
-export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
-
 const QUORUM_ADVICE =
   'More than half of the managers must run: start or unlock the others. ' +
-  'If they are lost for good, run "weft init --force-new-cluster" on one that is left';
+  'If they are permanently lost, run "weft init --force-new-cluster" on a remaining manager';
 
-/** Backups that a manager keeps by itself. */
+/** Maximum number of automatic backups that a manager keeps. */
 const BACKUPS_KEPT = 24;
 const BACKUP_INTERVAL_MS = 3_600_000;
 const FIRST_BACKUP_INTERVAL_MS = 10_000;
 
-/** What {@link ClusterStore} works with. */
+/** Cluster ID of a backup, and the secret that encrypts the backup's state key. */
+export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
+
 export interface ClusterStoreOptions {
   readonly runDirectory: string;
   readonly log: Log;
   readonly trust: () => ManagerTrust;
-  /** Returns the address that gossip has for a live node. */
+  /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
-  /** What there is of the state on this host is of no use any more: it is to be opened anew. */
+  /**
+   * Called when this host's etcd member was removed or lost its data. The store must then be
+   * reopened.
+   */
   readonly onLost: (error: unknown) => void;
-  /** Asks the leading manager to let this host be one again. */
+  /** Asks the leader for a new invitation, so that this host can rejoin as a manager. */
   readonly invitation: () => Promise<unknown>;
 }
 
-/** Opens the cluster's state for this host's manager, wherever it is, and lets other managers at it. */
+/**
+ * Candidacy of a manager for the {@link Leadership}. A manager with a SQLite store always leads.
+ */
+export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
+
+/** Open connection of one manager to the cluster store. */
+export interface ManagerState {
+  /** True if managers on other hosts can use the store. */
+  readonly isShared: boolean;
+  /** Advice for the operator after a loss of quorum. Absent unless the store is managed etcd. */
+  readonly quorumAdvice?: string | undefined;
+  /** View of the store that reads and writes plaintext values. */
+  readonly store: Store;
+  /** Underlying store, which holds the encrypted values. */
+  readonly sealed: Store;
+  /**
+   * Returns a revision that includes every write committed so far.
+   *
+   * @throws {StoreError} STORE_NO_QUORUM
+   */
+  head(): Promise<number>;
+  /**
+   * Enters the leader election. `store` accepts writes only while this manager leads.
+   *
+   * @param value - ID and address that other managers read while this manager leads.
+   */
+  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
+  close(): Promise<void>;
+}
+
+/** Node ID and address of the leader. */
+export interface Leader {
+  readonly nodeId: string;
+  /** Address as `host:port`. */
+  readonly address: string;
+}
+
+/**
+ * Cluster store of this host's manager: SQLite, managed etcd or external etcd. Opens, migrates and
+ * backs up the store, and admits other managers.
+ */
 export class ClusterStore {
-  readonly #home: ManagerFiles;
+  readonly #files: ManagerFiles;
   readonly #options: ClusterStoreOptions;
-  /** This host's node. */
+  /** ID of this host's node. */
   readonly #nodeId: string;
   readonly #backups: RotatingBackups;
   #stateKey: Uint8Array | undefined;
   #members: ManagedEtcd | undefined;
-  /** Shared by concurrent callers: two instances would write the same file and take the same sockets. */
+  /**
+   * Pending open of managed etcd. Concurrent callers share the promise, because two instances would
+   * use the same file and sockets.
+   */
   #opening: Promise<ManagedEtcd> | undefined;
   #isLost = false;
 
-  constructor(home: ManagerFiles, options: ClusterStoreOptions, nodeId: string) {
-    this.#home = home;
+  constructor(files: ManagerFiles, options: ClusterStoreOptions, nodeId: string) {
+    this.#files = files;
     this.#options = options;
     this.#nodeId = nodeId;
-    this.#backups = new RotatingBackups(home.backupDirectory, {
+    this.#backups = new RotatingBackups(files.backupDirectory, {
       keep: BACKUPS_KEPT,
       firstIntervalMs: FIRST_BACKUP_INTERVAL_MS,
       intervalMs: BACKUP_INTERVAL_MS,
@@ -89,15 +135,15 @@ export class ClusterStore {
   }
 
   /**
-   * A new state, with a new key.
+   * Creates an empty cluster store and a new state key.
    *
-   * @param baseRevision - Where its revisions go on from.
-   * @throws {StoreError} if it cannot be there
+   * @param baseRevision - Revision from which the new store continues counting.
+   * @throws {StoreError} if the store cannot be created or is not empty
    */
   async create(settings: StateSettings, baseRevision = 0): Promise<ManagerState> {
-    this.#stateKey ??= await this.#home.stateKey.create();
-    await this.#home.setSettings(settings);
-    const state = await this.#reach(settings, { kind: 'new' }, baseRevision);
+    this.#stateKey ??= await this.#files.stateKey.create();
+    await this.#files.setSettings(settings);
+    const state = await this.#connect(settings, { kind: 'new' }, baseRevision);
     try {
       await checkEmpty(state.sealed);
       return state;
@@ -108,16 +154,16 @@ export class ClusterStore {
   }
 
   /**
-   * The state that a backup holds, in place of a new one.
+   * Creates a cluster store and fills it from a backup.
    *
-   * @throws {StoreError} if it cannot be there
+   * @throws {StoreError} if the store cannot be created
    */
   async restore(settings: StateSettings, backup: Backup): Promise<ManagerState> {
     this.#stateKey = backup.stateKey;
-    await this.#home.setSettings(settings);
-    const state = await this.#reach(settings, { kind: 'new' }, backup.revision);
+    await this.#files.setSettings(settings);
+    const state = await this.#connect(settings, { kind: 'new' }, backup.revision);
     try {
-      await restoreBackup(backup, { store: state.sealed, stateKeyFile: this.#home.stateKey });
+      await restoreBackup(backup, { store: state.sealed, stateKeyFile: this.#files.stateKey });
       return state;
     } catch (error) {
       await state.close();
@@ -126,37 +172,38 @@ export class ClusterStore {
   }
 
   /**
-   * Moves the state to another place. Nobody may write to it meanwhile. Where that fails, it stays where it is.
+   * Migrates the cluster state to another store. The caller must stop all writes first. After a
+   * failure, the old store remains in use.
    *
-   * @throws {StoreError} if it cannot be there, or there is one already
+   * @throws {StoreError} if the target store cannot be created or already holds a cluster
    */
   async move(settings: StateSettings): Promise<void> {
-    const { kind } = await this.#home.settings();
+    const { kind } = await this.#files.settings();
     const before = await this.open();
     try {
       const { revision } = await before.sealed.list('');
-      const after = await this.#reach(settings, { kind: 'new' }, revision);
+      const after = await this.#connect(settings, { kind: 'new' }, revision);
       try {
         await copyStore(before.sealed, after.sealed);
       } finally {
         await after.close();
       }
-      await this.#home.setSettings(settings);
+      await this.#files.setSettings(settings);
     } finally {
       await before.close();
     }
     if (kind === 'members') {
       await (await this.#openMembers()).erase();
       this.#members = undefined;
-    } else await this.#home.removeStateFile();
+    } else await this.#files.removeStateFile();
   }
 
   /**
-   * Lets this host's member of etcd go on without the others, too few of which are left to agree on anything. What
-   * only they knew is lost.
+   * Restarts this host's etcd member as a single-member cluster after a loss of quorum. Writes that
+   * only the other members had are lost.
    */
   async forceNew(): Promise<void> {
-    const { kind } = await this.#home.settings();
+    const { kind } = await this.#files.settings();
     if (kind !== 'members') return;
     await this.close();
     const members = await this.#openMembers();
@@ -165,27 +212,34 @@ export class ClusterStore {
     this.#isLost = false;
   }
 
-  /** Writes a backup that is kept until somebody removes it. @returns the path */
+  /**
+   * Writes a backup of a superseded cluster state. Backup rotation never deletes this file.
+   *
+   * @returns the path of the backup
+   */
   async backUpOutdated(state: ManagerState, about: BackupFacts): Promise<string> {
     const time = new Date(SYSTEM_CLOCK.epochMs()).toISOString().replace(/[-:]|\.\d+/g, '');
-    const path = `${this.#home.backupDirectory}/${about.clusterId}-outdated-${time}.weft-backup`;
+    const path = `${this.#files.backupDirectory}/${about.clusterId}-outdated-${time}.weft-backup`;
     await this.backUp(path, state, about);
     return path;
   }
 
-  /** Ends this host's member of etcd. */
+  /** Closes the store and stops this host's etcd member. */
   async stop(): Promise<void> {
-    const { kind } = await this.#home.settings();
+    const { kind } = await this.#files.settings();
     await this.close();
     if (kind === 'members') await this.#stopMember();
   }
 
-  /** Writes a backup of the state. @param secret - What opens it: see {@link BackupSource}. */
+  /** Writes a backup of the cluster state to `path`. */
   async backUp(path: string, state: ManagerState, about: BackupFacts): Promise<void> {
     await writeBackup(path, await this.#backupSource(state, about));
   }
 
-  /** Keeps backups on this host: of the first hour some, then one of each hour for a day. */
+  /**
+   * Writes an automatic backup if one is due. The host keeps several backups of the first hour,
+   * then hourly backups for a day.
+   */
   async backUpRegularly(state: ManagerState, revision: number, about: BackupFacts): Promise<void> {
     await this.#backups.run(revision, await this.#backupSource(state, about));
   }
@@ -195,10 +249,15 @@ export class ClusterStore {
     return { store: state.sealed, stateKey: await this.#openKey(), nowMs, ...about };
   }
 
-  /** The state of before. @throws {StoreError} if it cannot be reached, STORE_LOCKED */
+  /**
+   * Opens the existing cluster store.
+   *
+   * @throws {StoreError} if the store is unreachable; STORE_LOCKED if the manager needs its unlock
+   *   key
+   */
   async open(): Promise<ManagerState> {
     if (this.#isLost) await this.#joinAgain();
-    const state = await this.#reach(await this.#home.settings(), { kind: 'resume' });
+    const state = await this.#connect(await this.#files.settings(), { kind: 'resume' });
     try {
       await checkFinished(state.sealed);
       return state;
@@ -209,22 +268,26 @@ export class ClusterStore {
   }
 
   /**
-   * Finds the ways to other managers, so that etcd's members reach each other before there is a state; nothing if
-   * weft runs no members.
+   * Opens the tunnels to the other managers, so that etcd members can connect before the store is
+   * open. Does nothing without managed etcd.
    */
   async prepare(): Promise<void> {
-    const { kind } = await this.#home.settings();
+    const { kind } = await this.#files.settings();
     if (kind === 'members') await this.#openMembers();
   }
 
-  /** Opens the key of a manager that is locked. @throws {StoreError} if `unlockKey` does not */
+  /**
+   * Decrypts the state key of a locked manager.
+   *
+   * @throws {StoreError} if `unlockKey` is wrong
+   */
   async unlock(unlockKey: string): Promise<void> {
-    this.#stateKey = await this.#home.stateKey.unlock(unlockKey);
+    this.#stateKey = await this.#files.stateKey.unlock(unlockKey);
   }
 
-  /** Lets a node be a manager, too. */
+  /** Admits a node as a manager and returns the invitation for that node. */
   async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Json> {
-    const settings = await this.#home.settings();
+    const settings = await this.#files.settings();
     const members = await this.#members?.invite(nodeId, managers);
     return {
       settings: JSON.parse(JSON.stringify(settings)),
@@ -234,73 +297,82 @@ export class ClusterStore {
     };
   }
 
-  /** Takes what {@link ClusterStore.invite} of another manager has said. */
+  /**
+   * Replaces this host's cluster state with the store that an invitation names. Another manager
+   * creates the invitation with {@link ClusterStore.invite}.
+   */
   async accept(invitation: unknown): Promise<void> {
     const { settings, stateKey, members, managers } = invitationSchema.parse(invitation);
     await this.erase();
     const key = new Uint8Array(Buffer.from(stateKey, 'base64'));
-    this.#stateKey = await this.#home.stateKey.create({ key });
-    await this.#home.setSettings(settings);
+    this.#stateKey = await this.#files.stateKey.create({ key });
+    await this.#files.setSettings(settings);
     if (members === undefined) return;
     const own = await this.#openMembers();
     await own.setPeers(managers);
     await own.start({ kind: 'join', members });
   }
 
-  /** Takes over a connection that another manager's etcd member has made. */
+  /** Passes a connection from another manager's etcd member to this host's member. */
   takeOver(socket: Duplex, peer: Peer): void {
     if (this.#members === undefined) socket.destroy();
     else this.#members.accept(socket, peer);
   }
 
-  /** Who the managers are by now. */
+  /** Updates the list of managers that this host's etcd member connects to. */
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     await this.#members?.setPeers(peers);
   }
 
-  /** What a manager does for the members of etcd from time to time; the one that leads does more. */
-  async tend(isLeading: boolean): Promise<void> {
-    await this.#members?.makeRoom();
-    if (isLeading) await this.#members?.tend();
+  /**
+   * Runs the periodic maintenance of managed etcd. The leader also promotes learners and removes
+   * obsolete members.
+   */
+  async maintain(isLeading: boolean): Promise<void> {
+    await this.#members?.reclaimSpace();
+    if (isLeading) await this.#members?.maintain();
     await this.#members?.savePeers();
   }
 
-  /** Lets the other managers do without this one. */
+  /** Removes this host's member from managed etcd, so that the quorum no longer counts it. */
   async depart(): Promise<void> {
     await this.#members?.depart();
   }
 
   /**
-   * Prepares this host for a new state. One that was never complete is removed.
+   * Prepares this host for a new cluster state. Deletes an incomplete state and moves a complete
+   * state aside.
    *
-   * @returns the directory to which the state of another cluster was moved; undefined if there was none
+   * @returns the directory that now holds the previous state; undefined if there was none
    */
-  async makeRoom(): Promise<string | undefined> {
-    if (!(await this.#home.hasState())) {
+  async prepareNewState(): Promise<string | undefined> {
+    if (!(await this.#files.hasState())) {
       await this.erase();
-      await this.#home.setIncomplete();
+      await this.#files.setIncomplete();
       return undefined;
     }
-    const { kind } = await this.#home.settings().catch(() => ({ kind: 'file' }));
+    const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
     if (kind === 'members') await this.#stopMember();
     const aside = await this.setAside();
-    await this.#home.setIncomplete();
+    await this.#files.setIncomplete();
     return aside;
   }
 
-  /** Moves the state to a directory of its own. @returns the directory */
+  /** Moves the files of the cluster state to a new subdirectory and returns its path. */
   async setAside(): Promise<string> {
-    const aside = await this.#home.setAside(SYSTEM_CLOCK.epochMs());
+    const aside = await this.#files.setAside(SYSTEM_CLOCK.epochMs());
     this.#options.log.warn({ directory: aside }, 'the state of another cluster was moved aside');
     return aside;
   }
 
-  /** Ends this host's part in the state. */
+  /**
+   * Stops this host's etcd member and deletes the local files of the cluster state. Backups remain.
+   */
   async erase(): Promise<void> {
-    const { kind } = await this.#home.settings().catch(() => ({ kind: 'file' }));
+    const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
     if (kind === 'members') await (await this.#openMembers()).erase();
     this.#members = undefined;
-    await this.#home.erase();
+    await this.#files.erase();
   }
 
   async close(): Promise<void> {
@@ -311,10 +383,10 @@ export class ClusterStore {
 
   async #stopMember(): Promise<void> {
     const { MemberProcess } = await import('../../io/etcd/member-process.ts');
-    await new MemberProcess(this.#home.memberDirectory).stop();
+    await new MemberProcess(this.#files.memberDirectory).stop();
   }
 
-  /** This host's member has no data, or was removed: it is let in as a new one. */
+  /** Rejoins etcd as a new member, after this host's member was removed or lost its data. */
   async #joinAgain(): Promise<void> {
     await this.accept(await this.#options.invitation());
     this.#isLost = false;
@@ -322,10 +394,10 @@ export class ClusterStore {
 
   async #openKey(): Promise<Uint8Array> {
     if (this.#stateKey === undefined) {
-      const known = await this.#home.stateKey.read();
+      const known = await this.#files.stateKey.read();
       if (known?.kind === 'locked') throw new StoreError({ code: 'STORE_LOCKED' });
-      // Another key would not open the state that there is.
-      if (known === undefined) throw this.#home.stateKey.missing();
+      // A newly generated key could not decrypt the existing cluster state.
+      if (known === undefined) throw this.#files.stateKey.missing();
       this.#stateKey = known.key;
     }
     return this.#stateKey;
@@ -339,7 +411,7 @@ export class ClusterStore {
     };
     const options = { runDirectory, log, trust, addressOf, onLost: lost };
     if (this.#members !== undefined) return this.#members;
-    this.#opening ??= ManagedEtcd.open(this.#home, options, this.#nodeId);
+    this.#opening ??= ManagedEtcd.open(this.#files, options, this.#nodeId);
     try {
       this.#members = await this.#opening;
       return this.#members;
@@ -348,7 +420,7 @@ export class ClusterStore {
     }
   }
 
-  async #reach(
+  async #connect(
     settings: StateSettings,
     start: MemberStart,
     baseRevision = 0,
@@ -356,7 +428,7 @@ export class ClusterStore {
     const { log } = this.#options;
     const stateKey = await this.#openKey();
     if (settings.kind === 'file') {
-      return fileState(this.#home.stateFile, stateKey, { log, isNew: start.kind === 'new' });
+      return fileState(this.#files.stateFile, stateKey, { log, isNew: start.kind === 'new' });
     }
     const options = { log, baseRevision };
     if (settings.kind === 'etcd') return await etcdState(settings, stateKey, options);
@@ -368,53 +440,15 @@ export class ClusterStore {
   }
 }
 
-/** What the keys of a cluster begin with in etcd. */
-export const ETCD_PREFIX = 'weft/';
-
-/** Who may change the state, as {@link Leadership} has it: the only manager always may. */
-export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
-
-/** The cluster's state as one manager reaches it. */
-export interface ManagerState {
-  /** Whether managers of other hosts can reach it. */
-  readonly isShared: boolean;
-  /** Steps that end a loss of the quorum; absent if weft does not run the store. */
-  readonly quorumAdvice?: string | undefined;
-  /** Its values are in clear here. */
-  readonly store: Store;
-  /** The same as it is kept: sealed. */
-  readonly sealed: Store;
-  /**
-   * The revision that has all that anybody has written until now.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM
-   */
-  head(): Promise<number>;
-  /**
-   * Stands for the leadership: `store` takes writes while this manager has it.
-   *
-   * @param value - What others learn of this manager when it leads.
-   */
-  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
-  close(): Promise<void>;
-}
-
-/** Says that no manager leads, and what an administrator can do. */
+/** Returns the message that no manager leads, with advice for the operator if there is any. */
 export function noLeader({ quorumAdvice }: ManagerState): string {
   return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
 }
 
-/** How managers know the one that leads. */
-export interface Leader {
-  readonly nodeId: string;
-  /** `host:port`. */
-  readonly address: string;
-}
-
 /**
- * The state in a file of this manager.
+ * Opens a cluster store in a local SQLite file.
  *
- * @param isNew - Makes the file. Otherwise it must be there.
+ * @param isNew - True to create the file. Otherwise the file must exist.
  */
 export function fileState(
   path: string,
@@ -427,7 +461,7 @@ export function fileState(
     isShared: false,
     store,
     sealed,
-    head: async () => 0, // whoever writes has been told by the same process
+    head: async () => 0, // This process is the only writer, so it has seen every write.
     stand: (_, onChange) => {
       const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
       queueMicrotask(() => onChange(state));
@@ -437,8 +471,10 @@ export function fileState(
   };
 }
 
-/** The state in etcd, on all of whose endpoints the same is. Loaded on demand: most hosts never need it. */
-export async function etcdState(
+/**
+ * Opens a cluster store in etcd. Loads the etcd client on demand, because most hosts never need it.
+ */
+async function etcdState(
   settings: EtcdSettings,
   stateKey: Uint8Array,
   options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
@@ -487,5 +523,3 @@ export async function etcdState(
     throw error;
   }
 }
-
-export type { LeadershipState, Term };

@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { LeadershipState } from '../../io/etcd/leadership.ts';
-import { HttpClient, HttpError } from '../../io/http-client.ts';
+import { HttpClient } from '../../io/http-client.ts';
 import {
   MANAGER_PORT,
   ManagerClient,
@@ -15,36 +15,78 @@ import type { Manager } from '../../manager/manager.ts';
 import { managerAddresses } from '../../manager/objects/managers.ts';
 import { possibleRivals } from '../../manager/objects/recover-cluster.ts';
 import { clusterOf } from '../../manager/state/cluster.ts';
-import { LocalApiError } from '../common/local-api-error.ts';
 import { pause } from '../common/pause.ts';
-import { readSide } from '../session/recovery-watch.ts';
 import { type Candidacy, type Leader, type ManagerState, noLeader } from './cluster-store.ts';
 
-/** What {@link LeaderElection} works with. */
+/**
+ * Path of the leader's heartbeat stream. The leader sends one byte (a pulse) every {@link PULSE_MS}
+ * until its term ends.
+ */
+export const PULSE_PATH = '/weft/v1/pulse';
+/** Interval between two pulses of the leader. */
+const PULSE_MS = 500;
+/**
+ * Timeout after which a silent leader counts as dead or partitioned. Equals three missed pulses.
+ */
+const SILENCE_MS = 1_500;
+/** Timeout for reconnecting to the leader after the heartbeat connection broke. */
+const RECONNECT_TIMEOUT_MS = 1_000;
+/** Delay between attempts to connect to an unreachable leader. */
+const RETRY_MS = 500;
+
+/** Interval between the first two announcements of a recovery. Each later interval doubles. */
+const ANNOUNCE_MS_MIN = 1_000;
+/** Maximum interval between two announcements of a recovery. */
+const ANNOUNCE_MS_MAX = 15_000;
+/** Maximum number of concurrent announcements of a recovery. */
+const ANNOUNCEMENTS_MAX = 16;
+
 export interface LeaderElectionDeps {
   readonly manager: Manager;
   readonly state: ManagerState;
   readonly log: Log;
   readonly trust: () => ManagerTrust;
-  /** Called when another manager leads, or none. */
+  /** Called when the leader changes or is lost. */
   readonly onChange: () => void;
 }
 
-/** Makes this host's manager lead when it is its turn, and knows who leads otherwise. */
+interface LeaderWatchDeps {
+  readonly trust: () => ManagerTrust;
+  readonly log: Log;
+  /** Called on the first pulse of each connection. */
+  readonly onPulse: () => void;
+  /**
+   * Called when the leader does not respond. `wasReachable` is true if the leader responded until
+   * now. Must not reject. The watch continues afterward.
+   */
+  readonly onSilent: (wasReachable: boolean) => Promise<void>;
+}
+
+/**
+ * Leader election as one manager sees it. Starts this host's orchestrator after a win, and tracks
+ * the current leader otherwise.
+ */
 export class LeaderElection {
   readonly #deps: LeaderElectionDeps;
   readonly #own: Leader;
   readonly #watch: LeaderWatch;
   readonly #candidacy: Candidacy;
   #state: LeadershipState = { kind: 'none' };
-  /** True if the store names a leader that is gone. Without a quorum the store cannot end that leader's lease. */
+  /**
+   * True if the store names a leader that is unreachable. Without a quorum, etcd cannot expire that
+   * leader's lease.
+   */
   #isLeaderLost = false;
-  /** Ends with the present state. */
+  /** Promise that resolves at the next change of leader. */
   #change = Promise.withResolvers<void>();
-  /** Ends with the term in which this host's manager leads. */
+  /** Controller that aborts when this manager's term as leader ends. */
   #term = new AbortController();
 
-  /** Stands for the leadership from now on. @param own - What the others are told if it leads. */
+  /**
+   * Enters the election.
+   *
+   * @param own - ID and address that other managers read while this manager leads.
+   */
   constructor(deps: LeaderElectionDeps, own: Leader) {
     const { trust, log, state } = deps;
     this.#deps = deps;
@@ -52,30 +94,30 @@ export class LeaderElection {
     this.#watch = new LeaderWatch({
       trust,
       log,
-      onHeard: () => this.#setLost(false),
-      onSilent: (wasThere) => this.#leaderSilent(wasThere),
+      onPulse: () => this.#setLost(false),
+      onSilent: (wasReachable) => this.#leaderSilent(wasReachable),
     });
     this.#candidacy = state.stand(own, (change) => this.#changed(change));
   }
 
-  /** Who leads, as far as is known. */
+  /** Current leader. Undefined if no leader is known. */
   get leader(): Leader | undefined {
     if (this.#isLeaderLost) return undefined;
     if (this.#state.kind === 'following') return this.#state.leader as unknown as Leader;
     return this.#deps.manager.isLeading ? this.#own : undefined;
   }
 
-  /** Ends when this host's manager leads no more. */
+  /** Signal that aborts when this host's manager stops leading. */
   get term(): AbortSignal {
     return this.#term.signal;
   }
 
   /**
-   * Who leads, once somebody does.
+   * Waits until a leader is known and returns the leader.
    *
-   * @throws {StoreError} STORE_NO_QUORUM if nobody does within `timeoutMs`, and sooner if nobody can
+   * @throws {StoreError} STORE_NO_QUORUM after `timeoutMs`, or earlier if the store has no quorum
    */
-  async whoLeads(timeoutMs: number): Promise<Leader> {
+  async waitForLeader(timeoutMs: number): Promise<Leader> {
     if (this.leader !== undefined) return this.leader;
     const deadlineMs = performance.now() + timeoutMs;
     const outage = this.outage();
@@ -88,22 +130,25 @@ export class LeaderElection {
     }
   }
 
-  /** Rejects with why nobody can lead, a {@link StoreError}, once the state says so. Never resolves. */
+  /**
+   * Returns a promise that rejects with a {@link StoreError} if the store is unavailable. The
+   * promise never resolves.
+   */
   outage(): Promise<never> {
     const { promise, reject } = Promise.withResolvers<never>();
-    promise.catch(() => {}); // it may be known when nobody waits any more
+    promise.catch(() => {}); // The rejection may arrive after the caller stopped waiting.
     this.#deps.state.head().catch((error: unknown) => {
       if (error instanceof StoreError) reject(error);
     });
     return promise;
   }
 
-  /** Resolves when somebody else leads, or nobody, or the one that leads does not answer any more. */
+  /** Promise that resolves when the leader changes, resigns or stops responding. */
   get change(): Promise<void> {
     return this.#change.promise;
   }
 
-  /** The same, and after `timeoutMs` at the latest. */
+  /** Waits for the next change of leader, but no longer than `timeoutMs`. */
   async nextChange(timeoutMs: number): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, timeoutMs);
@@ -111,12 +156,12 @@ export class LeaderElection {
     clearTimeout(timer);
   }
 
-  /** Lets another manager lead, at once if there is one. */
+  /** Gives up the leadership, so that another manager can take over immediately. */
   async resign(): Promise<void> {
     await this.#candidacy.resign();
   }
 
-  /** Resigns, and stands no more. */
+  /** Resigns and withdraws from the election. */
   async close(): Promise<void> {
     this.#watch.follow(undefined);
     this.#term.abort();
@@ -133,16 +178,16 @@ export class LeaderElection {
     else if (state.kind === 'following') log.info({ ...this.leader }, 'another manager leads');
     else log.warn({}, 'no manager leads');
     this.#watch.follow(state.kind === 'following' ? this.leader : undefined);
-    this.#tell();
+    this.#notify();
   }
 
-  /** Begins to manage, once all is known that was written by those who led before. */
+  /** Starts leading once this manager has read every write of the previous leaders. */
   async #lead(state: LeadershipState): Promise<void> {
     const { manager, log } = this.#deps;
     try {
       await manager.state.reached(await this.#deps.state.head());
     } catch (error) {
-      log.warn({ error: String(error) }, 'cannot lead: the state does not answer');
+      log.warn({ error: String(error) }, 'cannot lead: the cluster store does not respond');
       await this.#candidacy.resign();
       return;
     }
@@ -151,14 +196,17 @@ export class LeaderElection {
     manager.lead();
     log.info({}, 'this manager leads');
     void announceRecovery(manager, this.#deps.trust, this.term);
-    this.#tell();
+    this.#notify();
   }
 
-  /** Deposes a leader that has fallen silent. A leader that was not reached counts while the store has a quorum. */
-  async #leaderSilent(wasThere: boolean): Promise<void> {
+  /**
+   * Deposes a leader that has stopped responding. A leader that was never reachable stays valid
+   * while the store has a quorum.
+   */
+  async #leaderSilent(wasReachable: boolean): Promise<void> {
     const state = this.#state;
     if (state.kind !== 'following') return;
-    if (wasThere) {
+    if (wasReachable) {
       this.#setLost(true);
       await this.#candidacy.takeOver(state.term).catch((error: unknown) => {
         this.#deps.log.warn({ error: String(error) }, 'cannot take over yet');
@@ -173,42 +221,24 @@ export class LeaderElection {
   #setLost(isLost: boolean): void {
     if (isLost === this.#isLeaderLost) return;
     this.#isLeaderLost = isLost;
-    this.#tell();
+    this.#notify();
   }
 
-  #tell(): void {
+  #notify(): void {
     this.#change.resolve();
     this.#change = Promise.withResolvers();
     this.#deps.onChange();
   }
 }
 
-/** Where a manager that leads shows that it lives: a byte every {@link PULSE_MS}, until it leads no more. */
-export const PULSE_PATH = '/weft/v1/pulse';
-export const PULSE_MS = 500;
-/** A leader that is silent for so long is dead, or cut off: three of its pulses were due. */
-const SILENCE_MS = 1_500;
-/** A leader whose connection broke has this long to take another one. */
-const SECOND_CHANCE_MS = 1_000;
-/** Between attempts to reach a leader that was not reached in its term. */
-const RETRY_MS = 500;
-
-/** What {@link LeaderWatch} works with. */
-export interface LeaderWatchDeps {
-  readonly trust: () => ManagerTrust;
-  readonly log: Log;
-  /** Takes the first pulse of each connection. */
-  readonly onHeard: () => void;
-  /** Acts on a silent leader; the watch goes on afterwards. `wasThere`: the leader answered until now. Never rejects. */
-  readonly onSilent: (wasThere: boolean) => Promise<void>;
-}
-
 /**
- * Watches the manager that leads over a connection of its own, so that another one can lead long before etcd
- * gives up the lease. A leader that was never reached from here counts as alive: of two managers that do not
- * reach each other, each would depose the other for ever.
+ * Heartbeat monitor for the leader. Lets another manager take over long before the leader's etcd
+ * lease expires.
+ *
+ * A leader that this manager has never reached counts as alive. Otherwise two managers that cannot
+ * reach each other would depose each other forever.
  */
-export class LeaderWatch {
+class LeaderWatch {
   readonly #deps: LeaderWatchDeps;
   #stop = new AbortController();
 
@@ -216,58 +246,69 @@ export class LeaderWatch {
     this.#deps = deps;
   }
 
-  /** Watches `leader` in place of the one before; undefined for nobody. */
+  /** Switches the watch to `leader`. Undefined stops the watch. */
   follow(leader: Leader | undefined): void {
     this.#stop.abort();
     this.#stop = new AbortController();
     if (leader !== undefined) void this.#watch(leader, this.#stop.signal);
   }
 
-  /** Never rejects. */
+  /** Reconnects to the leader's heartbeat stream until `signal` aborts. Never rejects. */
   async #watch(leader: Leader, signal: AbortSignal): Promise<void> {
-    let wasThere = false;
+    let wasReachable = false;
     while (!signal.aborted) {
-      const isThere = await this.#listen(leader, signal, wasThere ? SECOND_CHANCE_MS : SILENCE_MS);
+      const isReachable = await this.#listen(
+        leader,
+        signal,
+        wasReachable ? RECONNECT_TIMEOUT_MS : SILENCE_MS,
+      );
       if (signal.aborted) return;
-      if (wasThere && !isThere) {
-        this.#deps.log.warn({ ...leader }, 'the leading manager does not answer any more');
+      if (wasReachable && !isReachable) {
+        this.#deps.log.warn({ ...leader }, 'the leader has stopped responding');
       }
-      if (!isThere) {
-        await this.#deps.onSilent(wasThere);
+      if (!isReachable) {
+        await this.#deps.onSilent(wasReachable);
         await delay(RETRY_MS, undefined, { signal }).catch(() => {});
       }
-      wasThere = isThere;
+      wasReachable = isReachable;
     }
   }
 
-  /** Listens until the leader falls silent. @returns whether anything was heard */
+  /**
+   * Reads the leader's pulses until they stop.
+   *
+   * @returns true if at least one pulse arrived
+   */
   async #listen({ address }: Leader, signal: AbortSignal, firstMs: number): Promise<boolean> {
     const { host, port } = splitHostPort(address, MANAGER_PORT);
     const options = () => tlsClientOptions(this.#deps.trust());
     const http = new HttpClient({ kind: 'tls', host, port, options }, { peerName: 'the leader' });
     const silence = new AbortController();
     let timer = setTimeout(() => silence.abort(), firstMs);
-    let isHeard = false;
+    let hasPulse = false;
     try {
       const pulses = await http.stream('GET', PULSE_PATH, {
         signal: AbortSignal.any([signal, silence.signal]),
       });
       for await (const _ of pulses) {
-        if (!isHeard && !signal.aborted) this.#deps.onHeard();
-        isHeard = true;
+        if (!hasPulse && !signal.aborted) this.#deps.onPulse();
+        hasPulse = true;
         clearTimeout(timer);
         timer = setTimeout(() => silence.abort(), SILENCE_MS);
       }
     } catch {
-      // Whatever it was: what counts is what was heard.
+      // The cause does not matter. The result depends only on whether a pulse arrived.
     } finally {
       clearTimeout(timer);
     }
-    return isHeard;
+    return hasPulse;
   }
 }
 
-/** What {@link PULSE_PATH} answers. It ends with `signal`. */
+/**
+ * Returns the response body for {@link PULSE_PATH}: a stream of pulses that ends when `signal`
+ * aborts.
+ */
 export function pulses(signal: AbortSignal): ReadableStream<Uint8Array> {
   const beat = Uint8Array.of(0x0a);
   const over = new AbortController();
@@ -282,55 +323,18 @@ export function pulses(signal: AbortSignal): ReadableStream<Uint8Array> {
       };
       either.addEventListener('abort', end, { once: true });
     },
-    cancel: () => over.abort(), // the one that listened has gone
+    cancel: () => over.abort(), // The watching manager has disconnected.
   });
 }
 
-/** Timeout for the answers of all managers: those that are lost never answer. */
-const ANSWER_TIMEOUT_MS = 3_000;
-/** Status of managers that lead, and whose version does not know the question. */
-const UNKNOWN_PATH = 404;
-/** Interval between the first two announcements of a recovery. Each further interval is twice as long. */
-const ANNOUNCE_MS_MIN = 1_000;
-/** Maximum interval between two announcements of a recovery. */
-const ANNOUNCE_MS_MAX = 15_000;
-/** Maximum number of announcements that are under way at a time. */
-const ANNOUNCEMENTS_MAX = 16;
-
 /**
- * Makes sure that nobody manages a cluster any more before a backup of the cluster takes its place.
+ * Announces a recovery to the hosts that may still manage the cluster from before the recovery.
+ * Gossip is not enough: after a key rotation, the two clusters share no gossip key. Stops when all
+ * nodes have returned, or after one certificate lifetime.
  *
- * @param managers - `host:port` of the managers that the backup names.
- * @throws {LocalApiError} if one of them leads, or reaches the manager that does
+ * @param term - Signal that aborts when this manager stops leading.
  */
-export async function requireNoLeader(
-  managers: readonly string[],
-  trust: ManagerTrust,
-): Promise<void> {
-  const answers = managers.map(async (manager) => {
-    await readSide(manager, () => trust).catch((error: unknown) => {
-      const status = error instanceof HttpError && error.detail.code === 'STATUS';
-      if (!status || error.detail.status !== UNKNOWN_PATH) throw error;
-    });
-    return manager;
-  });
-  const late = delay(ANSWER_TIMEOUT_MS, undefined, { ref: false });
-  const manager = await Promise.race([Promise.any(answers).catch(() => undefined), late]);
-  if (manager === undefined) return;
-  throw new LocalApiError(
-    409,
-    `Cannot restore the cluster: it is still managed at ${manager}. Stop the agents of its managers first. ` +
-      'Or add --force-new-cluster: the restored cluster takes its place then, and tasks that started after the backup end.',
-  );
-}
-
-/**
- * Announces a recovery to the hosts that may manage an earlier cluster. Gossip alone is not enough: after a rotation
- * the two clusters have no key in common. Ends when all nodes have returned, or after a certificate's life.
- *
- * @param term - Ends when `manager` leads no more.
- */
-export async function announceRecovery(
+async function announceRecovery(
   { state }: Manager,
   trust: () => ManagerTrust,
   term: AbortSignal,
@@ -352,7 +356,7 @@ export async function announceRecovery(
         .map((rival) =>
           new ManagerClient(rival, trust).announceRecovery(side, AbortSignal.any([term])),
         );
-      await Promise.allSettled(sent); // most of these hosts are lost, or no managers
+      await Promise.allSettled(sent); // Most of these hosts are lost or are not managers.
     }
     await pause(waitMs, term);
   }

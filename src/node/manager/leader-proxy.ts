@@ -16,35 +16,44 @@ import {
 import type { ManagerState } from './cluster-store.ts';
 import type { LeaderElection } from './leader-election.ts';
 
-/** How long a request waits for somebody to lead: longer than it takes to notice a dead leader, and to replace it. */
+/**
+ * Timeout for a request to find a leader. Exceeds the time needed to detect and replace a dead
+ * leader.
+ */
 const LEADER_TIMEOUT_MS = 15_000;
 const CONNECT_TIMEOUT_MS = 2_000;
-/** After a leader that did not answer, unless another one leads before. */
+/** Delay before retrying a leader that did not respond. A change of leader ends the delay early. */
 const RETRY_MS = 200;
-/** How long the state has to say how new it is: without a quorum people see what is known here. */
+/**
+ * Timeout for reading the store's latest revision. Without a quorum, reads then return this
+ * manager's local view.
+ */
 const HEAD_TIMEOUT_MS = 2_000;
-/** How long this manager has to learn all of that, once it is known. */
+/** Timeout for this manager to catch up with the store's latest revision. */
 const NEWEST_TIMEOUT_MS = 2_000;
-/** Marks the answer of a manager that was taken for the leader. */
+/** Response header by which a manager rejects a forwarded request because it is not the leader. */
 const NOT_LEADING_HEADER = 'weft-not-leading';
-/** Reads that only the leader can answer: it has the sessions of the nodes. */
+/**
+ * Paths of log reads. Only the leader can serve logs, because it holds the sessions of the nodes.
+ */
 const FOR_LEADER = /^\/(services|tasks)\/[^/]+\/logs$/;
-/** A node's answer about a log has any length. */
+/** Path on which a node uploads a task's log. The body has no size limit. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
 /** Path of status reports, which are frequent and idempotent. */
 const STATUS_PATH = '/weft/v1/status';
 const BODY_BYTES_MAX = 8 * 1024 * 1024;
 
-/** What {@link LeaderProxy} works with. */
 export interface LeaderProxyDeps {
   readonly manager: Manager;
   readonly state: ManagerState;
-  readonly terms: LeaderElection;
+  readonly election: LeaderElection;
   readonly trust: () => ManagerTrust;
   readonly log: Log;
 }
 
-/** Answers what any manager can, and hands the rest on to the one that leads. */
+/**
+ * Request handler of a manager. Serves reads locally and forwards all other requests to the leader.
+ */
 export class LeaderProxy {
   readonly #deps: LeaderProxyDeps;
   readonly #pool = new ConnectionPool();
@@ -58,9 +67,9 @@ export class LeaderProxy {
     this.#pool.close();
   }
 
-  /** The Docker Engine API, for people on this host. */
+  /** Handles a Docker Engine API request from a client on this host. */
   readonly api = async (request: Request): Promise<Response> => {
-    const { manager, state, terms } = this.#deps;
+    const { manager, state, election } = this.#deps;
     const { pathname, search } = new URL(request.url);
     const isRead = request.method === 'GET' || request.method === 'HEAD';
     const path = `${API_PREFIX}${pathname}${search}`;
@@ -73,56 +82,66 @@ export class LeaderProxy {
     if (manager.isLeading) {
       const answer = await manager.api.fetch(request);
       if (copy === request || !answer.headers.has(FENCED_HEADER)) return answer;
-      await terms.nextChange(LEADER_TIMEOUT_MS); // it hears soon who leads in its place
+      await election.nextChange(LEADER_TIMEOUT_MS); // This manager was deposed, and soon learns of the new leader.
     }
-    const answer = await this.#handOn(copy, path, {});
+    const answer = await this.#forwardToLeader(copy, path, {});
     return answer instanceof Response ? answer : await manager.api.fetch(answer);
   };
 
-  /** The routes of nodes. */
+  /** Handles a request that a node sends to the manager port. */
   readonly session = async (request: Request, bindings: SessionBindings): Promise<Response> => {
     const { manager } = this.#deps;
     if (!manager.isLeading) {
-      if (isHandedOn(request)) {
+      if (isForwarded(request)) {
         return new Response(null, { status: 503, headers: { [NOT_LEADING_HEADER]: '1' } });
       }
       const { pathname, search } = new URL(request.url);
       const peer = { [PEER_HEADER]: JSON.stringify(bindings.peer) };
-      const answer = await this.#handOn(request, `${pathname}${search}`, peer);
+      const answer = await this.#forwardToLeader(request, `${pathname}${search}`, peer);
       return answer instanceof Response ? answer : await this.#answer(answer, bindings);
     }
     return await this.#answer(request, bindings);
   };
 
   /**
-   * Answers a node. One that hears that it is none gives up its tasks: that must be so, and not what a manager says
-   * that was cut off when the node joined.
+   * Serves a node's request as the leader. A node that receives 401 stops its tasks, so a 401
+   * requires an up-to-date cluster state. A partitioned manager may have missed the node's join.
    */
   async #answer(request: Request, bindings: SessionBindings): Promise<Response> {
     const { manager, state } = this.#deps;
     const knownAt = manager.state.changedAt('nodes');
     const answer = await manager.sessionApi.fetch(request, bindings);
-    const mayBeNode = bindings.peer.kind !== 'none'; // whoever shows no certificate costs no look at the state
+    const mayBeNode = bindings.peer.kind !== 'none'; // Clients without a certificate must not cause a store read.
     if (answer.status !== UNAUTHORIZED || !mayBeNode || !state.isShared) return answer;
-    const isSo = (await this.isCurrent()) && manager.state.changedAt('nodes') === knownAt;
-    return isSo ? answer : refusal('This manager has just heard of other nodes: try again');
+    const isConfirmed = (await this.isCurrent()) && manager.state.changedAt('nodes') === knownAt;
+    return isConfirmed
+      ? answer
+      : refusal('This manager may have an outdated list of nodes: try again');
   }
 
-  /** @returns the answer; or the request, with its body, if this manager leads by now and has to answer itself */
-  async #handOn(
+  /**
+   * Forwards a request to the leader, and retries while no leader has received the request.
+   *
+   * @returns the leader's response, or the request with its body if this manager has become the
+   *   leader
+   */
+  async #forwardToLeader(
     request: Request,
     path: string,
     headers: Readonly<Record<string, string>>,
   ): Promise<Response | Request> {
-    const { manager, terms, trust } = this.#deps;
+    const { manager, election, trust } = this.#deps;
     const deadlineMs = performance.now() + LEADER_TIMEOUT_MS;
     const body = LOG.test(path) ? request.body : await readBody(request);
     if (body === 'too large') return refusal('the request body is too large', 413);
-    // The leader may be known still, and gone with so many others that nobody can take its place.
-    for (let outage: Promise<never> | undefined; ; outage ??= terms.outage()) {
+    // The known leader may have failed together with the quorum. Retries therefore also watch for a
+    // store outage.
+    for (let outage: Promise<never> | undefined; ; outage ??= election.outage()) {
       try {
-        if (outage !== undefined) await Promise.race([terms.nextChange(RETRY_MS), outage]);
-        const { address } = await terms.whoLeads(Math.max(0, deadlineMs - performance.now()));
+        if (outage !== undefined) await Promise.race([election.nextChange(RETRY_MS), outage]);
+        const { address } = await election.waitForLeader(
+          Math.max(0, deadlineMs - performance.now()),
+        );
         if (manager.isLeading) return withBody(request, body);
         const target = {
           ...splitHostPort(address, MANAGER_PORT),
@@ -130,27 +149,32 @@ export class LeaderProxy {
           headers,
           options: tlsClientOptions(trust()),
           connectTimeoutMs: CONNECT_TIMEOUT_MS,
-          futile: terms.change,
+          futile: election.change,
           pool: path === STATUS_PATH ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
         if (!answer.headers.has(NOT_LEADING_HEADER)) return answer;
       } catch (error) {
         if (error instanceof StoreError) return refusal(error.message);
-        // One that is no manager any more is left without a word, too: it is about to resign.
+        // The leader may have processed the request. A demoted leader that is about to resign also
+        // closes connections without a response.
         if (!(error instanceof NotSentError)) {
           const { code = String(error) } = error as NodeJS.ErrnoException;
           return refusal(
-            `The leading manager went away before it answered (${code}): look whether it was done, and try again`,
+            `The leader disconnected before it responded (${code}): check whether the request took effect, and try again`,
           );
         }
       }
       const isOver = performance.now() > deadlineMs || body instanceof ReadableStream;
-      if (isOver) return refusal('The manager that leads cannot be reached from here');
+      if (isOver) return refusal('This manager cannot reach the leader');
     }
   }
 
-  /** Waits until this manager knows what was written last, by whomever. @returns false if it cannot know that */
+  /**
+   * Waits until this manager has seen the latest write to the store.
+   *
+   * @returns false if the store is unavailable or catching up times out
+   */
   async isCurrent(): Promise<boolean> {
     const { manager, state } = this.#deps;
     const revision = await within(
@@ -162,24 +186,28 @@ export class LeaderProxy {
     return (await within(NEWEST_TIMEOUT_MS, reached)) ?? false;
   }
 
-  /** Lets the leader answer a look at the state, if there is one. @returns undefined if it does not */
+  /**
+   * Forwards a read to the leader.
+   *
+   * @returns undefined if no other manager leads, or the leader cannot serve the read
+   */
   async #askLeader(request: Request, path: string): Promise<Response | undefined> {
-    const { manager, terms, trust } = this.#deps;
-    if (manager.isLeading || terms.leader === undefined) return undefined;
+    const { manager, election, trust } = this.#deps;
+    if (manager.isLeading || election.leader === undefined) return undefined;
     const target = {
-      ...splitHostPort(terms.leader.address, MANAGER_PORT),
+      ...splitHostPort(election.leader.address, MANAGER_PORT),
       path,
       headers: {},
       options: tlsClientOptions(trust()),
       connectTimeoutMs: CONNECT_TIMEOUT_MS,
-      futile: terms.change,
+      futile: election.change,
     };
     const answer = await forward(request, target, null).catch(() => undefined);
     return answer?.status === 503 ? undefined : answer;
   }
 }
 
-/** @returns undefined if `result` takes longer */
+/** Waits for `result`. Returns undefined after `timeoutMs`. */
 async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | undefined> {
   const { promise, resolve } = Promise.withResolvers<undefined>();
   const timer = setTimeout(() => resolve(undefined), timeoutMs);
@@ -190,20 +218,20 @@ async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | und
   }
 }
 
-/** The same request again, whose body was read. */
+/** Rebuilds a request whose body was already consumed. */
 function withBody(
   { url, method, headers, signal }: Request,
   body: Uint8Array | ReadableStream | null,
 ): Request {
   const init = { method, headers, signal, duplex: 'half' } as const;
-  // Whose memory it is matters to nobody here.
+  // The cast is safe, because the type of the backing buffer does not matter here.
   return new Request(url, {
     ...init,
     body: body as Uint8Array<ArrayBuffer> | ReadableStream | null,
   });
 }
 
-function isHandedOn({ headers, url }: Request): boolean {
+function isForwarded({ headers, url }: Request): boolean {
   return headers.has(PEER_HEADER) || new URL(url).pathname.startsWith(API_PREFIX);
 }
 
@@ -211,7 +239,10 @@ function refusal(message: string, status = 503): Response {
   return Response.json({ message }, { status });
 }
 
-/** The whole body, so that it can be sent again. The leader has the same bound, and closer ones. */
+/**
+ * Buffers a request body, so that the request can be retried. The leader enforces the same size
+ * limit, and stricter limits on some routes.
+ */
 export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
   if (body === null) return null;
   const chunks: Uint8Array[] = []; // BOUNDED by BODY_BYTES_MAX

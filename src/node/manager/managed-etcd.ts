@@ -15,49 +15,60 @@ import type { NodeRecord } from '../../manager/state/records.ts';
 import type { Peer } from '../../pki/node-identity.ts';
 import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
 
-/** What a connection between two members of etcd asks for at a manager's address. */
+/** Protocol name in the HTTP upgrade that tunnels etcd peer traffic through the manager port. */
 const PROTOCOL = 'weft-etcd';
 const PATH = '/weft/v1/etcd';
-/** Another node may be joining as a manager at the time, and who is kept waiting asks again. */
+/**
+ * Timeout for adding an etcd member while another manager may be joining. The invited node retries
+ * after a timeout.
+ */
 const INVITATION_TIMEOUT_MS = 5_000;
 const INVITATION_RETRY_MS = 500;
-/** How long a manager that leaves waits until the others can do without it. */
+/** Timeout for a leaving manager to remove its etcd member. */
 const DEPARTURE_TIMEOUT_MS = 10_000;
-/** Between two attempts to make room in a full database: each stops the member until its file is written anew. */
-const ROOM_INTERVAL_MS = 60_000;
+/**
+ * Minimum interval between defragmentations of a full etcd database. Each one blocks the member
+ * until its file is rewritten.
+ */
+const RECLAIM_INTERVAL_MS = 60_000;
 
-/** What {@link ManagedEtcd} works with. */
 export interface ManagedEtcdOptions {
   readonly runDirectory: string;
   readonly log: Log;
   readonly trust: () => ManagerTrust;
-  /** Returns the address that gossip has for a live node: a manager may have moved since all of them had a leader. */
+  /**
+   * Returns the address that gossip reports for a live node. A manager's address may have changed
+   * since the cluster last had a leader.
+   */
   readonly addressOf: (nodeId: string) => string | undefined;
-  /** The member of this host is none any more, or has lost its data. */
+  /** Called when this host's etcd member was removed or has lost its data. */
   readonly onLost: (error: unknown) => void;
 }
 
-/** The members of etcd that weft runs: the one of this host, and its ways to the others by the managers' address. */
+/**
+ * Managed etcd on this host: the local member, and its tunnels to the manager ports of the other
+ * members.
+ */
 export class ManagedEtcd {
-  readonly #home: ManagerFiles;
+  readonly #files: ManagerFiles;
   readonly #options: ManagedEtcdOptions;
   readonly #name: string;
   readonly #peers: ManagerPeers;
   readonly #tunnels: PeerTunnels;
-  /** Started once, whoever asks for it first. */
+  /** Local etcd member. The first caller starts the member, and later callers share the promise. */
   #member: Promise<EtcdMember> | undefined;
-  /** Aborted when nobody needs it any more. */
+  /** Controller that {@link ManagedEtcd.release} aborts. */
   readonly #release = new AbortController();
   #client: EtcdClient | undefined;
-  #madeRoomAtMs = Number.NEGATIVE_INFINITY;
+  #reclaimedAtMs = Number.NEGATIVE_INFINITY;
 
   private constructor(
-    home: ManagerFiles,
+    files: ManagerFiles,
     options: ManagedEtcdOptions,
     known: { readonly name: string; readonly peers: ManagerPeers },
     tunnels: typeof PeerTunnels,
   ) {
-    this.#home = home;
+    this.#files = files;
     this.#options = options;
     this.#name = known.name;
     this.#peers = known.peers;
@@ -69,24 +80,28 @@ export class ManagedEtcd {
     });
   }
 
-  /** @param name - This host's node. */
+  /**
+   * Loads the saved list of managers and opens the tunnels to them. Does not start the member.
+   *
+   * @param name - ID of this host's node, which is also the member's name.
+   */
   static async open(
-    home: ManagerFiles,
+    files: ManagerFiles,
     options: ManagedEtcdOptions,
     name: string,
   ): Promise<ManagedEtcd> {
     const { PeerTunnels: tunnels } = await import('../../io/etcd/peer-tunnels.ts');
-    const peers = await ManagerPeers.read(home.peersFile);
-    const members = new ManagedEtcd(home, options, { name, peers }, tunnels);
+    const peers = await ManagerPeers.read(files.peersFile);
+    const members = new ManagedEtcd(files, options, { name, peers }, tunnels);
     await members.#tunnels.setPeers(peers.all.map(({ nodeId }) => nodeId));
     return members;
   }
 
   /**
-   * Starts this host's member, or takes over one that runs.
+   * Starts this host's etcd member, or adopts the member if it already runs.
    *
-   * @returns its endpoint
-   * @throws {MemberError} if it cannot be started
+   * @returns the member's client endpoint
+   * @throws {MemberError} if the member cannot be started
    * @throws {StoreError} STORE_CLOSED after {@link ManagedEtcd.release}
    */
   async start(start: MemberStart): Promise<string> {
@@ -108,9 +123,9 @@ export class ManagedEtcd {
   }
 
   /**
-   * Takes the managers of the cluster: first the ways to them, then the file that names them.
+   * Updates the tunnels to match the list of managers, then saves the list.
    *
-   * @throws {FileError} DISK_REFUSES; {@link ManagedEtcd.savePeers} tries again
+   * @throws {FileError} DISK_REFUSES; {@link ManagedEtcd.savePeers} retries the write
    */
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     this.#peers.set(peers);
@@ -118,7 +133,11 @@ export class ManagedEtcd {
     await this.#peers.save();
   }
 
-  /** Writes the file that names the managers, if the disk has refused it. @throws {FileError} DISK_REFUSES */
+  /**
+   * Saves the list of managers if an earlier write failed.
+   *
+   * @throws {FileError} DISK_REFUSES
+   */
   async savePeers(): Promise<void> {
     await this.#peers.save();
   }
@@ -128,31 +147,36 @@ export class ManagedEtcd {
   }
 
   /**
-   * Lets a node's member in, which has no data. etcd takes no member while another one is down. So managers that are
-   * down lose their members first, and get new ones when they return.
+   * Adds an empty etcd member for a node. etcd refuses new members while another member is down.
+   * The members of down managers are therefore removed first. Those managers get new members when
+   * they return.
    *
-   * @returns the names that the member starts with
-   * @throws {StoreError} STORE_NO_QUORUM if others are joining; {ManagerError} PRECONDITION if managers are locked
+   * @returns the member names that the new member must start with
+   * @throws {StoreError} STORE_NO_QUORUM if other managers are joining
+   * @throws {ManagerError} PRECONDITION if a manager is locked
    */
   async invite(name: string, managers: readonly NodeRecord[]): Promise<readonly string[]> {
-    const roster = await this.#roster();
+    const memberList = await this.#memberList();
     const others = managers.filter(({ id }) => id !== name && id !== this.#name);
     const lost = others.filter(({ state }) => state === 'down').map(({ id }) => id);
     const deadlineMs = performance.now() + INVITATION_TIMEOUT_MS;
     for (;;) {
-      const answer = await roster.invite(name);
+      const answer = await memberList.invite(name);
       if (answer.kind === 'invited') return answer.members;
       if (performance.now() > deadlineMs) {
         const reason = answer.kind === 'busy' ? answer.reason : 'its old member is still there';
         throw this.#refusal(`node ${name} cannot be a manager yet: ${reason}`, others);
       }
       const unwanted = answer.kind === 'member' ? [name, ...lost] : lost;
-      await roster.remove(new Set(unwanted));
+      await memberList.remove(new Set(unwanted));
       await delay(INVITATION_RETRY_MS);
     }
   }
 
-  /** Names the manager that keeps a new member out, if there is one. */
+  /**
+   * Builds the error for a failed invitation. Names the locked or unreachable manager that blocks
+   * the new member, if any.
+   */
   #refusal(reason: string, others: readonly NodeRecord[]): Error {
     const live = others.filter(({ state }) => state !== 'down');
     const locked = live.find(({ managerState }) => managerState === 'locked')?.description.hostname;
@@ -170,27 +194,36 @@ export class ManagedEtcd {
     return new StoreError({ code: 'STORE_NO_QUORUM', reason: reason + advice });
   }
 
-  /** Gives votes to those who have caught up, and removes those whose nodes are no managers any more. */
-  async tend(): Promise<void> {
-    const roster = await this.#roster();
-    await roster.promote();
-    await roster.retain(new Set([this.#name, ...this.#peers.all.map(({ nodeId }) => nodeId)]));
+  /**
+   * Promotes learners that have caught up, and removes the members of nodes that are no longer
+   * managers.
+   */
+  async maintain(): Promise<void> {
+    const memberList = await this.#memberList();
+    await memberList.promote();
+    await memberList.retain(new Set([this.#name, ...this.#peers.all.map(({ nodeId }) => nodeId)]));
   }
 
-  /** Lets this host's member take writes again if its database was full: see {@link clearSpaceAlarm}. */
-  async makeRoom(): Promise<void> {
-    if (performance.now() - this.#madeRoomAtMs < ROOM_INTERVAL_MS) return;
+  /**
+   * Makes this host's etcd member writable again after its database was full. See
+   * {@link clearSpaceAlarm}.
+   */
+  async reclaimSpace(): Promise<void> {
+    if (performance.now() - this.#reclaimedAtMs < RECLAIM_INTERVAL_MS) return;
     const { clearSpaceAlarm } = await import('../../io/etcd/nospace-alarm.ts');
     const { addressOf } = this.#options;
     const isAbsent = (name: string) => addressOf(name) === undefined;
     const client = await this.#openClient();
     const isFull = await clearSpaceAlarm(client, await this.#endpoint(), isAbsent);
     if (!isFull) return;
-    this.#madeRoomAtMs = performance.now();
-    this.#options.log.warn({}, 'the database of etcd was full: its history is forgotten');
+    this.#reclaimedAtMs = performance.now();
+    this.#options.log.warn({}, 'the database of etcd was full: its history was compacted');
   }
 
-  /** Takes a connection that another manager's member has made, if it is one's. */
+  /**
+   * Accepts a tunnel connection for the local etcd member. Responds with 403 unless the peer is a
+   * known manager.
+   */
   accept(socket: Duplex, peer: Peer): void {
     const nodeId =
       peer.kind === 'node' && peer.identity.role === 'manager' ? peer.identity.nodeId : '';
@@ -202,29 +235,35 @@ export class ManagedEtcd {
     this.#tunnels.accept(socket);
   }
 
-  /** Lets go of the member, which goes on by itself, without the others. It is not to be started here again. */
+  /**
+   * Detaches from the local etcd member and closes the tunnels. The member keeps running. This
+   * instance cannot start a member again.
+   */
   async release(): Promise<void> {
     this.#release.abort();
     this.#client?.close();
-    const member = await this.#member?.catch(() => undefined); // whoever starts it is told why it cannot be
+    const member = await this.#member?.catch(() => undefined); // `start` reports errors.
     await member?.release();
     await this.#tunnels.close();
   }
 
-  /** Takes this host's member out, so that the others can do without it. The last one has nobody to tell. */
+  /**
+   * Removes this host's member from etcd, so that the quorum no longer counts it. Does nothing for
+   * the last member.
+   */
   async depart(): Promise<void> {
-    const roster = await this.#roster();
-    const others = (await roster.list()).filter(({ name }) => name !== this.#name);
+    const memberList = await this.#memberList();
+    const others = (await memberList.list()).filter(({ name }) => name !== this.#name);
     if (others.length === 0) return;
-    await roster.handOver(await this.#endpoint());
+    await memberList.handOver(await this.#endpoint());
     const deadlineMs = performance.now() + DEPARTURE_TIMEOUT_MS;
     const kept = new Set(others.map(({ name }) => name));
-    while ((await roster.retain(kept)).length > 0 && performance.now() < deadlineMs) {
+    while ((await memberList.retain(kept)).length > 0 && performance.now() < deadlineMs) {
       await delay(INVITATION_RETRY_MS);
     }
   }
 
-  /** Ends this host's member, and deletes its data. */
+  /** Stops this host's etcd member and deletes its data. */
   async erase(): Promise<void> {
     await this.release();
     const { eraseMember } = await import('../../io/etcd/etcd-member.ts');
@@ -236,7 +275,7 @@ export class ManagedEtcd {
   }
 
   get #place(): { dataDirectory: string; socketDirectory: string; name: string } {
-    const { memberDirectory: dataDirectory } = this.#home;
+    const { memberDirectory: dataDirectory } = this.#files;
     return { dataDirectory, socketDirectory: this.#socketDirectory, name: this.#name };
   }
 
@@ -249,9 +288,9 @@ export class ManagedEtcd {
     return await connectUpgraded({ host, port, options, path: PATH, protocol: PROTOCOL });
   }
 
-  async #roster(): Promise<MemberList> {
-    const { MemberList: Roster } = await import('../../io/etcd/member-list.ts');
-    return new Roster({
+  async #memberList(): Promise<MemberList> {
+    const { MemberList: List } = await import('../../io/etcd/member-list.ts');
+    return new List({
       client: await this.#openClient(),
       log: this.#options.log,
       noteHealth: (isHealthy) => this.#tunnels.noteHealth(isHealthy),
@@ -267,7 +306,7 @@ export class ManagedEtcd {
     return this.#client;
   }
 
-  /** Of this host's member. */
+  /** Returns the client endpoint of this host's etcd member, and starts the member if necessary. */
   async #endpoint(): Promise<string> {
     return await this.start({ kind: 'resume' });
   }

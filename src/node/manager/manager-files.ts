@@ -9,26 +9,91 @@ import { StateKeyFile } from '../../io/store/state-key.ts';
 import { SavedValue, VersionedFile } from '../../io/versioned-file.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../manager/protocol/recovery.ts';
 
-/** Files and directories that make up the state; backups are not among them. */
+/** Files and directories that hold the cluster state. Backups are not included. */
 const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'etcd'] as const;
-/** Files that say where the state is, and who has it. */
+/**
+ * Files that record the location of the cluster store, its managers and the progress of a recovery.
+ */
 const SETTINGS_FILES = ['managers.json', 'state.json', 'superseded.json', 'forcing'] as const;
-/** Marks a state that is being made or removed: nobody misses it if that does not end. */
+/**
+ * Name of the marker file for a cluster state that is being created or deleted. A marked state is
+ * safe to delete.
+ */
 const INCOMPLETE = 'incomplete';
 
-/** What a manager keeps on its host's disk: how to get at the cluster's state, and perhaps that itself. */
+/**
+ * Schema of `managers.json`, format version 1. The file is a bare list, so it has no version field.
+ */
+const peersSchema = z.array(z.object({ nodeId: z.string(), address: z.string() }));
+
+/** Codes of store errors that only restoring a backup can fix. */
+const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
+  'STORE_MISSING',
+  'STORE_CORRUPT',
+  'STORE_FOREIGN',
+  'STORE_SEALED',
+  'STORE_UNFINISHED',
+  'STATE_KEY_UNUSABLE',
+]);
+
+export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('file') }),
+  z.object({ kind: z.literal('members') }),
+  z.object({
+    kind: z.literal('etcd'),
+    endpoints: z.array(z.string()).min(1),
+    prefix: z.string(),
+    tls: z
+      .object({
+        ca: z.string().exactOptional(),
+        cert: z.string().exactOptional(),
+        key: z.string().exactOptional(),
+      })
+      .optional(),
+    credentials: z.object({ user: z.string(), password: z.string() }).optional(),
+  }),
+]);
+
+/** Endpoints and credentials of an external etcd. */
+export interface EtcdSettings {
+  readonly endpoints: readonly string[];
+  /** Prefix of the cluster's keys. */
+  readonly prefix: string;
+  readonly tls?: EtcdTls | undefined;
+  readonly credentials?: { readonly user: string; readonly password: string } | undefined;
+}
+
+/** Type and location of the cluster store. May hold credentials, so keep the value secret. */
+export type StateSettings =
+  /** SQLite file of the only manager. */
+  | { readonly kind: 'file' }
+  /** Managed etcd, with one member on each manager. */
+  | { readonly kind: 'members' }
+  /** External etcd. */
+  | ({ readonly kind: 'etcd' } & EtcdSettings);
+
+/** Node ID and address of a manager. */
+export interface ManagerPeer {
+  readonly nodeId: string;
+  /** Address as `host:port`. */
+  readonly address: string;
+}
+
+/**
+ * Files of a manager in the state directory: store settings, state key, backups and any local copy
+ * of the cluster state.
+ */
 export class ManagerFiles {
   readonly directory: string;
-  /** The key that opens the state. */
+  /** File of the key that encrypts the cluster state. */
   readonly stateKey: StateKeyFile;
-  /** Recovered cluster in whose favour this host has stopped managing with this state. */
+  /** File that names the recovered cluster that superseded this manager's state. */
   readonly superseded: VersionedFile<RecoveredSide>;
-  /** Mark of a `--force-new-cluster` that has begun and not finished. */
+  /** Marker file of a `--force-new-cluster` that has started but not finished. */
   readonly forcing: VersionedFile<object>;
   readonly #settings: VersionedFile<StateSettings>;
   readonly #incomplete: VersionedFile<object>;
 
-  /** @param stateDirectory - The agent's. */
   constructor(stateDirectory: string) {
     this.directory = `${stateDirectory}/manager`;
     this.stateKey = new StateKeyFile(`${this.directory}/state.key`);
@@ -41,12 +106,12 @@ export class ManagerFiles {
     this.#incomplete = new VersionedFile(`${this.directory}/${INCOMPLETE}`, mark);
   }
 
-  /** The state of a cluster with one manager. */
+  /** Path of the SQLite store, which a cluster with a single manager uses. */
   get stateFile(): string {
     return `${this.directory}/state.db`;
   }
 
-  /** The data of this manager's etcd member. */
+  /** Data directory of this manager's etcd member. */
   get memberDirectory(): string {
     return `${this.directory}/etcd`;
   }
@@ -59,7 +124,11 @@ export class ManagerFiles {
     return `${this.directory}/managers.json`;
   }
 
-  /** Reads the place of the state. @throws {FileError} if the file is damaged */
+  /**
+   * Reads the settings of the cluster store. The default is SQLite.
+   *
+   * @throws {FileError} if the file is damaged
+   */
   async settings(): Promise<StateSettings> {
     return (await this.#settings.read()) ?? { kind: 'file' };
   }
@@ -68,24 +137,28 @@ export class ManagerFiles {
     await this.#settings.write(settings);
   }
 
-  /** Says whether there is a state that somebody may miss. */
+  /**
+   * Checks whether this host holds a complete cluster state, which must not be deleted by accident.
+   */
   async hasState(): Promise<boolean> {
     const names = await this.#names();
     if (names.includes(INCOMPLETE)) return false;
     return [...STATE_FILES, ...SETTINGS_FILES].some((name) => names.includes(name));
   }
 
-  /** Notes that a state is being made. {@link erase} may remove it until {@link setComplete}. */
+  /** Marks the cluster state as incomplete, and thus safe to delete, until {@link setComplete}. */
   async setIncomplete(): Promise<void> {
     await this.#incomplete.write({});
   }
 
-  /** Notes that the cluster has a node, and its state is needed from now on. */
+  /**
+   * Removes the incomplete marker. Call this once the cluster has a node that depends on the state.
+   */
   async setComplete(): Promise<void> {
     await this.#incomplete.remove();
   }
 
-  /** The newest backup on this host; undefined if there is none. */
+  /** Returns the newest backup on this host, or undefined if there is none. */
   async newestBackup(): Promise<{ readonly path: string; readonly atMs: number } | undefined> {
     const names = await readdir(this.backupDirectory).catch(() => []);
     const [newest] = names
@@ -98,9 +171,9 @@ export class ManagerFiles {
   }
 
   /**
-   * Moves the state to a directory of its own, so that another one can take its place.
+   * Moves the files of the cluster state to a new subdirectory, to make room for another state.
    *
-   * @returns the directory
+   * @returns the path of the subdirectory
    */
   async setAside(nowMs: number): Promise<string> {
     const time = new Date(nowMs).toISOString().replace(/[-:]|\.\d+/g, '');
@@ -117,10 +190,13 @@ export class ManagerFiles {
     await rm(aside, { recursive: true });
   }
 
-  /** Removes all of it but backups: whoever ends a cluster by mistake has them. */
+  /**
+   * Deletes the manager's files except the backups, so that an operator can restore a cluster
+   * deleted by mistake.
+   */
   async erase(): Promise<void> {
     if (await this.hasState()) {
-      // A full disk must not keep anybody from removing files.
+      // A full disk must not prevent the deletion.
       await this.setIncomplete().catch(() => {});
     }
     await this.stateKey.remove();
@@ -130,7 +206,7 @@ export class ManagerFiles {
     await this.setComplete();
   }
 
-  /** The state is elsewhere by now. */
+  /** Deletes the SQLite store after a migration to etcd. */
   async removeStateFile(): Promise<void> {
     for (const suffix of ['', '-wal', '-shm']) await rm(this.stateFile + suffix, { force: true });
   }
@@ -151,49 +227,25 @@ export class ManagerFiles {
   }
 }
 
-/** Where etcd that others run keeps the cluster, and what it takes to get in. */
-export interface EtcdSettings {
-  readonly endpoints: readonly string[];
-  /** What the cluster's keys begin with. */
-  readonly prefix: string;
-  readonly tls?: EtcdTls | undefined;
-  readonly credentials?: { readonly user: string; readonly password: string } | undefined;
-}
-
-/** Where a cluster's state is. Secret: it may hold credentials. */
-export type StateSettings =
-  /** In a file of the only manager. */
-  | { readonly kind: 'file' }
-  /** In etcd, whose members weft runs beside the managers. */
-  | { readonly kind: 'members' }
-  /** In etcd that others run. */
-  | ({ readonly kind: 'etcd' } & EtcdSettings);
-
-/** A manager as the others reach it. */
-export interface ManagerPeer {
-  readonly nodeId: string;
-  /** `host:port`. */
-  readonly address: string;
-}
-
-/** Version 1 of the format; a list has no version. */
-const peersSchema = z.array(z.object({ nodeId: z.string(), address: z.string() }));
-
 /**
- * Who the cluster's managers are, on disk: when all of them start anew, they must find and know each other before
- * there is a state that could say so.
+ * Saved list of the cluster's managers. After all managers restart, they need the list to connect
+ * before the cluster store is available.
  */
 export class ManagerPeers {
   readonly #file: SavedValue<readonly ManagerPeer[]>;
   #peers: readonly ManagerPeer[] = [];
-  /** The file holds other managers than {@link ManagerPeers.all}. */
+  /** True if the file differs from {@link ManagerPeers.all}. */
   #isUnsaved = false;
 
   private constructor(path: string) {
     this.#file = new SavedValue(path, () => this.#peers);
   }
 
-  /** @throws {FileError} if the file is damaged, or of a newer weft */
+  /**
+   * Loads the list of managers.
+   *
+   * @throws {FileError} if the file is damaged or a newer weft wrote it
+   */
   static async read(path: string): Promise<ManagerPeers> {
     const managers = new ManagerPeers(path);
     const { data } = peersSchema.safeParse((await managers.#file.read()) ?? []);
@@ -209,19 +261,23 @@ export class ManagerPeers {
     return this.#peers;
   }
 
-  /** `host:port` of a manager; undefined if the node is none. */
+  /** Returns the `host:port` of a manager, or undefined if the node is not a manager. */
   addressOf(nodeId: string): string | undefined {
     return this.#peers.find((peer) => peer.nodeId === nodeId)?.address;
   }
 
-  /** Takes the managers of the cluster. {@link ManagerPeers.save} writes them. */
+  /** Replaces the list of managers in memory. {@link ManagerPeers.save} writes the list. */
   set(peers: readonly ManagerPeer[]): void {
     if (JSON.stringify(peers) === JSON.stringify(this.#peers)) return;
     this.#peers = peers;
     this.#isUnsaved = true;
   }
 
-  /** Writes the file if it is out of date. @throws {FileError} DISK_REFUSES; call it again then */
+  /**
+   * Writes the list of managers if the file is out of date.
+   *
+   * @throws {FileError} DISK_REFUSES; the next call retries the write
+   */
   async save(): Promise<void> {
     if (!this.#isUnsaved) return;
     this.#isUnsaved = false;
@@ -234,33 +290,29 @@ export class ManagerPeers {
   }
 }
 
-/** Errors of a store after which only a backup helps. */
-const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
-  'STORE_MISSING',
-  'STORE_CORRUPT',
-  'STORE_FOREIGN',
-  'STORE_SEALED',
-  'STORE_UNFINISHED',
-  'STATE_KEY_UNUSABLE',
-]);
-
-/** Says whether a state that fails with `error` is missing or damaged; otherwise the fault may pass. */
+/**
+ * Checks whether `error` means that the cluster state is missing or damaged. Other errors may be
+ * temporary.
+ */
 export function isDamage(error: unknown): boolean {
   if (error instanceof StoreError) return DAMAGES.has(error.detail.code);
   return error instanceof FileError && error.detail.code === 'FILE_DAMAGED';
 }
 
-/** Names the newest backup of this host's manager, and the command that restores it. */
-export async function restoreAdvice(home: ManagerFiles): Promise<string> {
-  const { kind } = await home.settings().catch(() => ({ kind: 'file' }) as const);
+/**
+ * Returns advice for the operator that names this host's newest backup and the command that
+ * restores it.
+ */
+export async function restoreAdvice(files: ManagerFiles): Promise<string> {
+  const { kind } = await files.settings().catch(() => ({ kind: 'file' }) as const);
   const flag = kind === 'members' ? ' --ha' : '';
-  const newest = await home.newestBackup();
+  const newest = await files.newestBackup();
   const others =
     kind === 'file'
       ? ''
       : 'If other managers of the cluster run, use "weft leave --force", and join them again. Otherwise: ';
   if (newest === undefined) {
-    return `${others}There is no backup in ${home.backupDirectory}. Restore one from elsewhere: "weft init${flag} --restore FILE"`;
+    return `${others}There is no backup in ${files.backupDirectory}. Restore one from elsewhere: "weft init${flag} --restore FILE"`;
   }
   const { path, atMs } = newest;
   const time = `${new Date(atMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
@@ -274,26 +326,7 @@ async function isLocked(path: string): Promise<boolean> {
       return line.kind === 'header' && line.header.stateKey.lock !== 'none';
     }
   } catch {
-    // Whoever restores the backup is told what is wrong with it.
+    // The restore command reports an unreadable backup.
   }
   return false;
 }
-
-/** Reads {@link StateSettings}. */
-export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnion('kind', [
-  z.object({ kind: z.literal('file') }),
-  z.object({ kind: z.literal('members') }),
-  z.object({
-    kind: z.literal('etcd'),
-    endpoints: z.array(z.string()).min(1),
-    prefix: z.string(),
-    tls: z
-      .object({
-        ca: z.string().exactOptional(),
-        cert: z.string().exactOptional(),
-        key: z.string().exactOptional(),
-      })
-      .optional(),
-    credentials: z.object({ user: z.string(), password: z.string() }).optional(),
-  }),
-]);

@@ -23,7 +23,7 @@ import type { SessionBindings } from '../../manager/session/session-api.ts';
 import { ManagerError, preconditionFailed } from '../../manager/spec/manager-error.ts';
 import { newId } from '../../manager/state/ids.ts';
 import { ClusterStore, type ManagerState, noLeader } from './cluster-store.ts';
-import { PULSE_PATH, pulses, requireNoLeader } from './leader-election.ts';
+import { PULSE_PATH, pulses } from './leader-election.ts';
 import { readBody } from './leader-proxy.ts';
 import {
   isDamage,
@@ -33,7 +33,7 @@ import {
   type StateSettings,
 } from './manager-files.ts';
 import { type ManagerHostOptions, ManagerLifecycle, RunningManager } from './manager-lifecycle.ts';
-import { ManagerRecovery } from './manager-recovery.ts';
+import { ManagerRecovery, requireNoLeader } from './manager-recovery.ts';
 import {
   backupFacts,
   type ManagerCondition,
@@ -42,87 +42,95 @@ import {
   storeReport,
 } from './store-maintenance.ts';
 
-/** How long who makes a host a manager waits until it is one. */
+/** Timeout for a promoted host to open the cluster store and enter the election. */
 const ENTRY_TIMEOUT_MS = 60_000;
-/** How long a manager that goes on without the others waits until it leads. */
+/** Timeout for a manager of a new or recovered cluster to become the leader. */
 const LEAD_TIMEOUT_MS = 30_000;
 const RECOVERY_PATH = '/weft/v1/recovery';
 
-/** Where the state of a new cluster is to be, and what is to be in it. */
+/** Location and initial content of a new cluster's store. */
 export interface StoreChoice {
   readonly settings: StateSettings;
-  /** A backup of another one, which goes on with it. */
+  /** Backup to restore into the new store. */
   readonly restored?: { readonly path: string; readonly secret?: string | undefined } | undefined;
 }
 
-/** What a cluster is made with; the rest is the host's to say. */
+/** Options of a new cluster, without the dependencies that the host supplies. */
 export type ClusterInitOptions = Omit<
   InitClusterOptions,
   'clock' | 'random' | 'sha256' | 'certificates'
 >;
 
 /**
- * The manager of this host: the address where nodes find it, and the API for the local socket. It is there before
- * the cluster's state is, which may take other managers, or an unlock key.
+ * Manager of this host. Serves the manager port for nodes and the Docker Engine API for the local
+ * socket.
+ *
+ * The instance exists before the cluster store is open, because opening may need other managers or
+ * an unlock key.
  */
 export class ManagerHost {
   readonly recovery: ManagerRecovery;
   readonly #options: ManagerHostOptions;
-  /** This host's node: the first one of a new cluster is known by this before it has joined. */
+  /** ID of this host's node. A new cluster assigns the ID before its first node joins. */
   readonly #nodeId: string;
-  readonly #home: ManagerFiles;
-  readonly #source: ClusterStore;
-  readonly #upkeep: StoreMaintenance;
+  readonly #files: ManagerFiles;
+  readonly #clusterStore: ClusterStore;
+  readonly #maintenance: StoreMaintenance;
   readonly #certificates = certificateMaker();
-  readonly #state: ManagerLifecycle;
+  readonly #lifecycle: ManagerLifecycle;
   #server: TlsServer | undefined;
   #isLocked = false;
-  /** True from a promotion until this manager has the state. */
+  /** True from a promotion until this manager has opened the cluster store. */
   #isEntering = false;
-  /** `host:port` of the managers that a restored backup names. */
+  /** Addresses (`host:port`) of the managers that a restored backup lists. */
   #formerManagers: readonly string[] = [];
-  /** Resolves when it has stood for the leadership for the first time. */
+  /** Promise that resolves when this manager first enters the leader election. */
   readonly #ready = Promise.withResolvers<void>();
 
   private constructor(options: ManagerHostOptions, nodeId: string) {
     const { log, runDirectory, trust, addressOf, invitation } = options;
     this.#options = options;
     this.#nodeId = nodeId;
-    this.#home = new ManagerFiles(options.stateDirectory);
-    this.#source = new ClusterStore(
-      this.#home,
+    this.#files = new ManagerFiles(options.stateDirectory);
+    this.#clusterStore = new ClusterStore(
+      this.#files,
       {
         log,
         runDirectory,
         trust,
         addressOf,
-        invitation: () => invitation(this.#state.retirement),
-        onLost: (error) => void this.#state.restart(error),
+        invitation: () => invitation(this.#lifecycle.retirement),
+        onLost: (error) => void this.#lifecycle.restart(error),
       },
       nodeId,
     );
-    this.#state = new ManagerLifecycle({
-      source: this.#source,
+    this.#lifecycle = new ManagerLifecycle({
+      clusterStore: this.#clusterStore,
       log,
       start: (state) => this.#start(state),
       onStarted: () => this.#stand(),
-      adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#home) : undefined),
+      adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#files) : undefined),
     });
-    this.#upkeep = new StoreMaintenance(this.#source, () => this.#state.running, log);
+    this.#maintenance = new StoreMaintenance(
+      this.#clusterStore,
+      () => this.#lifecycle.running,
+      log,
+    );
     this.recovery = new ManagerRecovery({
       options,
-      home: this.#home,
-      source: this.#source,
-      state: this.#state,
+      files: this.#files,
+      clusterStore: this.#clusterStore,
+      lifecycle: this.#lifecycle,
     });
   }
 
   /**
-   * Creates a cluster. Who calls this {@link ManagerHost.join}s it next, and lets it {@link ManagerHost.serve}. A state
-   * that is on this host is moved aside; where a new one cannot be made, it is moved back.
+   * Creates a cluster. The caller must then call {@link ManagerHost.join} and
+   * {@link ManagerHost.serve}. An existing cluster state on this host is moved aside. A failure
+   * deletes the new state and moves the old state back.
    *
-   * @throws {ManagerError} if an address pool cannot be used; nothing stays then
-   * @throws {StoreError} if the state cannot be where it is to be
+   * @throws {ManagerError} if an address pool cannot be used
+   * @throws {StoreError} if the store cannot be created
    * @throws {BackupError} if the backup cannot be used
    */
   static async create(
@@ -132,34 +140,34 @@ export class ManagerHost {
   ): Promise<ManagerHost> {
     const host = new ManagerHost(options, newId(SYSTEM_RANDOM));
     const backup = restored && (await readBackup(restored.path, restored.secret));
-    const aside = await host.#source.makeRoom();
+    const aside = await host.#clusterStore.prepareNewState();
     try {
       if (backup === undefined) {
-        const state = await host.#source.create(settings);
+        const state = await host.#clusterStore.create(settings);
         const machine = { clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, sha256 };
         await initCluster(state.store, {
           ...machine,
           certificates: host.#certificates,
           ...cluster,
         });
-        (await host.#state.take(state)).manager.lead();
+        (await host.#lifecycle.take(state)).manager.lead();
       } else {
         await host.#restore(settings, backup);
       }
       return host;
     } catch (error) {
       await host.close();
-      await host.#source.erase();
-      if (aside !== undefined) await host.#home.putBack(aside);
+      await host.#clusterStore.erase();
+      if (aside !== undefined) await host.#files.putBack(aside);
       throw error;
     }
   }
 
   /**
-   * Goes on to manage the cluster that this host has managed before. Where its state is damaged, {@link standing} says
-   * so: the host's node works without a manager.
+   * Resumes managing this host's cluster after a restart. If the cluster state is damaged,
+   * {@link standing} reports the damage and the node runs without a manager.
    *
-   * @throws {Error} if the TCP address is taken
+   * @throws {Error} if the TCP address is in use
    */
   static async open(
     options: ManagerHostOptions,
@@ -169,9 +177,9 @@ export class ManagerHost {
     const host = new ManagerHost(options, nodeId);
     try {
       await host.serve(identity);
-      // A damaged file is reported by whoever opens the state.
-      await host.#source.prepare().catch(() => {});
-      const stateKey = await host.#home.stateKey.read().catch(() => undefined);
+      // Opening the store reports a damaged file later.
+      await host.#clusterStore.prepare().catch(() => {});
+      const stateKey = await host.#files.stateKey.read().catch(() => undefined);
       host.#isLocked = stateKey?.kind === 'locked';
       if (!host.#isLocked) await host.#open();
       return host;
@@ -181,16 +189,16 @@ export class ManagerHost {
     }
   }
 
-  /** Says if this host has files of a cluster's state. */
+  /** Checks whether this host has files of a cluster state. */
   static async hasState({ stateDirectory }: ManagerHostOptions): Promise<boolean> {
     return await new ManagerFiles(stateDirectory).hasState();
   }
 
   /**
-   * Makes this host one more manager of its cluster, which the leading manager has to let it be.
+   * Makes this host an additional manager of its cluster, with an invitation from the leader.
    *
-   * @param ending - There is no use any more in waiting for the others.
-   * @throws {Error} if they do not let it in, or `ending` ends before
+   * @param ending - Signal that cancels the wait for the other managers.
+   * @throws {Error} if the managers refuse this host, or `ending` aborts first
    */
   static async enter(
     options: ManagerHostOptions,
@@ -201,9 +209,10 @@ export class ManagerHost {
     host.#isEntering = true;
     try {
       await host.serve(options.trust());
-      await host.#source.accept(await options.invitation(ending));
+      await host.#clusterStore.accept(await options.invitation(ending));
       await host.#open();
-      // Until it has a vote the cluster is no better off for it.
+      // Wait until the store is open. The new manager adds no fault tolerance before its etcd
+      // member can vote.
       const late = delay(ENTRY_TIMEOUT_MS, undefined, { ref: false, signal: ending });
       await Promise.race([host.#ready.promise, late]);
       return host;
@@ -214,218 +223,258 @@ export class ManagerHost {
   }
 
   async #restore(settings: StateSettings, backup: Backup): Promise<void> {
-    const state = await this.#source.restore(settings, backup);
-    const { manager } = await this.#state.take(state);
+    const state = await this.#clusterStore.restore(settings, backup);
+    const { manager } = await this.#lifecycle.take(state);
     this.#formerManagers = managersOf(manager.state).map(managerAddress);
     const { hostname } = this.#options;
     await manager.recover({ kind: 'restore', hostname, revision: backup.revision });
     manager.lead();
   }
 
-  /** Makes sure that nobody manages a restored cluster any more. @throws {LocalApiError} */
+  /**
+   * Checks that none of the managers in the restored backup still has a leader.
+   *
+   * @throws {LocalApiError} if the former cluster is still managed
+   */
   async requireNoLeader(trust: ManagerTrust): Promise<void> {
     await requireNoLeader(this.#formerManagers, trust);
   }
 
-  /** Makes this host the first node of the cluster that it has created. */
+  /** Joins this host as the first node of the cluster that it created. */
   async join(request: Omit<JoinRequest, 'token'>): Promise<JoinResponse> {
-    const { manager } = this.#state.required();
+    const { manager } = this.#lifecycle.required();
     const token = manager.joinTokens().manager;
     return await manager.join({ ...request, token }, this.#nodeId);
   }
 
-  /** Takes sessions of nodes from now on. @throws {Error} if the TCP address is taken */
+  /**
+   * Starts accepting sessions of nodes.
+   *
+   * @throws {Error} if the TCP address is in use
+   */
   async serve(identity: TlsIdentity): Promise<void> {
-    await this.#home.setComplete();
+    await this.#files.setComplete();
     this.#server = await serveTls(
       (request, bindings) => this.#session(request, bindings),
       this.#options.listen,
       identity,
-      (_, socket, peer) => this.#source.takeOver(socket, peer),
+      (_, socket, peer) => this.#clusterStore.takeOver(socket, peer),
     );
     this.#stand();
   }
 
-  /** The certificate of this host has changed. */
+  /** Switches the manager port to this host's new certificate. */
   setIdentity(identity: TlsIdentity): void {
     this.#server?.setIdentity(identity);
   }
 
   /**
-   * Gives this host's node its next certificate if this manager leads. It cannot ask itself for one by a connection
-   * when the last one has expired, as after a long time without power.
+   * Issues this node's next certificate locally. An expired certificate, as after a long power
+   * outage, cannot authenticate a renewal over TLS.
+   *
+   * @returns undefined unless this manager leads
    */
   async renewCertificate(request: CertificateRequest): Promise<CertificateResponse | undefined> {
-    const manager = this.#state.running?.manager;
+    const manager = this.#lifecycle.running?.manager;
     const node = manager?.state.find('nodes', this.#nodeId);
     if (manager?.isLeading !== true || node === undefined) return undefined;
     return await manager.renew(node, request);
   }
 
-  /** Whether an unlock key is needed. */
+  /** True if the manager waits for its unlock key. */
   get isLocked(): boolean {
     return this.#isLocked;
   }
 
-  /** Resolves when the manager has had the cluster's state for the first time. */
+  /** Promise that resolves when this manager first serves requests from the cluster store. */
   get whenReady(): Promise<void> {
     return this.#ready.promise;
   }
 
-  /** True once this host has begun to give up its manager. */
+  /** True once this host has started to shut down its manager. */
   get isLeaving(): boolean {
-    return this.#state.retirement.aborted;
+    return this.#lifecycle.retirement.aborted;
   }
 
-  /** Whether it has the cluster's state. */
+  /** True if the cluster store is open and this manager serves requests. */
   get isReady(): boolean {
-    return this.#state.running?.relay !== undefined;
+    return this.#lifecycle.running?.proxy !== undefined;
   }
 
-  /** Opens the state. @throws {StoreError} if that is not the unlock key */
+  /**
+   * Unlocks the manager and opens the cluster store.
+   *
+   * @throws {StoreError} if `unlockKey` is wrong
+   */
   async unlock(unlockKey: string): Promise<void> {
-    await this.#source.unlock(unlockKey);
+    await this.#clusterStore.unlock(unlockKey);
     this.#isLocked = false;
     await this.#open();
   }
 
   /**
-   * Moves the cluster's state while everything runs: what is asked of this manager meanwhile waits.
+   * Migrates the cluster state to another store while the cluster runs. Requests to this manager
+   * wait during the migration.
    *
-   * @throws {ManagerError} PRECONDITION if other managers use it where it is; {StoreError}
+   * @throws {ManagerError} PRECONDITION if the cluster has other managers
+   * @throws {StoreError} if the migration fails
    */
   async moveState(settings: StateSettings): Promise<void> {
     this.#requireUnlocked();
     if (this.managers > 1) {
-      throw preconditionFailed('The state of a cluster with several managers stays where it is');
+      throw preconditionFailed('Cannot migrate the state of a cluster with several managers');
     }
-    await this.#state.pause(() => this.#source.move(settings));
+    await this.#lifecycle.pause(() => this.#clusterStore.move(settings));
   }
 
   /**
-   * Goes on without managers that are lost: they are workers, if they ever return. A manager that was superseded by a
-   * recovered cluster supersedes that cluster now.
+   * Recovers the cluster with this host as its only manager. Lost managers become workers if they
+   * return. If a recovered cluster had superseded this manager, this recovery supersedes that
+   * cluster.
    */
   async forceNewCluster(): Promise<void> {
     this.#requireUnlocked();
     const side = await this.recovery.force(this.#nodeId).finally(() => this.#stand());
     void this.#options.recovery()?.watch.follow(side);
-    await this.untilLed();
-  }
-
-  /** Waits until a manager leads. @throws {StoreError} STORE_NO_QUORUM */
-  async untilLed(): Promise<void> {
-    await this.#state.required().terms?.whoLeads(LEAD_TIMEOUT_MS);
-  }
-
-  /** Writes a backup of the cluster's state to a file of this host. @param secret - What opens it. */
-  async backUp(path: string, secret?: string): Promise<void> {
-    this.#requireUnlocked();
-    const { manager, state } = this.#state.required();
-    await this.#source.backUp(path, state, backupFacts(manager.state, secret));
-  }
-
-  /** Answers the Docker Engine API. */
-  readonly api = async (request: Request): Promise<Response> => {
-    const relay = (await this.#state.arrived())?.relay;
-    return relay === undefined ? this.#refusal() : await relay.api(request);
-  };
-
-  /** Tells that gossip has lost a node: its tasks need not wait for its heartbeat to be missed. */
-  nodeSuspected(nodeId: string): void {
-    this.#state.running?.manager.nodeSuspected(nodeId);
-  }
-
-  /** What this manager does, or waits for. */
-  get standing(): ManagerCondition {
-    if (this.#isLocked) return { state: 'locked' };
-    if (this.#state.isStarting) return { state: 'starting' };
-    if (this.#state.running === undefined) return { state: 'waiting', reason: this.#state.absence };
-    if (this.#state.running.manager.isLeading) return { state: 'leading' };
-    const isLed = this.#state.running.terms?.leader !== undefined;
-    return isLed
-      ? { state: 'following' }
-      : { state: 'waiting', reason: noLeader(this.#state.running.state) };
-  }
-
-  /** Where the cluster's state is, and who the managers are. */
-  async store(): Promise<StoreReport> {
-    return storeReport(await this.#home.settings(), this.standing, this.#state.running);
-  }
-
-  /** Warnings about other nodes, each with the command that helps. */
-  get warnings(): readonly string[] {
-    const { running } = this.#state;
-    return running === undefined
-      ? []
-      : [...running.strangers, ...nodeWarnings(running.manager.state)];
-  }
-
-  /** How many managers the cluster has; 0 while that is not known. */
-  get managers(): number {
-    const state = this.#state.running?.manager.state;
-    return state === undefined ? 0 : managersOf(state).length;
-  }
-
-  /** The cluster's objects, counted; undefined while they are not known. */
-  snapshot(): ManagerSnapshot | undefined {
-    return this.#state.running?.manager.snapshot();
-  }
-
-  /** How long reconciliation passes took; undefined unless this manager leads. */
-  get reconcileSeconds(): HistogramCounts | undefined {
-    return this.#state.running?.manager.reconcileSeconds;
-  }
-
-  /** True if the state of this host is missing or damaged, and no other manager has it. */
-  get isDamaged(): boolean {
-    return this.#state.isDamaged;
+    await this.waitForLeader();
   }
 
   /**
-   * Ends this host's part in the cluster's state, and deletes what is here of it.
+   * Waits until the cluster has a leader.
    *
-   * @param keepsState - Leaves the files of the state where they are.
+   * @throws {StoreError} STORE_NO_QUORUM
+   */
+  async waitForLeader(): Promise<void> {
+    await this.#lifecycle.required().election?.waitForLeader(LEAD_TIMEOUT_MS);
+  }
+
+  /**
+   * Writes a backup of the cluster state to a file on this host.
+   *
+   * @param secret - Secret needed to restore the backup.
+   */
+  async backUp(path: string, secret?: string): Promise<void> {
+    this.#requireUnlocked();
+    const { manager, state } = this.#lifecycle.required();
+    await this.#clusterStore.backUp(path, state, backupFacts(manager.state, secret));
+  }
+
+  /** Handles a Docker Engine API request. */
+  readonly api = async (request: Request): Promise<Response> => {
+    const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
+    return proxy === undefined ? this.#refusal() : await proxy.api(request);
+  };
+
+  /**
+   * Reports that gossip declared a node dead. The leader can then replace the node's tasks before
+   * its heartbeat times out.
+   */
+  nodeSuspected(nodeId: string): void {
+    this.#lifecycle.running?.manager.nodeSuspected(nodeId);
+  }
+
+  /** Current condition of this manager, such as leading, locked or waiting. */
+  get standing(): ManagerCondition {
+    if (this.#isLocked) return { state: 'locked' };
+    if (this.#lifecycle.isStarting) return { state: 'starting' };
+    if (this.#lifecycle.running === undefined)
+      return { state: 'waiting', reason: this.#lifecycle.unavailableReason };
+    if (this.#lifecycle.running.manager.isLeading) return { state: 'leading' };
+    const isLed = this.#lifecycle.running.election?.leader !== undefined;
+    return isLed
+      ? { state: 'following' }
+      : { state: 'waiting', reason: noLeader(this.#lifecycle.running.state) };
+  }
+
+  /** Returns the type and location of the cluster store, and the list of managers. */
+  async store(): Promise<StoreReport> {
+    return storeReport(await this.#files.settings(), this.standing, this.#lifecycle.running);
+  }
+
+  /** Warnings about other nodes. Each warning names the command that fixes the problem. */
+  get warnings(): readonly string[] {
+    const { running } = this.#lifecycle;
+    return running === undefined
+      ? []
+      : [...running.unknownNodeWarnings, ...nodeWarnings(running.manager.state)];
+  }
+
+  /** Number of managers in the cluster. Zero while the cluster store is not open. */
+  get managers(): number {
+    const state = this.#lifecycle.running?.manager.state;
+    return state === undefined ? 0 : managersOf(state).length;
+  }
+
+  /**
+   * Returns the counts of the cluster's objects, or undefined while the cluster store is not open.
+   */
+  snapshot(): ManagerSnapshot | undefined {
+    return this.#lifecycle.running?.manager.snapshot();
+  }
+
+  /** Histogram of the durations of reconciliation passes. Undefined unless this manager leads. */
+  get reconcileSeconds(): HistogramCounts | undefined {
+    return this.#lifecycle.running?.manager.reconcileSeconds;
+  }
+
+  /** True if this host's cluster state is missing or damaged. */
+  get isDamaged(): boolean {
+    return this.#lifecycle.isDamaged;
+  }
+
+  /**
+   * Removes this host from the cluster's managers and deletes the local files of the cluster state.
+   *
+   * @param keepsState - True to keep the files.
    */
   async leave(keepsState = false): Promise<void> {
     const { rival } = this.recovery;
-    this.#state.retire();
-    this.#upkeep.stop();
+    this.#lifecycle.retire();
+    this.#maintenance.stop();
     if (rival !== undefined && !keepsState) return await this.#leaveOutdated(rival);
-    await this.#state.running?.terms?.resign();
-    await this.#source.depart().catch((error: unknown) => {
+    await this.#lifecycle.running?.election?.resign();
+    await this.#clusterStore.depart().catch((error: unknown) => {
       this.#options.log.warn(
         { error: String(error) },
-        'the other managers cannot do without this one',
+        'cannot remove the etcd member of this manager',
       );
     });
     await this.close();
-    if (!keepsState) await this.#source.erase();
+    if (!keepsState) await this.#clusterStore.erase();
   }
 
-  /** Removes the files of an outdated state once a backup has all of it. Otherwise they are moved aside. */
+  /**
+   * Deletes the files of a superseded cluster state after backing it up. Moves the files aside if
+   * the backup fails.
+   */
   async #leaveOutdated(side: RecoveredSide): Promise<void> {
     const isSaved = await this.recovery.supersede(side);
     await this.close();
-    if (isSaved) await this.#source.erase();
-    else await this.#source.setAside();
+    if (isSaved) await this.#clusterStore.erase();
+    else await this.#clusterStore.setAside();
   }
 
-  /** Ends all sessions and lets go of the state; another manager leads at once if there is one. */
+  /**
+   * Ends all sessions and closes the cluster store. Another manager, if any, takes over
+   * immediately.
+   */
   async close(): Promise<void> {
-    this.#upkeep.stop();
-    await this.#state.close();
+    this.#maintenance.stop();
+    await this.#lifecycle.close();
     await this.#server?.close();
     await this.recovery.settled();
-    await this.#source.close();
-    await this.#state.settled();
+    await this.#clusterStore.close();
+    await this.#lifecycle.settled();
   }
 
-  /** Waits for the state if it is this host's alone; else what is missing may come at any time. */
+  /**
+   * Opens the cluster store. Waits only for a SQLite store, because etcd may depend on hosts that
+   * start later.
+   */
   async #open(): Promise<void> {
     if (await this.recovery.recall()) return;
-    const { kind } = await this.#home.settings().catch(() => ({ kind: 'file' }));
-    await this.#state.open(kind === 'file');
+    const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
+    await this.#lifecycle.open(kind === 'file');
   }
 
   async #start(state: ManagerState): Promise<RunningManager> {
@@ -433,34 +482,35 @@ export class ManagerHost {
     const events = {
       managers: (peers: readonly ManagerPeer[]) => void this.#setPeers(peers),
       unlockKey: (key: string | undefined) => void this.#lock(key),
-      lost: (error: unknown) => void this.#state.restart(error),
+      lost: (error: unknown) => void this.#lifecycle.restart(error),
       invite: (nodeId: string) =>
-        this.#source.invite(nodeId, managersOf(this.#state.required().manager.state)),
+        this.#clusterStore.invite(nodeId, managersOf(this.#lifecycle.required().manager.state)),
     };
     return await RunningManager.start(options, state, events).catch((error: unknown) => {
       const isEmpty = error instanceof ManagerError && error.detail.code === 'UNAVAILABLE';
       if (!isEmpty || state.isShared) throw error;
-      const { stateFile: path } = this.#home;
+      const { stateFile: path } = this.#files;
       const detail = { code: 'STORE_CORRUPT', path, reason: 'it holds no cluster' } as const;
       throw new StoreError(detail, { cause: error });
     });
   }
 
   async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
-    if (this.#state.retirement.aborted) return;
-    // Until the recovery is written, the state still lists the managers that the force gives up.
+    if (this.#lifecycle.retirement.aborted) return;
+    // Until the recovery is written, the cluster state still lists the managers that the recovery
+    // drops.
     const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
-    await this.#source.setPeers(kept).catch((error: unknown) => {
-      this.#options.log.error({ error: String(error) }, 'cannot note who the managers are');
+    await this.#clusterStore.setPeers(kept).catch((error: unknown) => {
+      this.#options.log.error({ error: String(error) }, 'cannot save the list of managers');
     });
   }
 
-  /** Once there are a state, and an address to be found at. */
+  /** Enters the leader election once the cluster store is open and the manager port listens. */
   #stand(): void {
     const { advertiseAddress } = this.#options;
-    const { running } = this.#state;
+    const { running } = this.#lifecycle;
     if (this.#server === undefined || running === undefined || this.recovery.isForcing) return;
-    if (running.terms !== undefined) return;
+    if (running.election !== undefined) return;
     if (this.recovery.rival !== undefined) {
       void this.recovery.check();
       return;
@@ -468,9 +518,9 @@ export class ManagerHost {
     const address = formatHostPort(advertiseAddress, this.#server.port);
     running.stand({ nodeId: this.#nodeId, address });
     this.#isEntering = false;
-    this.#state.arrive();
+    this.#lifecycle.markReady();
     this.#ready.resolve();
-    this.#upkeep.start();
+    this.#maintenance.start();
   }
 
   #requireUnlocked(): void {
@@ -481,16 +531,16 @@ export class ManagerHost {
     const isStarting = this.standing.state === 'starting';
     const message = this.#isLocked
       ? 'the manager is locked: "weft unlock" on its host opens it'
-      : this.#state.absence;
+      : this.#lifecycle.unavailableReason;
     return Response.json(
       { message },
       { status: 503, headers: isStarting ? { 'retry-after': '1' } : {} },
     );
   }
 
-  /** Keeps this host's copy of the state key as the cluster wants it: locked, or not. */
+  /** Applies the cluster's autolock setting to this host's state key file. */
   async #lock(unlockKey: string | undefined): Promise<void> {
-    const { stateKey } = this.#home;
+    const { stateKey } = this.#files;
     try {
       if (unlockKey === undefined) await stateKey.removeLock();
       else await stateKey.lock(unlockKey);
@@ -505,35 +555,39 @@ export class ManagerHost {
       const { peer } = bindings;
       const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
       const isOurs = isManager && peer.identity.clusterId === this.#options.clusterId();
-      if (!isOurs) return Response.json({ message: 'for managers alone' }, { status: 403 });
+      if (!isOurs)
+        return Response.json({ message: 'only managers may use this route' }, { status: 403 });
       return pathname === PULSE_PATH
         ? this.#pulse()
-        : await this.#hear(peer.identity.nodeId, request);
+        : await this.#receiveRecovery(peer.identity.nodeId, request);
     }
-    // The node has other managers to ask, and must not wait for this one.
+    // Refuse immediately, so that the node tries another manager instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
-    const relay = (await this.#state.arrived())?.relay;
-    return relay === undefined ? this.#refusal() : await relay.session(request, bindings);
+    const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
+    return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);
   }
 
-  /** Takes the announcement of a recovery, also without the state: this manager may be locked or lack a quorum. */
-  async #hear(nodeId: string, request: Request): Promise<Response> {
+  /**
+   * Handles another manager's announcement of a recovery. Works without the cluster store, because
+   * this manager may be locked or lack a quorum.
+   */
+  async #receiveRecovery(nodeId: string, request: Request): Promise<Response> {
     const body = await readBody(request);
     const text = body instanceof Uint8Array ? Buffer.from(body).toString() : '';
     try {
-      this.#options.recovery()?.watch.hear(nodeId, JSON.parse(text));
+      this.#options.recovery()?.watch.receiveAnnouncement(nodeId, JSON.parse(text));
       return new Response(null, { status: 204 });
     } catch {
       return Response.json({ message: 'expected a recovery in JSON' }, { status: 400 });
     }
   }
 
-  /** Shows other managers that this one leads. */
+  /** Serves the heartbeat stream by which other managers monitor the leader. */
   #pulse(): Response {
-    const { terms, manager } = this.#state.running ?? {};
-    if (terms === undefined || manager?.isLeading !== true) {
+    const { election, manager } = this.#lifecycle.running ?? {};
+    if (election === undefined || manager?.isLeading !== true) {
       return Response.json({ message: 'this manager does not lead' }, { status: 503 });
     }
-    return new Response(pulses(terms.term));
+    return new Response(pulses(election.term));
   }
 }

@@ -6,129 +6,220 @@ import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../io/system.ts';
 import type { PortHolders } from '../../manager/api/api-context.ts';
+import type { HostFacts } from '../../manager/api/system-objects.ts';
 import { Manager } from '../../manager/manager.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import type { TaskLogs } from '../../manager/session/log-stream.ts';
 import type { Invite } from '../../manager/session/session-api.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
+import type { RecoveryLosses } from '../files/identity.ts';
 import { HOST_DEVICE } from '../host-network/host-interface.ts';
-import type { NodeRecovery } from '../node-recovery.ts';
 import { ownRecords } from '../session/log-answers.ts';
-import { hostFacts } from '../status.ts';
+import type { RecoveryWatch } from '../session/recovery-watch.ts';
 import { type ClusterStore, type Leader, type ManagerState, noLeader } from './cluster-store.ts';
 import { LeaderElection } from './leader-election.ts';
 import { LeaderProxy } from './leader-proxy.ts';
 import type { ManagerPeer } from './manager-files.ts';
 
-/** Interval at which a state is tried again that others may bring back. */
+/** Interval between attempts to open a cluster store that is temporarily unavailable. */
 const RETRY_MS = 1_000;
-/** Interval at which a damaged state is tried again: somebody may have repaired it. */
+/**
+ * Interval between attempts to open a damaged cluster store, which an operator may have repaired.
+ */
 const REPAIR_RETRY_MS = 10_000;
-/** How long a request waits for a manager that is about to have the state. */
-const PATIENCE_MS = 10_000;
+/** Timeout for a request that waits while the manager opens the cluster store. */
+const START_TIMEOUT_MS = 10_000;
 const STARTING = 'the manager is starting';
 
-/** What a {@link ManagerLifecycle} works with. */
 export interface ManagerLifecycleOptions {
-  readonly source: ClusterStore;
+  readonly clusterStore: ClusterStore;
   readonly log: Log;
-  /** Makes a manager of the state. @throws {ManagerError} if it holds no cluster */
+  /**
+   * Starts a manager on an open cluster store.
+   *
+   * @throws {ManagerError} if the store holds no cluster
+   */
   readonly start: (state: ManagerState) => Promise<RunningManager>;
-  /** There is a manager, which others may ask once {@link ManagerLifecycle.arrive} is called. */
+  /**
+   * Called when a manager has started. Requests keep waiting until
+   * {@link ManagerLifecycle.markReady} is called.
+   */
   readonly onStarted: () => void;
-  /** Returns what people can do about a damaged state; undefined if `error` says that it may pass. */
+  /**
+   * Returns advice for the operator if `error` means a damaged store, or undefined if the error may
+   * be temporary.
+   */
   readonly adviceFor: (error: unknown) => Promise<string | undefined>;
 }
 
+/** Node's side of a recovery, as far as the manager on the same host needs it. */
+export interface HostRecovery {
+  readonly watch: RecoveryWatch;
+  /** Adds to the losses that `weft status` shows. */
+  recordLosses(losses: RecoveryLosses): Promise<void>;
+}
+
+/** Settings and callbacks that a host provides to its manager. */
+export interface ManagerHostOptions {
+  readonly log: Log;
+  readonly hostname: string;
+  /** Returns the facts about this host for `docker info` and `docker version`. */
+  readonly hostFacts: () => HostFacts;
+  /** State directory of the agent. The manager uses a subdirectory. */
+  readonly stateDirectory: string;
+  /** Directory for sockets and other files that last until the next reboot. */
+  readonly runDirectory: string;
+  /** Address on which the manager accepts sessions of nodes. */
+  readonly listen: { readonly host: string; readonly port: number };
+  /** Address at which nodes reach this manager. */
+  readonly advertiseAddress: string;
+  /** Returns the ID of this host's node, or undefined until the node has joined. */
+  readonly nodeId: () => string | undefined;
+  readonly clusterId: () => string | undefined;
+  /** Returns this host's current certificate, key and trusted CAs. */
+  readonly trust: () => TlsIdentity;
+  /** Returns the address that gossip reports for a live node. */
+  readonly addressOf: (nodeId: string) => string | undefined;
+  /**
+   * Asks the leader to admit this host as a manager. Retries until `signal` aborts or a timeout
+   * expires.
+   */
+  readonly invitation: (signal: AbortSignal) => Promise<unknown>;
+  /** Returns this host's view of cluster recoveries, or undefined until the host has joined. */
+  readonly recovery: () => HostRecovery | undefined;
+  /** Called when the manager's condition may have changed, for example after an election. */
+  readonly onConditionChanged: () => void;
+  readonly taskLogs: TaskLogs;
+  /** Returns the names of the processes that listen on given ports of this host. */
+  readonly portHolders: PortHolders;
+}
+
+/** Callbacks from a {@link RunningManager} to its host. */
+export interface RunningManagerEvents {
+  /** Called with the cluster's managers at startup and after each change. */
+  readonly managers: (peers: readonly ManagerPeer[]) => void;
+  /** Called with the cluster's unlock key, or with undefined if autolock is off. */
+  readonly unlockKey: (key: string | undefined) => void;
+  /**
+   * Called when the watch on the cluster store has failed permanently. The store must then be
+   * reopened.
+   */
+  readonly lost: (error: unknown) => void;
+  readonly invite: Invite;
+}
+
+export interface RunningManagerOptions extends ManagerHostOptions {
+  readonly certificates: CertificateMaker;
+}
+
 /**
- * Has the manager that works on the cluster's state, whenever the state can be had: opens it, lets go of it while it
- * changes place, and opens it anew when it is lost. There is never more than one such manager.
+ * Runs this host's manager while the cluster store is reachable. Reopens the store after a
+ * migration or a failure. At most one manager runs at a time.
  */
 export class ManagerLifecycle {
   readonly #options: ManagerLifecycleOptions;
   #running: RunningManager | undefined;
-  /** Why there is no state yet, for people. */
-  #absence = STARTING;
-  /** Reason that the log has already, until the state is opened. */
+  /** Message for the user that explains why the cluster store is not open. */
+  #unavailableReason = STARTING;
+  /**
+   * Failure reason that was logged last, so that retries do not repeat it. Cleared when the store
+   * opens.
+   */
   #reported = '';
   #isDamaged = false;
   #isHalted = false;
   readonly #retirement = new AbortController();
   #retry: NodeJS.Timeout | undefined;
-  /** Of whoever opens the state, or has opened it. */
+  /**
+   * Number of the latest attempt to open the store. Attempts with an older number cancel
+   * themselves.
+   */
   #turn = 0;
-  /** Settles when nobody is about to open it. Never rejects. */
+  /** Promise that resolves when the current attempt to open the store ends. Never rejects. */
   #opening: Promise<void> = Promise.resolve();
-  /** Resolves when there is something that answers, or never will be. */
-  #arrival = Promise.withResolvers<void>();
+  /** Promise that releases waiting requests when the manager is ready or has failed to start. */
+  #readiness = Promise.withResolvers<void>();
 
   constructor(options: ManagerLifecycleOptions) {
     this.#options = options;
   }
 
-  /** Undefined while the state cannot be had. */
+  /** Running manager. Undefined while the cluster store is not open. */
   get running(): RunningManager | undefined {
     return this.#running;
   }
 
-  /** Why there is none, for people. */
-  get absence(): string {
-    return this.#absence;
+  /** Message for the user that explains why no manager runs. */
+  get unavailableReason(): string {
+    return this.#unavailableReason;
   }
 
-  /** True while the state is being opened, and no attempt has failed. */
+  /** True while the cluster store is being opened and no attempt has failed. */
   get isStarting(): boolean {
-    return this.#running?.relay === undefined && this.#absence === STARTING;
+    return this.#running?.proxy === undefined && this.#unavailableReason === STARTING;
   }
 
-  /** True if the state of this host is missing or damaged. */
+  /** True if this host's cluster state is missing or damaged. */
   get isDamaged(): boolean {
     return this.#isDamaged;
   }
 
-  /** @throws {StoreError} STORE_NO_QUORUM while the state cannot be had */
+  /**
+   * Returns the running manager.
+   *
+   * @throws {StoreError} STORE_NO_QUORUM while the cluster store is not open
+   */
   required(): RunningManager {
     if (this.#running !== undefined) return this.#running;
-    throw new StoreError({ code: 'STORE_NO_QUORUM', reason: this.#absence });
+    throw new StoreError({ code: 'STORE_NO_QUORUM', reason: this.#unavailableReason });
   }
 
-  /** The manager, once it answers; undefined if that takes too long. */
-  async arrived(): Promise<RunningManager | undefined> {
-    if (this.#running?.relay === undefined) {
+  /**
+   * Waits until the manager serves requests. Returns undefined if the store is still closed after a
+   * timeout or failure.
+   */
+  async waitUntilReady(): Promise<RunningManager | undefined> {
+    if (this.#running?.proxy === undefined) {
       const { promise: late, resolve } = Promise.withResolvers<void>();
-      const timer = setTimeout(resolve, PATIENCE_MS);
-      await Promise.race([this.#arrival.promise, late]);
+      const timer = setTimeout(resolve, START_TIMEOUT_MS);
+      await Promise.race([this.#readiness.promise, late]);
       clearTimeout(timer);
     }
     return this.#running;
   }
 
-  /** The manager answers from now on. */
-  arrive(): void {
-    this.#arrival.resolve();
+  /** Releases the requests that wait for the manager. */
+  markReady(): void {
+    this.#readiness.resolve();
   }
 
-  /** Works on a state that this host has made. @throws {ManagerError} if it holds no cluster */
+  /**
+   * Starts the manager on a cluster store that this host has just created.
+   *
+   * @throws {ManagerError} if the store holds no cluster
+   */
   async take(state: ManagerState): Promise<RunningManager> {
     return await this.#start(state, this.#nextTurn());
   }
 
   /**
-   * Opens the state, and tries until that succeeds. This host's node works meanwhile.
+   * Opens the cluster store, and retries in the background until that succeeds. This host's node
+   * keeps running meanwhile.
    *
-   * @param isOwn - Nobody else has the state. Resolves after the first attempt then, otherwise at once.
+   * @param isOwn - True if only this host uses the store. The call then waits for the first
+   *   attempt.
    */
   async open(isOwn: boolean): Promise<void> {
     const trying = this.#keepTrying(this.#nextTurn());
     if (isOwn) await trying;
   }
 
-  /** Lets go of the state, and opens it again when `change` is done. */
+  /** Stops the manager, runs `change`, and then reopens the cluster store. */
   async pause(change: () => Promise<void>): Promise<void> {
     this.#isHalted = false;
     const turn = this.#nextTurn();
-    await this.#letGo();
+    await this.#closeRunning();
     try {
       await change();
     } finally {
@@ -136,60 +227,67 @@ export class ManagerLifecycle {
     }
   }
 
-  /** Gives the state up until {@link ManagerLifecycle.pause} opens the state again. @param reason - For people. */
+  /**
+   * Stops the manager until {@link ManagerLifecycle.pause} reopens the cluster store.
+   *
+   * @param reason - Message for the user.
+   */
   async halt(reason: string): Promise<void> {
     this.#nextTurn();
-    this.#absence = reason;
+    this.#unavailableReason = reason;
     this.#isHalted = true;
-    const closed = this.#letGo();
-    this.#arrival.resolve();
+    const closed = this.#closeRunning();
+    this.#readiness.resolve();
     await closed;
   }
 
-  /** Opens the state anew: what there was of it is of no use. */
+  /** Closes and reopens the cluster store after a fatal store error. */
   async restart(error: unknown): Promise<void> {
     if (this.#isHalted) return;
-    const { source, log } = this.#options;
-    log.warn({ error: String(error) }, 'the cluster’s state is opened anew');
+    const { clusterStore, log } = this.#options;
+    log.warn({ error: String(error) }, 'reopening the cluster store');
     const turn = this.#nextTurn();
-    await this.#letGo();
-    await source.close();
+    await this.#closeRunning();
+    await clusterStore.close();
     if (!this.#isOver(turn)) await this.#keepTrying(turn);
   }
 
-  /** Ends when nobody is to open the state any more. */
+  /** Signal that aborts when the cluster store must never be opened again. */
   get retirement(): AbortSignal {
     return this.#retirement.signal;
   }
 
-  /** Nobody opens the state from now on. */
+  /** Cancels all current and future attempts to open the cluster store. */
   retire(): void {
     this.#retirement.abort(new StoreError({ code: 'STORE_CLOSED' }));
     clearTimeout(this.#retry);
   }
 
-  /** Lets go of the state for good; another manager leads at once if there is one. */
+  /** Stops the manager permanently. Another manager, if any, takes over immediately. */
   async close(): Promise<void> {
     this.retire();
-    this.#arrival.resolve();
+    this.#readiness.resolve();
     const running = this.#running;
     this.#running = undefined;
     await running?.close();
   }
 
-  /** Resolves when nobody is about to open the state any more. */
+  /** Waits until no attempt to open the cluster store is in progress. */
   async settled(): Promise<void> {
     await this.#opening;
   }
 
-  async #letGo(): Promise<void> {
+  async #closeRunning(): Promise<void> {
     const running = this.#running;
     this.#running = undefined;
-    this.#arrival = Promise.withResolvers();
+    this.#readiness = Promise.withResolvers();
     await running?.close();
   }
 
-  /** Who is about to open the state: whoever was before gives up, or there would be two managers on this host. */
+  /**
+   * Starts a new attempt to open the store and invalidates earlier attempts. Otherwise two managers
+   * could run on this host.
+   */
   #nextTurn(): number {
     clearTimeout(this.#retry);
     this.#turn += 1;
@@ -207,20 +305,20 @@ export class ManagerLifecycle {
       const advice = await this.#options.adviceFor(error);
       if (this.#isOver(turn)) return;
       this.#isDamaged = advice !== undefined;
-      this.#tell(error, advice);
-      this.#arrival.resolve();
+      this.#reportFailure(error, advice);
+      this.#readiness.resolve();
       const waitMs = this.#isDamaged ? REPAIR_RETRY_MS : RETRY_MS;
       this.#retry = setTimeout(() => void this.#keepTrying(turn), waitMs);
     }
   }
 
-  #tell(error: unknown, advice: string | undefined): void {
+  #reportFailure(error: unknown, advice: string | undefined): void {
     const message = error instanceof Error ? error.message : String(error);
-    const absence = advice === undefined ? message : `${message}. ${advice}`;
+    const unavailableReason = advice === undefined ? message : `${message}. ${advice}`;
     const { log } = this.#options;
-    this.#absence = absence;
-    if (absence === this.#reported) return;
-    this.#reported = absence;
+    this.#unavailableReason = unavailableReason;
+    if (unavailableReason === this.#reported) return;
+    this.#reported = unavailableReason;
     if (advice === undefined) {
       log.warn({ error: String(error) }, 'the cluster’s state cannot be opened yet');
     } else {
@@ -235,17 +333,17 @@ export class ManagerLifecycle {
   }
 
   async #openState(turn: number): Promise<void> {
-    const { source } = this.#options;
+    const { clusterStore } = this.#options;
     try {
-      const state = await source.open();
+      const state = await clusterStore.open();
       if (this.#isOver(turn)) return await state.close();
       await this.#start(state, turn).catch(async (error: unknown) => {
         await state.close();
         throw error;
       });
     } finally {
-      // It may have been opened after all was let go.
-      if (this.#retirement.signal.aborted) await source.close();
+      // The store may have finished opening after the shutdown.
+      if (this.#retirement.signal.aborted) await clusterStore.close();
     }
   }
 
@@ -255,7 +353,7 @@ export class ManagerLifecycle {
     else {
       this.#running = running;
       this.#isDamaged = false;
-      this.#absence = STARTING;
+      this.#unavailableReason = STARTING;
       this.#reported = '';
       this.#options.onStarted();
     }
@@ -263,61 +361,15 @@ export class ManagerLifecycle {
   }
 }
 
-/** What a manager needs of its host. */
-export interface ManagerHostOptions {
-  readonly log: Log;
-  readonly hostname: string;
-  /** The agent's state directory: the manager's is below it. */
-  readonly stateDirectory: string;
-  /** What lasts as long as the machine runs: sockets are here. */
-  readonly runDirectory: string;
-  /** Where sessions of nodes are taken. */
-  readonly listen: { readonly host: string; readonly port: number };
-  /** Address by which the nodes reach this manager. */
-  readonly advertiseAddress: string;
-  /** This host's node; undefined until it has joined. */
-  readonly nodeId: () => string | undefined;
-  readonly clusterId: () => string | undefined;
-  /** What this host proves itself with now. */
-  readonly trust: () => TlsIdentity;
-  /** Returns the address that gossip has for a live node. */
-  readonly addressOf: (nodeId: string) => string | undefined;
-  /** Asks the leading manager to let this host be one, until `signal` says that nobody waits for it. */
-  readonly invitation: (signal: AbortSignal) => Promise<unknown>;
-  /** Returns this host's part in recoveries; undefined until the host has joined. */
-  readonly recovery: () => NodeRecovery | undefined;
-  /** Called when the manager's standing may have changed. */
-  readonly onStanding: () => void;
-  readonly taskLogs: TaskLogs;
-  /** Names the processes that listen on ports of this host. */
-  readonly portHolders: PortHolders;
-}
-
-/** What a {@link RunningManager} tells its host. */
-export interface RunningManagerEvents {
-  /** Who the cluster's managers are, at the start and when that changes. */
-  readonly managers: (peers: readonly ManagerPeer[]) => void;
-  /** What managers lock their state key by; undefined: they do not. */
-  readonly unlockKey: (key: string | undefined) => void;
-  /** The state cannot be followed any more: another one is to take its place. */
-  readonly lost: (error: unknown) => void;
-  readonly invite: Invite;
-}
-
-/** What a {@link RunningManager} works with. */
-export interface RunningManagerOptions extends ManagerHostOptions {
-  readonly certificates: CertificateMaker;
-}
-
-/** A manager that has its cluster's state: it leads, or hands on to the one that does. */
+/** Manager with an open cluster store. Acts as the leader, or forwards requests to the leader. */
 export class RunningManager {
   readonly manager: Manager;
   readonly state: ManagerState;
   readonly #options: RunningManagerOptions;
   readonly #events: RunningManagerEvents;
-  #terms: LeaderElection | undefined;
-  #relay: LeaderProxy | undefined;
-  #told = '';
+  #election: LeaderElection | undefined;
+  #proxy: LeaderProxy | undefined;
+  #notified = '';
 
   private constructor(
     options: RunningManagerOptions,
@@ -349,19 +401,20 @@ export class RunningManager {
       },
       {
         version: packageVersion(),
-        host: hostFacts(options),
+        host: options.hostFacts(),
         nodeId,
-        leaderId: () => this.terms?.leader?.nodeId,
+        leaderId: () => this.election?.leader?.nodeId,
         isStateShared: () => state.isShared,
-        warnings: () => (this.terms?.leader === undefined ? [noLeader(state)] : this.strangers),
+        warnings: () =>
+          this.election?.leader === undefined ? [noLeader(state)] : this.unknownNodeWarnings,
       },
     );
   }
 
   /**
-   * Begins to follow the cluster's state.
+   * Loads the cluster state and starts watching it for changes.
    *
-   * @throws {ManagerError} UNAVAILABLE if it holds no cluster
+   * @throws {ManagerError} UNAVAILABLE if the store holds no cluster
    */
   static async start(
     options: RunningManagerOptions,
@@ -375,23 +428,25 @@ export class RunningManager {
 
   async #begin(): Promise<void> {
     await this.manager.start();
-    this.#tell();
-    this.manager.state.subscribe(() => this.#tell());
+    this.#notify();
+    this.manager.state.subscribe(() => this.#notify());
   }
 
-  /** Begins to stand for the leadership. */
+  /** Enters the leader election and starts serving requests. */
   stand(own: Leader): LeaderElection {
-    const { trust, log, onStanding: onChange } = this.#options;
+    const { trust, log, onConditionChanged: onChange } = this.#options;
     const { manager, state } = this;
-    manager.follow(); // the manager that created the cluster has led without a term
-    const terms = new LeaderElection({ manager, state, trust, log, onChange }, own);
-    this.#terms = terms;
-    this.#relay = new LeaderProxy({ manager, state, terms, trust, log });
-    return terms;
+    manager.follow(); // The manager that created the cluster has led without an election.
+    const election = new LeaderElection({ manager, state, trust, log, onChange }, own);
+    this.#election = election;
+    this.#proxy = new LeaderProxy({ manager, state, election, trust, log });
+    return election;
   }
 
-  /** Warnings about live nodes that follow this cluster, and that the cluster lacks since a recovery. */
-  get strangers(): readonly string[] {
+  /**
+   * Warnings about live nodes that follow this recovered cluster but are missing from its state.
+   */
+  get unknownNodeWarnings(): readonly string[] {
     const { recovery, addressOf } = this.#options;
     return (recovery()?.watch.announcers ?? [])
       .filter((nodeId) => this.manager.state.find('nodes', nodeId) === undefined)
@@ -403,33 +458,36 @@ export class RunningManager {
       );
   }
 
-  get terms(): LeaderElection | undefined {
-    return this.#terms;
+  get election(): LeaderElection | undefined {
+    return this.#election;
   }
 
-  /** Answers requests; undefined until it stands. */
-  get relay(): LeaderProxy | undefined {
-    return this.#relay;
+  /** Request handler. Undefined until this manager has entered the election. */
+  get proxy(): LeaderProxy | undefined {
+    return this.#proxy;
   }
 
-  /** Lets go of the state; another manager leads at once if there is one. */
+  /**
+   * Stops the manager and closes the cluster store. Another manager, if any, takes over
+   * immediately.
+   */
   async close(): Promise<void> {
     this.manager.stop();
-    this.#relay?.close();
-    await this.#terms?.close();
+    this.#proxy?.close();
+    await this.#election?.close();
     await this.state.close();
   }
 
-  #tell(): void {
+  #notify(): void {
     const { state } = this.manager;
     const peers = managersOf(state).map((node) => ({
       nodeId: node.id,
       address: managerAddress(node),
     }));
     const unlockKey = state.get(UNLOCK_KEY);
-    const told = JSON.stringify([peers, unlockKey]);
-    if (told === this.#told) return;
-    this.#told = told;
+    const current = JSON.stringify([peers, unlockKey]);
+    if (current === this.#notified) return;
+    this.#notified = current;
     this.#events.managers(peers);
     this.#events.unlockKey(unlockKey);
   }

@@ -1,4 +1,7 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/ip.ts';
+import { HttpError } from '../../io/http-client.ts';
+import type { ManagerTrust } from '../../io/manager-client.ts';
 import {
   type Inventory,
   inventorySchema,
@@ -8,8 +11,9 @@ import { managerAddresses } from '../../manager/objects/managers.ts';
 import { describeRecovery, isBefore, type RecoveredSide } from '../../manager/protocol/recovery.ts';
 import { clusterOf } from '../../manager/state/cluster.ts';
 import { ClusterState } from '../../manager/state/cluster-state.ts';
-import { undoAdvice } from '../node-recovery.ts';
+import { LocalApiError } from '../common/local-api-error.ts';
 import { ManagerRequests } from '../session/manager-requests.ts';
+import { readSide, undoAdvice } from '../session/recovery-watch.ts';
 import type { ClusterStore } from './cluster-store.ts';
 import type { ManagerFiles } from './manager-files.ts';
 import type { ManagerHostOptions, ManagerLifecycle } from './manager-lifecycle.ts';
@@ -18,67 +22,91 @@ import { backupFacts } from './store-maintenance.ts';
 const INTERRUPTED =
   'this manager has stopped: "weft init --force-new-cluster" did not finish on this host. Run the command again';
 
-/** Parts of a host's manager that a {@link ManagerRecovery} needs. */
+/** Timeout for the former managers to respond. Lost managers never respond. */
+const ANSWER_TIMEOUT_MS = 3_000;
+
+/** HTTP status from a leader whose weft version lacks the recovery route. */
+const UNKNOWN_PATH = 404;
+
 export interface ManagerRecoveryDeps {
   readonly options: ManagerHostOptions;
-  readonly home: ManagerFiles;
-  readonly source: ClusterStore;
-  readonly state: ManagerLifecycle;
+  readonly files: ManagerFiles;
+  readonly clusterStore: ClusterStore;
+  readonly lifecycle: ManagerLifecycle;
 }
 
-/** Forces a new cluster from this host's state, and stops this host's manager when a recovery supersedes that state. */
+/**
+ * Manager's side of a recovery. Runs `--force-new-cluster`, and stops this host's manager when
+ * another recovery supersedes its state.
+ */
 export class ManagerRecovery {
   readonly #deps: ManagerRecoveryDeps;
   #isForcing = false;
   #isSuperseded = false;
-  /** Settles when a superseded state is saved. */
+  /** Pending or finished backup of the superseded cluster state. Resolves to true on success. */
   #saved: Promise<boolean> | undefined;
 
   constructor(deps: ManagerRecoveryDeps) {
     this.#deps = deps;
   }
 
-  /** True while the state is being forced. The manager must not lead before the state records the recovery. */
+  /**
+   * True while `--force-new-cluster` runs. The manager must not lead before the cluster state
+   * records the recovery.
+   */
   get isForcing(): boolean {
     return this.#isForcing;
   }
 
-  /** True if this manager has stopped in favour of a recovered cluster. */
+  /** True if this manager has stopped because a recovered cluster superseded its state. */
   get isSuperseded(): boolean {
     return this.#isSuperseded;
   }
 
-  /** The recovered cluster that this host follows, unless this manager has the state of that cluster open. */
+  /**
+   * Recovered cluster that this host follows, if that recovery is newer than this manager's cluster
+   * state.
+   */
   get rival(): RecoveredSide | undefined {
-    const { options, state } = this.#deps;
+    const { options, lifecycle } = this.#deps;
     const side = options.recovery()?.watch.followed;
-    const own = state.running && clusterOf(state.running.manager.state).recovery;
+    const own = lifecycle.running && clusterOf(lifecycle.running.manager.state).recovery;
     return isBefore(own, side?.recovery) ? side : undefined;
   }
 
-  /** Halts the manager if an earlier agent has noted that the state must not lead. @returns true if so */
+  /**
+   * Halts the manager if an earlier agent marked the cluster state as superseded or half recovered.
+   *
+   * @returns true if the manager was halted
+   */
   async recall(): Promise<boolean> {
-    const { home, state } = this.#deps;
-    const side = await home.superseded.read().catch(() => undefined);
-    const forcing = await home.forcing.read().catch(() => ({}));
+    const { files, lifecycle } = this.#deps;
+    const side = await files.superseded.read().catch(() => undefined);
+    const forcing = await files.forcing.read().catch(() => ({}));
     if (side === undefined && forcing === undefined) return false;
     this.#isSuperseded = side !== undefined;
-    await state.halt(side === undefined ? INTERRUPTED : supersededBy(side));
+    await lifecycle.halt(side === undefined ? INTERRUPTED : supersededBy(side));
     return true;
   }
 
-  /** Makes this manager the only one, and its state the latest one. @returns the forced cluster */
+  /**
+   * Makes this manager the only manager and records a new recovery, which supersedes all earlier
+   * ones.
+   *
+   * @returns the recovery and the addresses of the managers
+   */
   async force(nodeId: string): Promise<RecoveredSide> {
-    const { options, home, source, state } = this.#deps;
-    const hasMember = (await home.settings()).kind === 'members';
-    // A forced member of etcd has a quorum of its own. Without a recorded recovery it would lead unnoticed.
-    if (hasMember) await home.forcing.write({});
+    const { options, files, clusterStore, lifecycle } = this.#deps;
+    const hasMember = (await files.settings()).kind === 'members';
+    // A forced etcd member has a quorum by itself. The marker stops it from leading if the recovery
+    // is never recorded.
+    if (hasMember) await files.forcing.write({});
     this.#isForcing = true;
     try {
       await this.#saved;
       this.#saved = undefined;
-      await state.pause(() => source.forceNew());
-      const { manager } = state.required();
+      await lifecycle.pause(() => clusterStore.forceNew());
+      const { manager } = lifecycle.required();
       const recovery = await manager.recover({
         kind: 'force',
         hostname: options.hostname,
@@ -86,36 +114,45 @@ export class ManagerRecovery {
         nodeId,
         known: options.recovery()?.watch.followed?.recovery,
       });
-      await home.superseded.remove();
-      await home.forcing.remove();
+      await files.superseded.remove();
+      await files.forcing.remove();
       this.#isSuperseded = false;
       return { recovery, managers: managerAddresses(manager.state, nodeId) };
     } catch (error) {
-      if (hasMember) await state.halt(INTERRUPTED);
+      if (hasMember) await lifecycle.halt(INTERRUPTED);
       throw error;
     } finally {
       this.#isForcing = false;
     }
   }
 
-  /** Stops managing if this host follows a cluster that was recovered from another state. Never rejects. */
+  /**
+   * Stops this manager if the host follows a cluster that was recovered from another state. Never
+   * rejects.
+   */
   async check(): Promise<void> {
-    const { options, home, state } = this.#deps;
+    const { options, files, lifecycle } = this.#deps;
     if (this.rival === undefined || this.#isForcing) return;
-    // A manager of the recovered cluster itself may be opening the state.
+    // This host may be a manager of the recovered cluster that is still opening its store.
     const address = formatHostPort(options.advertiseAddress, options.listen.port);
-    if (state.running === undefined && this.rival.managers.includes(address)) await state.arrived();
-    if ((await home.settings().catch(() => undefined))?.kind === 'etcd') {
-      // A forced cluster keeps its external etcd, so the recovery may be in this very state.
-      if (state.running === undefined) return;
-      await state.running.relay?.isCurrent();
+    if (lifecycle.running === undefined && this.rival.managers.includes(address))
+      await lifecycle.waitUntilReady();
+    if ((await files.settings().catch(() => undefined))?.kind === 'etcd') {
+      // A forced cluster keeps its external etcd, so this manager's own store may contain the
+      // recovery.
+      if (lifecycle.running === undefined) return;
+      await lifecycle.running.proxy?.isCurrent();
     }
     const { rival } = this;
-    if (rival === undefined || this.#isForcing || state.retirement.aborted) return;
+    if (rival === undefined || this.#isForcing || lifecycle.retirement.aborted) return;
     await this.supersede(rival);
   }
 
-  /** Stops managing, and saves the state in a backup, once. @returns false if the files are the only copy */
+  /**
+   * Stops this manager and backs up its superseded cluster state. Repeated calls share one backup.
+   *
+   * @returns false if the backup failed, so that the state files are the only copy
+   */
   async supersede(side: RecoveredSide): Promise<boolean> {
     this.#isSuperseded = true;
     this.#saved ??= this.#stopAndSave(side).then(
@@ -129,45 +166,48 @@ export class ManagerRecovery {
     return await this.#saved;
   }
 
-  /** Waits until no backup of a superseded state is under way. */
+  /** Waits for a running backup of the superseded cluster state. */
   async settled(): Promise<void> {
     await this.#saved;
   }
 
   async #stopAndSave(side: RecoveredSide): Promise<void> {
-    const { options, home, source, state } = this.#deps;
+    const { options, files, clusterStore, lifecycle } = this.#deps;
     options.log.error({}, supersededBy(side));
-    await state.halt(supersededBy(side));
-    await home.superseded.write(side);
+    await lifecycle.halt(supersededBy(side));
+    await files.superseded.write(side);
     const inventory = this.#inventory(side);
     try {
-      await source.forceNew(); // too few of the other managers may be left to read anything
+      await clusterStore.forceNew(); // The remaining managers may lack the quorum for a read.
       await this.#save(await inventory);
     } finally {
-      await source.stop();
+      await clusterStore.stop();
     }
   }
 
   async #save(inventory: Inventory): Promise<void> {
-    const { options, source } = this.#deps;
-    const state = await source.open();
+    const { options, clusterStore } = this.#deps;
+    const state = await clusterStore.open();
     const view = new ClusterState(state.store);
     try {
       await view.start();
       const lost = lostChanges(view, inventory);
-      const backup = await source.backUpOutdated(state, backupFacts(view));
+      const backup = await clusterStore.backUpOutdated(state, backupFacts(view));
       options.log.warn(
         { backup, lost, advice: undoAdvice(backup) },
         'the recovered cluster does not have these changes of this manager',
       );
-      await options.recovery()?.noteLosses({ backup, changes: lost });
+      await options.recovery()?.recordLosses({ backup, changes: lost });
     } finally {
       view.stop();
       await state.close();
     }
   }
 
-  /** Asks the recovered cluster for its objects. Without an answer, lost removals stay unlisted. */
+  /**
+   * Fetches the list of the recovered cluster's objects. If the request fails, the report of lost
+   * changes omits removals.
+   */
   async #inventory({ recovery, managers }: RecoveredSide): Promise<Inventory> {
     const { trust, log } = this.#deps.options;
     try {
@@ -183,10 +223,37 @@ export class ManagerRecovery {
   }
 }
 
-/** Says why a manager has stopped, and which command makes the host a manager again. */
+/** Returns a message that explains why this manager stopped and how to promote the host again. */
 function supersededBy({ recovery, managers }: RecoveredSide): string {
   return (
     `this manager has stopped: the cluster was ${describeRecovery(recovery)}, ` +
     `and is managed at ${managers.join(', ')}. "weft node promote" there makes this host a manager again`
+  );
+}
+
+/**
+ * Checks that a cluster has no leader before a backup replaces the cluster.
+ *
+ * @param managers - `host:port` of the managers that the backup lists.
+ * @throws {LocalApiError} if one of the managers leads or can reach a leader
+ */
+export async function requireNoLeader(
+  managers: readonly string[],
+  trust: ManagerTrust,
+): Promise<void> {
+  const answers = managers.map(async (manager) => {
+    await readSide(manager, () => trust).catch((error: unknown) => {
+      const status = error instanceof HttpError && error.detail.code === 'STATUS';
+      if (!status || error.detail.status !== UNKNOWN_PATH) throw error;
+    });
+    return manager;
+  });
+  const late = delay(ANSWER_TIMEOUT_MS, undefined, { ref: false });
+  const manager = await Promise.race([Promise.any(answers).catch(() => undefined), late]);
+  if (manager === undefined) return;
+  throw new LocalApiError(
+    409,
+    `Cannot restore the cluster: it is still managed at ${manager}. Stop the agents of its managers first. ` +
+      'Or add --force-new-cluster: the restored cluster takes its place then, and tasks that started after the backup end.',
   );
 }

@@ -13,32 +13,73 @@ import type { BackupFacts, ClusterStore } from './cluster-store.ts';
 import type { StateSettings } from './manager-files.ts';
 import type { RunningManager } from './manager-lifecycle.ts';
 
-/** How often a manager looks after etcd's members. */
-const TEND_MS = 2_000;
-/** Interval at which a manager looks whether a backup is due. */
-const BACKUP_MS = 10_000;
+/** Interval between maintenance runs of managed etcd. */
+const MAINTENANCE_INTERVAL_MS = 2_000;
+/** Interval between checks whether an automatic backup is due. */
+const BACKUP_CHECK_INTERVAL_MS = 10_000;
 
-/** What a manager does for the cluster's state from time to time, while it has it. */
+/** Condition of a host's manager, as `weft status` shows it. */
+export type ManagerCondition =
+  | { readonly state: 'leading' | 'following' }
+  /** The manager waits for its unlock key. */
+  | { readonly state: 'locked' }
+  /**
+   * The manager is opening the cluster store or waits for an invitation. `reason` is the last
+   * refusal.
+   */
+  | { readonly state: 'starting'; readonly reason?: string }
+  /** The cluster store is unavailable, or the cluster has no leader. */
+  | { readonly state: 'waiting'; readonly reason: string };
+
+/** Response of `GET /weft/store`: the location of the cluster store and the list of managers. */
+export interface StoreReport {
+  readonly kind: StateSettings['kind'];
+  /** Endpoints of an external etcd. */
+  readonly endpoints?: readonly string[];
+  readonly prefix?: string;
+  /** Condition of this host's manager. */
+  readonly manager: ManagerCondition;
+  /** Managers of the cluster, as this host's manager knows them. */
+  readonly managers: readonly ManagerReport[];
+}
+
+export interface ManagerReport {
+  readonly id: string;
+  readonly hostname: string;
+  /** Address as `host:port`. */
+  readonly address: string;
+  readonly isLeader: boolean;
+  /** Reachability from the leader. `unknown` while the cluster has no leader. */
+  readonly reachability: 'reachable' | 'unreachable' | 'unknown';
+  readonly state: ManagerStatus;
+}
+
+/**
+ * Periodic work of a manager while the cluster store is open: etcd maintenance and automatic
+ * backups.
+ */
 export class StoreMaintenance {
-  readonly #source: ClusterStore;
+  readonly #clusterStore: ClusterStore;
   readonly #running: () => RunningManager | undefined;
   readonly #log: Log;
   #timers: readonly NodeJS.Timeout[] = [];
-  #isTending = false;
+  #isMaintaining = false;
 
-  /** @param running - This host's manager; undefined while it does not have the state. */
-  constructor(source: ClusterStore, running: () => RunningManager | undefined, log: Log) {
-    this.#source = source;
+  /**
+   * @param running - Returns this host's manager, or undefined while the cluster store is not open.
+   */
+  constructor(clusterStore: ClusterStore, running: () => RunningManager | undefined, log: Log) {
+    this.#clusterStore = clusterStore;
     this.#running = running;
     this.#log = log;
   }
 
-  /** Does nothing if it has begun. */
+  /** Starts the timers, unless they already run. */
   start(): void {
     if (this.#timers.length > 0) return;
     this.#timers = [
-      setInterval(() => void this.#tend(), TEND_MS),
-      setInterval(() => void this.#backUp(), BACKUP_MS),
+      setInterval(() => void this.#maintain(), MAINTENANCE_INTERVAL_MS),
+      setInterval(() => void this.#backUp(), BACKUP_CHECK_INTERVAL_MS),
     ];
     void this.#backUp();
   }
@@ -48,33 +89,42 @@ export class StoreMaintenance {
     this.#timers = [];
   }
 
-  async #tend(): Promise<void> {
+  async #maintain(): Promise<void> {
     const running = this.#running();
-    if (running?.state.isShared !== true || this.#isTending) return;
-    this.#isTending = true;
+    if (running?.state.isShared !== true || this.#isMaintaining) return;
+    this.#isMaintaining = true;
     try {
-      await this.#source.tend(running.manager.isLeading);
+      await this.#clusterStore.maintain(running.manager.isLeading);
     } catch (error) {
-      this.#log.warn({ error: String(error) }, 'cannot look after the members of etcd');
+      this.#log.warn({ error: String(error) }, 'cannot maintain the members of etcd');
     } finally {
-      this.#isTending = false;
+      this.#isMaintaining = false;
     }
   }
 
-  /** Each manager has backups of its own. */
+  /** Writes an automatic backup if one is due. Every manager keeps its own backups. */
   async #backUp(): Promise<void> {
     const running = this.#running();
     if (running === undefined) return;
     const { manager, state } = running;
     try {
-      await this.#source.backUpRegularly(state, manager.state.revision, backupFacts(manager.state));
+      await this.#clusterStore.backUpRegularly(
+        state,
+        manager.state.revision,
+        backupFacts(manager.state),
+      );
     } catch (error) {
       this.#log.warn({ error: String(error) }, 'cannot back up the cluster’s state');
     }
   }
 }
 
-/** @param secret - By default what managers are locked by, if they are. */
+/**
+ * Returns the cluster ID and the secret for a backup.
+ *
+ * @param secret - Secret needed to restore the backup. Defaults to the unlock key if autolock is
+ *   on.
+ */
 export function backupFacts(
   state: ClusterState,
   secret: string | undefined = state.get(UNLOCK_KEY),
@@ -83,46 +133,17 @@ export function backupFacts(
   return { clusterId, ...(secret === undefined ? {} : { secret }) };
 }
 
-/** What a host's manager does. */
-export type ManagerCondition =
-  | { readonly state: 'leading' | 'following' }
-  /** It needs an unlock key. */
-  | { readonly state: 'locked' }
-  /** The manager opens the state, or waits to be let in. `reason` is the last refusal. */
-  | { readonly state: 'starting'; readonly reason?: string }
-  /** There is no state, or nobody who may change it. */
-  | { readonly state: 'waiting'; readonly reason: string };
-
-/** Where a cluster's state is, and who its managers are: `GET /weft/store`. */
-export interface StoreReport {
-  readonly kind: StateSettings['kind'];
-  /** Of etcd that others run. */
-  readonly endpoints?: readonly string[];
-  readonly prefix?: string;
-  /** This host's. */
-  readonly manager: ManagerCondition;
-  /** As far as this host's manager knows. */
-  readonly managers: readonly ManagerReport[];
-}
-
-export interface ManagerReport {
-  readonly id: string;
-  readonly hostname: string;
-  /** `host:port`. */
-  readonly address: string;
-  readonly isLeader: boolean;
-  /** As the leader sees it; unknown without one. */
-  readonly reachability: 'reachable' | 'unreachable' | 'unknown';
-  readonly state: ManagerStatus;
-}
-
-/** @param running - Undefined while the manager has no state. */
+/**
+ * Builds the response of `GET /weft/store`.
+ *
+ * @param running - This host's manager; undefined while the cluster store is not open.
+ */
 export function storeReport(
   settings: StateSettings,
   manager: ManagerCondition,
   running: RunningManager | undefined,
 ): StoreReport {
-  const leaderId = running?.terms?.leader?.nodeId;
+  const leaderId = running?.election?.leader?.nodeId;
   const managers = running === undefined ? [] : managersOf(running.manager.state);
   return {
     kind: settings.kind,

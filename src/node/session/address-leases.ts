@@ -10,57 +10,72 @@ import type {
   NetworkAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 
-/** What {@link AddressLeases} works with. */
 export interface AddressLeasesDeps {
   readonly log: Log;
   readonly random: Random;
-  /** Where they are kept: containers go on with them under the next agent. */
+  /**
+   * Path of the file that saves the leases, so that containers keep their addresses across agent
+   * restarts.
+   */
   readonly file: string;
-  /** Asks a manager. @throws {HttpError} if none answers */
+  /**
+   * Sends a lease request to a manager.
+   *
+   * @throws {HttpError} if no manager responds
+   */
   readonly request: (request: AddressRequest) => Promise<AddressResponse>;
-  /** The network with this id, as the manager assigned it. */
+  /** Returns the assigned network with this ID. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
-  /** Returns the id of the cluster's last recovery; undefined if there was none. */
+  /** Returns the ID of the cluster's last recovery, or undefined if there was none. */
   readonly recoveryId?: () => string | undefined;
 }
 
 interface Lease extends LeasedAddress {
   readonly leaseId: string;
   readonly networkId: string;
-  /** The container that has it, for people; absent while it is spare. */
+  /** Display name of the container that holds the address. Absent while the address is spare. */
   readonly holder?: string;
-  /** Present if labels of its container asked for it, and not the engine. */
+  /** Marker of a lease for a discovered container. Absent if the engine requested the address. */
   readonly purpose?: typeof LABELLED;
-  /** Service that the labels name. */
+  /** Service that the discovered container's labels name. */
   readonly service?: string;
-  /** True if the lease needs a new claim: it was on its way back, or the cluster was recovered. */
+  /**
+   * True if the lease must be claimed again, because it was queued for release or the cluster was
+   * recovered.
+   */
   readonly isReused?: true;
 }
 
-/** What an address was taken for: a container whose labels name a service, and whose engine has it elsewhere. */
+/**
+ * Purpose of a lease for a discovered container, whose network attachment the engine does not
+ * manage.
+ */
 export const LABELLED = 'labels';
 
-/** What an address is taken for. */
+/** Purpose and service of a discovered container's lease. */
 export interface LeaseUse {
   readonly purpose: typeof LABELLED;
-  /** Name of the service that the container is part of. */
+  /** Name of the service that the container joins. */
   readonly service: string;
 }
 
-/** Addresses that are held in advance on each network in use, so that a container waits for no manager. */
+/**
+ * Number of addresses leased in advance on each network in use, so that containers need not wait
+ * for a manager.
+ */
 export const SPARES = 2;
-/** A manager gives a node no more (manager/objects/leases.ts). */
+/** Maximum number of leases that a manager grants to one node (manager/objects/leases.ts). */
 const LEASES_MAX = 4_096;
-/** Claims in one request: a manager takes no more (manager/session/lease-requests.ts). */
+/** Maximum number of claims that a manager accepts in one request. */
 const CLAIMS_MAX = 256;
 /**
- * Claims without an answer that are remembered, to be given back if they were met. What a manager has given beyond
- * that it takes back when the next session tells it what this node holds.
+ * Maximum number of unanswered claims that are remembered for release, in case a manager granted
+ * them. The leader reclaims any others when the next session reports this node's leases.
  */
 const UNANSWERED_MAX = 256;
-/** Of chance, in the id of a lease. */
+/** Number of random bytes in a lease ID. */
 const LEASE_ID_BYTES = 16;
-/** Until the engine says which container it is. */
+/** Placeholder for the holder until the engine names the container. */
 const UNNAMED = 'a container';
 
 const leaseSchema = z.object({
@@ -80,22 +95,25 @@ const savedSchema = z.object({
 });
 
 /**
- * The addresses that this node has leased for containers that weft did not start. It holds a few spare ones for
- * each network in use: with these, and with those that containers have given back meanwhile, it goes on
- * while no manager answers.
+ * Addresses that this node has leased for containers that weft did not start. Keeps a few spare
+ * addresses for each network in use. While no manager responds, new containers get spare addresses
+ * and recently released addresses.
  */
 export class AddressLeases implements Leases {
   readonly #deps: AddressLeasesDeps;
   readonly #saved: SavedValue<unknown>;
-  /** By id, those that have been spare for longest first. BOUNDED by LEASES_MAX. */
+  /** Leases by ID, with the oldest spare leases first. BOUNDED by LEASES_MAX. */
   readonly #leases = new Map<string, Lease>();
-  /** What a manager is still to take back, by id; without an address what it may have given. BOUNDED by LEASES_MAX and UNANSWERED_MAX. */
+  /**
+   * Leases that wait to be released to a manager, by ID. An entry with an empty address is an
+   * unanswered claim. BOUNDED by LEASES_MAX and UNANSWERED_MAX.
+   */
   readonly #returned = new Map<string, Lease>();
-  /** Networks of which there are to be spare addresses. BOUNDED by the engine's networks. */
+  /** IDs of the networks that need spare addresses. BOUNDED by the engine's networks. */
   #used: ReadonlySet<string> = new Set();
-  /** Requests go one after the other. */
+  /** Tail of the request queue. Requests run one at a time. */
   #tail: Promise<unknown> = Promise.resolve();
-  /** Last recovery of the cluster that has granted the leases. */
+  /** ID of the last recovery of the cluster that granted the leases. */
   #recoveryId: string | undefined;
   #mustTend = false;
   #isTending = false;
@@ -110,7 +128,11 @@ export class AddressLeases implements Leases {
     }));
   }
 
-  /** Reads what an earlier agent held. @throws {Error} if the file is damaged */
+  /**
+   * Loads the leases that the previous agent saved.
+   *
+   * @throws {Error} if the file is damaged
+   */
   async recall(): Promise<void> {
     const saved = await this.#saved.read();
     if (saved === undefined) return;
@@ -120,7 +142,7 @@ export class AddressLeases implements Leases {
     for (const lease of returned) this.#returned.set(lease.leaseId, lease);
   }
 
-  /** Ids of all that this node holds, for the first report of a session. */
+  /** IDs of all leases of this node, for the first report of a session. */
   get ids(): readonly string[] {
     return [...this.#leases.keys()];
   }
@@ -129,7 +151,11 @@ export class AddressLeases implements Leases {
     return this.#held(networkId, address);
   }
 
-  /** @param use - Absent: the engine asks for it. */
+  /**
+   * Takes a spare address for a container, or leases a new address.
+   *
+   * @param use - Purpose for a discovered container. Absent if the engine requests the address.
+   */
   async take(
     network: NetworkAssignment,
     certain: Partial<LeasedAddress> = {},
@@ -137,20 +163,20 @@ export class AddressLeases implements Leases {
   ): Promise<LeasedAddress> {
     const spare = this.#spares(network.id).find((lease) => fits(lease, certain));
     const lease = spare ?? (await this.#claimOrReuse(network, certain, use));
-    const { purpose: _, service: __, ...bare } = lease; // of who had it before
+    const { purpose: _, service: __, ...bare } = lease; // Drop the previous holder's use.
     this.#put({ ...bare, holder: UNNAMED, ...use });
     await this.#saved.save();
     this.#tendSoon();
     return lease;
   }
 
-  /** Says which container has an address. Nobody waits for a manager to hear it. */
+  /** Records which container holds an address, and informs a manager in the background. */
   name(networkId: string, address: string, holder: string): void {
     const lease = this.#held(networkId, address);
     if (lease === undefined || lease.holder === holder) return;
     const named = { ...lease, holder };
     this.#put(named);
-    this.#request([named]).catch(() => undefined); // for people alone
+    this.#request([named]).catch(() => undefined); // The name is only for display.
   }
 
   async giveBack(networkId: string, address: string): Promise<void> {
@@ -161,14 +187,19 @@ export class AddressLeases implements Leases {
     this.#tendSoon();
   }
 
-  /** @param purpose - Only what was taken for it is looked at; absent: what the engine asked for. */
+  /**
+   * Releases the addresses that no container uses any longer.
+   *
+   * @param purpose - Purpose of the leases to check. Absent selects the leases that the engine
+   *   requested.
+   */
   async keepOnly(
     isUsed: (networkId: string, address: string) => boolean,
     purpose?: LeaseUse['purpose'],
   ): Promise<void> {
     for (const { networkId, address, holder, ...lease } of [...this.#leases.values()]) {
       if (holder === undefined || lease.purpose !== purpose || isUsed(networkId, address)) continue;
-      this.#deps.log.info({ networkId, address }, 'an address that no container has is given back');
+      this.#deps.log.info({ networkId, address }, 'releasing an address that no container uses');
       await this.giveBack(networkId, address);
     }
   }
@@ -179,8 +210,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Brings the number of spare addresses to what it is to be, and gives back what is to be given back, if a
-   * manager answers. Call it when one does, or when networks have changed.
+   * Refills the spare addresses and sends pending releases, if a manager responds. Call this when a
+   * manager becomes reachable or the networks change.
    */
   async tend(): Promise<void> {
     this.#mustTend = true;
@@ -191,11 +222,11 @@ export class AddressLeases implements Leases {
         this.#mustTend = false;
         this.#followRecovery();
         this.#dropSpares();
-        const claims = this.#wanted();
+        const claims = this.#missingSpares();
         for (let at = 0; at < claims.length; at += CLAIMS_MAX / 2) {
           await this.#request(claims.slice(at, at + CLAIMS_MAX / 2));
         }
-        while (this.#owes() && !this.#isClosed) await this.#request([]);
+        while (this.#hasPendingRequests() && !this.#isClosed) await this.#request([]);
       }
     } catch (error) {
       this.#deps.log.debug({ error: String(error) }, 'spare addresses wait for a manager');
@@ -204,13 +235,13 @@ export class AddressLeases implements Leases {
     }
   }
 
-  /** Makes no more requests, and resolves when the last one has ended. */
+  /** Stops sending requests and waits for the last request to finish. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#tail;
   }
 
-  /** Forgets everything: this node is in no cluster any more. */
+  /** Deletes the saved leases, because this node has left the cluster. */
   async remove(): Promise<void> {
     await this.close();
     await this.#saved.remove();
@@ -243,7 +274,10 @@ export class AddressLeases implements Leases {
     );
   }
 
-  /** Claims the containers' addresses again after a recovery: the recovered cluster may count them as free. */
+  /**
+   * Claims the containers' addresses again after a recovery, because the recovered cluster may
+   * consider them free.
+   */
   #followRecovery(): void {
     const recoveryId = this.#deps.recoveryId?.();
     if (recoveryId === undefined || recoveryId === this.#recoveryId) return;
@@ -254,7 +288,7 @@ export class AddressLeases implements Leases {
     }
   }
 
-  /** Gives spare addresses back of networks that are not in use, or are to go. */
+  /** Releases the spare addresses of networks that are unused or being removed. */
   #dropSpares(): void {
     for (const lease of [...this.#leases.values()]) {
       if (lease.holder === undefined && !this.#isUsed(lease.networkId)) this.#return(lease);
@@ -265,8 +299,8 @@ export class AddressLeases implements Leases {
     return this.#used.has(networkId) && this.#deps.network(networkId)?.removed !== true;
   }
 
-  /** Whether a manager is to hear of anything. */
-  #owes(): boolean {
+  /** Checks whether releases or repeated claims wait to be sent to a manager. */
+  #hasPendingRequests(): boolean {
     return this.#returned.size > 0 || this.#reused().length > 0;
   }
 
@@ -274,8 +308,8 @@ export class AddressLeases implements Leases {
     return [...this.#leases.values()].filter(({ isReused }) => isReused);
   }
 
-  /** Claims for spare addresses that are missing. */
-  #wanted(): readonly LeaseClaim[] {
+  /** Returns a claim for each missing spare address. */
+  #missingSpares(): readonly LeaseClaim[] {
     return [...this.#used].flatMap((networkId) => {
       const network = this.#deps.network(networkId);
       if (network?.attachable !== true || network.removed === true) return [];
@@ -284,7 +318,12 @@ export class AddressLeases implements Leases {
     });
   }
 
-  /** @throws {DriverError} if there is no address */
+  /**
+   * Leases an address from a manager. Reuses an address that is queued for release if no manager
+   * responds.
+   *
+   * @throws {DriverError} if no address is available
+   */
   async #claimOrReuse(
     network: NetworkAssignment,
     certain: Partial<LeasedAddress>,
@@ -305,7 +344,7 @@ export class AddressLeases implements Leases {
         this.#returned.delete(returned.leaseId);
         return { ...returned, isReused: true };
       }
-      refusal = `there is no spare address of network ${network.name} on this host, and no manager gives one: ${error.message}`;
+      refusal = `there is no spare address of network ${network.name} on this host, and no manager grants one: ${error.message}`;
     }
     const lease = this.#leases.get(leaseId);
     if (lease !== undefined) return lease;
@@ -313,9 +352,9 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Sends claims, with all that is to be given back. What is granted is held from then on.
+   * Sends claims together with all pending releases, and records the granted leases.
    *
-   * @returns refusals, by the claim's id
+   * @returns the reasons for refused claims, by lease ID
    */
   #request(
     claims: readonly (LeaseClaim & { readonly holder?: string })[],
@@ -326,13 +365,14 @@ export class AddressLeases implements Leases {
   }
 
   async #send(
-    asked: readonly (LeaseClaim & { readonly holder?: string })[],
+    newClaims: readonly (LeaseClaim & { readonly holder?: string })[],
   ): Promise<ReadonlyMap<string, string>> {
-    const ids = new Set(asked.map(({ leaseId }) => leaseId));
-    // Before all others: they would be given these addresses.
-    const anew = this.#reused().filter(({ leaseId }) => !ids.has(leaseId));
-    const claims = [...anew.slice(0, CLAIMS_MAX / 2), ...asked];
-    // While they are on their way nobody may take them again.
+    const ids = new Set(newClaims.map(({ leaseId }) => leaseId));
+    // Repeated claims go first. Otherwise the manager could grant their addresses to the new
+    // claims.
+    const repeated = this.#reused().filter(({ leaseId }) => !ids.has(leaseId));
+    const claims = [...repeated.slice(0, CLAIMS_MAX / 2), ...newClaims];
+    // An address must not be reused while its release is in flight.
     const returned = [...this.#returned].slice(0, LEASES_MAX);
     const releases = returned.map(([leaseId]) => leaseId);
     for (const leaseId of releases) this.#returned.delete(leaseId);
@@ -344,13 +384,16 @@ export class AddressLeases implements Leases {
       return await this.#granted(claims, answer);
     } catch (error) {
       for (const [leaseId, lease] of returned) this.#returned.set(leaseId, lease);
-      this.#noteUnanswered(claims);
+      this.#queueUnanswered(claims);
       throw error;
     }
   }
 
-  /** What a manager has given, and could not say, goes back. */
-  #noteUnanswered(claims: readonly LeaseClaim[]): void {
+  /**
+   * Queues unanswered claims for release, because the manager may have granted them before the
+   * response was lost.
+   */
+  #queueUnanswered(claims: readonly LeaseClaim[]): void {
     const noted = [...this.#returned.values()].filter(({ address }) => address === '');
     const news = claims.filter(
       ({ leaseId }) => !this.#leases.has(leaseId) && !this.#returned.has(leaseId),
@@ -375,7 +418,7 @@ export class AddressLeases implements Leases {
       }
       const { leaseId, networkId, holder } = claim;
       const known = this.#leases.get(leaseId);
-      // Given back while it was being named.
+      // The lease was released while the request that names its container was in flight.
       if (known === undefined && claim.address !== undefined && this.#returned.has(leaseId))
         continue;
       const { address, address6 } = outcome;
@@ -393,7 +436,10 @@ export class AddressLeases implements Leases {
     return refused;
   }
 
-  /** A container has an address that the manager has given to somebody else: it goes on until it ends. */
+  /**
+   * Handles a refused repeated claim, whose address may now have another holder. The container
+   * keeps the address until it exits.
+   */
   #lost(leaseId: string, refusal: string): void {
     const lease = this.#leases.get(leaseId);
     if (lease?.isReused === undefined) return;
@@ -402,7 +448,7 @@ export class AddressLeases implements Leases {
     const { address, holder } = lease;
     this.#deps.log.warn(
       { address, holder, refusal },
-      'an address is not this container’s any more',
+      'a container has lost the lease of its address',
     );
   }
 
@@ -411,7 +457,7 @@ export class AddressLeases implements Leases {
   }
 }
 
-/** What a manager is told of a claim, be it one of a lease that is held. */
+/** Converts a new claim or an existing lease to the claim format that managers accept. */
 function claimOf(claim: LeaseClaim & { readonly holder?: string }): LeaseClaim {
   const { leaseId, networkId, address, address6, holder, service } = claim;
   return {

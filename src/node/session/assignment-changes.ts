@@ -5,9 +5,9 @@ import type {
 } from '../../manager/protocol/session-protocol.ts';
 
 /**
- * Applies a change to what is assigned.
+ * Applies an incremental change to a set of assignments.
  *
- * @returns a new set; `known` stays as it is. A list without changes keeps its identity
+ * @returns a new set. `known` is not modified, and unchanged lists keep their object identity.
  */
 export function applyChange(known: AssignmentSet, change: AssignmentChange): AssignmentSet {
   const tasks = merge(known.tasks, change.tasks, change.removedTasks);
@@ -31,8 +31,8 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
 }
 
 /**
- * Ids of the secrets, configs and credentials of tasks that may still be started; all others are to be
- * forgotten.
+ * Returns the IDs of the secrets, configs and registry credentials of tasks that may still start.
+ * The node must discard all others.
  */
 export function usedContents(tasks: readonly TaskAssignment[]): ReadonlySet<string> {
   const wanted = tasks.filter(({ desiredState }) => desiredState === 'running');

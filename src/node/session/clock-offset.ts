@@ -4,20 +4,25 @@ import { HttpError } from '../../io/http-client.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import { explainDates } from '../../io/pki/remote-authority.ts';
 
-/** Maximum difference between two clocks that counts as none. */
+/** Maximum difference at which two clocks count as synchronized. */
 const TOLERANCE_MS = 5_000;
 
-/** One answer of the leader. Times are in milliseconds since the Unix epoch. */
+/**
+ * Clock readings from one response of the leader. Times are in milliseconds since the Unix epoch.
+ */
 export interface ClockSample {
-  /** The leader's time in the answer. */
+  /** Leader's time in the response. */
   readonly leaderMs: number;
-  /** This host's time at the arrival of the answer. */
+  /** This host's time when the response arrived. */
   readonly ownMs: number;
-  /** Time from the request to the answer, by the monotonic clock. */
+  /** Time from request to response, measured with the monotonic clock. */
   readonly roundTripMs: number;
 }
 
-/** Estimates this host's clock minus the leader's from the answers to heartbeats (Cristian's algorithm). */
+/**
+ * Estimate of this host's clock minus the leader's clock, from heartbeat responses (Cristian's
+ * algorithm).
+ */
 export class ClockOffset {
   readonly #log: Log;
   #offsetMs = 0;
@@ -26,18 +31,23 @@ export class ClockOffset {
     this.#log = log;
   }
 
-  /** Offset in whole seconds, as milliseconds; 0 while the clocks agree. */
+  /** Offset in milliseconds, rounded to whole seconds. Zero while the clocks agree. */
   get ms(): number {
     return this.#offsetMs;
   }
 
-  /** Sentence for `weft status`; undefined while the clocks agree. */
+  /** Warning for `weft status`. Undefined while the clocks agree. */
   get warning(): string | undefined {
     if (this.#offsetMs === 0) return undefined;
     return `The clock of this host is ${describeOffset(this.#offsetMs)} the leading manager's: synchronise the clocks, for example by NTP`;
   }
 
-  /** Takes a sample. Jitter changes nothing, because each change is a write to the store. @returns true for a change */
+  /**
+   * Updates the offset from a sample. Ignores jitter, because each change causes a write to the
+   * cluster store.
+   *
+   * @returns true if the offset changed
+   */
   measure({ leaderMs, ownMs, roundTripMs }: ClockSample): boolean {
     if (roundTripMs > TOLERANCE_MS) return false;
     const offsetMs = ownMs - roundTripMs / 2 - leaderMs;
@@ -54,7 +64,10 @@ export class ClockOffset {
   }
 }
 
-/** Names the clock as the cause of a failed request to `HOST[:PORT]`. @returns undefined for other causes */
+/**
+ * Returns an explanation if a wrong clock caused a failed request to `manager` (`HOST[:PORT]`).
+ * Returns undefined for other causes.
+ */
 export async function clockFault(error: unknown, manager: string): Promise<string | undefined> {
   if (!(error instanceof HttpError)) return undefined;
   return await explainDates(error, splitHostPort(manager, MANAGER_PORT));

@@ -8,13 +8,14 @@ import { LocalApiError } from '../common/local-api-error.ts';
 import { clockFault } from './clock-offset.ts';
 
 /**
- * Asks one manager after the other to let this host in, once it has proven to be of the cluster that the token
- * is for. A refusal is final; silence is not.
+ * Sends a join request to each manager in turn, after verifying the manager's CA against the join
+ * token. An HTTP error response is final. An unreachable manager is skipped.
  *
- * @param managers - `HOST[:PORT]`.
- * @param digest - Of the cluster's root certificate, from the token.
- * @param before - What this host has proven itself with until now, if it has been a node.
- * @throws {ManagerError} INVALID if the token is refused; {LocalApiError} with the last reason otherwise
+ * @param managers - Addresses as `HOST[:PORT]`.
+ * @param digest - Digest of the cluster's root certificate, from the join token.
+ * @param before - Previous certificate of this host, if the host is already a node.
+ * @throws {ManagerError} INVALID if the token is refused
+ * @throws {LocalApiError} with the last reason for any other failure
  */
 export async function requestJoin(
   managers: readonly string[],

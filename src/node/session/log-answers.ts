@@ -8,39 +8,44 @@ import type {
 import { logUnavailable } from '../../manager/spec/manager-error.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 
-/** Logs that are sent at one time; a manager asks for no more than this of all nodes together. */
+/**
+ * Maximum number of concurrent log uploads. The leader never requests more than this from all nodes
+ * together.
+ */
 const ANSWERS_MAX = 500;
 
-/** Reads the log of a task; undefined if this node does not have it. */
+/** Function that reads a task's log. Returns undefined if this node does not have the log. */
 export type ReadTaskLog = (
   taskId: string,
   options: { readonly follow: boolean; readonly tail?: number; readonly signal: AbortSignal },
 ) => AsyncIterable<LogRecord> | undefined;
 
-/** What {@link LogAnswers} works with. */
 export interface LogAnswersDeps {
   readonly client: ManagerClient;
   readonly log: Log;
   readonly taskLog: ReadTaskLog;
 }
 
-/** Answers what a session asks about logs: each one by a post of its own, at the manager's pace. */
+/**
+ * Handler of the leader's log requests in one session. Uploads each log in its own POST request,
+ * with backpressure.
+ */
 export class LogAnswers {
   readonly #deps: LogAnswersDeps;
-  /** By request id. BOUNDED by {@link ANSWERS_MAX}. */
+  /** Running uploads by request ID. BOUNDED by {@link ANSWERS_MAX}. */
   readonly #open = new Map<string, AbortController>();
 
   constructor(deps: LogAnswersDeps) {
     this.#deps = deps;
   }
 
-  /** Takes a message of the session. Returns at once. */
+  /** Starts or cancels the upload that a session message names. Returns immediately. */
   receive(message: LogSessionMessage): void {
     if (message.kind === 'endLogs') this.#open.get(message.requestId)?.abort();
     else void this.#answer(message);
   }
 
-  /** Ends all answers, as the session has ended on which they were asked for. */
+  /** Cancels all uploads, because the session that requested them has ended. */
   close(): void {
     for (const answer of this.#open.values()) answer.abort();
   }
@@ -62,15 +67,15 @@ export class LogAnswers {
         await client.sendLog(requestId, lines, answer.signal);
       }
     } catch (error) {
-      // Mostly the manager's reader has gone away meanwhile.
-      log.debug({ ...fields, error: String(error) }, 'log was not sent to its end');
+      // Usually the client that was reading the log has disconnected.
+      log.debug({ ...fields, error: String(error) }, 'log upload ended early');
     } finally {
       this.#open.delete(requestId);
-      answer.abort(); // a log that is followed waits for it
+      answer.abort(); // A followed log stays open until the abort.
     }
   }
 
-  /** @returns why not, if the log cannot be read */
+  /** Opens a task's log. Returns the reason as a string if the log cannot be read. */
   #read(
     { taskId, follow, tail }: LogSessionMessage & { readonly kind: 'logs' },
     signal: AbortSignal,
@@ -81,7 +86,7 @@ export class LogAnswers {
   }
 }
 
-/** `records`, and at their end why it comes too early. */
+/** Yields `records`, followed by a refusal with the reason if reading fails. */
 async function* linesOf(
   records: AsyncIterable<LogRecord>,
   onFailure: (error: unknown) => void,
@@ -95,9 +100,10 @@ async function* linesOf(
 }
 
 /**
- * Records of a task of the manager's own host.
+ * Yields the log records of a task on the manager's own host.
  *
- * @throws {ManagerError} LOG_UNAVAILABLE where they end too early, as another node would say
+ * @throws {ManagerError} LOG_UNAVAILABLE if reading fails, with the same message as for a remote
+ *   node
  */
 export async function* ownRecords(
   records: AsyncIterable<LogRecord>,
@@ -112,6 +118,6 @@ export async function* ownRecords(
 
 function unreadable(error: unknown): string {
   const what = 'it cannot read the rest of the log of this task';
-  const isToTell = error instanceof RuntimeError && error.detail.code === 'LOG_UNREADABLE';
-  return isToTell ? `${what}: ${error.detail.reason}` : what;
+  const hasReason = error instanceof RuntimeError && error.detail.code === 'LOG_UNREADABLE';
+  return hasReason ? `${what}: ${error.detail.reason}` : what;
 }

@@ -16,17 +16,17 @@ import type {
   NodeAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 
-/** What {@link ManagerRequests} works with. */
 export interface ManagerRequestsDeps {
-  /** What the node proves itself with now. */
+  /** Returns the node's current certificate and trusted CAs. */
   readonly trust: () => ManagerTrust;
-  /** `host:port` of those that may answer, the likeliest first. */
+  /** Returns the managers' addresses (`host:port`), with the most likely to respond first. */
   readonly managers: () => readonly string[];
 }
 
 /**
- * What a node asks of managers by itself. It asks one after the other: a refusal is final, silence is not, nor is
- * the answer of one that cannot do it now. All methods throw {@link HttpError}.
+ * Client for a node's requests to managers outside the session. Tries the managers in order. A 4xx
+ * response is final. A 5xx response or no response moves on to the next manager. All methods throw
+ * {@link HttpError}.
  */
 export class ManagerRequests {
   readonly #deps: ManagerRequestsDeps;
@@ -43,17 +43,17 @@ export class ManagerRequests {
     return await this.#ask((client) => client.renewCertificate(request));
   }
 
-  /** Asks for what it takes to be a manager. */
+  /** Requests the invitation that this node needs to become a manager. */
   async invitation(): Promise<unknown> {
     return await this.#ask((client) => client.invitation());
   }
 
-  /** Reads the origin and the objects of a recovered cluster. */
+  /** Reads the recovery history and the object list of a recovered cluster. */
   async inventory(): Promise<unknown> {
     return await this.#ask((client) => client.inventory());
   }
 
-  /** Says that the node is gone for good. */
+  /** Reports that this node leaves the cluster permanently. */
   async leave(): Promise<void> {
     await this.#ask((client) => client.leave());
   }
@@ -78,24 +78,27 @@ export class ManagerRequests {
   }
 }
 
-/** Others would say the same. A status of 5xx is of one manager: it knows no leader, or is about to leave. */
+/**
+ * Checks whether an error is a refusal that every manager would repeat. A 5xx status concerns only
+ * one manager, which may lack a leader or be leaving.
+ */
 export function isRefusal({ detail }: HttpError): boolean {
   return detail.code === 'STATUS' && detail.status < 500;
 }
 
-/** Facts that {@link locateManagers} compares the known addresses with. */
+/** Information from which {@link locateManagers} finds managers that have moved. */
 export interface ManagerLocation {
-  /** The nodes as the managers described them last. */
+  /** Nodes as the latest assignments list them. */
   readonly nodes: readonly Pick<NodeAssignment, 'id' | 'address'>[];
-  /** Returns the address that gossip has for a live node. */
+  /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
 }
 
 /**
- * Adds the present addresses of managers that have moved since they were last heard of. Gossip hears of a move without
- * a manager.
+ * Adds the current addresses of managers that have moved. Gossip reports a new address even while
+ * no manager is reachable.
  *
- * @param managers - `host:port`, the likeliest first.
+ * @param managers - Known addresses (`host:port`), with the most likely to respond first.
  */
 export function locateManagers(
   managers: readonly string[],

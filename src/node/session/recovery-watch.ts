@@ -10,67 +10,77 @@ import {
 } from '../../manager/protocol/recovery.ts';
 import { pause } from '../common/pause.ts';
 
-/** Key of the gossip entry by which a node announces the recovered cluster that the node follows. */
+/** Key of the gossip entry in which a node announces the recovered cluster that it follows. */
 export const SIDE_KEY = 'cluster';
-/** Interval between two attempts to reach the managers of an announced cluster. */
+/** Interval between attempts to reach the managers of an announced cluster. */
 const RETRY_MS = 2_000;
 
-/** Asks a manager which cluster it manages. @throws {HttpError} {ZodError} */
+/**
+ * Requests the latest recovery and the list of managers from a manager.
+ *
+ * @throws {HttpError} if the request fails
+ * @throws {ZodError} if the response is malformed
+ */
 export async function readSide(manager: string, trust: () => ManagerTrust): Promise<ClusterSide> {
   return clusterSideSchema.parse(await new ManagerClient(manager, trust).recovery());
 }
 
-/** Functions that a {@link RecoveryWatch} needs. */
 export interface RecoveryWatchDeps {
   readonly log: Log;
-  /** Asks a manager which cluster it manages: see {@link readSide}. */
+  /** Requests the latest recovery and the list of managers from a manager. See {@link readSide}. */
   readonly ask: (manager: string) => Promise<ClusterSide>;
-  /** Acts on a cluster that this host follows from now on in place of the one before the recovery. */
+  /** Called when this host switches to a recovered cluster. */
   readonly onFollow: (side: RecoveredSide) => Promise<void>;
-  /** Interval between two attempts to reach managers; {@link RETRY_MS} if absent. */
+  /** Interval between attempts to reach managers. Defaults to {@link RETRY_MS}. */
   readonly retryMs?: number;
 }
 
 /**
- * Follows the cluster that was recovered last. The nodes announce by gossip which recovered cluster they follow. A host
- * with the keys of gossip may forge that, so a recovery counts when a manager with a certificate of the cluster confirms
- * the recovery.
+ * Tracker of the most recently recovered cluster. Nodes announce by gossip which recovered cluster
+ * they follow. Any host with the gossip keys could forge an announcement. A recovery therefore
+ * counts only after a manager with a cluster certificate confirms it.
  */
 export class RecoveryWatch {
   readonly #deps: RecoveryWatchDeps;
   #followed: RecoveredSide | undefined;
-  /** Announced clusters by node id. BOUNDED by the members of gossip and the managers. */
+  /** Announced clusters by node ID. BOUNDED by the gossip members and the managers. */
   readonly #announced = new Map<string, RecoveredSide>();
   readonly #stop = new AbortController();
   #isAsking = false;
 
-  /** @param followed - Recovered cluster that this host followed last; undefined if there was no recovery. */
+  /**
+   * @param followed - Recovered cluster that this host followed last; undefined if there was no
+   *   recovery.
+   */
   constructor(deps: RecoveryWatchDeps, followed: RecoveredSide | undefined) {
     this.#deps = deps;
     this.#followed = followed;
   }
 
-  /** The recovered cluster that this host follows; undefined if this host knows of no recovery. */
+  /** Recovered cluster that this host follows. Undefined if this host knows of no recovery. */
   get followed(): RecoveredSide | undefined {
     return this.#followed;
   }
 
-  /** Ids of the nodes that announce a recovered cluster. */
+  /** IDs of the nodes that announce a recovered cluster. */
   get announcers(): readonly string[] {
     return [...this.#announced.keys()];
   }
 
-  /** Follows a cluster if its recovery is later than the known one. Never rejects. */
+  /** Switches to a cluster if its recovery is newer than the followed recovery. Never rejects. */
   async follow(side: RecoveredSide): Promise<void> {
     if (!isBefore(this.#followed?.recovery, side.recovery)) return;
     this.#followed = side;
     await this.#deps.onFollow(side).catch((error: unknown) => {
-      this.#deps.log.error({ error: String(error) }, 'cannot change over to the recovered cluster');
+      this.#deps.log.error({ error: String(error) }, 'cannot switch to the recovered cluster');
     });
   }
 
-  /** Takes a node's announcement; undefined if the node is gone or announces nothing any more. */
-  hear(nodeId: string, announced: Json | undefined): void {
+  /**
+   * Records a node's announcement and starts verifying it. Undefined means that the node is gone or
+   * withdrew its announcement.
+   */
+  receiveAnnouncement(nodeId: string, announced: Json | undefined): void {
     const side = recoveredSideSchema.safeParse(announced).data;
     if (side === undefined) this.#announced.delete(nodeId);
     else this.#announced.set(nodeId, side);
@@ -81,7 +91,10 @@ export class RecoveryWatch {
     this.#stop.abort();
   }
 
-  /** The announced cluster with the latest recovery, if that is later than the known one. */
+  /**
+   * Announced cluster with the newest recovery, if that recovery is newer than the followed
+   * recovery.
+   */
   get #unconfirmed(): RecoveredSide | undefined {
     let found: RecoveredSide | undefined;
     for (const side of this.#announced.values()) {
@@ -90,7 +103,10 @@ export class RecoveryWatch {
     return found;
   }
 
-  /** Asks the managers of the announced cluster until one of them confirms the recovery. Never rejects. */
+  /**
+   * Queries the managers of the announced cluster until a manager confirms the recovery. Never
+   * rejects.
+   */
   async #confirm(): Promise<void> {
     const { log, retryMs = RETRY_MS } = this.#deps;
     const { signal } = this.#stop;
@@ -126,4 +142,11 @@ export class RecoveryWatch {
     }
     return undefined;
   }
+}
+
+/**
+ * Returns the command that replaces the recovered cluster with the backup of a superseded state.
+ */
+export function undoAdvice(backup: string): string {
+  return `on a host outside the cluster, with a copy of the backup: weft init --force-new-cluster --restore ${backup}`;
 }

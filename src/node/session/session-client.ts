@@ -28,96 +28,119 @@ import { LogAnswers, type ReadTaskLog } from './log-answers.ts';
 import { isRefusal } from './manager-requests.ts';
 import { readSide } from './recovery-watch.ts';
 
-/** Reconnection backoff, as Swarm's agent has it (swarmkit `agent/agent.go`). */
+/** Minimum and maximum reconnection backoff, as in Swarm's agent (swarmkit `agent/agent.go`). */
 const BACKOFF_MS_MIN = 100;
 const BACKOFF_MS_MAX = 8_000;
-/** Status changes are gathered for this long, so that a burst is one report. */
+/** Delay before reporting a status change, so that a burst of changes becomes one report. */
 const REPORT_DELAY_MS = 20;
-/** Until a manager says otherwise. */
+/** Interval between heartbeats until the leader sets another interval. */
 const HEARTBEAT_MS_DEFAULT = 5_000;
-/** A session that is silent for so many heartbeats is dead: the manager pings in each. */
+/**
+ * Maximum number of heartbeat intervals without a message before a session counts as dead. The
+ * leader pings once per interval.
+ */
 const SILENT_HEARTBEATS_MAX = 3;
 
-/** What a session tells its node. */
+/** Callbacks from a session to its node. */
 export interface SessionEvents {
-  /** The whole set, each time that anything of it changes. */
+  /** Called with the complete set of assignments after every change. */
   readonly assigned: (assignments: AssignmentSet) => void;
-  /** A manager answers, or none does any more. */
+  /** Called with the manager's address when a session opens, and with undefined when it closes. */
   readonly connected: (manager: string | undefined) => void;
-  /** The cluster has removed this node. */
+  /** Called when the cluster has removed this node. */
   readonly removed: () => void;
-  /** The manager's cluster was recovered at some time. */
+  /** Called when a manager reports that its cluster has been recovered. */
   readonly recovered?: (side: RecoveredSide) => void;
-  /** What the manager does not do for labels of this node's containers. */
+  /** Called with the leader's reasons for rejecting discovered containers of this node. */
   readonly labelsRefused?: (refusals: readonly LabelRefusal[]) => void;
 }
 
-/** What {@link SessionClient} works with. */
 export interface SessionClientDeps {
-  /** What the node proves itself with now. */
+  /** Returns the node's current certificate and trusted CAs. */
   readonly trust: () => ManagerTrust;
-  /** What the node says about itself. */
+  /** Returns the node's description for the leader. */
   readonly description: () => NodeDescription;
   readonly log: Log;
   readonly events: SessionEvents;
-  /** The address at which other nodes reach this one; undefined leaves the managers' record as it is. */
+  /** Returns the node's advertised address. If absent, the leader keeps the recorded address. */
   readonly advertised?: () => AdvertisedAddress;
-  /** Adds addresses at which the managers may be by now to those that they had. */
+  /** Extends a list of manager addresses with the addresses to which those managers have moved. */
   readonly locate?: (managers: readonly string[]) => readonly string[];
-  /** Statuses of all tasks of this node, for the first report of a session. */
+  /** Returns the statuses of all tasks of this node, for the first report of a session. */
   readonly allStatuses: () => readonly TaskStatusReport[];
   readonly portConflicts: () => StatusReport['portConflicts'];
   readonly gossipKeys: () => GossipKeysReport;
-  /** Ids of leased addresses, for the first report of a session; undefined if this node has nothing to do with any. */
+  /**
+   * Returns the IDs of the address leases for the first report of a session. Returns undefined if
+   * this node uses no leases.
+   */
   readonly leases?: () => readonly string[] | undefined;
-  /** Containers whose labels name services; undefined while that is not known, or nothing to this node. */
+  /**
+   * Returns this node's discovered containers, or undefined if they are unknown or the node has no
+   * engine.
+   */
   readonly labelled?: () => readonly DiscoveredContainer[] | undefined;
   readonly taskLog: ReadTaskLog;
   /** Returns the state of this host's manager. */
   readonly managerState?: () => ReportedManagerState;
-  /** Returns the recovered cluster that this node follows. Managers of earlier clusters do not count. */
+  /**
+   * Returns the recovered cluster that this node follows. The session rejects managers from before
+   * that recovery.
+   */
   readonly followed?: () => RecoveredSide | undefined;
-  /** Last recovery of the cluster that has assigned anything to this node. */
+  /** Returns the recovery that the node's current assignments name. */
   readonly assignedRecovery?: () => Recovery | undefined;
 }
 
 /**
- * The node's connection to whichever manager answers: assignments come down, statuses go up. While none
- * answers it keeps trying, and the node goes on with what it knows.
+ * Session of a node with the leader, through any reachable manager. Receives assignments and
+ * reports statuses. Reconnects until a manager responds, while the node keeps its last assignments.
  */
 export class SessionClient {
   readonly clock: ClockOffset;
   readonly #deps: SessionClientDeps;
   readonly #stop = new AbortController();
-  /** Ends the pause between two attempts. */
+  /** Controller that ends the backoff between two connection attempts. */
   #wake = new AbortController();
   #managers: readonly string[];
-  /** `host:port` of the managers that the node joined by. Names among them outlive a change of all addresses. */
+  /**
+   * Addresses (`host:port`) through which the node joined. Host names among them still work after
+   * all IP addresses change.
+   */
   #joinedBy: readonly string[];
   #connected: ManagerClient | undefined;
   #reportedTo: ManagerClient | undefined;
-  /** The manager that is asked now, and what ends its session. */
-  #asked: { readonly manager: string; readonly end: AbortController } | undefined;
+  /**
+   * Manager of the current connection attempt or session, and the controller that ends the
+   * connection.
+   */
+  #attempt: { readonly manager: string; readonly end: AbortController } | undefined;
   #current: AssignmentSet | undefined;
   #heartbeatMs = HEARTBEAT_MS_DEFAULT;
   #timer: NodeJS.Timeout | undefined;
   /** Latest status of each task that changed since the last report. BOUNDED by the node's tasks. */
   readonly #changed = new Map<string, TaskStatusReport>();
   #full = true;
-  /** Whether something else than tasks must be told soon. */
-  #hasNews = false;
-  /** Whether the node's description is among that. */
+  /** True if a change other than a task status must be reported soon. */
+  #hasPendingChanges = false;
+  /** True if the node's description has changed since the last report. */
   #hasNewDescription = false;
   #hasOtherLabels = false;
   /** Reason why the last attempt failed. */
   #failure: string | undefined;
-  /** Refusal by a recovered cluster that lacks this node, until the next session. */
+  /**
+   * Error message from a recovered cluster that does not know this node. Cleared by the next
+   * session.
+   */
   #refusal: string | undefined;
-  /** Managers that {@link SessionClient.seek} has named, and that have not been asked since. */
+  /** Managers from {@link SessionClient.seek} that have not been tried yet. */
   #sought: string[] = [];
   #loop: Promise<void> = Promise.resolve();
 
-  /** @param managers - `host:port` of those that the node joined by; a session brings the current list. */
+  /**
+   * @param managers - Addresses (`host:port`) through which the node joined. A session provides the
+   *   current list.
+   */
   constructor(deps: SessionClientDeps, managers: readonly string[]) {
     this.#deps = deps;
     this.clock = new ClockOffset(deps.log);
@@ -125,12 +148,12 @@ export class SessionClient {
     this.#joinedBy = [...(deps.followed?.()?.managers ?? []), ...managers];
   }
 
-  /** The last assignments that a manager has sent. The node may not have applied them yet. */
+  /** Latest assignments from the leader. The node may not have applied them yet. */
   get assignments(): AssignmentSet | undefined {
     return this.#current;
   }
 
-  /** True once the manager of the present session has taken a report. */
+  /** True once the leader has accepted a report in the current session. */
   get hasReported(): boolean {
     return this.#connected !== undefined && this.#reportedTo === this.#connected;
   }
@@ -140,79 +163,84 @@ export class SessionClient {
     return isBefore(this.#current?.recovery, this.#deps.followed?.()?.recovery);
   }
 
-  /** True if a recovered cluster has refused this node, because the node joined an earlier cluster. */
+  /** True if a recovered cluster has refused this node because its state lacks the node. */
   get isUnknown(): boolean {
     return this.#refusal !== undefined;
   }
 
-  /** Reason why this node has no session; undefined while it has one. */
+  /** Reason why this node has no session. Undefined while a session is open. */
   get failure(): string | undefined {
     return this.#connected === undefined ? (this.#refusal ?? this.#failure) : undefined;
   }
 
   /**
-   * Starts to connect. Returns at once.
+   * Starts connecting in the background.
    *
-   * @param managers - Those that are known by now.
+   * @param managers - Addresses of the currently known managers.
    */
   start(managers: readonly string[] = this.#managers): void {
     this.#managers = managers;
     this.#loop = this.#run();
   }
 
-  /** Ends the session; statuses that were not reported yet are lost. */
+  /** Ends the session. Statuses that were not reported yet are lost. */
   async close(): Promise<void> {
     this.#stop.abort();
     clearTimeout(this.#timer);
     await this.#loop;
   }
 
-  /** Reports a task's new status as soon as a manager listens. */
+  /** Queues a task's new status for the next report. */
   taskChanged(status: TaskStatusReport): void {
     this.#changed.set(status.taskId, status);
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Looks for managers at these addresses, too, and at once. */
+  /**
+   * Adds manager addresses, ends the current connection, and tries the new addresses immediately.
+   */
   seek(managers: readonly string[]): void {
     this.#joinedBy = managers;
     this.#managers = [...new Set([...managers, ...this.#managers])];
     this.#sought = [...managers];
-    this.#asked?.end.abort();
+    this.#attempt?.end.abort();
     this.#wake.abort();
   }
 
-  /** Ends the session with a manager that has moved, which is silent from now on. */
+  /**
+   * Ends the session if its manager has moved to another address, because the old connection would
+   * only time out.
+   */
   managersMoved(): void {
-    if (this.#asked === undefined) return;
-    const { manager, end } = this.#asked;
+    if (this.#attempt === undefined) return;
+    const { manager, end } = this.#attempt;
     const located = this.#deps.locate?.([manager]) ?? [manager];
     if (located[0] !== manager) end.abort();
   }
 
-  /** Reports which keys gossip uses as soon as a manager listens. */
+  /** Schedules a report of the gossip keys in use. */
   gossipKeysChanged(): void {
-    this.#hasNews = true;
+    this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Reports the state of this host's manager as soon as a manager listens. */
+  /** Schedules a report of the state of this host's manager. */
   managerChanged(): void {
-    this.#hasNews = true;
+    this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Reports what the node says about itself as soon as a manager listens. */
+  /** Schedules a report of the node's description. */
   descriptionChanged(): void {
     this.#hasNewDescription = true;
-    this.#hasNews = true;
+    this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Reports which containers are parts of services as soon as a manager listens. */
+  /** Schedules a report of the discovered containers. */
   labelsChanged(): void {
     this.#hasOtherLabels = true;
-    this.#hasNews = true;
+    this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
@@ -233,7 +261,7 @@ export class SessionClient {
         failures = this.#connected === undefined ? failures + 1 : 0;
         this.#disconnected();
       }
-      // A session that lasted starts the backoff anew.
+      // A long-lived session resets the backoff.
       if (performance.now() - startedAt > BACKOFF_MS_MAX) backoffMs = BACKOFF_MS_MIN;
       await this.#backOff(backoffMs);
       backoffMs =
@@ -247,7 +275,7 @@ export class SessionClient {
     this.#deps.log.warn({ manager, error: clock ?? String(error) }, 'session ended');
   }
 
-  /** Waits before the next attempt, unless there are new managers to ask. */
+  /** Waits before the next connection attempt, unless there are new managers to try. */
   async #backOff(backoffMs: number): Promise<void> {
     if (this.#sought.length > 0) return;
     this.#wake = new AbortController();
@@ -255,7 +283,10 @@ export class SessionClient {
     await pause(backoffMs * (0.5 + Math.random() / 2), signal);
   }
 
-  /** Managers that the node joined by may be gone for good: they are asked once all others have failed. */
+  /**
+   * Returns the managers to try. Includes the join addresses, which may be obsolete, only after all
+   * other managers have failed.
+   */
   #candidates(failures: number): readonly string[] {
     const managers = this.#deps.locate?.(this.#managers) ?? this.#managers;
     return failures < managers.length ? managers : [...new Set([...managers, ...this.#joinedBy])];
@@ -266,7 +297,7 @@ export class SessionClient {
     const client = new ManagerClient(manager, trust);
     const logAnswers = new LogAnswers({ client, log, taskLog });
     const silence = new AbortController();
-    this.#asked = { manager, end: silence };
+    this.#attempt = { manager, end: silence };
     const signal = AbortSignal.any([this.#stop.signal, silence.signal]);
     let watchdog: NodeJS.Timeout | undefined;
     const listen = (): void => {
@@ -326,7 +357,11 @@ export class SessionClient {
     return undefined;
   }
 
-  /** Refuses a manager of the cluster as it was before a recovery. @throws {Error} */
+  /**
+   * Rejects a manager whose cluster state predates the recovery that this node follows.
+   *
+   * @throws {Error} if the manager is outdated
+   */
   #requireLatest(recovery: Recovery | undefined, manager: string): void {
     const known = this.#deps.followed?.()?.recovery;
     if (known === undefined || !isBefore(recovery, known)) return;
@@ -336,8 +371,9 @@ export class SessionClient {
   }
 
   /**
-   * Says if a manager has refused this node because the cluster has removed the node. A restored cluster does not know
-   * a node that joined after the backup. Such a node goes on with its tasks until somebody lets it join again.
+   * Checks whether a manager refused this node because the cluster removed the node, and ends the
+   * session if so. A restored cluster does not know nodes that joined after the backup. Such a node
+   * keeps its tasks until an operator rejoins it.
    */
   async #isRemoved(error: unknown, manager: string): Promise<boolean> {
     if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') return false;
@@ -349,14 +385,17 @@ export class SessionClient {
     return true;
   }
 
-  /** Asks a manager that does not know this node whether a removal or a recovery is the reason. */
+  /**
+   * Asks a manager that does not know this node for the cause. Returns true for a removal, and
+   * false for a recovery or an unknown cause.
+   */
   async #confirmsRemoval(manager: string): Promise<boolean> {
     const { trust, followed, assignedRecovery, events, log } = this.#deps;
     let side: ClusterSide;
     try {
       side = await readSide(manager, trust);
     } catch (error) {
-      // Older managers do not know the question.
+      // Older managers lack this route, so their refusal counts as a cluster without a recovery.
       if (!(error instanceof HttpError && isRefusal(error))) return false;
       side = { managers: [] };
     }
@@ -403,7 +442,7 @@ export class SessionClient {
     return labelled === undefined ? {} : { labelled };
   }
 
-  /** Converts the times of statuses to the leader's clock, by which people read them. */
+  /** Converts the timestamps of task statuses to the leader's clock, which users see. */
   #onLeaderClock(
     statuses: readonly TaskStatusReport[],
   ): Pick<StatusReport, 'tasks' | 'clockOffsetMs'> {
@@ -420,7 +459,7 @@ export class SessionClient {
     if (leaderMs === undefined) return;
     const roundTripMs = SYSTEM_CLOCK.nowMs() - sentAtMs;
     if (this.clock.measure({ leaderMs, ownMs: SYSTEM_CLOCK.epochMs(), roundTripMs }))
-      this.#hasNews = true;
+      this.#hasPendingChanges = true;
   }
 
   async #report(): Promise<void> {
@@ -433,7 +472,7 @@ export class SessionClient {
     const labelled = this.#labelled(full || this.#hasOtherLabels);
     const managerState = this.#deps.managerState?.();
     this.#full = false;
-    this.#hasNews = false;
+    this.#hasPendingChanges = false;
     this.#hasNewDescription = false;
     this.#hasOtherLabels = false;
     try {
@@ -453,10 +492,10 @@ export class SessionClient {
       this.#deps.events.labelsRefused?.(response.labelRefusals ?? []);
     } catch (error) {
       if (await this.#isRemoved(error, client.manager)) return;
-      this.#full = true; // what this report held must not be lost
+      this.#full = true; // A full report resends the lost changes.
       this.#deps.log.warn({ error: String(error) }, 'status report failed');
     }
-    if (this.#changed.size > 0 || this.#hasNews) this.#reportIn(REPORT_DELAY_MS);
+    if (this.#changed.size > 0 || this.#hasPendingChanges) this.#reportIn(REPORT_DELAY_MS);
     else this.#reportIn(this.#heartbeatMs);
   }
 }

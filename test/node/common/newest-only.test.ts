@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { NewestOnly } from '../../../src/node/common/newest-only.ts';
 
-test('values that are replaced before their turn are skipped, the newest never is', async (t) => {
+test('skips values that are replaced while waiting, but never the newest value', async (t) => {
   let work = Promise.resolve();
   const done: number[] = [];
   const begun = Promise.withResolvers<void>();

@@ -12,7 +12,7 @@ const skip = process.getuid?.() !== 0 && 'needs root';
 const LENGTH = flowTableBytes(FLOW_CAPACITY);
 const HEADER = flowHeaderBytes(FLOW_CAPACITY);
 
-/** A run directory on a file system of its own. */
+/** Creates a run directory on its own tmpfs of the given size. */
 function runDirectory(t: Test, size: string): string {
   const directory = mkdtempSync(join(tmpdir(), 'weft-test-'));
   execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', directory]);
@@ -23,7 +23,7 @@ function runDirectory(t: Test, size: string): string {
   return directory;
 }
 
-test('a run directory without room for the flow table is a problem', { skip }, (t) => {
+test('reports a run directory without room for the flow table', { skip }, (t) => {
   const small = runDirectory(t, '8m');
   t.equal(flowFileProblem(small), undefined, 'no cluster, no flow table');
   mapFile(flowFileIn(small), LENGTH, HEADER);
@@ -36,7 +36,9 @@ test('a run directory without room for the flow table is a problem', { skip }, (
   t.end();
 });
 
-test('a table that cannot begin is an error, and ends no process', { skip }, (t) => {
+test('mapping the flow table on a full file system throws instead of killing the process', {
+  skip,
+}, (t) => {
   const path = flowFileIn(runDirectory(t, '64k'));
   t.throws(() => mapFile(path, LENGTH, HEADER), { message: /make room for .*flows: .*ENOSPC/ });
   t.end();

@@ -18,20 +18,23 @@ const WORKER: NodeIdentity = { clusterId: 'cluster', nodeId: 'node1', role: 'wor
 const present = await TestAuthority.make();
 const next = await TestAuthority.make();
 
-/** What a manager that has `authority` says. */
-function wish(
+/** Returns the certificate assignment that a leader with the CA `authority` sends. */
+function assignment(
   authority: TestAuthority,
   role: NodeIdentity['role'] = 'worker',
 ): CertificateAssignment {
   return { role, issuerPublicKey: authority.publicKey, trust: authority.root.certificate };
 }
 
-/** A node's certificate, on a clock that starts when it was issued, and who renews it. */
+/**
+ * Node certificate with a fake manager, and a fake clock that starts when the certificate was
+ * issued.
+ */
 class Lab {
   readonly time = new FakeTime();
-  /** `asked`, `changed`, and what is logged. */
+  /** Recorded events: `asked`, `changed` and log messages. */
   readonly told = new Transcript<string>();
-  /** Who signs, for whom. */
+  /** CA that signs renewed certificates. */
   authority = present;
   role: NodeIdentity['role'] = 'worker';
   isReachable = true;
@@ -73,7 +76,7 @@ class Lab {
     return lab;
   }
 
-  /** What was told since the last call, once `last` is among it. */
+  /** Waits for the event `last`, and returns the events since the previous call. */
   async until(last: string): Promise<readonly string[]> {
     const start = this.#seen;
     await this.told.until((item) => item === last, start);
@@ -82,18 +85,18 @@ class Lab {
   }
   #seen = 0;
 
-  /** Does whatever is told, and nothing more comes of it. */
+  /** Applies an assignment and asserts that the assignment causes no renewal. */
   async expectNothing(t: Test, told: CertificateAssignment): Promise<void> {
     this.certificate.expect(told);
     const marker = await present.identify(WORKER);
-    await this.certificate.replace(marker); // its turn comes after all that went before
+    await this.certificate.replace(marker); // Runs after all earlier steps.
     t.same(await this.until('changed'), ['changed']);
   }
 }
 
 const RENEWED = ['asked', 'changed', 'certificate renewed'];
 
-test('a certificate is renewed in the second half of its life, by another key', async (t) => {
+test('a certificate is renewed with a new key in the second half of its lifetime', async (t) => {
   const lab = await Lab.start(t);
   const { identity, owner, description } = lab.certificate;
   t.same(owner, WORKER);
@@ -109,43 +112,43 @@ test('a certificate is renewed in the second half of its life, by another key', 
   t.not(lab.certificate.identity.certificate, identity.certificate);
 });
 
-test('a role or an authority that a manager names is had at once', async (t) => {
+test('a certificate is renewed immediately when the leader assigns another role or CA', async (t) => {
   const lab = await Lab.start(t);
-  await lab.expectNothing(t, wish(present));
+  await lab.expectNothing(t, assignment(present));
   lab.role = 'manager';
-  lab.certificate.expect(wish(present, 'manager'));
+  lab.certificate.expect(assignment(present, 'manager'));
   t.same(await lab.until('certificate renewed'), RENEWED);
   t.equal(lab.certificate.owner.role, 'manager');
 
   lab.authority = next;
-  lab.certificate.expect({ ...wish(next, 'manager'), trust: present.root.certificate });
+  lab.certificate.expect({ ...assignment(next, 'manager'), trust: present.root.certificate });
   t.same(await lab.until('certificate renewed'), RENEWED);
   t.equal(lab.certificate.description.issuerPublicKey, next.publicKey);
-  lab.certificate.expect(wish(next, 'manager'));
+  lab.certificate.expect(assignment(next, 'manager'));
   await lab.certificate.close();
-  t.same(lab.told.all.slice(-3), RENEWED, 'and it stays as it is');
+  t.same(lab.told.all.slice(-3), RENEWED, 'a matching assignment causes no further renewal');
 });
 
-test('another root is trusted without another certificate', async (t) => {
+test('a new root CA is trusted without renewing the certificate', async (t) => {
   const lab = await Lab.start(t);
   const { certificate, key, trust } = lab.certificate.identity;
   const both = `${trust}\n${next.root.certificate}`;
-  lab.certificate.expect({ ...wish(present), trust: both });
+  lab.certificate.expect({ ...assignment(present), trust: both });
   t.same(await lab.until('changed'), ['changed']);
   t.same(lab.certificate.identity, { certificate, key, trust: both });
   t.same(await new TlsIdentityFile(lab.path).read(), { certificate, key, trust: both });
 });
 
-test('a manager that does not answer is asked again, less and less often', async (t) => {
+test('a failed renewal is retried with exponential backoff', async (t) => {
   const lab = await Lab.start(t);
   const before = lab.certificate.identity;
   lab.isReachable = false;
   lab.role = 'manager';
   const FAILED = 'certificate cannot be renewed yet';
-  lab.certificate.expect(wish(present, 'manager'));
+  lab.certificate.expect(assignment(present, 'manager'));
   t.same(await lab.until(FAILED), ['asked', FAILED]);
   for (const waitMs of [5, 10, 20, 40].map((seconds) => seconds * SECOND_MS)) {
-    lab.certificate.expect(wish(present, 'manager')); // as with each change in the cluster
+    lab.certificate.expect(assignment(present, 'manager')); // Every assignment update repeats this.
     await lab.time.advance(waitMs - 1);
     t.same(lab.told.all.at(-1), FAILED, `not before ${waitMs} ms`);
     await lab.time.advance(1);
@@ -158,10 +161,10 @@ test('a manager that does not answer is asked again, less and less often', async
   t.equal(lab.certificate.owner.role, 'manager');
 });
 
-test('what a node proves itself with is on its disk, whole, for its owner alone', async (t) => {
+test('the certificate and key are saved in a file that only the owner may read', async (t) => {
   const lab = await Lab.start(t);
   lab.authority = next;
-  lab.certificate.expect(wish(next));
+  lab.certificate.expect(assignment(next));
   await lab.until('certificate renewed');
   const { identity } = lab.certificate;
   t.same(await new TlsIdentityFile(lab.path).read(), identity);
@@ -172,10 +175,10 @@ test('what a node proves itself with is on its disk, whole, for its owner alone'
   t.same(await new TlsIdentityFile(lab.path).read(), other);
 });
 
-test('a certificate that is closed asks nobody any more', async (t) => {
+test('a closed certificate requests no more renewals', async (t) => {
   const lab = await Lab.start(t);
   await lab.certificate.close();
-  lab.certificate.expect(wish(present, 'manager'));
+  lab.certificate.expect(assignment(present, 'manager'));
   await lab.time.advance(HOUR_MS);
   await lab.certificate.close();
   t.same(lab.told.all, []);

@@ -4,38 +4,38 @@ import { LeaderProxy, type LeaderProxyDeps } from '../../../src/node/manager/lea
 import { FakeAgent } from '../../support/manager-agent.ts';
 import { ManagerLab } from '../../support/manager-lab.ts';
 
-/** The relay of a manager that leads, and knows all that was written before `head`. */
+/** Starts a leader's proxy. `head` stands in for reading the store's latest revision. */
 async function leader(t: Test, head: (lab: ManagerLab) => Promise<number>) {
   const lab = await ManagerLab.start({ isStateShared: true });
   t.teardown(() => lab.stop());
   const node = await FakeAgent.join(lab, 'alpha');
-  const relay = new LeaderProxy({
+  const proxy = new LeaderProxy({
     manager: lab.manager,
     state: { isShared: true, head: () => head(lab) } as LeaderProxyDeps['state'],
-    terms: {} as LeaderProxyDeps['terms'], // it asks nobody
-    trust: () => t.fail('it asks nobody') as never,
+    election: {} as LeaderProxyDeps['election'], // A leader forwards nothing.
+    trust: () => t.fail('a leader must not forward requests') as never,
     log: SILENT_LOG,
   });
   const ask = async (nodeId = node.id): Promise<number> => {
     const peer = { kind: 'node', identity: { ...node.identity, nodeId } } as const;
     const request = new Request('http://manager/weft/v1/session');
-    return (await relay.session(request, { peer })).status;
+    return (await proxy.session(request, { peer })).status;
   };
   return { ask };
 }
 
-test('a node that is none is told so', async (t) => {
+test('the leader responds with 401 to an unknown node', async (t) => {
   const { ask } = await leader(t, async ({ manager }) => manager.state.revision);
   t.equal(await ask(), 200);
   t.equal(await ask('stranger'), 401);
 });
 
-test('a manager that was cut off tells no node that it is none', async (t) => {
+test('a leader without a quorum responds with 503, not 401, to an unknown node', async (t) => {
   const { ask } = await leader(t, () => Promise.reject(new Error('no quorum')));
   t.equal(await ask('stranger'), 503);
 });
 
-test('nor does one that hears of other nodes only then', async (t) => {
+test('a leader whose node list changes during the request responds with 503, not 401', async (t) => {
   const { ask } = await leader(t, async (lab) => {
     await FakeAgent.join(lab, 'beta');
     return lab.manager.state.revision;

@@ -8,12 +8,12 @@ import { ManagerFiles, type ManagerPeer } from '../../../src/node/manager/manage
 
 const peer = (name: string): ManagerPeer => ({ nodeId: name, address: `${name}:2377` });
 
-test('managers that come at the same time are all found, also after a restart', async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'weft-')); // paths of sockets are short
+test('concurrent updates of the manager list save every manager and open a tunnel to each', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'weft-')); // Socket paths must be short.
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const home = new ManagerFiles(directory);
+  const files = new ManagerFiles(directory);
   const members = await ManagedEtcd.open(
-    home,
+    files,
     {
       runDirectory: directory,
       log: SILENT_LOG,
@@ -25,9 +25,9 @@ test('managers that come at the same time are all found, also after a restart', 
   );
   t.teardown(() => members.release());
   const peers = ['a', 'b', 'c', 'd', 'e'].map(peer);
-  // As when several workers are promoted one right after the other.
+  // Concurrent updates happen when several workers are promoted in quick succession.
   await Promise.all([3, 4, 5].map((count) => members.setPeers(peers.slice(0, count))));
-  t.same(JSON.parse(readFileSync(home.peersFile, 'utf8')), peers);
+  t.same(JSON.parse(readFileSync(files.peersFile, 'utf8')), peers);
   const sockets = readdirSync(join(directory, 'etcd')).join();
   for (const name of ['b', 'c', 'd', 'e']) t.match(sockets, name, `etcd finds ${name}`);
 });

@@ -2,13 +2,13 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { ManagerLifecycle } from '../../../src/node/manager/manager-lifecycle.ts';
 
-test('a reason why the state cannot be opened is logged once, until the state was open', async (t) => {
+test('a repeated failure to open the cluster store is logged once, and again after a success', async (t) => {
   const logged: string[] = [];
   const note = ({ error }: { error?: unknown }) => void logged.push(String(error));
   let fault: string | undefined = 'the disk is read-only';
   const running = { close: async () => {} };
   const holder = new ManagerLifecycle({
-    source: {
+    clusterStore: {
       open: async () => {
         if (fault !== undefined) throw new Error(fault);
         return running;

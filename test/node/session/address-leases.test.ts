@@ -26,7 +26,7 @@ const DUAL: NetworkAssignment = { ...NET, id: 'n2', name: 'dual', subnet6: 'fd00
 const FOR_TASKS: NetworkAssignment = { ...NET, id: 'n3', name: 'tasks', attachable: false };
 
 const FIRST_HOST = 2;
-/** Looks at something that comes by itself: many more than it takes. */
+/** Maximum number of polls for a background condition. Far more than any test needs. */
 const TURNS_MAX = 5_000;
 
 interface Given {
@@ -34,28 +34,30 @@ interface Given {
   readonly address: string;
 }
 
-/** A manager that gives addresses of a network in turn. */
+/** Fake manager that grants the addresses of a network in order. */
 class Manager {
-  /** By the id of the lease. */
+  /** Granted leases by ID. */
   readonly leases = new Map<string, Given>();
   readonly requests: AddressRequest[] = [];
-  /** Whether it can be reached, or its answers get lost. */
+  /** Reachability: `away` drops requests, and `mute` processes requests but drops the responses. */
   state: 'here' | 'away' | 'mute' = 'here';
-  /** How many addresses a network has. */
+  /** Number of addresses in each network. */
   hosts = 100;
-  /** Why it refuses all claims. */
+  /** Reason for refusing all claims, if set. */
   refusal: string | undefined;
-  /** Resolved before each answer. */
+  /** Promise that each request awaits before it is processed. */
   before: Promise<unknown> = Promise.resolve();
 
-  /** Ids of leases of containers, and of spare ones. */
+  /** Returns the IDs of either the spare leases or the containers' leases. */
   held(isSpare: boolean): readonly string[] {
     return [...this.leases]
       .filter(([, { claim }]) => (claim.container === undefined) === isSpare)
       .map(([id]) => id);
   }
 
-  /** Hears at the beginning of a session what the node holds, and takes back what else it has given. */
+  /**
+   * Simulates the first report of a session, which reclaims all leases that the node does not list.
+   */
   report(ids: readonly string[]): void {
     for (const id of [...this.leases.keys()]) if (!ids.includes(id)) this.leases.delete(id);
   }
@@ -98,7 +100,7 @@ class Manager {
   }
 }
 
-/** A node whose agents come one after the other. */
+/** Simulated node whose agent can restart with the same lease file. */
 class World {
   readonly manager = new Manager();
   readonly file: string;
@@ -130,20 +132,20 @@ function worldOf(t: Test): World {
   return new World(join(t.testdir(), 'leases.json'));
 }
 
-/** Waits for what goes on in the background. */
+/** Polls until a background condition holds. */
 async function until(what: () => boolean): Promise<void> {
   for (let turns = 0; !what(); turns += 1) {
-    if (turns > TURNS_MAX) throw new Error(`It does not happen: ${what}`);
+    if (turns > TURNS_MAX) throw new Error(`Timed out waiting for: ${what}`);
     await new Promise((resolve) => setTimeout(resolve, 1));
   }
 }
 
-/** What an agent and the manager both hold. */
+/** Checks whether the agent and the manager hold the same leases. */
 function isAgreed({ manager }: World, leases: AddressLeases): boolean {
   return [...manager.leases.keys()].sort().join() === [...leases.ids].sort().join();
 }
 
-/** An agent with its spare addresses of one network. */
+/** Starts an agent and waits until it has the spare addresses of one network. */
 async function withSpares(world: World): Promise<AddressLeases> {
   const leases = await world.agent();
   leases.use(new Set([NET.id]));
@@ -151,18 +153,18 @@ async function withSpares(world: World): Promise<AddressLeases> {
   return leases;
 }
 
-test('each network in use has spare addresses, as long as it is and may be used', async (t) => {
+test('keeps spare addresses for each attachable network while the network is in use', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
   leases.use(new Set([NET.id, DUAL.id, FOR_TASKS.id, 'unknown']));
   await until(() => manager.leases.size === 2 * SPARES && isAgreed(world, leases));
-  t.equal(manager.held(true).length, 2 * SPARES, 'and none where containers may not be');
+  t.equal(manager.held(true).length, 2 * SPARES, 'no spares on networks that are not attachable');
   leases.use(new Set([NET.id]));
   await until(() => manager.leases.size === SPARES && isAgreed(world, leases));
   const [asked] = [...manager.leases.values()];
   t.equal(asked?.claim.networkId, NET.id);
-  t.equal(leases.find(NET.id, asked?.address ?? ''), undefined, 'nobody has it yet');
+  t.equal(leases.find(NET.id, asked?.address ?? ''), undefined, 'a spare address has no holder');
 
   const { address } = await leases.take(NET);
   t.equal(address, asked?.address, 'a spare one is taken first');
@@ -177,14 +179,14 @@ test('each network in use has spare addresses, as long as it is and may be used'
   world.networks = [{ ...NET, removed: true }];
   await leases.tend();
   await until(() => manager.leases.size === 1 && isAgreed(world, leases));
-  t.match(leases.find(NET.id, address), { address }, 'what a container has stays');
+  t.match(leases.find(NET.id, address), { address }, 'a container keeps its address');
   await leases.giveBack(NET.id, address);
   await leases.giveBack(NET.id, '10.0.1.77');
   await until(() => manager.leases.size === 0 && isAgreed(world, leases));
   await leases.close();
 });
 
-test('a certain address is asked for, and a pair is one', async (t) => {
+test('leases a requested address, with its IPv6 address in the same lease', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -200,7 +202,7 @@ test('a certain address is asked for, and a pair is one', async (t) => {
   await leases.close();
 });
 
-test('without a manager spare addresses do, and those that were given back', async (t) => {
+test('leases spare and returned addresses while no manager answers', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await withSpares(world);
@@ -210,7 +212,7 @@ test('without a manager spare addresses do, and those that were given back', asy
   t.not(one.address, two.address);
   await t.rejects(
     leases.take(NET),
-    /no spare address of network net on this host, and no manager gives one: away/,
+    /no spare address of network net on this host, and no manager grants one: away/,
   );
   await leases.giveBack(NET.id, one.address);
   t.equal(leases.find(NET.id, one.address), undefined);
@@ -223,7 +225,7 @@ test('without a manager spare addresses do, and those that were given back', asy
   await leases.close();
 });
 
-test('an address that is taken again is asked for before others', async (t) => {
+test('claims a reused address again before claiming new addresses', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -231,7 +233,11 @@ test('an address that is taken again is asked for before others', async (t) => {
   manager.state = 'mute';
   await leases.giveBack(NET.id, address);
   await until(() => manager.leases.size === 0);
-  t.match(await leases.take(NET), { address }, 'nobody has it, as far as this node knows');
+  t.match(
+    await leases.take(NET),
+    { address },
+    'reuses the address whose release was not confirmed',
+  );
   manager.state = 'here';
   t.not((await leases.take(NET)).address, address);
   t.ok(isAgreed(world, leases));
@@ -239,12 +245,12 @@ test('an address that is taken again is asked for before others', async (t) => {
   await leases.close();
 });
 
-test('what a manager gave without being heard goes back', async (t) => {
+test('releases addresses whose grant was lost in transit', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
   manager.state = 'mute';
-  await t.rejects(leases.take(NET), /no manager gives one: no answer/);
+  await t.rejects(leases.take(NET), /no manager grants one: no answer/);
   leases.use(new Set([NET.id]));
   await until(() => manager.requests.length === 2 && manager.leases.size === SPARES);
   t.same(leases.ids, []);
@@ -253,11 +259,11 @@ test('what a manager gave without being heard goes back', async (t) => {
     void leases.tend();
     return manager.leases.size === SPARES && isAgreed(world, leases);
   });
-  t.pass('spare ones, too');
+  t.pass('also releases lost grants of spare addresses');
   await leases.close();
 });
 
-test('an address that is on its way back is given to nobody', async (t) => {
+test('does not reuse an address while its release is in flight', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -277,7 +283,7 @@ test('an address that is on its way back is given to nobody', async (t) => {
   await leases.close();
 });
 
-test('no request is longer than a manager takes, however long none answers', async (t) => {
+test('requests stay within the size limit after a long manager outage', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   manager.state = 'away';
@@ -293,7 +299,7 @@ test('no request is longer than a manager takes, however long none answers', asy
   await leases.close();
 });
 
-test('the next agent holds what the last one did, and owes what that owed', async (t) => {
+test('a restarted agent keeps the leases and pending releases of the previous agent', async (t) => {
   const world = worldOf(t);
   const { manager, file } = world;
   const first = await withSpares(world);
@@ -316,7 +322,7 @@ test('the next agent holds what the last one did, and owes what that owed', asyn
   await t.rejects(world.agent(), /leaseId/);
 });
 
-test('who asks anew says what is used, each for his own', async (t) => {
+test('keepOnly() releases unused addresses of the given purpose only', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -329,12 +335,16 @@ test('who asks anew says what is used, each for his own', async (t) => {
       .flatMap(({ claims }) => claims)
       .find(({ networkId }) => networkId === FOR_TASKS.id),
     { service: 'web' },
-    'a container with labels may be where tasks are',
+    'a discovered container may use a network that is not attachable',
   );
   await leases.keepOnly((networkId, address) => networkId === NET.id && address === engine.address);
   await until(() => manager.leases.size === 2 && isAgreed(world, leases));
   t.equal(leases.find(NET.id, gone.address), undefined);
-  t.match(leases.find(FOR_TASKS.id, label.address), label, 'labels ask for themselves');
+  t.match(
+    leases.find(FOR_TASKS.id, label.address),
+    label,
+    'keeps the lease of a discovered container',
+  );
   await leases.keepOnly(() => false, LABELLED);
   await until(() => manager.leases.size === 1 && isAgreed(world, leases));
   t.match(leases.find(NET.id, engine.address), engine);
@@ -343,11 +353,11 @@ test('who asks anew says what is used, each for his own', async (t) => {
   await until(() => manager.leases.size === 1 + SPARES && isAgreed(world, leases));
   await leases.keepOnly(() => false);
   await until(() => manager.held(false).length === 0 && isAgreed(world, leases));
-  t.equal(manager.leases.size, SPARES, 'spare addresses are for whoever comes');
+  t.equal(manager.leases.size, SPARES, 'keeps the spare addresses');
   await leases.close();
 });
 
-test('a refusal is told in the manager’s words', async (t) => {
+test('a refused claim fails with the manager’s message', async (t) => {
   const world = worldOf(t);
   world.manager.refusal = 'Cannot lease an address of network net: it has been removed';
   const leases = await world.agent();
@@ -357,7 +367,7 @@ test('a refusal is told in the manager’s words', async (t) => {
   await leases.close();
 });
 
-test('whatever is lost, no address has two holders, and in the end all agree', async (t) => {
+test('no address gets two holders despite lost messages, and node and manager converge', async (t) => {
   const step = fc.oneof(
     fc.constantFrom('here', 'away', 'mute').map((state) => ({ do: 'state', state }) as const),
     fc.constant({ do: 'take' } as const),
@@ -404,7 +414,7 @@ test('whatever is lost, no address has two holders, and in the end all agree', a
   t.ok(runs > 0);
 });
 
-test('a recovered cluster learns the addresses of containers, and gives new spare ones', async (t) => {
+test('a recovered cluster learns the addresses of containers and grants new spare addresses', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const before = await withSpares(world);

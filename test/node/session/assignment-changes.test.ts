@@ -71,7 +71,7 @@ const NO_CHANGE: AssignmentChange = {
 };
 
 const CASES: readonly [string, Partial<AssignmentChange>, Partial<AssignmentSet>][] = [
-  ['without news', {}, {}],
+  ['with an empty change', {}, {}],
   ['with a new task', { tasks: [task('t3')] }, { tasks: [task('t1'), task('t2'), task('t3')] }],
   [
     'with a changed task, which keeps its place',
@@ -90,7 +90,7 @@ const CASES: readonly [string, Partial<AssignmentChange>, Partial<AssignmentSet>
   ],
   ['that removes what is not known', { removedTasks: ['t9'] }, {}],
   [
-    'that removes an object and brings it again',
+    'that removes an object and adds it again',
     { removedServices: ['s1'], services: [service('s1', 'again')] },
     { services: [service('s2'), service('s1', 'again')] },
   ],
@@ -110,12 +110,12 @@ for (const [name, change, expected] of CASES) {
   test(`applyChange() ${name}`, (t) => {
     const before = structuredClone(KNOWN);
     t.strictSame(applyChange(KNOWN, { ...NO_CHANGE, ...change }), { ...KNOWN, ...expected });
-    t.strictSame(KNOWN, before, 'what was known stays as it was');
+    t.strictSame(KNOWN, before, 'does not modify its input');
     t.end();
   });
 }
 
-test('contents come with the tasks that use them, and go with the last one', (t) => {
+test('secrets and configs arrive with their tasks and are dropped with the last task', (t) => {
   const using = (id: string, ...contentIds: string[]): TaskAssignment => {
     const file = { kind: 'secret', name: 's', path: '/s', uid: 0, gid: 0, mode: 0o444 } as const;
     return { ...task(id), files: contentIds.map((contentId) => ({ ...file, contentId })) };
@@ -137,13 +137,20 @@ test('contents come with the tasks that use them, and go with the last one', (t)
   t.same(
     [...usedContents([{ ...task('t5'), container }])],
     ['a1'],
-    'what a task is pulled by, too',
+    'includes registry credentials',
   );
   const second = applyChange(first, { ...NO_CHANGE, removedTasks: ['t3'] });
-  t.same(second.contents, [{ id: 'c2', data: 'BBBB' }], 'known ones need not be told again');
+  t.same(
+    second.contents,
+    [{ id: 'c2', data: 'BBBB' }],
+    'keeps known secrets that the change omits',
+  );
   const third = applyChange(second, { ...NO_CHANGE, removedTasks: ['t4'] });
   t.notOk('contents' in third);
   const stopped = { ...using('t4', 'c2'), desiredState: 'shutdown' } as const;
-  t.notOk('contents' in applyChange(second, { ...NO_CHANGE, tasks: [stopped] }), 'nor is it kept');
+  t.notOk(
+    'contents' in applyChange(second, { ...NO_CHANGE, tasks: [stopped] }),
+    'drops the secrets of a stopped task',
+  );
   t.end();
 });

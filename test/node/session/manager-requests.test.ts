@@ -4,7 +4,7 @@ import { type Test, test } from 'tap';
 import { ManagerRequests } from '../../../src/node/session/manager-requests.ts';
 import { TestAuthority } from '../../support/tls-manager.ts';
 
-/** A node's requests to managers that answer with these statuses. */
+/** Creates a node's client for fake managers that respond with the given statuses. */
 async function requestsTo(t: Test, ...statuses: readonly number[]) {
   const authority = await TestAuthority.make();
   const asked: string[] = [];
@@ -28,19 +28,19 @@ async function requestsTo(t: Test, ...statuses: readonly number[]) {
   return { requests: new ManagerRequests({ trust: () => own, managers: () => managers }), asked };
 }
 
-test('a manager that cannot answer now is not the last one that is asked', async (t) => {
+test('tries the next manager after a 503', async (t) => {
   const { requests, asked } = await requestsTo(t, 503, 200, 200);
   await requests.leave();
   t.same(asked, ['/weft/v1/leave 503', '/weft/v1/leave 200']);
 });
 
-test('a refusal is final', async (t) => {
+test('does not try another manager after a 403', async (t) => {
   const { requests, asked } = await requestsTo(t, 403, 200);
   await t.rejects(requests.leave(), { message: 'says 403' });
   t.same(asked, ['/weft/v1/leave 403']);
 });
 
-test('the last one says why nobody answers', async (t) => {
+test('throws the error of the last manager if all managers fail', async (t) => {
   const { requests, asked } = await requestsTo(t, 503, 500);
   await t.rejects(requests.leave(), { message: 'says 500' });
   t.equal(asked.length, 2);

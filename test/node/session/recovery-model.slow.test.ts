@@ -1,5 +1,6 @@
-// Three managers, and all orders in which they are cut off, forced, restored, restarted and connected again. The state,
-// the addresses and the choice of the cluster are the product's; etcd's votes, gossip and the network are modelled.
+// Model check of three managers under every order of partition, forced recovery, restore, restart
+// and reconnection. The cluster state, IPAM and the choice of cluster use the real code. etcd's
+// quorum, gossip and the network are modeled.
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -25,14 +26,14 @@ import { ManagerLab } from '../../support/manager-lab.ts';
 
 type Entries = readonly StoreEntry[];
 
-/** Clocks of the hosts, in milliseconds beside the right time: the second one is an hour slow. */
+/** Clock offsets of the hosts in milliseconds. The second host is an hour slow. */
 const CLOCKS = [0, -3_600_000, 5_000, 0];
 const POOLS = { ipv4: [{ base: '10.0.0.0/8', subnetPrefix: 24 }], ipv6: [] };
 
-/** A cluster of managers that share one state. */
+/** Group of managers that share one cluster state. */
 class Side {
   readonly state: ClusterState;
-  /** Number of managers that have a vote. */
+  /** Number of voting managers. */
   readonly votes: number;
   readonly #store: MemoryStore;
   readonly #writer: StateWriter;
@@ -70,7 +71,10 @@ class Side {
     return (await this.#store.list('')).entries;
   }
 
-  /** Gives addresses on the common network, and makes a network. @returns names of all that is given */
+  /**
+   * Allocates addresses on the shared network and creates a network. Returns the allocated
+   * addresses, subnet and VNI.
+   */
   async give(network: string, holder: string): Promise<readonly string[]> {
     return await this.#writer.write((draft) => {
       const addresses = [1, 2, 3].map(
@@ -84,18 +88,18 @@ class Side {
   }
 }
 
-/** A host whose agent manages with the state of a side, or with none. */
+/** Modeled host. `side` is the cluster that the host manages, if any. */
 interface Host {
   readonly id: string;
   side: Side | undefined;
-  /** State that the host has while it is cut off. */
+  /** Copy of the cluster state that the host holds while it is partitioned. */
   snapshot: Entries | undefined;
   watch: RecoveryWatch;
 }
 
 class Model {
   readonly hosts: Host[];
-  /** Names of all that any side has given, with the holder. */
+  /** Holder of each address, subnet and VNI that any side has allocated. */
   readonly given = new Map<string, string>();
   readonly doubled: string[] = [];
   readonly recoveries: Recovery[] = [];
@@ -123,7 +127,7 @@ class Model {
 
   async force(index: number): Promise<void> {
     const host = this.hosts[index] as Host;
-    if (host.side === undefined) return; // a worker cannot be forced to manage
+    if (host.side === undefined) return; // A worker cannot force a new cluster.
     const entries = host.snapshot?.length ? host.snapshot : await host.side.entries();
     const known = host.watch.followed?.recovery;
     await this.#recover(index, entries, { kind: 'force', nodeId: host.id, known });
@@ -143,7 +147,10 @@ class Model {
     for (const host of this.hosts) host.snapshot = undefined;
   }
 
-  /** Lets hosts hear of each other until nothing changes, and lets sides that lead give addresses. */
+  /**
+   * Exchanges announcements between hosts until nothing changes. Then every side with a quorum
+   * allocates addresses.
+   */
   async settle(): Promise<void> {
     for (let quiet = 0; quiet < 4; quiet += 1) {
       const before = this.#view();
@@ -151,7 +158,10 @@ class Model {
         for (const other of this.hosts) {
           if (other === host) continue;
           const { followed } = this.#reaches(host, other) ? other.watch : {};
-          host.watch.hear(other.id, followed && JSON.parse(JSON.stringify(followed)));
+          host.watch.receiveAnnouncement(
+            other.id,
+            followed && JSON.parse(JSON.stringify(followed)),
+          );
         }
       }
       await setImmediate();
@@ -167,7 +177,7 @@ class Model {
     }
   }
 
-  /** Sides with a majority of their votes, each with the hosts of that majority. */
+  /** Sides that have a quorum, each with the hosts that form the quorum. */
   get leading(): ReadonlyMap<Side, readonly Host[]> {
     const leading = new Map<Side, readonly Host[]>();
     for (const host of this.hosts) {
@@ -209,7 +219,7 @@ class Model {
         ask: async (manager) => this.#ask(hostOf(), this.#host(manager)),
         onFollow: async ({ recovery }) => {
           const host = hostOf();
-          // The manager of a cluster before the recovery stops, and its host becomes a worker.
+          // A manager from before the recovery stops, and its host becomes a worker.
           if (isBefore(host.side?.recovery, recovery)) host.side = undefined;
         },
       },
@@ -243,7 +253,7 @@ class Model {
   }
 }
 
-/** Events by name. The spare host is in no cluster until a backup is restored there. */
+/** Events by name. The spare host is not in a cluster until a backup is restored there. */
 const EVENTS: Readonly<Record<string, (model: Model) => Promise<void> | void>> = {
   'cut off 1': (model) => model.cut(0),
   'force 1': (model) => model.force(0),
@@ -265,7 +275,9 @@ function* ordersOf(names: readonly string[]): Generator<readonly string[]> {
   }
 }
 
-test('one cluster is left in all orders of events', { timeout: 600_000 }, async (t) => {
+test('exactly one cluster survives every order of partitions and recoveries', {
+  timeout: 600_000,
+}, async (t) => {
   const lab = await ManagerLab.start({ isStateShared: true });
   for (const index of [1, 2, 3]) {
     await FakeAgent.join(lab, `host${index}`, 'manager', { advertiseAddress: `192.0.2.${index}` });
@@ -291,7 +303,10 @@ test('one cluster is left in all orders of events', { timeout: 600_000 }, async 
   t.same(faults.slice(0, 5), []);
 });
 
-/** Compares the end of a run with the rule: the cluster that was recovered last is left, and all hosts follow it. */
+/**
+ * Returns the violations at the end of a run. Only the last recovered cluster may lead, and all
+ * hosts must follow it. No address may be allocated twice.
+ */
 function faultsOf(model: Model): readonly string[] {
   const last = model.recoveries.reduce((one, other) => (isBefore(one, other) ? other : one));
   const left = [...model.leading.keys()].map(({ recovery }) => recovery?.id);

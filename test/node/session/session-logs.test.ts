@@ -1,4 +1,4 @@
-// Logs of tasks on other nodes: real sessions, and real sockets between them and the manager.
+// Tests for reading the logs of tasks on other nodes, over real sessions and real sockets.
 import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -25,13 +25,13 @@ function record(line: string, stream: LogRecord['stream'] = 'stdout'): LogRecord
   return { timestampMs: 1_000, stream, line };
 }
 
-/** A log that is written while it is read. */
+/** Fake task log that a test can append to during a read. */
 class LiveLog {
   readonly #lines: string[] = [];
   #wake = (): void => {};
   #isOver = false;
   readonly aborted = Promise.withResolvers<void>();
-  /** How much of it was wanted. */
+  /** Options of the last read. */
   options: Parameters<ReadTaskLog>[1] | undefined;
 
   write(line: string): void {
@@ -66,7 +66,7 @@ class LiveLog {
   }
 }
 
-/** What a host says of itself when it joins. */
+/** Returns a host's join request without the token and the certificate request. */
 function joining(hostname: string): Omit<JoinRequest, 'token' | 'certificateRequest'> {
   return {
     description: description(hostname),
@@ -77,16 +77,16 @@ function joining(hostname: string): Omit<JoinRequest, 'token' | 'certificateRequ
   };
 }
 
-/** A node's session with its logs, but nothing that runs. */
+/** Test node that has a real session and fake logs, but runs no tasks. */
 interface TestNode {
   readonly identity: Member;
   readonly session: SessionClient;
   readonly removed: Promise<void>;
-  /** What it has by way of logs. */
+  /** Fake log readers by task ID. */
   readonly logs: Map<string, (options: Parameters<ReadTaskLog>[1]) => AsyncIterable<LogRecord>>;
 }
 
-/** A node, and what it proves itself with. */
+/** Join response of a node, with the node's private key. */
 interface Member extends JoinResponse {
   readonly key: string;
 }
@@ -126,12 +126,16 @@ class Cluster {
     return new Cluster(lab, server);
   }
 
-  /** The manager's address as a host name. */
+  /** Address of the manager, with a host name instead of an IP address. */
   get name(): string {
     return this.#address.replace('127.0.0.1', 'localhost');
   }
 
-  /** @param trust - What it proves itself with; by default it only believes the manager. */
+  /**
+   * Creates a client for the manager.
+   *
+   * @param trust - Client credentials. The default trusts the manager but presents no certificate.
+   */
   client(trust: ManagerTrust = this.#root): ManagerClient {
     return new ManagerClient(this.#address, () => trust);
   }
@@ -153,8 +157,8 @@ class Cluster {
   /**
    * Starts a node's session.
    *
-   * @param joinedBy - The managers that the node joined by; by default one that is gone.
-   * @param managers - Those that it knows.
+   * @param joinedBy - Address through which the node joined. The default is unreachable.
+   * @param managers - Addresses of the managers that the node knows.
    */
   async startNode(
     t: Test,
@@ -185,7 +189,7 @@ class Cluster {
     return { identity, session, removed: removed.promise, logs };
   }
 
-  /** Joins a node whose session the test reads itself. */
+  /** Joins a node whose session messages the test reads directly. */
   async startSilentNode(
     t: Test,
     hostname: string,
@@ -204,7 +208,7 @@ class Cluster {
     return { identity, nextAboutLogs };
   }
 
-  /** Runs a service with one task on each node. @returns its tasks' ids by node */
+  /** Runs a service with one task on each node. Returns the task IDs by node ID. */
   async runTasks(): Promise<Map<string, string>> {
     const spec = serviceSpec('web', 1);
     await this.lab.post('/services/create', { ...spec, Mode: { Global: {} } });
@@ -212,7 +216,7 @@ class Cluster {
     return new Map((await this.lab.liveTasks('web')).map(({ ID, NodeID }) => [NodeID, ID]));
   }
 
-  /** Asks for logs. */
+  /** Requests the logs of a service or task, in follow mode. */
   async logs(path: string): Promise<Response> {
     return await this.lab.manager.api.request(`${path}/logs?stdout=1&stderr=1&follow=1&tail=9`);
   }
@@ -233,7 +237,7 @@ async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
   return items;
 }
 
-/** The frames of an answer as they come: `1 text` for stdout, `2 text` for stderr. */
+/** Yields the frames of a log response as `1 text` for stdout and `2 text` for stderr. */
 async function* framesOf(response: Response): AsyncGenerator<string> {
   for await (const frame of response.body!) {
     const payload = new TextDecoder().decode(frame.subarray(8));
@@ -248,7 +252,7 @@ test('a node that joined by a host name finds the managers after all addresses h
   t.match(nodes.find(({ description: { hostname } }) => hostname === 'alpha')?.state, 'ready');
 });
 
-test('logs of all nodes come in one answer, whole and in order', async (t) => {
+test('service logs merge the complete, ordered logs of all nodes into one response', async (t) => {
   const local: string[] = [];
   const deps: LabOptions['deps'] = {
     taskLogs: (taskId) => {
@@ -284,7 +288,7 @@ test('logs of all nodes come in one answer, whole and in order', async (t) => {
   t.same(wanted.at(-1), [false, undefined]);
 });
 
-test('a followed log comes line by line, until its reader goes away', async (t) => {
+test('a followed log streams line by line until the client disconnects', async (t) => {
   const cluster = await Cluster.start(t);
   const node = await cluster.startNode(t, 'alpha');
   const [task] = [...(await cluster.runTasks()).values()];
@@ -308,7 +312,7 @@ test('a followed log comes line by line, until its reader goes away', async (t) 
   t.same(await all(ending), ['1 last'], 'and it ends with the task');
 });
 
-test('a reader that does not read makes the node wait', async (t) => {
+test('a slow client applies backpressure to the node that sends the log', async (t) => {
   const cluster = await Cluster.start(t);
   const node = await cluster.startNode(t, 'alpha');
   const [task] = [...(await cluster.runTasks()).values()];
@@ -321,7 +325,8 @@ test('a reader that does not read makes the node wait', async (t) => {
   });
   const reader = (await cluster.logs('/services/web')).body!.getReader();
   await reader.read();
-  // Until nothing moves any more: what was sent fills the sockets' buffers, and no memory of ours.
+  // Wait until the upload stalls. The sent records must fill only socket buffers, not the manager's
+  // memory.
   for (let before = -1, still = 0; still < 500; still = before === sent ? still + 1 : 0) {
     before = sent;
     await setImmediate();
@@ -331,7 +336,7 @@ test('a reader that does not read makes the node wait', async (t) => {
   await aborted.promise;
 });
 
-test('an answer is taken once, and of the node that was asked only', async (t) => {
+test('the manager accepts a log upload only once, and only from the requested node', async (t) => {
   const cluster = await Cluster.start(t);
   const asked = await cluster.startSilentNode(t, 'alpha');
   const other = await cluster.join('beta');
@@ -381,7 +386,7 @@ test('an answer is taken once, and of the node that was asked only', async (t) =
   t.match(await all(rest), [/^2 Cannot read .* node alpha broke off its answer: /]);
 });
 
-test('the manager’s own answer ends a log, too', async (t) => {
+test('the manager ends a log upload when the client cancels the request', async (t) => {
   const cluster = await Cluster.start(t);
   const asked = await cluster.startSilentNode(t, 'alpha');
   const [task] = [...(await cluster.runTasks()).values()];
@@ -397,7 +402,7 @@ test('the manager’s own answer ends a log, too', async (t) => {
   log.end();
 });
 
-test('what cannot be read is said, and the rest is shown', async (t) => {
+test('service logs report unreadable task logs and still show the other logs', async (t) => {
   const cluster = await Cluster.start(t);
   const silent = await cluster.startSilentNode(t, 'silent');
   const empty = await cluster.startNode(t, 'empty');
@@ -454,7 +459,7 @@ test('what cannot be read is said, and the rest is shown', async (t) => {
   t.match(await (await alone).json(), { message: /node silent did not answer within 10 seconds/ });
 });
 
-test('a node that is down or removed is named as such', async (t) => {
+test('a log request reports that the node of the task is down or removed', async (t) => {
   const cluster = await Cluster.start(t);
   const node = await cluster.startNode(t, 'alpha');
   const left = await cluster.startNode(t, 'beta');
@@ -489,7 +494,7 @@ test('a node that is down or removed is named as such', async (t) => {
   });
 });
 
-test('a log of the manager’s own host that cannot be read is one that is not available', async (t) => {
+test('an unreadable log on the manager’s own host fails with LOG_UNAVAILABLE', async (t) => {
   const failing = async function* (error: Error): AsyncGenerator<LogRecord> {
     yield record('first');
     throw error;

@@ -1,11 +1,11 @@
 import { test } from 'tap';
-import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { untilInvited } from '../../../src/node/manager/manager-promotion.ts';
-import { ManagerRequests } from '../../../src/node/session/manager-requests.ts';
+import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { untilInvited } from '../../src/node/manager-promotion.ts';
+import { ManagerRequests } from '../../src/node/session/manager-requests.ts';
 
-test('who is refused asks again, and stops at once when nobody waits for it', async (t) => {
+test('retries a failed invitation request and stops immediately when aborted', async (t) => {
   const asked = Promise.withResolvers<void>();
-  const trust = () => t.fail('nobody is there to be trusted') as never;
+  const trust = () => t.fail('no manager should be contacted') as never;
   const requests = new ManagerRequests({ trust, managers: () => [] });
   const log = { ...SILENT_LOG, info: () => asked.resolve() };
   const signal = new AbortController();
