@@ -1,4 +1,4 @@
-// Three managers whose underlay addresses change.
+// Tests a cluster of three managers whose underlay addresses change.
 import { test } from 'tap';
 import type { LabAgent } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
@@ -8,7 +8,7 @@ import { TestClient } from '../support/services.ts';
 
 const skip = !canMakeLab() && 'needs root';
 
-test('managers follow their addresses', { skip, timeout: 600_000 }, async (t) => {
+test('managers reconnect after their addresses change', { skip, timeout: 600_000 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
@@ -20,7 +20,7 @@ test('managers follow their addresses', { skip, timeout: 600_000 }, async (t) =>
   await createWeb(first, 4);
   await hosts.serve(client);
 
-  await t.test('one that leads gets another address while its agent runs', async () => {
+  await t.test('the leader gets a new address while its agent runs', async () => {
     const leader = await leaderOf(managers);
     hosts.remove(leader);
     hosts.add(leader);
@@ -28,7 +28,7 @@ test('managers follow their addresses', { skip, timeout: 600_000 }, async (t) =>
     await hosts.serve(client);
   });
 
-  await t.test('two get other addresses while their agents are down', async () => {
+  await t.test('two managers get new addresses while their agents are down', async () => {
     const [, ...others] = managers;
     await Promise.all(others.map((agent) => agent.kill()));
     for (const agent of others) {

@@ -1,4 +1,4 @@
-// Hosts whose underlay addresses change, as by a DHCP server.
+// Tests hosts whose underlay addresses change, for example through DHCP.
 import { test } from 'tap';
 import { eventually, type LabAgent } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
@@ -8,11 +8,15 @@ import { runningTasks, TestClient } from '../support/services.ts';
 
 const skip = !canMakeLab() && 'needs root';
 
-test('nodes follow their addresses, and tasks stay', { skip, timeout: 600_000 }, async (t) => {
+test('nodes keep their tasks when their addresses change', {
+  skip,
+  timeout: 600_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
-  // A node that is silent for shorter than a heartbeat keeps its tasks, however slow the machine is.
+  // A node keeps its tasks during an outage shorter than the heartbeat period. The long period
+  // allows for slow test machines.
   const request = { Spec: { Dispatcher: { HeartbeatPeriod: 40e9 } } };
   const { agents } = await startManagers(lab, { managers: 1, workers: 2 }, request);
   const [manager, second, third] = agents as readonly [LabAgent, LabAgent, LabAgent];
@@ -26,10 +30,10 @@ test('nodes follow their addresses, and tasks stay', { skip, timeout: 600_000 },
   const before = await placed();
   await hosts.serve(client);
 
-  await t.test('a worker gets another address while its agent runs', async (t) => {
+  await t.test('a worker gets a new address while its agent runs', async (t) => {
     hosts.remove(second);
     await eventually(
-      'the agent misses its address',
+      'the agent logs the loss of its address',
       async () => second.log.includes('has lost the address') || undefined,
     );
     hosts.add(second);
@@ -38,7 +42,7 @@ test('nodes follow their addresses, and tasks stay', { skip, timeout: 600_000 },
     t.same(await placed(), before, 'no task was replaced');
   });
 
-  await t.test('a worker gets another address while its agent is down', async (t) => {
+  await t.test('a worker gets a new address while its agent is down', async (t) => {
     await third.kill();
     hosts.remove(third);
     hosts.add(third);
@@ -48,7 +52,7 @@ test('nodes follow their addresses, and tasks stay', { skip, timeout: 600_000 },
     t.same(await placed(), before, 'no task was replaced');
   });
 
-  await t.test('the only manager gets another address while its agent runs', async (t) => {
+  await t.test('the only manager gets a new address while its agent runs', async (t) => {
     hosts.remove(manager);
     hosts.add(manager);
     await hosts.known(manager);
@@ -56,28 +60,31 @@ test('nodes follow their addresses, and tasks stay', { skip, timeout: 600_000 },
     t.same(await placed(), before, 'no task was replaced');
   });
 
-  await t.test('a given address is waited for, and the commands name it', async (t) => {
-    await second.stop();
-    const address = hosts.add(second);
-    await second.start({ 'advertise-addr': address });
-    await hosts.known(manager);
-    hosts.remove(second);
-    const list = await eventually('the list of nodes names the address', async () => {
-      const { stdout } = await manager.weft('node', 'ls');
-      return stdout.includes(`lacks ${address}`) ? stdout : undefined;
-    });
-    t.match(list, new RegExp(`host2 +Ready, lacks ${address}`));
-    t.match((await second.weft('status')).stdout, `${address}, which no interface has`);
-    await second.kill();
-    await second.start({ 'advertise-addr': address });
-    t.same(await placed(), before, 'tasks go on, and the agent starts');
-    hosts.restore(second);
-    await hosts.known(manager);
-    await eventually('the node is reached again', async () => {
-      const nodes = (await manager.api.json('GET', '/nodes')) as readonly ApiNode[];
-      return nodes.every(({ Status }) => Status.AddrMissing === undefined) || undefined;
-    });
-    await hosts.serve(client);
-    t.same(await placed(), before, 'no task was replaced');
-  });
+  await t.test(
+    'an agent waits for a missing --advertise-addr, and the CLI reports the address',
+    async (t) => {
+      await second.stop();
+      const address = hosts.add(second);
+      await second.start({ 'advertise-addr': address });
+      await hosts.known(manager);
+      hosts.remove(second);
+      const list = await eventually('node ls shows the missing address', async () => {
+        const { stdout } = await manager.weft('node', 'ls');
+        return stdout.includes(`lacks ${address}`) ? stdout : undefined;
+      });
+      t.match(list, new RegExp(`host2 +Ready, lacks ${address}`));
+      t.match((await second.weft('status')).stdout, `${address}, which no interface has`);
+      await second.kill();
+      await second.start({ 'advertise-addr': address });
+      t.same(await placed(), before, 'the agent starts, and the tasks keep running');
+      hosts.restore(second);
+      await hosts.known(manager);
+      await eventually('no node reports a missing address', async () => {
+        const nodes = (await manager.api.json('GET', '/nodes')) as readonly ApiNode[];
+        return nodes.every(({ Status }) => Status.AddrMissing === undefined) || undefined;
+      });
+      await hosts.serve(client);
+      t.same(await placed(), before, 'no task was replaced');
+    },
+  );
 });

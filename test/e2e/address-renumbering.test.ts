@@ -1,4 +1,4 @@
-// All hosts of a cluster with three managers get other addresses at once.
+// Tests a cluster of three managers in which all hosts get new addresses at once.
 import { test } from 'tap';
 import { eventually, type LabAgent } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
@@ -13,7 +13,7 @@ interface WeftStatus {
 
 const skip = !canMakeLab() && 'needs root';
 
-test('a renumbered site finds itself again by one address', {
+test('a renumbered cluster reconnects when its nodes get the new address of one manager', {
   skip,
   timeout: 600_000,
 }, async (t) => {
@@ -41,7 +41,7 @@ test('a renumbered site finds itself again by one address', {
       }) || undefined
     );
   };
-  await eventually('no node has a manager', hasNoManager, 120_000);
+  await eventually('all nodes have a new address and no session', hasNoManager, 120_000);
   for (const agent of others) {
     await agent.weft('join', '--token', token, `${hosts.addressOf(found)}:2377`);
   }

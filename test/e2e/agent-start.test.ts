@@ -1,13 +1,13 @@
-// Requests to an agent that has just been started again.
+// Tests API requests to an agent that is restarting.
 import { test } from 'tap';
 import { HttpError } from '../../src/io/http-client.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { startManagers } from '../support/manager-hosts.ts';
 
-/** Answers of a host that is no manager, or in no cluster. */
+/** Pattern of the responses of a host that is not a manager or not in a cluster. */
 const WRONG = /not a swarm manager|inactive|"cluster":null|not part of a swarm/;
 
-test('a manager that starts again never says that it is none', {
+test('a restarting manager never responds that it is not a manager', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {

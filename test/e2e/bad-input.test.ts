@@ -1,4 +1,5 @@
-// What people get wrong, through the real command line and agent: a sentence, exit code 1, nothing made.
+// Tests user mistakes with the real CLI and agent. Each mistake must print a clear message, exit
+// with code 1 and create nothing.
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { test } from 'tap';
@@ -12,7 +13,7 @@ import {
   TestClient,
 } from '../support/services.ts';
 
-/** Longest a refusal may take; without it a test of a command that hangs would hang, too. */
+/** Timeout for a command that must fail. Keeps a hanging command from blocking the test. */
 const REFUSAL_MS = 30_000;
 
 interface Refusal {
@@ -34,7 +35,10 @@ async function refusal(
 const CREATE = ['service', 'create', '--runtime', 'process'];
 const SLEEP = ['sleep', 'infinity'];
 
-test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, async (t) => {
+test('bad input is refused with a clear message', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const cluster = await startCluster(lab, 1);
@@ -58,7 +62,7 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
     spare: (await statusOf(spare)).cluster,
   });
 
-  await t.test('commands', async (t) => {
+  await t.test('invalid commands exit with code 1 and change nothing', async (t) => {
     const before = await lists();
     const address = `${manager.host.address}:2377`;
     const wrong = `SWMTKN-1-${'0'.repeat(50)}-${'0'.repeat(25)}`;
@@ -90,14 +94,14 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
           /10\.50\.0\.128\/25.*app/s,
         ],
         [
-          'a gateway outside',
+          'a gateway outside the subnet',
           manager,
           ['network', 'create', '--subnet', '10.51.0.0/24', '--gateway', '10.52.0.1', 'n'],
           /10\.52\.0\.1/,
         ],
-        ['a network’s name', manager, ['network', 'create', 'app'], /app already exists/],
+        ['a duplicate network name', manager, ['network', 'create', 'app'], /app already exists/],
         [
-          'a service’s name',
+          'a duplicate service name',
           manager,
           [...CREATE, '--name', 'web', ...SLEEP],
           /web.*exist|exist.*web/i,
@@ -120,15 +124,20 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
         ['a negative scale', manager, ['service', 'scale', 'web=-1'], /web=-1/],
         ['a network in use', manager, ['network', 'rm', 'app'], /app.*(in use|used)/s],
         ['joining twice', manager, ['join', '--token', wrong, address], /already part of a swarm/],
-        ['making a second cluster', manager, ['init'], /already part of a swarm/],
+        ['creating a second cluster', manager, ['init'], /already part of a swarm/],
         ['leaving as the only manager', manager, ['leave'], /--force/],
         ['a foreign token', spare, ['join', '--token', wrong, address], /token/i],
         ['a wrong token', spare, ['join', '--token', changed, address], /token/i],
-        ['no manager there', spare, ['join', '--token', wrong, '172.30.0.1:9'], /172\.30\.0\.1:9/],
+        [
+          'no manager at the address',
+          spare,
+          ['join', '--token', wrong, '172.30.0.1:9'],
+          /172\.30\.0\.1:9/,
+        ],
         ['no cluster', spare, ['service', 'ls'], /not a swarm manager/],
         ['nothing to leave', spare, ['leave'], /not part of a swarm/],
         [
-          'an advertised address of another',
+          'an advertised address of another host',
           spare,
           ['init', '--advertise-addr', '192.0.2.9'],
           /192\.0\.2\.9/,
@@ -139,7 +148,7 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
       const command = [process.execPath, WEFT, '-H', url, ...args];
       const found = await refusal(lab, agent.host, command);
       t.match(found, { code: 1, stdout: '', stderr: says }, `${what}: ${found?.stderr.trim()}`);
-      t.notMatch(found?.stderr, /\n\s+at /, 'no stack');
+      t.notMatch(found?.stderr, /\n\s+at /, 'no stack trace');
     }
     const found = await refusal(lab, manager.host, [
       process.execPath,
@@ -155,11 +164,12 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
       { code: 1, stderr: /weft agent/ },
       'no agent',
     );
-    t.same(await lists(), before, 'nothing was made, changed or removed');
+    t.same(await lists(), before, 'nothing was created, changed or removed');
   });
 
-  await t.test('a subnet that the host has a route to', async (t) => {
-    // Routes are read when the cluster is made: this cluster knows those of its first day.
+  await t.test('a subnet that overlaps a route of the host is refused', async (t) => {
+    // The manager reads the host's routes only when it creates the cluster, so this test needs a
+    // new cluster.
     const host = lab.addHost('routed');
     lab.ip(['route add 10.0.0.0/24 dev eth0', 'route add 10.66.0.0/16 dev eth0'], host);
     const agent = new LabAgent(lab, host);
@@ -172,56 +182,66 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
     const [network] = JSON.parse(stdout) as {
       readonly IPAM: { readonly Config: readonly { readonly Subnet: string }[] };
     }[];
-    t.not(network?.IPAM.Config[0]?.Subnet, '10.0.0.0/24', 'nor is one chosen by itself');
+    t.not(
+      network?.IPAM.Config[0]?.Subnet,
+      '10.0.0.0/24',
+      'automatic allocation also avoids routed subnets',
+    );
     await agent.weft('leave', '--force');
     await agent.kill();
   });
 
-  await t.test('a port that a process of the host holds', async (t) => {
-    const listener = `require('net').createServer().listen(9090, () => console.log('listening'))`;
-    const holder = lab.spawn(manager.host, [process.execPath, '-e', listener]);
-    await new Promise((resolve) => holder.stdout?.once('data', resolve));
-    const taken = [
-      ...CREATE,
-      '-d',
-      '--name',
-      'taken',
-      '-p',
-      `9090:${HTTP_PORT}`,
-      ...SERVER_COMMAND,
-    ];
-    const before = await lists();
-    const stderr = await manager.refused(...taken);
-    t.match(stderr, new RegExp(`9090.*pid ${holder.pid}`), stderr.trim());
-    t.same(await lists(), before, 'nothing was made');
-    const isGone = once(holder, 'exit');
-    holder.kill();
-    await isGone;
-    await manager.weft(...taken);
+  await t.test(
+    'a published port that a host process listens on is refused or reported as a conflict',
+    async (t) => {
+      const listener = `require('net').createServer().listen(9090, () => console.log('listening'))`;
+      const holder = lab.spawn(manager.host, [process.execPath, '-e', listener]);
+      await new Promise((resolve) => holder.stdout?.once('data', resolve));
+      const taken = [
+        ...CREATE,
+        '-d',
+        '--name',
+        'taken',
+        '-p',
+        `9090:${HTTP_PORT}`,
+        ...SERVER_COMMAND,
+      ];
+      const before = await lists();
+      const stderr = await manager.refused(...taken);
+      t.match(stderr, new RegExp(`9090.*pid ${holder.pid}`), stderr.trim());
+      t.same(await lists(), before, 'nothing was created');
+      const isGone = once(holder, 'exit');
+      holder.kill();
+      await isGone;
+      await manager.weft(...taken);
 
-    // On another host of the cluster it is known only later.
-    const other = lab.spawn(spare.host, [process.execPath, '-e', listener]);
-    await new Promise((resolve) => other.stdout?.once('data', resolve));
-    const { stdout: token } = await manager.weft('join-token', '-q', 'worker');
-    await spare.weft('join', '--token', token.trim(), `${manager.host.address}:2377`);
-    const { portConflicts } = await eventually('the conflict is known', async () => {
-      const status = await statusOf(spare);
-      return status.portConflicts?.length ? status : undefined;
-    });
-    t.match(portConflicts, [{ port: 9090, holder: new RegExp(`\\(pid ${other.pid}\\)`) }]);
-    t.match((await spare.weft('status')).stdout, new RegExp(`9090/tcp.*pid ${other.pid}`));
-    const { stdout } = await lab.exec(spare.host, ['nft', 'list', 'table', 'inet', 'weft']);
-    t.notMatch(stdout, '9090', 'the process keeps its port');
-    t.match(stdout, '8080', 'and the other services keep theirs');
-    await manager.weft('service', 'rm', 'taken');
-    other.kill();
-  });
+      // weft detects a port conflict on another host only after the service exists.
+      const other = lab.spawn(spare.host, [process.execPath, '-e', listener]);
+      await new Promise((resolve) => other.stdout?.once('data', resolve));
+      const { stdout: token } = await manager.weft('join-token', '-q', 'worker');
+      await spare.weft('join', '--token', token.trim(), `${manager.host.address}:2377`);
+      const { portConflicts } = await eventually(
+        'the status reports the port conflict',
+        async () => {
+          const status = await statusOf(spare);
+          return status.portConflicts?.length ? status : undefined;
+        },
+      );
+      t.match(portConflicts, [{ port: 9090, holder: new RegExp(`\\(pid ${other.pid}\\)`) }]);
+      t.match((await spare.weft('status')).stdout, new RegExp(`9090/tcp.*pid ${other.pid}`));
+      const { stdout } = await lab.exec(spare.host, ['nft', 'list', 'table', 'inet', 'weft']);
+      t.notMatch(stdout, '9090', 'the process keeps its port');
+      t.match(stdout, '8080', 'the other service keeps its published port');
+      await manager.weft('service', 'rm', 'taken');
+      other.kill();
+    },
+  );
 
-  await t.test('a command that does not exist', async (t) => {
+  await t.test('a task whose program does not exist reports the path', async (t) => {
     await manager.weft(
       ...[...CREATE, '-d', '--name', 'lost', '--restart-condition', 'none', '/no/such/program'],
     );
-    const error = await eventually('the task says why', async () => {
+    const error = await eventually('the task reports an error', async () => {
       const tasks = await manager.list('service', 'ps', '--no-trunc', 'lost');
       return tasks.find(({ Error: error }) => error)?.Error;
     });
@@ -229,7 +249,7 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
     await manager.weft('service', 'rm', 'lost');
   });
 
-  await t.test('an agent on a host that lacks something', async (t) => {
+  await t.test('an agent refuses to start and lists every missing requirement', async (t) => {
     const host = lab.addHost('poor');
     const folder = `${lab.folder}/poor`;
     mkdirSync(folder);
@@ -238,34 +258,34 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
     const noTun = ['unshare', '-m', 'sh', '-c', 'mount -t tmpfs none /dev/net; exec "$@"', 'sh'];
     const withoutTun = await refusal(lab, host, [...noTun, ...args]);
     t.match(withoutTun, { code: 1, stderr: /\/dev\/net\/tun \(ENOENT\).*modprobe tun/s });
-    t.notMatch(withoutTun?.stderr, 'CAP_', 'and nothing else is missing');
+    t.notMatch(withoutTun?.stderr, 'CAP_', 'no capability is reported as missing');
 
     const nobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups'];
     const bare = [...noTun, ...nobody, '--inh-caps=-all', '--bounding-set=-all'];
     const unprivileged = await refusal(lab, host, [...bare, ...args]);
     t.match(unprivileged, { code: 1, stderr: /^weft: Cannot start the agent/ });
     for (const what of ['CAP_NET_ADMIN', 'CAP_SYS_ADMIN', '/dev/net/tun', 'sudo weft']) {
-      t.match(unprivileged?.stderr, what, `${what} is named, all at once`);
+      t.match(unprivileged?.stderr, what, `the same message names ${what}`);
     }
-    t.notMatch(unprivileged?.stderr, /\n\s+at /, 'no stack');
-    t.notOk(existsSync(`${folder}/state`), 'nothing was made');
+    t.notMatch(unprivileged?.stderr, /\n\s+at /, 'no stack trace');
+    t.notOk(existsSync(`${folder}/state`), 'nothing was created');
     t.notOk(existsSync(`${folder}/run`));
     const flags = await refusal(lab, host, [...args, '--gossip-port', '0', '--netns-prefix', 'x']);
     t.match(flags, { code: 1, stderr: /--gossip-port "0".*--netns-prefix "x"/s }, 'bad flags');
     t.match((await lab.exec(host, ['ip', '-br', 'link'])).stdout, /^lo.*\neth0\S*.*\n$/);
   });
 
-  await t.test('a port that another program has', async (t) => {
+  await t.test('init fails cleanly while another program uses the VXLAN port', async (t) => {
     const host = lab.addHost('busy');
     const listener = `require('dgram').createSocket('udp4').bind(4789, () => console.log('bound'))`;
     const holder = lab.spawn(host, [process.execPath, '-e', listener]);
     await new Promise((resolve) => holder.stdout?.once('data', resolve));
     const agent = new LabAgent(lab, host);
     await agent.start();
-    t.match(await agent.refused('init'), /4789/, 'the data path’s');
-    t.equal((await statusOf(agent)).cluster, undefined, 'no cluster is half-made');
+    t.match(await agent.refused('init'), /4789/, 'the error names the VXLAN port');
+    t.equal((await statusOf(agent)).cluster, undefined, 'the failed init leaves no cluster behind');
     holder.kill();
-    await eventually('it works once the port is free', async () => {
+    await eventually('init succeeds once the port is free', async () => {
       return (await agent.weft('init').catch(() => undefined)) && true;
     });
     await agent.kill();
@@ -273,5 +293,5 @@ test('bad input', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, asy
 
   const client = await TestClient.start(lab, spare.host);
   const [reply] = await client.get([`http://${manager.host.address}:8080`], 1);
-  t.equal(reply?.ok, true, 'after all that the service answers');
+  t.equal(reply?.ok, true, 'the service still responds');
 });

@@ -1,4 +1,4 @@
-// What `weft capture`, `weft flows` and the counters of peers show of real packets.
+// Tests `weft capture`, `weft flows` and the per-peer counters with real packets.
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -20,7 +20,7 @@ import {
 const PINGS = 5;
 const PUBLISHED = 8080;
 
-/** What a ping of a capture is, as `web.1 in request 10.0.1.5 > 10.0.1.6`. */
+/** Describes a captured ping, for example as `web.1 in request 10.0.1.5 > 10.0.1.6`. */
 function pingOf({ interface: { name }, direction, bytes }: CapturedPacket): string | undefined {
   if (bytes.readUInt16BE(12) !== 0x0800 || bytes[23] !== PROTO_ICMP) return undefined;
   const kind = { 8: 'request', 0: 'reply' }[bytes[34] ?? -1];
@@ -28,7 +28,7 @@ function pingOf({ interface: { name }, direction, bytes }: CapturedPacket): stri
   return `${name} ${direction} ${kind} ${from} > ${to}`;
 }
 
-/** How often each ping was seen. */
+/** Counts the pings in a capture file, grouped by their {@link pingOf} description. */
 function pingsIn({ packets }: CaptureFile): Readonly<Record<string, number>> {
   const counts: Record<string, number> = {};
   for (const ping of packets.map(pingOf)) {
@@ -37,7 +37,7 @@ function pingsIn({ packets }: CaptureFile): Readonly<Record<string, number>> {
   return counts;
 }
 
-/** A `weft capture` that runs in a host, with its output in a file. */
+/** A `weft capture` process that runs on a host and writes to a file. */
 class CaptureRun {
   readonly #ended: Promise<unknown>;
   readonly #file: string;
@@ -55,7 +55,7 @@ class CaptureRun {
     this.#ended = once(this.#child, 'exit');
   }
 
-  /** Waits until the capture has started: the section's header is there. */
+  /** Waits until the capture has started, which the pcapng section header in the file shows. */
   async started(): Promise<void> {
     await eventually('the capture starts', async () => {
       if (this.#child.exitCode !== null) throw new Error(this.#errors);
@@ -63,7 +63,7 @@ class CaptureRun {
     });
   }
 
-  /** Presses Ctrl-C, and reads what was written. */
+  /** Stops the capture with SIGINT and returns the parsed file. */
   async interrupted(): Promise<CaptureFile> {
     this.#child.kill('SIGINT');
     return await this.ended();
@@ -78,7 +78,7 @@ class CaptureRun {
     return this.#child.exitCode === null;
   }
 
-  /** What it said at its end. */
+  /** Standard error output of the capture, including the final summary. */
   get errors(): string {
     return this.#errors;
   }
@@ -96,7 +96,7 @@ function shortName(service: string, { slot }: PlacedTask): string {
   return `${service}.${slot}`;
 }
 
-/** The same as Wireshark's own programs read it, if they are here. */
+/** Checks that Wireshark's `capinfos`, if installed, counts the expected number of packets. */
 function readByWireshark(t: Test, file: string, expected: number): void {
   let output: string;
   try {
@@ -109,7 +109,7 @@ function readByWireshark(t: Test, file: string, expected: number): void {
   t.match(output, new RegExp(`Number of packets:\\s+${expected}\\b`));
 }
 
-test('packets, flows and peers can be seen', {
+test('the CLI shows packets, flows and peer counters', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
@@ -135,67 +135,76 @@ test('packets, flows and peers can be seen', {
     tasks.find((task) => task.agent === agent)!;
   const here = on(app, manager);
   const there = on(app, worker);
-  /** One by one: of several, ping does not wait long for the last answer. */
+  /**
+   * Sends each ping with its own process. With `-c` above 1, ping waits only briefly for the last
+   * reply.
+   */
   const ping = async (from: PlacedTask, to: PlacedTask, count = PINGS): Promise<void> => {
     for (let sent = 0; sent < count; sent += 1) {
       await lab.exec(from.netns, ['ping', '-c', '1', '-W', '5', to.address]);
     }
   };
-  await ping(here, there, 1); // what follows finds its way at once
+  await ping(here, there, 1); // Resolves the neighbor before the captures start.
 
-  await t.test('a capture has both ways of a ping, and nothing of another network', async (t) => {
-    const runs = {
-      all: new CaptureRun(lab, manager, 'all', ['app']),
-      task: new CaptureRun(lab, manager, 'task', ['app', '--task', shortName('app', here)]),
-      peer: new CaptureRun(lab, manager, 'peer', ['app', '--peer', 'host2', '-s', '60']),
-      other: new CaptureRun(lab, manager, 'other', ['other']),
-    };
-    for (const run of Object.values(runs)) await run.started();
-    t.match(
-      await manager.refused('capture', 'app'),
-      'Cannot start a capture: 4 run on this node already',
-    );
-    await Promise.all([ping(here, there), ping(on(other, manager), on(other, worker))]);
-    const atTask = shortName('app', here);
-    const fromTask = {
-      [`${atTask} in request ${here.address} > ${there.address}`]: PINGS,
-      [`${atTask} out reply ${there.address} > ${here.address}`]: PINGS,
-    };
-    const fromPeer = {
-      [`peer host2 out request ${here.address} > ${there.address}`]: PINGS,
-      [`peer host2 in reply ${there.address} > ${here.address}`]: PINGS,
-    };
-    const all = await runs.all.interrupted();
-    t.same(pingsIn(all), { ...fromTask, ...fromPeer });
-    t.same(pingsIn(await runs.task.interrupted()), fromTask);
-    const peer = await runs.peer.interrupted();
-    t.same(pingsIn(peer), fromPeer);
-    t.ok(
-      peer.packets.every(({ bytes, originalBytes }) => bytes.length === 60 && originalBytes === 98),
-      'cut at the snaplen',
-    );
-    const elsewhere = Object.keys(pingsIn(await runs.other.interrupted()));
-    t.equal(elsewhere.length, 4);
-    t.notOk(elsewhere.some((one) => one.includes(here.address)));
-    t.match(runs.all.errors, new RegExp(`^${all.packets.length} frames captured, 0 dropped\n$`));
-    readByWireshark(t, `${lab.folder}/all.pcapng`, all.packets.length);
-    const nowUs = Date.now() * 1_000;
-    t.ok(
-      all.packets.every(({ timeUs }) => Math.abs(nowUs - timeUs) < 60e6),
-      'times are those of the wall clock',
-    );
-  });
+  await t.test(
+    'a capture contains both directions of a ping and no frames of other networks',
+    async (t) => {
+      const runs = {
+        all: new CaptureRun(lab, manager, 'all', ['app']),
+        task: new CaptureRun(lab, manager, 'task', ['app', '--task', shortName('app', here)]),
+        peer: new CaptureRun(lab, manager, 'peer', ['app', '--peer', 'host2', '-s', '60']),
+        other: new CaptureRun(lab, manager, 'other', ['other']),
+      };
+      for (const run of Object.values(runs)) await run.started();
+      t.match(
+        await manager.refused('capture', 'app'),
+        'Cannot start a capture: 4 run on this node already',
+      );
+      await Promise.all([ping(here, there), ping(on(other, manager), on(other, worker))]);
+      const atTask = shortName('app', here);
+      const fromTask = {
+        [`${atTask} in request ${here.address} > ${there.address}`]: PINGS,
+        [`${atTask} out reply ${there.address} > ${here.address}`]: PINGS,
+      };
+      const fromPeer = {
+        [`peer host2 out request ${here.address} > ${there.address}`]: PINGS,
+        [`peer host2 in reply ${there.address} > ${here.address}`]: PINGS,
+      };
+      const all = await runs.all.interrupted();
+      t.same(pingsIn(all), { ...fromTask, ...fromPeer });
+      t.same(pingsIn(await runs.task.interrupted()), fromTask);
+      const peer = await runs.peer.interrupted();
+      t.same(pingsIn(peer), fromPeer);
+      t.ok(
+        peer.packets.every(
+          ({ bytes, originalBytes }) => bytes.length === 60 && originalBytes === 98,
+        ),
+        'frames are truncated to the snaplen',
+      );
+      const elsewhere = Object.keys(pingsIn(await runs.other.interrupted()));
+      t.equal(elsewhere.length, 4);
+      t.notOk(elsewhere.some((one) => one.includes(here.address)));
+      t.match(runs.all.errors, new RegExp(`^${all.packets.length} frames captured, 0 dropped\n$`));
+      readByWireshark(t, `${lab.folder}/all.pcapng`, all.packets.length);
+      const nowUs = Date.now() * 1_000;
+      t.ok(
+        all.packets.every(({ timeUs }) => Math.abs(nowUs - timeUs) < 60e6),
+        'timestamps follow the wall clock',
+      );
+    },
+  );
 
-  await t.test('a capture keeps superframes whole, and ends by its count', async (t) => {
-    // TCP begins with small bursts, and the slower the machine is the longer.
+  await t.test('a capture keeps superframes whole and stops at the packet count', async (t) => {
+    // TCP slow start sends small bursts first. The count is high because this phase lasts longer on
+    // a slow machine.
     const [name, count] = [shortName('app', here), 1_000];
     const run = new CaptureRun(lab, manager, 'bulk', ['app', '--task', name, '-c', String(count)]);
     await run.started();
     const client = await TestClient.start(lab, here.netns);
-    // A fast machine sends more than a capture takes, so one transfer may not be enough.
+    // On a fast machine the capture drops frames, so one transfer may not reach the count.
     while (run.isRunning) {
       const { sent, received } = await client.upload(`http://${there.address}`, 64 * 1024 * 1024);
-      t.equal(received, sent, 'the transfer is as it was sent');
+      t.equal(received, sent, 'the upload arrives intact');
     }
     const { packets, interfaces } = await run.ended();
     t.equal(packets.length, count);
@@ -207,58 +216,64 @@ test('packets, flows and peers can be seen', {
       packets.some(
         ({ bytes, originalBytes }) => bytes.length > 10_000 && bytes.length === originalBytes,
       ),
-      'some frames stand for many segments',
+      'some frames are complete superframes',
     );
   });
 
-  await t.test('names that are not there are refused with those that are', async (t) => {
-    for (const [args, message] of [
-      [['nowhere'], /Cannot find "nowhere" among the networks: expected .*app/],
-      [
-        ['app', '--task', 'x'],
-        /Cannot find "x" among the tasks of this node on the network app: expected app\.\d/,
-      ],
-      [['app', '--peer', 'x'], /Cannot find "x" among the peers: expected host2/],
-    ] as const) {
-      t.match(await manager.refused('capture', ...args), message);
-    }
-  });
+  await t.test(
+    'an unknown network, task or peer is refused with a list of valid names',
+    async (t) => {
+      for (const [args, message] of [
+        [['nowhere'], /Cannot find "nowhere" among the networks: expected .*app/],
+        [
+          ['app', '--task', 'x'],
+          /Cannot find "x" among the tasks of this node on the network app: expected app\.\d/,
+        ],
+        [['app', '--peer', 'x'], /Cannot find "x" among the peers: expected host2/],
+      ] as const) {
+        t.match(await manager.refused('capture', ...args), message);
+      }
+    },
+  );
 
-  await t.test('flows are listed where they are balanced, and where they return', async (t) => {
-    const { vip } = await vipOf(cluster, 'app', 'app');
-    const inside = await TestClient.start(lab, here.netns);
-    const client = await TestClient.start(lab, outside);
-    await inside.get([`http://${vip}`], 4);
-    await client.get([`http://${manager.host.address}:${PUBLISHED}`], 40);
-    const flows = await manager.list('flows', '--network', 'app');
-    const wayOf = (way: string) => flows.filter((flow) => flow.way === way);
-    t.equal(wayOf('vip').length, 4);
-    for (const flow of wayOf('vip')) {
-      t.match(flow, { protocol: 'tcp', vip: `${vip}:80`, service: 'app', network: 'app' });
-      t.ok(flow.client?.startsWith(`${here.address}:`));
-    }
-    t.equal(wayOf('published').length, 40);
-    t.ok(wayOf('published').every((flow) => flow.client?.startsWith(`${outside.address}:`)));
-    const returned = await worker!.list(
-      'flows',
-      '--service',
-      'app',
-      '--task',
-      shortName('app', there),
-    );
-    const back = returned.filter((flow) => flow.way === 'return');
-    t.ok(back.length > 0);
-    for (const flow of back) {
-      t.match(flow, {
-        via: `${manager.host.address}:4789`,
-        backend: `${there.address}:${HTTP_PORT}`,
-      });
-    }
-    t.same(await manager.list('flows', '--service', 'other'), []);
-    t.equal((await manager.list('flows', '--limit', '3')).length, 3);
-  });
+  await t.test(
+    'flows are listed on the balancing node and on the node of the backend',
+    async (t) => {
+      const { vip } = await vipOf(cluster, 'app', 'app');
+      const inside = await TestClient.start(lab, here.netns);
+      const client = await TestClient.start(lab, outside);
+      await inside.get([`http://${vip}`], 4);
+      await client.get([`http://${manager.host.address}:${PUBLISHED}`], 40);
+      const flows = await manager.list('flows', '--network', 'app');
+      const wayOf = (way: string) => flows.filter((flow) => flow.way === way);
+      t.equal(wayOf('vip').length, 4);
+      for (const flow of wayOf('vip')) {
+        t.match(flow, { protocol: 'tcp', vip: `${vip}:80`, service: 'app', network: 'app' });
+        t.ok(flow.client?.startsWith(`${here.address}:`));
+      }
+      t.equal(wayOf('published').length, 40);
+      t.ok(wayOf('published').every((flow) => flow.client?.startsWith(`${outside.address}:`)));
+      const returned = await worker!.list(
+        'flows',
+        '--service',
+        'app',
+        '--task',
+        shortName('app', there),
+      );
+      const back = returned.filter((flow) => flow.way === 'return');
+      t.ok(back.length > 0);
+      for (const flow of back) {
+        t.match(flow, {
+          via: `${manager.host.address}:4789`,
+          backend: `${there.address}:${HTTP_PORT}`,
+        });
+      }
+      t.same(await manager.list('flows', '--service', 'other'), []);
+      t.equal((await manager.list('flows', '--limit', '3')).length, 3);
+    },
+  );
 
-  await t.test('peers are counted apart', async (t) => {
+  await t.test('traffic is counted per peer', async (t) => {
     const peers = async () => {
       const status = (await manager.api.json('GET', '/weft/status')) as {
         readonly peers: readonly {

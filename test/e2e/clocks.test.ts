@@ -1,4 +1,5 @@
-// Hosts whose clocks are wrong: they join where that is safe, and the messages name the clock.
+// Tests hosts with wrong clocks. Such a host joins if that is safe, and error messages name the
+// clock as the cause.
 import { test } from 'tap';
 import { LabAgent, startCluster } from '../support/cluster.ts';
 import { giveOwnClock, setClock } from '../support/faults.ts';
@@ -7,7 +8,7 @@ import { join, logOnFailure } from '../support/manager-hosts.ts';
 
 const HOUR_S = 3_600;
 
-test('a host with a wrong clock', {
+test('a host with a wrong clock joins only if that is safe, and messages name the clock', {
   skip: !canMakeLab() && 'needs root',
   timeout: 400_000,
 }, async (t) => {

@@ -1,4 +1,4 @@
-// Three hosts with an agent each, a client outside and everything that a service is made of.
+// Tests the life cycle of services on three hosts, with a client outside the cluster.
 import { existsSync, readdirSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, type LabAgent, startCluster, taskNetns } from '../support/cluster.ts';
@@ -20,10 +20,10 @@ import {
 const PUBLISHED = 8080;
 const PUBLISHED_UDP = 5300;
 const MEGABYTES_20 = 20 * 1024 * 1024;
-/** Whole, with fragments beyond the overlay's MTU, and close to the largest of UDP. */
+/** UDP payload sizes: two that fit the overlay's MTU, and two that need fragmentation. */
 const DATAGRAM_BYTES = [1, 1_400, 9_000, 60_000];
 
-/** Metric families that documentation promises, on a manager with a running service. */
+/** Documented metric families that a manager with a running service must export. */
 const METRIC_FAMILIES = [
   'weft_port_frames_total',
   'weft_port_bytes_total',
@@ -56,12 +56,15 @@ const METRIC_FAMILIES = [
   'process_resident_memory_bytes',
 ];
 
-/** Lines of an agent's log that tell of errors (pino's level 50 and above). */
+/** Returns the error lines of an agent's log (pino level 50 and above). */
 function errorsOf({ log }: LabAgent): readonly string[] {
   return log.split('\n').filter((line) => /^\{"level":[56]0,/.test(line));
 }
 
-test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, async (t) => {
+test('a cluster of three hosts runs, scales and removes services', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
@@ -101,20 +104,23 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
   const names = ['web.1', 'web.2', 'web.3'];
   const taskNumbers = (replies: readonly Reply[]): string[] =>
     Object.keys(tally(replies.map((reply) => reply.task?.split('.').slice(0, 2).join('.')))).sort();
-  // A service is up when its tasks run; every node hears of a backend a moment later.
+  // A service counts as up once its tasks run. The nodes learn about the backends slightly later.
   await eventually('every host serves the published port', async () => {
     const replies = await client.get(urls, 3);
     return replies.every(({ ok }) => ok) || undefined;
   });
 
-  /** Asks until all replicas of `web` have answered: one whose agent stands still gets no new flows for a while. */
+  /**
+   * Repeats the requests until every replica of `web` has responded. A replica whose agent stalls
+   * temporarily gets no new flows.
+   */
   const allServe = async (what: string, ask: () => Promise<readonly Reply[]>): Promise<void> => {
     await eventually(`all replicas serve ${what}`, async () => {
       return taskNumbers(await ask()).join() === names.join() || undefined;
     });
   };
 
-  t.test('the published port is served by every host, with the client’s own address', async (t) => {
+  t.test('every host serves the published port and preserves the client’s address', async (t) => {
     for (const [index, url] of urls.entries()) {
       const replies = await client.get([url], 60);
       t.same(
@@ -132,7 +138,7 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     }
   });
 
-  t.test('a client may call all hosts by one local port', async (t) => {
+  t.test('a client can connect to all hosts from the same source port', async (t) => {
     const repeatedSyns = async (): Promise<number> => {
       const { stdout } = await lab.exec(outside, ['nstat', '-asz', 'TcpExtTCPSynRetrans']);
       return Number(/TcpExtTCPSynRetrans +(\d+)/.exec(stdout)?.[1]);
@@ -142,9 +148,12 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     t.same(
       replies.filter(({ ok }) => !ok),
       [],
-      'all are answered',
+      'all requests succeed',
     );
-    t.ok((await repeatedSyns()) - before < replies.length / 10, 'at the first SYN');
+    t.ok(
+      (await repeatedSyns()) - before < replies.length / 10,
+      'fewer than 10% of the SYNs are retransmitted',
+    );
   });
 
   t.test('the VIP reaches all replicas from another task', async (t) => {
@@ -161,29 +170,29 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     await t.resolves(pings(fourth!.netns, gateway), 'ping of the gateway');
     for (const { address } of web) {
       await t.resolves(pings(fourth!.netns, address), `ping of ${address}`);
-      await t.resolves(pings(fourth!.netns, address, 20_000), 'in fragments');
+      await t.resolves(pings(fourth!.netns, address, 20_000), 'fragmented ping');
       t.same(
         (await task.get([`http://${address}`], 1)).map(({ ok }) => ok),
         [true],
-        'direct',
+        'HTTP request to the task’s own address',
       );
     }
-    // A task that calls its own service may meet itself.
+    // A task that connects to its own service can be balanced to itself.
     const self = await TestClient.start(lab, web[0]!.netns);
     await allServe('a replica', () => self.get([`http://${vip}`], 60));
   });
 
-  t.test('20 MB arrive as they were sent', async (t) => {
+  t.test('transfers of 20 MB arrive intact', async (t) => {
     for (const [what, from, base] of [
       ['the published port', client, urls[0]],
       ['the published port of another host', client, urls[1]],
       ['the VIP', task, `http://${vip}`],
     ] as const) {
       const up = await from.upload(String(base), MEGABYTES_20);
-      t.equal(up.received, up.sent, `up through ${what}`);
+      t.equal(up.received, up.sent, `upload through ${what}`);
       const down = await from.download(String(base), MEGABYTES_20);
       t.equal(down.bytes, MEGABYTES_20);
-      t.equal(down.received, down.sent, `down through ${what}`);
+      t.equal(down.received, down.sent, `download through ${what}`);
     }
   });
 
@@ -194,35 +203,39 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
       t.same(
         own.map(({ ok }) => ok),
         Array(6).fill(true),
-        'by its own address',
+        'through the host’s own address',
       );
       const loopback = await local.get([`http://127.0.0.1:${PUBLISHED}`], 6);
       t.same(
         loopback.map(({ ok }) => ok),
         Array(6).fill(true),
-        'by 127.0.0.1',
+        'through 127.0.0.1',
       );
       t.notOk(
         loopback.some((reply) => reply.client?.startsWith('127.')),
-        'seen by a real address',
+        'the task sees no loopback address as the client',
       );
       t.same(await local.echo('127.0.0.1', PUBLISHED_UDP, [1, 9_000]), [1, 9_000]);
     }
   });
 
-  t.test('what the CLI shows', async (t) => {
+  t.test('the CLI shows services, tasks, logs and nodes', async (t) => {
     const services = await manager.list('service', 'ls');
     t.match(services, [
       { Name: 'fourth', Replicas: '1/1' },
       { Name: 'web', Replicas: '3/3', Ports: /\*:8080->80\/tcp/ },
     ]);
     const ps = await manager.list('service', 'ps', 'web');
-    t.same(ps.map(({ Node }) => Node).sort(), ['host1', 'host2', 'host3'], 'spread');
+    t.same(
+      ps.map(({ Node }) => Node).sort(),
+      ['host1', 'host2', 'host3'],
+      'each host runs one task',
+    );
     t.match((await manager.weft('service', 'logs', 'web')).stdout, /serving on port 80/);
     for (const agent of agents) {
       const { stdout } = await agent.weft('status');
       t.match(stdout, agent.host.name);
-      await eventually(`all members are alive to ${agent.host.name}`, async () => {
+      await eventually(`${agent.host.name} sees all members as alive`, async () => {
         return (await aliveMembers(agent)).length === agents.length || undefined;
       });
       t.equal((await statusOf(agent)).gossip?.members.length, 3);
@@ -234,22 +247,25 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     });
   });
 
-  t.test('metrics are sound', async (t) => {
+  t.test('metrics are complete and pass promtool', async (t) => {
     const url = 'http://127.0.0.1:9477/metrics';
     const script = `process.stdout.write(await (await fetch('${url}')).text())`;
-    const stdout = await eventually('three backends and members are alive', async () => {
-      const metrics = await lab.exec(manager.host, [process.execPath, '-e', script]);
-      const areThree = [
-        /^weft_service_backends\{service="web",state="active"\} 3$/m,
-        /^weft_members\{state="alive"\} 3$/m,
-      ].every((pattern) => pattern.test(metrics.stdout));
-      return areThree ? metrics.stdout : undefined;
-    });
+    const stdout = await eventually(
+      'the metrics show three active backends and three alive members',
+      async () => {
+        const metrics = await lab.exec(manager.host, [process.execPath, '-e', script]);
+        const areThree = [
+          /^weft_service_backends\{service="web",state="active"\} 3$/m,
+          /^weft_members\{state="alive"\} 3$/m,
+        ].every((pattern) => pattern.test(metrics.stdout));
+        return areThree ? metrics.stdout : undefined;
+      },
+    );
     const families = new Set([...stdout.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name));
     t.same(
       METRIC_FAMILIES.filter((name) => !families.has(name)),
       [],
-      'all families are there',
+      'no metric family is missing',
     );
     for (const [what, pattern] of [
       ['frames were counted', /^weft_port_frames_total\{direction="in"\} [1-9]/m],
@@ -267,14 +283,14 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     }
     promtool.stdin?.end(stdout);
     const code = await new Promise((resolve) => promtool.once('exit', resolve));
-    t.same({ code, said }, { code: 0, said: '' }, 'promtool has nothing to say');
+    t.same({ code, said }, { code: 0, said: '' }, 'promtool reports no problem');
   });
 
-  t.test('no agent met an error', async (t) => {
+  t.test('no agent has logged an error', async (t) => {
     for (const agent of agents) t.same(errorsOf(agent), [], agent.host.name);
   });
 
-  t.test('scaling up and down', async (t) => {
+  t.test('a service scales up and down', async (t) => {
     await manager.weft('service', 'scale', 'web=5');
     await runningTasks(cluster, 'web', 5);
     const all = await eventually('five replicas serve', async () => {
@@ -295,14 +311,14 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     t.same(
       replies.filter(({ ok }) => !ok),
       [],
-      'the rest serves on',
+      'the remaining replicas serve all requests',
     );
     t.equal(taskNumbers(replies).length, 2);
     await manager.weft('service', 'scale', 'web=3');
     await runningTasks(cluster, 'web', 3);
   });
 
-  t.test('workers go on while the manager’s agent is dead', async (t) => {
+  t.test('workers keep serving while the manager’s agent is down', async (t) => {
     const [, second, third] = urls;
     const survivors = (await tasksOf(cluster, 'web')).filter(({ agent }) => agent !== manager);
     await manager.kill();
@@ -312,7 +328,8 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
       [],
       'published ports answer',
     );
-    for (const { pid } of survivors) t.ok(existsSync(`/proc/${pid}`), 'tasks live');
+    for (const { pid } of survivors)
+      t.ok(existsSync(`/proc/${pid}`), 'the workers’ tasks keep running');
     await manager.start();
     await eventually('the manager sees all nodes', async () => {
       const nodes = await manager.list('node', 'ls');
@@ -323,7 +340,7 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     for (const { id, pid } of survivors) {
       t.ok(
         now.some((task) => task.id === id && task.pid === pid),
-        'as the same processes',
+        'the task was not restarted',
       );
     }
   });
@@ -351,16 +368,16 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
       async () => taskNamespaces().length === 0 || undefined,
     );
     await eventually(
-      'the network can go',
+      'the network can be removed',
       async () => (await manager.weft('network', 'rm', 'app').catch(() => undefined)) && true,
     );
     for (const { host } of agents) {
       const taps = (await interfaces(host)).filter((name) => name !== 'lo' && name !== 'eth0');
-      t.same(taps, ['weft0'], 'the host has no interface but its own port');
+      t.same(taps, ['weft0'], 'weft0 is the only remaining weft interface');
     }
   });
 
-  t.test('leaving takes everything of weft off a host', async (t) => {
+  t.test('weft leave removes all interfaces, rules, tasks and state from a host', async (t) => {
     const worker = agents[2]!;
     const before = (await lab.exec(worker.host, ['ip', '-j', 'route'])).stdout;
     t.match(before, /weft0/);
@@ -378,7 +395,7 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
       'no task',
     );
     t.notOk(existsSync(`${worker.stateDirectory}/node.json`), 'no identity');
-    t.same(readdirSync(`${worker.stateDirectory}/tasks`), [], 'no state of tasks');
+    t.same(readdirSync(`${worker.stateDirectory}/tasks`), [], 'no task state');
     t.equal((await statusOf(worker)).cluster, undefined);
     const down = await eventually('the node is down', async () => {
       const nodes = await manager.list('node', 'ls');
@@ -392,10 +409,10 @@ test('a cluster of three', { skip: !canMakeLab() && 'needs root', timeout: 240_0
     );
     const again = await manager.weft('join-token', '-q', 'worker');
     await worker.weft('join', '--token', again.stdout.trim(), `${manager.host.address}:2377`);
-    t.equal((await manager.list('node', 'ls')).length, 3, 'it can come back');
+    t.equal((await manager.list('node', 'ls')).length, 3, 'the host can rejoin');
   });
 
-  t.test('no worker met an error in all that', async (t) => {
+  t.test('no worker has logged an error during the whole test', async (t) => {
     for (const agent of agents.slice(1)) t.same(errorsOf(agent), [], agent.host.name);
   });
 });

@@ -1,6 +1,9 @@
-// Containers come and go at random on three hosts, of all kinds; at the end nothing is missing and nothing
-// is left. CHURN_SEED, CHURN_SECONDS and CHURN_CONTAINERS make another run of it, or a longer one:
-// `TAP_TIMEOUT=900 CHURN_SECONDS=300 CHURN_CONTAINERS=50 npm test -- test/e2e/docker-churn.test.ts`.
+// Starts and stops containers of all kinds at random on three hosts. Then checks that nothing is
+// missing or leaked.
+//
+// CHURN_SEED, CHURN_SECONDS and CHURN_CONTAINERS select a different or longer run:
+// `TAP_TIMEOUT=900 CHURN_SECONDS=300 CHURN_CONTAINERS=50 npm test --
+// test/e2e/docker-churn.serial.test.ts`.
 import { test } from 'tap';
 import { Churn, prepareServices } from '../support/churn/churn.ts';
 import { Observer } from '../support/churn/observer.ts';
@@ -13,17 +16,20 @@ const NETWORKS = { first: 'shop', second: 'more' };
 const SEED = numberOf('CHURN_SEED', 1);
 const SECONDS = numberOf('CHURN_SECONDS', 12);
 const CONTAINERS = numberOf('CHURN_CONTAINERS', 18);
-/** Times at which nothing is done to containers, and all is compared. */
+/**
+ * Number of churn periods. After each period, the test pauses and checks the state of all hosts.
+ */
 const PERIODS = 2;
 const TIMEOUT_MS = 240_000 + SECONDS * 1_000 + CONTAINERS * 2_000;
 
-test('containers come and go, and nothing of them is missing or left', {
+test('random container starts and stops leave no missing or leaked state', {
   skip: !canMakeLab() && 'needs root',
   timeout: TIMEOUT_MS,
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  // Names of nobody are asked of others, who must say that there are none.
+  // Agents forward queries for unknown names, so the test needs an upstream resolver that returns
+  // NXDOMAIN.
   const outside = lab.addHost('outside');
   await startScript(lab, outside, './dns-upstream.ts', [outside.address]);
   const agentFlags = { 'dns-upstream': outside.address };
@@ -41,15 +47,19 @@ test('containers come and go, and nothing of them is missing or left', {
   t.teardown(() => churn.stop());
 
   await churn.fill();
-  t.same(await churn.settle(), [], 'all is well when all containers run');
+  t.same(await churn.settle(), [], 'the state is consistent once all containers run');
   for (let period = 1; period <= PERIODS; period += 1) {
     await churn.run((SECONDS * 1_000) / PERIODS);
-    t.same(await churn.settle(), [], `all is well after a while (${period}, seed ${SEED})`);
+    t.same(
+      await churn.settle(),
+      [],
+      `the state is consistent after period ${period} (seed ${SEED})`,
+    );
   }
   await churn.clear();
-  t.same(await churn.settle(), [], 'nothing is left of them');
+  t.same(await churn.settle(), [], 'removed containers leave no state behind');
   const { stale, report } = await churn.end();
-  t.same(stale, [], 'no name is answered for longer than 5 s after it has gone');
+  t.same(stale, [], 'no name resolves for more than 5 s after its removal');
   t.comment(JSON.stringify({ seed: SEED, containers: CONTAINERS, ...report }));
 });
 

@@ -1,4 +1,5 @@
-// The docker CLI against three agents: it must print what it prints on a Docker Swarm.
+// Runs the docker CLI against three agents. The output must match the output recorded on Docker
+// Swarm.
 import { type Test, test } from 'tap';
 import { LabAgent } from '../support/cluster.ts';
 import { type CliNode, type CliNodes, DockerCliRunner } from '../support/docker-cli.ts';
@@ -15,7 +16,7 @@ import { canMakeLab, Lab } from '../support/lab.ts';
 
 const TIMEOUT_MS = 280_000;
 
-/** The one on the PATH; undefined if there is none. */
+/** Major version of the docker CLI on the PATH. Undefined if the CLI is not installed. */
 const cliMajor = await cliMajorOf('docker').catch(() => undefined);
 
 const skip = canMakeLab() ? cliMajor === undefined && 'needs the docker CLI' : 'needs root';

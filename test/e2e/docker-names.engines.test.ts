@@ -1,5 +1,7 @@
-// Names in containers that people start on networks of the cluster, where the engine asks its host's DNS server from the
-// host's namespace: engines before 28.0 do that for a stub such as systemd-resolved's, later ones always.
+// Tests DNS in containers that users start on cluster networks.
+//
+// In these tests, the engine queries the host's resolver from the host's network namespace. Engines
+// before 28.0 do so only for a stub resolver such as systemd-resolved. Later engines always do.
 import { execFileSync } from 'node:child_process';
 import { type Test, test } from 'tap';
 import { eventually, startScript } from '../support/cluster.ts';
@@ -12,7 +14,7 @@ const STUB = '127.0.0.53';
 const OUTSIDE = '198.51.100.7';
 const MUSL_SOURCE = new URL('../support/getaddrinfo.c', import.meta.url).pathname;
 
-/** Looks a name up in a container; undefined if it is not found. */
+/** Runs a lookup command in a container. Returns the address, or undefined if the lookup fails. */
 async function lookUp(host: EngineHost, container: string, ...command: readonly string[]) {
   const output = await docker(host, 'exec', container, ...command).catch(() => '');
   const [address] = /^[0-9.]+/.exec(output) ?? [];
@@ -24,14 +26,14 @@ const dig = (name: string, ...more: string[]) => ['dig', '+short', '+tries=1', .
 
 async function finds(t: Test, host: EngineHost, container: string, expected: object) {
   for (const [name, address] of Object.entries(expected)) {
-    await eventually(`${container} finds ${name} at ${address}`, async () =>
+    await eventually(`${container} resolves ${name} to ${address}`, async () =>
       (await lookUp(host, container, ...getent(name))) === address ? true : undefined,
     );
-    t.pass(`${container} finds ${name}`);
+    t.pass(`${container} resolves ${name}`);
   }
 }
 
-test('containers find names of the cluster, of the engine and of others', {
+test('containers resolve cluster names, engine names and external names', {
   skip: !canMakeLab() && 'needs root',
   timeout: 400_000,
 }, async (t) => {
@@ -76,53 +78,70 @@ test('containers find names of the cluster, of the engine and of others', {
   await start('c1', '--network', 'backend');
   const all = { web, 'web.backend.weft': web, 'a.example': OUTSIDE };
 
-  await t.test('by UDP and TCP, and by two C libraries', async (t) => {
+  await t.test('names resolve over UDP and TCP, and with glibc and musl', async (t) => {
     await finds(t, one, 'c1', all);
     t.equal(await lookUp(one, 'c1', ...dig('web', '+tcp')), web);
     t.equal(await lookUp(one, 'c1', ...dig('a.example', '+tcp')), OUTSIDE);
     const big = await docker(one, 'exec', 'c1', ...dig('big.example'));
-    t.equal(big.split('\n').length, 200, 'more than a datagram holds');
+    t.equal(big.split('\n').length, 200, 'a response larger than a datagram arrives complete');
     for (const [name, address] of Object.entries(all)) {
-      t.equal(await lookUp(one, 'c1', '/bin/musl', name), address, `${name} by musl`);
+      t.equal(await lookUp(one, 'c1', '/bin/musl', name), address, `musl resolves ${name}`);
     }
-    t.equal(await lookUp(one, 'c1', ...getent('cache')), undefined, 'it is not on that network');
+    t.equal(
+      await lookUp(one, 'c1', ...getent('cache')),
+      undefined,
+      'a name on another network does not resolve',
+    );
     t.match(await docker(one, 'exec', 'c1', 'dig', 'gone.example'), 'status: NXDOMAIN');
   });
 
-  await t.test('on several networks, where names of the engine’s own come first', async (t) => {
-    await docker(one, 'network', 'connect', 'own', 'c1');
-    await docker(one, 'network', 'connect', 'front', 'c1');
-    await finds(t, one, 'c1', { ...all, shop, cache: db, 'own-db': db, db });
-    await docker(one, 'network', 'disconnect', 'backend', 'c1');
-    await finds(t, one, 'c1', { shop, cache: db, 'a.example': OUTSIDE });
-    await docker(one, 'network', 'connect', 'backend', 'c1');
-    await finds(t, one, 'c1', all);
-  });
+  await t.test(
+    'a container on several networks resolves all names, and the engine’s names take precedence',
+    async (t) => {
+      await docker(one, 'network', 'connect', 'own', 'c1');
+      await docker(one, 'network', 'connect', 'front', 'c1');
+      await finds(t, one, 'c1', { ...all, shop, cache: db, 'own-db': db, db });
+      await docker(one, 'network', 'disconnect', 'backend', 'c1');
+      await finds(t, one, 'c1', { shop, cache: db, 'a.example': OUTSIDE });
+      await docker(one, 'network', 'connect', 'backend', 'c1');
+      await finds(t, one, 'c1', all);
+    },
+  );
 
-  await t.test('with a DNS server of its own, and as a part of a service by labels', async (t) => {
-    await start('c2', '--network', 'backend', '--dns', one.host.address);
-    await finds(t, one, 'c2', all);
-    const labels = ['--label', 'weft.service=labelled', '--label', 'weft.network=backend'];
-    await start('c3', '--network', 'own', ...labels);
-    await finds(t, one, 'c3', { ...all, cache: db, db });
-    await start('c4', ...labels);
-    await finds(t, one, 'c4', all);
-  });
+  await t.test(
+    'names resolve in a container with --dns and in discovered containers',
+    async (t) => {
+      await start('c2', '--network', 'backend', '--dns', one.host.address);
+      await finds(t, one, 'c2', all);
+      const labels = ['--label', 'weft.service=labelled', '--label', 'weft.network=backend'];
+      await start('c3', '--network', 'own', ...labels);
+      await finds(t, one, 'c3', { ...all, cache: db, db });
+      await start('c4', ...labels);
+      await finds(t, one, 'c4', all);
+    },
+  );
 
-  await t.test('after restarts of the container, the agent and the engine', async (t) => {
-    const everything = { ...all, shop, db };
-    await docker(one, 'restart', '--time', '0', 'c1');
-    await finds(t, one, 'c1', everything);
-    await one.agent.kill();
-    await one.agent.start();
-    t.equal(await lookUp(one, 'c1', ...getent('cache')), db, 'from the first query on');
-    await finds(t, one, 'c1', everything);
-    await one.engine.restart({ live: true });
-    await finds(t, one, 'c1', everything);
-    await finds(t, one, 'c3', { ...all, db });
-  });
+  await t.test(
+    'names resolve after restarts of the container, the agent and the engine',
+    async (t) => {
+      const everything = { ...all, shop, db };
+      await docker(one, 'restart', '--time', '0', 'c1');
+      await finds(t, one, 'c1', everything);
+      await one.agent.kill();
+      await one.agent.start();
+      t.equal(
+        await lookUp(one, 'c1', ...getent('cache')),
+        db,
+        'the first query after the restart succeeds',
+      );
+      await finds(t, one, 'c1', everything);
+      await one.engine.restart({ live: true });
+      await finds(t, one, 'c1', everything);
+      await finds(t, one, 'c3', { ...all, db });
+    },
+  );
 
-  await t.test('without an agent those that the engine finds', async (t) => {
+  await t.test('engine names and external names resolve while the agent is down', async (t) => {
     await one.agent.kill();
     await finds(t, one, 'c1', { cache: db, 'a.example': OUTSIDE });
     await one.agent.start();

@@ -1,4 +1,5 @@
-// Containers on the networks of a cluster while the agent, the engine, the manager or the cluster itself is away.
+// Tests containers on cluster networks while the agent, the engine or the manager is down. Also
+// tests a host without a cluster.
 import { test } from 'tap';
 import { eventually } from '../support/cluster.ts';
 import { BUSYBOX_IMAGE } from '../support/docker-images.ts';
@@ -21,7 +22,9 @@ import {
 
 const skip = !canMakeLab() && 'needs root';
 
-test('containers go on while agent or engine is away, and nothing leaks', { skip }, async (t) => {
+test('containers survive outages of the agent and the engine, and nothing leaks', {
+  skip,
+}, async (t) => {
   const { lab, hosts } = await startHosts(t, 2);
   const [one, two] = hosts;
   if (one === undefined || two === undefined) throw new Error('Expected two hosts');
@@ -37,7 +40,7 @@ test('containers go on while agent or engine is away, and nothing leaks', { skip
   };
   await both();
 
-  await t.test('the agent is killed, and another one takes over', async (t) => {
+  await t.test('a restarted agent takes over the endpoints of a killed agent', async (t) => {
     await two.agent.kill();
     await two.agent.start();
     await both();
@@ -46,34 +49,37 @@ test('containers go on while agent or engine is away, and nothing leaks', { skip
     t.match(saved.join(), address1);
   });
 
-  await t.test('what was kept for the next agent is lost', async () => {
-    await two.agent.kill();
-    const { stdout } = await lab.exec(two.host, [
-      ...['sh', '-c', `kill -9 $(cat ${two.agent.runDirectory}/keeper.pid)`],
-    ]);
-    t.equal(stdout, '');
-    await two.agent.start();
-    await both();
-  });
+  await t.test(
+    'containers reconnect after the agent and its keeper process are killed',
+    async () => {
+      await two.agent.kill();
+      const { stdout } = await lab.exec(two.host, [
+        ...['sh', '-c', `kill -9 $(cat ${two.agent.runDirectory}/keeper.pid)`],
+      ]);
+      t.equal(stdout, '');
+      await two.agent.start();
+      await both();
+    },
+  );
 
-  await t.test('the engine restarts, and its containers go on', async () => {
+  await t.test('containers stay connected through a live restore of the engine', async () => {
     await two.engine.restart({ live: true });
     await both();
     await two.engine.restart({ live: true, signal: 'SIGKILL' });
     await both();
   });
 
-  await t.test('containers come with spare addresses while there is no manager', async (t) => {
+  await t.test('new containers get spare addresses while the manager is down', async (t) => {
     await one.agent.kill();
     await start(two, 'late', '--network', 'net');
     await reaches(two, 'late', '10.88.0.200');
     await one.agent.start();
     await reaches(one, 'c1', await addressOf(two, 'late', 'net'));
     await docker(two, 'rm', '-f', 'late');
-    t.pass('it is known to the others as soon as there is one');
+    t.pass('other nodes reach the container once the manager is back');
   });
 
-  await t.test('a container goes while there is no agent', async (t) => {
+  await t.test('a container removed while the agent is down is cleaned up later', async (t) => {
     await two.agent.kill();
     t.match(
       await refusal(two, 'run', '--rm', '--network', 'net', BUSYBOX_IMAGE, 'true'),
@@ -81,32 +87,35 @@ test('containers go on while agent or engine is away, and nothing leaks', { skip
     );
     await docker(two, 'rm', '-f', 'c2');
     await two.agent.start();
-    await eventually('its endpoint is gone everywhere', async () =>
+    await eventually('the other host drops the container’s endpoint', async () =>
       (await endpoints(one)).length === 1 ? true : undefined,
     );
-    await eventually('its address is given back', async () =>
+    await eventually('the container’s address is released', async () =>
       leases(two).every(({ holder }) => holder === undefined) ? true : undefined,
     );
     t.same(await taps(lab, two), []);
   });
 
-  await t.test('the engine restarts without its containers', async (t) => {
-    await start(two, 'c3', '--network', 'net', '--restart', 'always');
-    await start(two, 'c4', '--network', 'net');
-    await two.engine.restart({ live: false, signal: 'SIGKILL' });
-    const address3 = await eventually('a container is started again', async () => {
-      const address = await addressOf(two, 'c3', 'net');
-      return address === '' ? undefined : address;
-    });
-    await reaches(one, 'c1', address3);
-    t.equal((await endpoints(two)).length, 2, 'the other one is gone');
-    await docker(two, 'rm', '-f', 'c3', 'c4');
-  });
+  await t.test(
+    'an engine restart without live restore removes the endpoints of stopped containers',
+    async (t) => {
+      await start(two, 'c3', '--network', 'net', '--restart', 'always');
+      await start(two, 'c4', '--network', 'net');
+      await two.engine.restart({ live: false, signal: 'SIGKILL' });
+      const address3 = await eventually('the engine restarts c3', async () => {
+        const address = await addressOf(two, 'c3', 'net');
+        return address === '' ? undefined : address;
+      });
+      await reaches(one, 'c1', address3);
+      t.equal((await endpoints(two)).length, 2, 'the endpoint of c4 is gone');
+      await docker(two, 'rm', '-f', 'c3', 'c4');
+    },
+  );
 
-  await t.test('a network that the cluster has no more is refused', async (t) => {
+  await t.test('a network that was removed from the cluster refuses new containers', async (t) => {
     await docker(one, 'rm', '-f', 'c1');
     await nothingLeft(t, lab, hosts);
-    await eventually('the network is not used', async () =>
+    await eventually('the network can be removed', async () =>
       one.agent.weft('network', 'rm', 'net').catch(() => undefined),
     );
     const run = ['run', '--rm', '--network', 'net', BUSYBOX_IMAGE, 'true'];
@@ -117,7 +126,9 @@ test('containers go on while agent or engine is away, and nothing leaks', { skip
   });
 });
 
-test('an engine of a host that is in no cluster, or leaves it', { skip }, async (t) => {
+test('the driver refuses networks outside a cluster and allows cleanup after a leave', {
+  skip,
+}, async (t) => {
   const lab = new Lab();
   const hosts = await startEngineHosts(lab, 1, options);
   const [host] = hosts;

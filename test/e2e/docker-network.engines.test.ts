@@ -1,4 +1,5 @@
-// Real engines with weft as their network driver: containers on hosts of a cluster share its networks.
+// Tests weft as the network driver of real Docker engines. Containers on different hosts share the
+// cluster's networks.
 import { test } from 'tap';
 import { eventually } from '../support/cluster.ts';
 import { DEBIAN_DOCKER } from '../support/docker-command.ts';
@@ -26,7 +27,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
   const [one, two] = hosts;
   if (one === undefined || two === undefined) throw new Error('Expected two hosts');
 
-  await t.test('made on one host, joined by name on the other', async (t) => {
+  await t.test('a network created on one host can be joined by name on another host', async (t) => {
     t.match(await refusal(one, 'network', 'create', '-d', 'weft', 'net'), 'add --ipam-driver weft');
     await docker(one, 'network', 'create', ...WEFT, 'net');
     const option = ['--ipam-opt', 'weft.network=net'];
@@ -35,38 +36,45 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     t.match(
       await docker(two, 'network', 'inspect', '-f', subnet, 'other-name'),
       /^10\..*\/24$/,
-      'the subnet is shown where it is known',
+      'docker network inspect shows the cluster’s subnet',
     );
     await start(one, 'c1', '--network', 'net');
     await start(two, 'c2', '--network', 'other-name');
   });
 
-  await t.test('they reach each other, and the internet by their host', async (t) => {
-    const { stdout } = await two.engine.docker([
-      'inspect',
-      '-f',
-      '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}',
-      'c2',
-    ]);
-    const address2 = stdout.trim();
-    await reaches(one, 'c1', address2);
-    await reaches(two, 'c2', await addressOf(one, 'c1', 'net'));
-    await reaches(one, 'c1', 'c2');
-    await reaches(two, 'c2', 'c1');
-    await docker(two, 'exec', '-d', 'c2', 'serve', '80');
-    await eventually('c1 reads of c2 by TCP', async () =>
-      docker(one, 'exec', 'c1', 'wget', '-qO-', `http://${address2}/cgi-bin/index.cgi`).catch(
-        () => undefined,
-      ),
-    );
-    const routes = await docker(one, 'exec', 'c1', 'ip', 'route');
-    t.match(routes, /default via .* dev eth1/, 'the engine gives the way out');
-    t.match(await docker(one, 'exec', 'c1', 'ip', 'link', 'show', 'eth0'), 'mtu 1450');
-    const rules = await docker(one, 'exec', 'c1', 'ip', 'rule');
-    t.match(rules, /from 10\.\S+ lookup 4789/, 'answers leave by the network that asked');
-  });
+  await t.test(
+    'containers reach each other and have a default route through their host',
+    async (t) => {
+      const { stdout } = await two.engine.docker([
+        'inspect',
+        '-f',
+        '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}',
+        'c2',
+      ]);
+      const address2 = stdout.trim();
+      await reaches(one, 'c1', address2);
+      await reaches(two, 'c2', await addressOf(one, 'c1', 'net'));
+      await reaches(one, 'c1', 'c2');
+      await reaches(two, 'c2', 'c1');
+      await docker(two, 'exec', '-d', 'c2', 'serve', '80');
+      await eventually('c1 fetches a page from c2', async () =>
+        docker(one, 'exec', 'c1', 'wget', '-qO-', `http://${address2}/cgi-bin/index.cgi`).catch(
+          () => undefined,
+        ),
+      );
+      const routes = await docker(one, 'exec', 'c1', 'ip', 'route');
+      t.match(routes, /default via .* dev eth1/, 'the engine provides the default route');
+      t.match(await docker(one, 'exec', 'c1', 'ip', 'link', 'show', 'eth0'), 'mtu 1450');
+      const rules = await docker(one, 'exec', 'c1', 'ip', 'rule');
+      t.match(
+        rules,
+        /from 10\.\S+ lookup 4789/,
+        'replies leave through the network of the request',
+      );
+    },
+  );
 
-  await t.test('services of the cluster are reached by their VIP', async (t) => {
+  await t.test('containers reach cluster services by VIP', async (t) => {
     const command = ['busybox', 'httpd', '-f', '-p', '80', '-h', '/etc'];
     const flags = ['--runtime', 'process', '--name', 'web', '--network', 'net', '--replicas', '2'];
     await one.agent.weft('service', 'create', ...flags, ...command);
@@ -76,7 +84,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
       [one, 'c1'],
       [two, 'c2'],
     ] as const) {
-      const page = await eventually(`${name} reads of the service`, async () =>
+      const page = await eventually(`${name} fetches a page from the service`, async () =>
         docker(host, 'exec', name, 'wget', '-qO-', `http://${vip}/hostname`).catch(() => undefined),
       );
       t.not(page, '');
@@ -84,7 +92,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     await one.agent.weft('service', 'rm', 'web');
   });
 
-  await t.test('addresses are those that were asked for, in both families', async (t) => {
+  await t.test('containers get the requested IPv4, IPv6 and MAC addresses', async (t) => {
     const subnets = ['--subnet', '10.77.0.0/24', '--subnet', 'fd77::/64'];
     await docker(one, 'network', 'create', ...WEFT, '--ipv6', ...subnets, 'dual');
     await docker(two, 'network', 'create', ...WEFT, '--subnet', '10.77.0.0/24', 'dual');
@@ -97,7 +105,8 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     await reaches(two, 'd2', '10.77.0.50');
     const mac = '02:42:ac:00:12:34';
     const flags = ['--name', 'd3', '--network', 'dual', '--mac-address', mac];
-    // Another CLI would set it by a version of the API that this engine does not have.
+    // Other docker CLIs set the MAC address through an API version that this engine does not
+    // support.
     const cli = { cli: DEBIAN_DOCKER };
     await one.engine.docker(['run', '-d', ...flags, BUSYBOX_IMAGE, 'sleep', '10000'], cli);
     t.match(await docker(one, 'exec', 'd3', 'ip', 'link', 'show', 'eth0'), mac);
@@ -123,24 +132,28 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     await docker(two, 'rm', '-f', 'd2');
   });
 
-  await t.test('a container comes to a network and leaves it while it runs', async (t) => {
+  await t.test('a running container can connect to a network and disconnect from it', async (t) => {
     await docker(one, 'network', 'create', ...WEFT, '--internal', 'inside');
     await docker(two, 'network', 'create', ...WEFT, '--internal', 'inside');
     await start(one, 'i1', '--network', 'inside');
     await start(two, 'i2', '--network', 'inside');
     const address = await addressOf(two, 'i2', 'inside');
     await reaches(one, 'i1', address);
-    t.notMatch(await docker(one, 'exec', 'i1', 'ip', 'route'), 'default', 'it has no way out');
+    t.notMatch(
+      await docker(one, 'exec', 'i1', 'ip', 'route'),
+      'default',
+      'an internal network has no default route',
+    );
     await docker(one, 'network', 'connect', '--alias', 'guest', 'inside', 'c1');
     await reaches(one, 'c1', address);
     await reaches(two, 'i2', 'guest');
     const rules = async (): Promise<number> =>
       (await docker(one, 'exec', 'c1', 'ip', 'rule')).split('\n').length;
-    await eventually('answers have a rule for each network', async () =>
+    await eventually('the container has routing rules for each network', async () =>
       (await rules()) === 7 ? true : undefined,
     );
     await docker(one, 'network', 'disconnect', 'inside', 'c1');
-    await eventually('the rules go with the network', async () =>
+    await eventually('the rules of the disconnected network are removed', async () =>
       (await rules()) === 5 ? true : undefined,
     );
     t.notMatch(await docker(one, 'exec', 'c1', 'ip', '-o', 'link'), 'eth2');
@@ -148,14 +161,14 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     await docker(two, 'rm', '-f', 'i2');
   });
 
-  await t.test('a container that starts again is the same to the others', async (t) => {
+  await t.test('a renamed or restarted container stays reachable', async (t) => {
     await docker(two, 'rename', 'c2', 'renamed');
     await reaches(one, 'c1', 'renamed');
     await docker(two, 'restart', '-t', '0', 'renamed');
     const all = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
     await reaches(one, 'c1', await docker(two, 'inspect', '-f', all, 'renamed'));
     await docker(two, 'kill', 'renamed');
-    await eventually('a killed container is gone for all', async () =>
+    await eventually('the other host drops the killed container’s endpoint', async () =>
       (await endpoints(one)).length === 1 ? true : undefined,
     );
     await docker(two, 'start', 'renamed');
@@ -164,14 +177,14 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
     t.same(await taps(lab, one), []);
   });
 
-  await t.test('nothing is left', async (t) => {
+  await t.test('removing containers and networks leaves nothing behind', async (t) => {
     await docker(one, 'rm', '-f', 'c1');
     await docker(two, 'rm', '-f', 'renamed');
     await nothingLeft(t, lab, hosts);
     await docker(one, 'network', 'rm', 'net', 'dual', 'inside');
     await docker(two, 'network', 'rm', 'other-name', 'dual', 'inside');
     for (const host of hosts) {
-      await eventually('no address is held for networks that are not used', async () =>
+      await eventually('the leases of unused networks are released', async () =>
         leases(host).length === 0 ? true : undefined,
       );
     }
@@ -179,7 +192,7 @@ test('containers of two hosts share networks of the cluster', { skip }, async (t
   });
 });
 
-test('tasks and containers share networks that people made, and find what is on all of theirs', {
+test('tasks and containers share user-created networks and resolve names on all their networks', {
   skip,
 }, async (t) => {
   const cluster = await startHosts(t, 1);
@@ -192,7 +205,8 @@ test('tasks and containers share networks that people made, and find what is on 
   const sleep = ['sleep', '10000'];
   await docker(one, 'network', 'create', ...WEFT, 'front');
   await docker(one, 'network', 'create', ...WEFT, '--subnet', '10.66.0.0/24', 'back');
-  // The engine's own resolver knows containers, and no services.
+  // The engine's resolver knows containers but not services, so only weft can resolve these two
+  // names.
   await service('at-front', ['front'], '--runtime', 'process', ...sleep);
   await service('at-back', ['back'], '--runtime', 'process', ...sleep);
 
@@ -202,7 +216,7 @@ test('tasks and containers share networks that people made, and find what is on 
   };
 
   await t.test(
-    'a task has its addresses, where the engine gives none that are asked for',
+    'a task gets its addresses even on an engine network that refuses static addresses',
     async (t) => {
       await service('web', ['front', 'back'], BUSYBOX_IMAGE, ...sleep);
       const [task] = await runningTasks(cluster, 'web', 1);
@@ -215,7 +229,7 @@ test('tasks and containers share networks that people made, and find what is on 
     },
   );
 
-  await t.test('a container on two networks finds the names of both', async (t) => {
+  await t.test('a container on two networks resolves the names of both', async (t) => {
     await start(one, 'c1', '--network', 'front');
     await docker(one, 'network', 'connect', 'back', 'c1');
     await findsBoth('c1');
@@ -223,12 +237,12 @@ test('tasks and containers share networks that people made, and find what is on 
     await start(one, 'c2', '--network', 'front', ...labels);
     await findsBoth('c2');
     const asked = docker(one, 'exec', 'only-front', 'nslookup', 'at-back.back.weft');
-    await t.rejects(asked, 'who is on one of them finds no others');
+    await t.rejects(asked, 'a container cannot resolve the names of other networks');
   });
 
-  await t.test('the network that was made for tasks goes with them', async (t) => {
+  await t.test('the engine network created for tasks is removed with the tasks', async (t) => {
     await one.agent.weft('service', 'rm', 'web');
-    const names = await eventually('a network is gone', async () => {
+    const names = await eventually('the network front.tasks is removed', async () => {
       const list = await docker(one, 'network', 'ls', '-f', 'driver=weft', '--format', '{{.Name}}');
       return list.includes('front.tasks') ? undefined : list;
     });

@@ -1,14 +1,19 @@
-// The agent as a managed plugin: what an engine in Docker's Swarm mode takes in place of a plain socket.
+// Tests the agent as a managed plugin. An engine in Swarm mode accepts only a managed plugin, not a
+// plain plugin socket.
 import { test } from 'tap';
 import { BUSYBOX_IMAGE } from '../support/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../support/engine-hosts.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 
-/** Managed plugins have a tag, and no driver is found without it. */
+/**
+ * Driver name of the managed plugin. The engine finds the driver only if the name includes the tag.
+ */
 const DRIVER = 'weft:latest';
 const skip = !canMakeLab() && 'needs root';
 
-test('an engine in Swarm mode has networks of the cluster by the plugin', { skip }, async (t) => {
+test('an engine in Swarm mode uses cluster networks through the managed plugin', {
+  skip,
+}, async (t) => {
   const lab = new Lab();
   const cluster = await startEngineCluster(lab, 1, {
     agentFlags: { 'advertise-addr': 'eth0' },

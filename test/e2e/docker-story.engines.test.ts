@@ -1,5 +1,5 @@
-// Three hosts that run Docker, as somebody has them who comes from a Swarm: a stack of containers, other
-// containers beside it by docker-compose, all found by name, and all of it through restarts.
+// Tests a typical setup of a former Swarm user on three Docker hosts. A stack and docker-compose
+// projects share a network. All containers must reach the services by name, also after restarts.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -42,7 +42,7 @@ networks:
   back: {attachable: true}
 `;
 
-/** What somebody runs beside the stack, on its network. */
+/** Compose file of a project that runs next to the stack and joins the stack's network. */
 const BESIDE = `
 version: "3.8"
 services:
@@ -63,7 +63,7 @@ interface RunningContainer {
   readonly hostname: string;
 }
 
-/** The stack and its surroundings. */
+/** Test setup: the cluster, an external client and the Compose projects. */
 interface Story extends EngineCluster {
   readonly client: LabHost;
   readonly projects: readonly ComposeProject[];
@@ -73,7 +73,7 @@ async function docker({ engine }: EngineHost, ...args: string[]): Promise<string
   return (await engine.docker(args)).stdout.trim();
 }
 
-/** Running containers of all hosts whose names begin so. */
+/** Lists the running containers on all hosts whose names start with `prefix`. */
 async function containers(story: Story, prefix: string): Promise<readonly RunningContainer[]> {
   const lists = story.hosts.map(async (engineHost) => {
     const words = ['ps', '--filter', `name=^${prefix}`, '--format', '{{.Names}}'];
@@ -88,7 +88,7 @@ async function containers(story: Story, prefix: string): Promise<readonly Runnin
   return (await Promise.all(lists)).flat();
 }
 
-/** Waits until each service has as many containers as it should, and each project runs. */
+/** Waits until every service has all its replicas and every Compose project runs. */
 async function untilAllRun(story: Story): Promise<void> {
   for (const [service, count] of Object.entries(REPLICAS)) {
     await eventually(
@@ -108,7 +108,10 @@ async function untilAllRun(story: Story): Promise<void> {
   });
 }
 
-/** Asks by name from inside a container, until there is an answer: a service was restarted just now. */
+/**
+ * Requests a service by name from inside a container. Retries, because the service may have just
+ * restarted.
+ */
 async function ask({ engineHost, name }: RunningContainer, service: string): Promise<Who> {
   return await eventually(`${service} answers ${name} on ${engineHost.host.name}`, async () => {
     const words = ['exec', name, 'timeout', '3', 'wget', '-qO-', `http://${service}/`];
@@ -163,7 +166,9 @@ async function check(t: Test, story: Story, when: string): Promise<void> {
   await checkPort(t, story, when);
 }
 
-/** The network is on each engine: where no task has brought it, somebody makes it. */
+/**
+ * Creates the stack's network on a host's engine, unless a task has already caused its creation.
+ */
 async function joinNetwork(host: EngineHost): Promise<void> {
   const known = await docker(host, 'network', 'ls', '--format', '{{.Name}}');
   if (known.split('\n').includes(NETWORK)) return;
@@ -184,7 +189,7 @@ async function startStory(t: Test, lab: Lab): Promise<Story> {
   return { ...cluster, client, projects };
 }
 
-test('a stack on three hosts that run Docker, and containers beside it', {
+test('a stack and Compose containers on three Docker hosts survive agent and engine restarts', {
   skip: !canMakeLab() && 'needs root',
   timeout: TIMEOUT_MS,
 }, async (t) => {

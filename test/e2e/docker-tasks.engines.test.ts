@@ -1,5 +1,5 @@
-// Services of containers on hosts with engines of their own, as the docker CLI makes them: what tasks get,
-// who reaches them, and what becomes of them when engines and agents go and come.
+// Tests container services that the docker CLI creates on hosts with real engines. Covers container
+// settings, reachability, and restarts of engines and agents.
 import { type Test, test } from 'tap';
 import { allowLongRestarts, eventually } from '../support/cluster.ts';
 import { docker } from '../support/docker-command.ts';
@@ -28,7 +28,7 @@ class World {
     return (await docker(this.cluster.manager.socket, args)).stdout.trim();
   }
 
-  /** Makes a service of the busybox image and waits until it runs. */
+  /** Creates a detached service from the busybox image. Does not wait for its tasks. */
   async create(name: string, flags: readonly string[], command: readonly string[]): Promise<void> {
     const how = ['service', 'create', '--detach', '--no-resolve-image', '--name', name];
     await this.docker(...how, ...flags, BUSYBOX_IMAGE, ...command);
@@ -46,12 +46,15 @@ class World {
     return (await this.engineOf(task).docker(['exec', name, 'sh', '-c', script])).stdout.trim();
   }
 
-  /** The id that the API tells of a task's container. */
+  /** Returns the ID of a task's container, as the API reports it. */
   async containerOf({ id }: PlacedTask): Promise<string> {
     return await this.docker('inspect', '--format', '{{.Status.ContainerStatus.ContainerID}}', id);
   }
 
-  /** What one of `serve` answers by the published port of each host, in turn, until `count` have. */
+  /**
+   * Sends `count` requests to a published port, rotating through the hosts. Returns the response
+   * bodies.
+   */
   async ask(port: number, count: number): Promise<readonly string[]> {
     const answers: string[] = [];
     for (let at = 0; at < count; at += 1) {
@@ -63,7 +66,7 @@ class World {
     return answers;
   }
 
-  /** Containers of tasks on all engines, in any state. */
+  /** Lists the IDs of task containers on all engines, including stopped containers. */
   async containers(): Promise<readonly string[]> {
     const lists = this.cluster.hosts.map(async ({ engine }) => {
       const { stdout } = await engine.docker(['ps', '-aq', '--no-trunc', '-f', 'label=weft.task']);
@@ -98,12 +101,16 @@ async function checkWeb(t: Test, all: World): Promise<void> {
     answers.push(...(await all.ask(8080, 12)).map(readWho));
     return new Set(answers.map(({ hostname }) => hostname)).size === REPLICAS || undefined;
   });
-  t.same([...new Set(answers.map(({ client }) => client))], [all.client.address], 'client’s own');
+  t.same(
+    [...new Set(answers.map(({ client }) => client))],
+    [all.client.address],
+    'tasks see the client’s address',
+  );
   t.same([...new Set(answers.map(({ hostname }) => hostname))].sort(), ['web-1', 'web-2']);
   const { vip } = await vipOf(all.cluster, 'web', 'backend');
   const [first] = tasks;
   if (first === undefined) throw new Error('There is no task');
-  t.match(await all.exec(first, `wget -qO- http://${vip}/`), /^web-[12] /, 'by the VIP');
+  t.match(await all.exec(first, `wget -qO- http://${vip}/`), /^web-[12] /, 'the VIP responds');
 }
 
 async function checkContainer(t: Test, all: World): Promise<void> {
@@ -138,9 +145,9 @@ async function checkContainer(t: Test, all: World): Promise<void> {
   t.equal(await all.exec(task, 'cat /run/secrets/password'), 'hunter2');
   t.equal(await all.exec(task, 'stat -c %a:%u /settings'), '440:7');
   t.equal(await all.exec(task, 'cat /settings'), 'color=blue');
-  t.equal(await all.exec(task, 'touch /scratch/x; ls /scratch'), 'x', 'a tmpfs');
+  t.equal(await all.exec(task, 'touch /scratch/x; ls /scratch'), 'x', 'the tmpfs is writable');
   t.match(await all.exec(task, 'touch /x 2>&1 || true'), /Read-only/);
-  t.match(await all.exec(task, 'ls /data'), /^$/, 'a volume');
+  t.match(await all.exec(task, 'ls /data'), /^$/, 'the volume is mounted and empty');
   t.equal(await all.exec(task, `printf '%s' "$COLOR $WEFT_SERVICE_NAME"`), 'blue web');
   const stats = ['stats', '--no-stream', '--format', '{{.Name}}', id];
   t.match((await engine.docker(stats)).stdout, /^web\./);
@@ -152,13 +159,13 @@ async function checkContainer(t: Test, all: World): Promise<void> {
   t.match((await engine.docker(['logs', id])).stdout, /started by root/);
 }
 
-/** Ids of the containers of a service, which stay the same for as long as its tasks do. */
+/** Returns the container IDs of a service. An ID changes only when a task is replaced. */
 async function idsOf(all: World, service: string): Promise<readonly string[]> {
   const tasks = await tasksOf(all.cluster, service);
   return await Promise.all(tasks.map((task) => all.containerOf(task)));
 }
 
-/** Checks that no task of a service was replaced. */
+/** Checks that no task of the `web` service was replaced. */
 async function keepsTasks(
   t: Test,
   all: World,
@@ -178,10 +185,10 @@ async function checkAgentsAndEngines(t: Test, all: World): Promise<void> {
     await agent.start();
   }
   await checkWeb(t, all);
-  await keepsTasks(t, all, before, 'tasks outlive their agents');
+  await keepsTasks(t, all, before, 'tasks survive agent restarts');
   for (const { engine } of all.cluster.hosts) await engine.restart({ live: true });
   await checkWeb(t, all);
-  await keepsTasks(t, all, before, 'and engines that leave containers running');
+  await keepsTasks(t, all, before, 'tasks survive engine restarts with live restore');
 
   const second = all.cluster.hosts[1];
   if (second === undefined) throw new Error('There is no second host');
@@ -189,7 +196,7 @@ async function checkAgentsAndEngines(t: Test, all: World): Promise<void> {
   await engine.setLiveRestore(false);
   await agent.kill();
   await engine.stopDaemon();
-  await agent.start(); // it takes for true what it remembers
+  await agent.start(); // The engine is down, so the agent trusts its saved state.
   await engine.startDaemon();
   await eventually(
     'tasks that their engine stopped are replaced',
@@ -204,7 +211,7 @@ async function checkAgentsAndEngines(t: Test, all: World): Promise<void> {
   await checkWeb(t, all);
 }
 
-test('services of containers', {
+test('services run as containers on Docker engines', {
   skip: !canMakeLab() && 'needs root',
   timeout: 800_000,
 }, async (t) => {
@@ -219,9 +226,9 @@ test('services of containers', {
     'self',
     'host2',
   );
-  t.match(engines, /^\d+\.\d+\.\d+.*\n\d+\.\d+\.\d+/, 'nodes have the versions of their engines');
+  t.match(engines, /^\d+\.\d+\.\d+.*\n\d+\.\d+\.\d+/, 'nodes report their engine versions');
 
-  await t.test('have all that they ask for', async (t) => {
+  await t.test('containers get every setting of the service spec', async (t) => {
     const { stdout: password } = await lab.exec(manager.host, [
       'sh',
       '-c',
@@ -272,16 +279,17 @@ test('services of containers', {
     await checkContainer(t, all);
   });
 
-  await t.test('outlive agents, and engines as far as these let them', (t) =>
-    checkAgentsAndEngines(t, all),
+  await t.test(
+    'tasks survive agent restarts and live restores, and are replaced if the engine stops them',
+    (t) => checkAgentsAndEngines(t, all),
   );
 
-  await t.test('are replaced when others end them', async (t) => {
+  await t.test('a task is replaced when a user removes its container', async (t) => {
     const [task] = await tasksOf(all.cluster, 'web');
     if (task === undefined) throw new Error('There is no task');
     await all.engineOf(task).docker(['rm', '-f', await all.containerOf(task)]);
     await eventually(
-      'another one runs',
+      'a replacement task runs',
       async () => {
         const tasks = await tasksOf(all.cluster, 'web');
         const isNew = tasks.every(({ id, state }) => id !== task.id && state === 'running');
@@ -295,7 +303,7 @@ test('services of containers', {
     await all.remove('web');
   });
 
-  await t.test('fail with their engine’s words', async (t) => {
+  await t.test('failed tasks report the engine’s error message', async (t) => {
     const never = ['--restart-condition', 'none'];
     await all.docker(
       'service',
@@ -333,36 +341,39 @@ test('services of containers', {
     await all.remove('nothing', 'ill', 'broken');
   });
 
-  await t.test('run where people have made networks of the same name', async (t) => {
-    const mine = ['network', 'create', '-d', 'weft', '--ipam-driver', 'weft', 'mine'];
-    for (const { engine } of all.cluster.hosts) {
-      await engine.docker(mine);
-      await engine.docker(['network', 'create', 'front']);
-    }
-    const [first] = all.cluster.hosts;
-    if (first === undefined) throw new Error('There is no host');
-    const container = ['run', '-d', '--name', 'friend', '--network', 'mine', BUSYBOX_IMAGE];
-    await first.engine.docker([...container, 'sleep', '600']);
-    await all.docker('network', 'create', '--driver', 'overlay', 'front');
-    const networks = ['--network', 'mine', '--network', 'front'];
-    await all.create('among', [...networks, '--replicas', String(REPLICAS)], ['serve']);
-    for (const task of await runningTasks(all.cluster, 'among', REPLICAS, SLOW_MS)) {
-      await eventually(`${task.id} reaches a container by its name`, async () => {
-        const output = await all.exec(task, 'ping -c 1 -W 5 friend').catch(String);
-        return output.includes(' 0% packet loss') || undefined;
-      });
-    }
-    t.pass('both reach a container by its name');
-    await all.remove('among');
-    await first.engine.docker(['rm', '-f', 'friend']);
-    for (const { engine } of all.cluster.hosts) {
-      await engine.docker(['network', 'rm', 'mine', 'front']);
-    }
-    await all.docker('network', 'rm', 'mine', 'front');
-  });
+  await t.test(
+    'tasks run on engines that already have a user-created network of the same name',
+    async (t) => {
+      const mine = ['network', 'create', '-d', 'weft', '--ipam-driver', 'weft', 'mine'];
+      for (const { engine } of all.cluster.hosts) {
+        await engine.docker(mine);
+        await engine.docker(['network', 'create', 'front']);
+      }
+      const [first] = all.cluster.hosts;
+      if (first === undefined) throw new Error('There is no host');
+      const container = ['run', '-d', '--name', 'friend', '--network', 'mine', BUSYBOX_IMAGE];
+      await first.engine.docker([...container, 'sleep', '600']);
+      await all.docker('network', 'create', '--driver', 'overlay', 'front');
+      const networks = ['--network', 'mine', '--network', 'front'];
+      await all.create('among', [...networks, '--replicas', String(REPLICAS)], ['serve']);
+      for (const task of await runningTasks(all.cluster, 'among', REPLICAS, SLOW_MS)) {
+        await eventually(`${task.id} reaches a container by its name`, async () => {
+          const output = await all.exec(task, 'ping -c 1 -W 5 friend').catch(String);
+          return output.includes(' 0% packet loss') || undefined;
+        });
+      }
+      t.pass('both tasks reach a container by name');
+      await all.remove('among');
+      await first.engine.docker(['rm', '-f', 'friend']);
+      for (const { engine } of all.cluster.hosts) {
+        await engine.docker(['network', 'rm', 'mine', 'front']);
+      }
+      await all.docker('network', 'rm', 'mine', 'front');
+    },
+  );
 
-  await t.test('are updated without a failed request', async (t) => {
-    // The host's files, for a server that ends at once at its stop signal.
+  await t.test('a rolling update causes no failed request', async (t) => {
+    // Runs a server from the host's file system. That server exits immediately on its stop signal.
     const command = ['chroot', '/host', process.execPath, SERVER, '80'];
     await all.create(
       'web',
@@ -417,13 +428,13 @@ test('services of containers', {
     t.equal(last, 'v2');
   });
 
-  await t.test('are scaled, and leave a node that is drained', async () => {
+  await t.test('a service scales, and its tasks leave a drained node', async () => {
     await all.docker('service', 'scale', '--detach', 'web=1');
     await runningTasks(all.cluster, 'web', 1, SLOW_MS);
     await all.docker('node', 'update', '--availability', 'drain', 'host1');
     await all.docker('service', 'scale', '--detach', 'web=2');
     await eventually(
-      'all run elsewhere',
+      'all tasks run on host2',
       async () => {
         const tasks = await tasksOf(all.cluster, 'web');
         const isMoved = tasks.every(({ agent, state }) => {
@@ -437,7 +448,7 @@ test('services of containers', {
     await all.remove('web');
   });
 
-  await t.test('leave nothing', async (t) => {
+  await t.test('removed services leave no networks, mounts or TAPs behind', async (t) => {
     for (const { engine, host } of all.cluster.hosts) {
       const networks = await eventually('networks of tasks are gone', async () => {
         const list = await engine.docker(['network', 'ls', '-q', '-f', 'driver=weft']);
@@ -446,7 +457,7 @@ test('services of containers', {
       t.equal(networks, '');
       const inEngine = ['nsenter', '-t', String(engine.namespacesPid), '-m', '-p', '--'];
       const { stdout: mounts } = await lab.exec(host, [...inEngine, 'cat', '/proc/self/mounts']);
-      t.notMatch(mounts, /task-files/, 'secrets are gone from memory');
+      t.notMatch(mounts, /task-files/, 'the tmpfs with the secrets is unmounted');
       const { stdout: links } = await lab.exec(host, ['ip', '-o', 'link']);
       t.notMatch(links, /\bwt[0-9a-f]{12}\b/, 'no TAP is left');
     }

@@ -1,4 +1,5 @@
-// An encrypted network between two hosts, watched on the wire by the hosts' own packet filters.
+// Tests an encrypted network between two hosts. Counters in nftables on both hosts show which
+// packets reach the underlay.
 import { test } from 'tap';
 import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
@@ -18,7 +19,10 @@ const MEGABYTES_20 = 20 * 1024 * 1024;
 const OVERLAY_MTU = 1500 - 50 - 32;
 const DATAGRAM_BYTES = [1, OVERLAY_MTU - 28, OVERLAY_MTU - 27, 9_000, 60_000];
 
-/** Counts what leaves for VXLAN ports by its first byte, and lets a test stop handshakes on their way in. */
+/**
+ * Ruleset for nftables that counts outgoing packets to the VXLAN port, classified by their first
+ * byte. A test can drop incoming handshakes by adding a rule to the chain `stop`.
+ */
 const WATCH = `table inet watch {
   counter plain {}
   counter sealed {}
@@ -36,7 +40,7 @@ const WATCH = `table inet watch {
   }
 }`;
 
-/** Bytes that left a host, by what they were. */
+/** Returns the bytes that a host has sent, by counter name: `plain`, `sealed` or `handshakes`. */
 async function seen(lab: Lab, host: LabHost): Promise<Record<string, number>> {
   const { stdout } = await lab.exec(host, [
     'nft',
@@ -55,7 +59,11 @@ async function seen(lab: Lab, host: LabHost): Promise<Record<string, number>> {
   );
 }
 
-/** @param seconds - Timeout of the first answer: `ping` waits less for later ones. */
+/**
+ * Sends `count` pings from a task and returns the number of replies.
+ *
+ * @param seconds - Timeout for the first reply. `ping` uses a shorter timeout for later replies.
+ */
 async function ping(
   lab: Lab,
   from: PlacedTask,
@@ -72,7 +80,7 @@ async function sessionStates(agent: LabAgent): Promise<readonly string[]> {
   return ((await statusOf(agent)).sessions ?? []).map(({ state }) => state);
 }
 
-test('an encrypted network', {
+test('an encrypted network never sends plaintext between hosts', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
@@ -104,14 +112,14 @@ test('an encrypted network', {
     return replies.every(({ ok }) => ok) || undefined;
   });
 
-  t.test('is shown as Docker shows it, and leaves tasks 32 bytes less', async (t) => {
+  t.test('network inspect shows the encrypted option, and the MTU is 32 bytes lower', async (t) => {
     const { stdout } = await manager.weft('network', 'inspect', 'app');
     t.match(JSON.parse(stdout)[0].Options, { encrypted: '' });
     const { stdout: link } = await lab.exec(here.netns, ['ip', '-j', 'link', 'show', 'eth0']);
     t.equal(JSON.parse(link)[0].mtu, OVERLAY_MTU);
   });
 
-  t.test('carries TCP, UDP, VIPs and published ports', async (t) => {
+  t.test('the network carries TCP, UDP, VIP and published-port traffic', async (t) => {
     for (let turn = 0; turn < 3; turn += 1) {
       t.equal(await ping(lab, here, there.address, 1, 30), 1);
     }
@@ -119,28 +127,28 @@ test('an encrypted network', {
       ['between tasks', `http://${there.address}`, task],
       ['to the VIP', `http://${vip}`, task],
       ['from outside', urls[0] as string, client],
-      ['from outside, by the other host', urls[1] as string, client],
+      ['from outside, through the other host', urls[1] as string, client],
     ] as const) {
       const up = await from.upload(base, MEGABYTES_20);
-      t.equal(up.received, up.sent, `20 MB ${name}`);
+      t.equal(up.received, up.sent, `20 MB upload ${name}`);
       const down = await from.download(base, MEGABYTES_20);
-      t.equal(down.received, down.sent, `20 MB back ${name}`);
+      t.equal(down.received, down.sent, `20 MB download ${name}`);
     }
     t.same(await task.echo(there.address, UDP_PORT, DATAGRAM_BYTES), DATAGRAM_BYTES);
     const replies = await client.get(urls, 40);
     t.same(new Set(replies.map((reply) => reply.client)), new Set([outside.address]));
   });
 
-  t.test('shows nothing of it on the wire', async (t) => {
+  t.test('no plaintext VXLAN packet reaches the underlay', async (t) => {
     for (const host of hosts) {
       const { plain, sealed = 0, handshakes = 0 } = await seen(lab, host);
       t.equal(plain, 0);
-      t.ok(sealed > MEGABYTES_20, `${sealed} sealed bytes`);
+      t.ok(sealed > MEGABYTES_20, `${sealed} encrypted bytes`);
       t.ok(handshakes > 0);
     }
   });
 
-  t.test('shows its sessions and how they are sealed', async (t) => {
+  t.test('the status shows the encrypted channels and the AEAD implementation', async (t) => {
     for (const agent of agents) {
       const { sessions = [], dataPlane } = await statusOf(agent);
       t.match(sessions, [{ state: 'established', ageSeconds: Number }]);
@@ -153,7 +161,7 @@ test('an encrypted network', {
     t.match(stdout, /Encrypted channels\n.*SESSION AGE\n.*established +\d+ s/);
   });
 
-  t.test('goes on when an agent was killed and started again', async (t) => {
+  t.test('encrypted traffic resumes after an agent is killed and restarted', async (t) => {
     await second.kill();
     await second.start();
     await eventually('pings are answered', async () => {
@@ -163,31 +171,31 @@ test('an encrypted network', {
     t.equal((await seen(lab, second.host)).plain, 0);
   });
 
-  t.test('says nothing in plain while handshakes fail', async (t) => {
+  t.test('no plaintext is sent while handshakes fail', async (t) => {
     for (const host of hosts) await lab.exec(host, ['nft', 'add rule inet watch stop drop']);
     await second.kill();
     await second.start();
-    await eventually('the task of before is on its network', async () => {
+    await eventually('the existing task is attached again', async () => {
       const { dataPlane } = await statusOf(second);
       return dataPlane?.ports === 2 || undefined;
     });
     const before = await seen(lab, second.host);
     t.equal(await ping(lab, there, here.address, 10), 0);
     const { dataPlane } = await statusOf(second);
-    t.ok((dataPlane?.drops['no-session'] ?? 0) > 0, 'frames waited, and were dropped');
+    t.ok((dataPlane?.drops['no-session'] ?? 0) > 0, 'frames are dropped for lack of a session');
     const { plain, sealed, handshakes = 0 } = await seen(lab, second.host);
     t.same([plain, sealed], [0, before.sealed]);
-    t.ok(handshakes > 0, 'it keeps asking');
+    t.ok(handshakes > 0, 'the host has sent handshakes');
     for (const host of hosts) await lab.exec(host, ['nft', 'flush chain inet watch stop']);
     await eventually('pings are answered again', async () => {
       return (await ping(lab, there, here.address, 1)) === 1 || undefined;
     });
   });
 
-  t.test('ends for a node that was removed', async (t) => {
+  t.test('removing a node closes its encrypted channel', async (t) => {
     const { node } = await statusOf(second);
     await manager.weft('node', 'rm', '--force', node.id ?? '');
-    await eventually('its channel is gone', async () => {
+    await eventually('the channel to the removed node is closed', async () => {
       return (await sessionStates(first)).length === 0 || undefined;
     });
     for (const host of hosts) t.equal((await seen(lab, host)).plain, 0);

@@ -1,4 +1,5 @@
-// What tests of whole hosts with engines stand on: engines that are like those of machines of their own.
+// Tests the fixture for Docker engines. An engine in the lab must behave like an engine on a
+// separate host.
 import { readdirSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { type Test, test } from 'tap';
@@ -14,7 +15,9 @@ async function inspect(engine: DockerEngine, name: string, format: string): Prom
   return (await engine.docker(['inspect', '--format', format, name])).stdout.trim();
 }
 
-/** Asks as long as the connection is refused: a server's port is open a little after its start. */
+/**
+ * Fetches a URL and retries on any error, because a server opens its port shortly after it starts.
+ */
 async function ask(lab: Lab, from: LabHost, url: string): Promise<string> {
   const command = ['curl', '-sS', '--noproxy', '*', '--retry', '50', '--retry-all-errors'];
   return (await lab.exec(from, [...command, '--retry-delay', '1', url])).stdout;
@@ -33,7 +36,11 @@ async function checkTraffic(t: Test, lab: Lab, engine: DockerEngine, client: Lab
   const { stdout } = await engine.docker([
     ...['run', '--rm', TOOLS_IMAGE, ...command, `http://${client.address}:7000/`],
   ]);
-  t.same(readWho(stdout), { hostname: 'out', client: address }, 'gets out through its host');
+  t.same(
+    readWho(stdout),
+    { hostname: 'out', client: address },
+    'outgoing traffic has the host’s address',
+  );
 
   const own = await inspect(engine, 'web', BRIDGE_ADDRESS);
   const shell = `getent hosts localhost; dig -v; iperf3 -v; socat -V; wait`;
@@ -47,18 +54,18 @@ async function checkTraffic(t: Test, lab: Lab, engine: DockerEngine, client: Lab
 async function checkRestarts(t: Test, engine: DockerEngine) {
   const before = await inspect(engine, 'web', PID);
   await engine.restart({ live: true });
-  t.equal(await inspect(engine, 'web', PID), before, 'goes on without a daemon');
+  t.equal(await inspect(engine, 'web', PID), before, 'the container survives a daemon restart');
   await engine.restart({ live: true, signal: 'SIGKILL' });
-  t.equal(await inspect(engine, 'web', PID), before, 'goes on when the daemon crashes');
+  t.equal(await inspect(engine, 'web', PID), before, 'the container survives a daemon crash');
   await engine.restart({ live: false });
-  t.equal(await inspect(engine, 'web', PID), 'false 0', 'stops with the daemon');
+  t.equal(await inspect(engine, 'web', PID), 'false 0', 'the container stops with the daemon');
 
   await engine.docker(['start', 'web']);
   await engine.restart({ live: false, signal: 'SIGKILL' });
-  t.equal(await inspect(engine, 'web', PID), 'false 0', 'is killed by the next daemon');
+  t.equal(await inspect(engine, 'web', PID), 'false 0', 'the next daemon kills the container');
 }
 
-test('an engine of a lab is like that of a machine of its own', {
+test('a lab engine behaves like an engine on a separate host', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
@@ -68,13 +75,17 @@ test('an engine of a lab is like that of a machine of its own', {
   const engine = await DockerEngine.start(lab, host, { images, ipv6: true });
   t.teardown(() => engine.stop());
 
-  await t.test('its containers speak to the lab', (t) => checkTraffic(t, lab, engine, client));
-  await t.test('its daemon ends and starts again', (t) => checkRestarts(t, engine));
-  await t.test('its bridge has IPv6', async (t) => {
+  await t.test('containers exchange traffic with other lab hosts', (t) =>
+    checkTraffic(t, lab, engine, client),
+  );
+  await t.test('containers survive a daemon restart only with live restore', (t) =>
+    checkRestarts(t, engine),
+  );
+  await t.test('the default bridge has IPv6', async (t) => {
     const { stdout } = await engine.docker(['run', '--rm', TOOLS_IMAGE, 'ip', '-6', 'addr']);
     t.match(stdout, '2001:db8:d0c::');
   });
-  await t.test('a plugin of its machine is found', async (t) => {
+  await t.test('the engine finds a plugin in its own plugin directory', async (t) => {
     const asked: string[] = [];
     const server = createServer((request, response) => {
       asked.push(request.url ?? '');
@@ -84,7 +95,7 @@ test('an engine of a lab is like that of a machine of its own', {
     await engine.docker(['network', 'create', '-d', 'found', 'net']).catch(() => undefined);
     t.match(asked, ['/Plugin.Activate', '/NetworkDriver.GetCapabilities']);
   });
-  await t.test('nothing of it stays', async (t) => {
+  await t.test('a stopped engine leaves no cgroups or processes', async (t) => {
     await engine.docker(['run', '-d', '--name', 'frozen', BUSYBOX_IMAGE, 'serve']);
     await engine.docker(['pause', 'frozen']);
     await engine.stop();

@@ -1,5 +1,5 @@
-// The agent's socket as the only docker socket of a host: what is not the cluster's passes to a real
-// engine, with the stock docker CLI on one side and dockerd on the other.
+// Tests the agent's socket as a host's only Docker socket. The stock docker CLI sends requests to
+// the agent. The agent forwards every request that does not concern the cluster to a real dockerd.
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -17,10 +17,10 @@ import { BUSYBOX_IMAGE } from '../support/docker-images.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 
-/** A docker CLI pointed at the agent; gives what it printed on stdout. */
+/** Function that runs the docker CLI against the agent and returns its standard output. */
 type Docker = (args: readonly string[], options?: DockerOptions) => Promise<string>;
 
-/** The stock CLIs of this machine: a current one, and Debian's. */
+/** Stock docker CLIs to test with: a current release and Debian's package. */
 const CLIS = [...new Set(['docker', DEBIAN_DOCKER])];
 
 function dockerOf(agent: LabAgent, cli = 'docker'): Docker {
@@ -45,7 +45,10 @@ async function checkSystem(t: Test, run: Docker): Promise<void> {
   t.match(version, ' containerd:\n');
 }
 
-/** Attached and exec'd streams are hijacked connections, each direction with an end of its own. */
+/**
+ * Checks `docker run -i` and `docker exec`. Both use hijacked connections whose two directions
+ * close independently.
+ */
 async function checkStreams(t: Test, run: Docker): Promise<void> {
   const input = 'one\ntwo\n'.repeat(1_000);
   t.equal(await run(['run', '--rm', '-i', BUSYBOX_IMAGE, 'cat'], { input }), input);
@@ -67,13 +70,13 @@ async function checkFiles(t: Test, agent: LabAgent, cli: string, folder: string)
   writeFileSync(source, Buffer.alloc(3 * 1024 * 1024, 'weft'));
   await run(['cp', source, 'box:/tmp/file']);
   await run(['cp', 'box:/tmp/file', copy]);
-  t.ok(readFileSync(copy).equals(readFileSync(source)), 'a file comes back as it went');
+  t.ok(readFileSync(copy).equals(readFileSync(source)), 'a file survives the round trip unchanged');
 
   writeFileSync(at('Dockerfile'), 'FROM scratch\nCOPY source /source\n');
   const env = { DOCKER_BUILDKIT: '0' };
   await run(['build', '-q', '-t', 'weft/built', folder], { env });
   if (cli === DEBIAN_DOCKER) {
-    // It has a client of BuildKit in it, which speaks HTTP/2 over hijacked connections.
+    // Debian's CLI includes a BuildKit client, which uses HTTP/2 over hijacked connections.
     await run(['build', '-q', '-t', 'weft/built', folder], { env: { DOCKER_BUILDKIT: '1' } });
   }
   await run(['save', '-o', image, 'weft/built']);
@@ -86,7 +89,8 @@ async function checkFollowing(t: Test, agent: LabAgent, cli: string): Promise<vo
   const run = dockerOf(agent, cli);
   const events = spawnDocker(agent.socket, ['events', '--format', '{{.Action}}'], { cli });
   const lines = new Lines(events);
-  // A follower tells nothing until something happens: so it does again and again.
+  // `docker events` prints nothing when it connects, so the test creates containers until an event
+  // arrives.
   const create = async () => await run(['create', '--rm', BUSYBOX_IMAGE]);
   const made = [await create()];
   const poke = setInterval(() => void create().then((id) => made.push(id)), 500);
@@ -130,7 +134,7 @@ async function checkNetworks(t: Test, run: Docker): Promise<void> {
   t.match(await refusal(run(['network', 'inspect', 'local'])), /[Nn]o such network|not found/);
 }
 
-test('the docker CLI finds cluster and engine behind one socket', {
+test('the docker CLI reaches the cluster and the engine through one socket', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
@@ -142,7 +146,7 @@ test('the docker CLI finds cluster and engine behind one socket', {
   await agent.start({ 'engine-socket': engine.socket });
   const run = dockerOf(agent);
 
-  await t.test('a host in no cluster has its engine', async (t) => {
+  await t.test('a host outside any cluster still forwards requests to its engine', async (t) => {
     t.match(await run(['info']), /Images: 1\n.*Swarm: inactive\n/s);
     t.match(await run(['images', '--format', '{{.Repository}}']), `${BUSYBOX_IMAGE}\n`);
     t.match(await run(['network', 'ls']), 'bridge');
@@ -151,7 +155,7 @@ test('the docker CLI finds cluster and engine behind one socket', {
 
   await agent.weft('init', '--advertise-addr', 'eth0');
   for (const cli of CLIS.filter((path) => path === 'docker' || existsSync(path))) {
-    await t.test(`with the CLI at ${cli}`, async (t) => {
+    await t.test(`engine and cluster commands work with the CLI at ${cli}`, async (t) => {
       const run = dockerOf(agent, cli);
       await checkSystem(t, run);
       await checkStreams(t, run);
@@ -163,31 +167,34 @@ test('the docker CLI finds cluster and engine behind one socket', {
     });
   }
 
-  await t.test('an engine that ends ends its streams, and is found again', async (t) => {
-    await run(['run', '-d', '--name', 'left', BUSYBOX_IMAGE, 'sh', '-c', 'echo up; sleep 1000']);
-    const follower = spawnDocker(agent.socket, ['logs', '-f', 'left']);
-    const logged = new Lines(follower);
-    t.equal(await logged.next(), 'up');
-    const ended = once(follower, 'exit');
-    await engine.stop();
-    await ended;
-    t.match(await refusal(run(['ps'])), `the engine at ${engine.socket} does not answer`);
-    t.match(await run(['info']), 'Swarm: active', 'the cluster needs no engine');
-    t.match(await run(['network', 'ls']), 'ingress');
-    const again = await DockerEngine.start(lab, host);
-    t.teardown(() => again.stop());
-    t.match(await run(['ps', '-a', '--format', '{{.Names}}']), 'left\n');
-  });
+  await t.test(
+    'streams close when the engine stops, and the agent reconnects to a restarted engine',
+    async (t) => {
+      await run(['run', '-d', '--name', 'left', BUSYBOX_IMAGE, 'sh', '-c', 'echo up; sleep 1000']);
+      const follower = spawnDocker(agent.socket, ['logs', '-f', 'left']);
+      const logged = new Lines(follower);
+      t.equal(await logged.next(), 'up');
+      const ended = once(follower, 'exit');
+      await engine.stop();
+      await ended;
+      t.match(await refusal(run(['ps'])), `the engine at ${engine.socket} does not answer`);
+      t.match(await run(['info']), 'Swarm: active', 'the cluster needs no engine');
+      t.match(await run(['network', 'ls']), 'ingress');
+      const again = await DockerEngine.start(lab, host);
+      t.teardown(() => again.stop());
+      t.match(await run(['ps', '-a', '--format', '{{.Names}}']), 'left\n');
+    },
+  );
 });
 
-test('the docker CLI is told that a host has no engine', {
+test('the docker CLI gets a clear error on a host without an engine', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const agent = new LabAgent(lab, lab.addHost('a'));
   const socket = join(lab.folder, 'docker.sock');
-  symlinkSync(agent.socket, socket); // the agent's own socket is no engine
+  symlinkSync(agent.socket, socket); // The agent must not mistake its own socket for an engine.
   await agent.start({ 'engine-socket': socket });
   await agent.weft('init');
   for (const cli of CLIS.filter((path) => path === 'docker' || existsSync(path))) {

@@ -1,4 +1,4 @@
-// The state of clusters in an etcd that others run: behind TLS, with users and prefixes.
+// Tests clusters that store their state in an external etcd with TLS, users and key prefixes.
 import { test } from 'tap';
 import { ETCD_TXN_OPS } from '../../src/io/store/etcd-access.ts';
 import { LabAgent } from '../support/cluster.ts';
@@ -8,7 +8,7 @@ import { SecuredEtcd } from '../support/secured-etcd.ts';
 
 const PASSWORD = 'with:colon';
 
-test('clusters share an etcd that is there', {
+test('two clusters share an external etcd', {
   skip: !canMakeLab() && 'needs root',
   timeout: 200_000,
 }, async (t) => {
@@ -26,31 +26,37 @@ test('clusters share an etcd that is there', {
   const [first, second, third] = agents as [LabAgent, LabAgent, LabAgent];
   await Promise.all(agents.map((agent) => agent.start()));
 
-  await t.test('who may not use it is told so, and nothing stays', async (t) => {
+  await t.test('init fails cleanly with a wrong password or a forbidden prefix', async (t) => {
     t.match(await first.refused('init', ...flags('weft', 'wrong')), /password/);
     t.match(await first.refused('init', ...flags('weft'), '--etcd-prefix', 'else/'), /permission/);
     t.match(await first.refused('node', 'ls'), /not a swarm manager/);
   });
 
-  await t.test('several managers use it, and each takes over from another', async (t) => {
-    await first.weft('init', ...flags('weft'));
-    t.match(await second.refused('init', ...flags('weft')), /another --etcd-prefix, .*"weft join"/);
-    for (const agent of [second, third]) await join(first, agent, 'manager');
-    t.match(await second.list('node', 'ls'), [{}, {}, {}]);
-    const ledger = new WriteLedger(agents);
-    await ledger.nextAcknowledged();
-    const leader = await leaderOf(agents);
-    await leader.kill();
-    await ledger.nextAcknowledged();
-    const [other] = agents.filter((agent) => agent !== leader) as [LabAgent];
-    // Two managers may be lost as well: the state is elsewhere.
-    const rest = agents.filter((agent) => agent !== leader && agent !== other);
-    await other.kill();
-    await ledger.nextAcknowledged();
-    t.same(await ledger.end(rest[0] as LabAgent), { missing: [], phantoms: [] });
-  });
+  await t.test(
+    'three managers use the external etcd and fail over without losing writes',
+    async (t) => {
+      await first.weft('init', ...flags('weft'));
+      t.match(
+        await second.refused('init', ...flags('weft')),
+        /another --etcd-prefix, .*"weft join"/,
+      );
+      for (const agent of [second, third]) await join(first, agent, 'manager');
+      t.match(await second.list('node', 'ls'), [{}, {}, {}]);
+      const ledger = new WriteLedger(agents);
+      await ledger.nextAcknowledged();
+      const leader = await leaderOf(agents);
+      await leader.kill();
+      await ledger.nextAcknowledged();
+      const [other] = agents.filter((agent) => agent !== leader) as [LabAgent];
+      // The cluster survives the loss of two managers, because the state is in the external etcd.
+      const rest = agents.filter((agent) => agent !== leader && agent !== other);
+      await other.kill();
+      await ledger.nextAcknowledged();
+      t.same(await ledger.end(rest[0] as LabAgent), { missing: [], phantoms: [] });
+    },
+  );
 
-  await t.test('the state of another cluster is moved there', async (t) => {
+  await t.test('a second cluster migrates its state to the same etcd', async (t) => {
     const manager = new LabAgent(lab, lab.addHost('single'));
     await manager.start();
     await manager.weft('init');

@@ -1,4 +1,5 @@
-// A task that sends as fast as it can costs the others time, but not their packets.
+// Tests fairness in the data plane. A flooding task may delay other tasks but must not make them
+// lose packets.
 import { type Test, test } from 'tap';
 import { startScript } from '../support/cluster.ts';
 import type { HostTables } from '../support/data-plane-host.ts';
@@ -8,15 +9,15 @@ import type { Storm } from '../support/packet-storm.ts';
 import { HTTP_PORT, SERVER_COMMAND, TestClient, UDP_PORT } from '../support/services.ts';
 
 const FLOODER = '10.9.0.11';
-const ASKER = '10.9.0.12';
+const CLIENT = '10.9.0.12';
 const LOCAL_SERVER = '10.9.0.13';
 const REMOTE_SINK = '10.9.0.21';
 const REMOTE_SERVER = '10.9.0.22';
-const NOBODY = '10.9.0.99';
+const UNUSED = '10.9.0.99';
 const REQUESTS = 60;
 /**
- * What the other node keeps up with. Of what it does not, the kernel drops from the one queue that all of
- * its tasks' datagrams wait in.
+ * Flood rate that the remote node can handle, in datagrams per millisecond. Above this rate, the
+ * kernel drops datagrams from the receive queue that all tasks of that node share.
  */
 const REMOTE_PER_MS = 40;
 
@@ -49,7 +50,7 @@ async function serve(lab: Lab, here: Side, there: Side): Promise<void> {
 }
 
 async function setUp(lab: Lab): Promise<TestClient> {
-  const here = { host: lab.addHost('a'), tasks: [FLOODER, ASKER, LOCAL_SERVER] };
+  const here = { host: lab.addHost('a'), tasks: [FLOODER, CLIENT, LOCAL_SERVER] };
   const there = { host: lab.addHost('b'), tasks: [REMOTE_SINK, REMOTE_SERVER] };
   await serve(lab, here, there);
   await serve(lab, there, here);
@@ -57,22 +58,24 @@ async function setUp(lab: Lab): Promise<TestClient> {
     const server = new Lines(lab.spawn(netnsOf(lab, address), SERVER_COMMAND));
     await server.until(/^serving/);
   }
-  return await TestClient.start(lab, netnsOf(lab, ASKER));
+  return await TestClient.start(lab, netnsOf(lab, CLIENT));
 }
 
 interface Flood {
   readonly target: string;
-  /** Datagrams in a millisecond; absent: as many as go. */
+  /** Datagrams per millisecond. Unlimited if absent. */
   readonly perMs?: number;
-  /** Who is asked meanwhile; absent: both. */
+  /** Servers that the well-behaved client queries during the flood. Defaults to both servers. */
   readonly servers?: readonly string[];
 }
 
-/** What a well-behaved task gets done while another one floods `target`. */
+/**
+ * Checks that a well-behaved task loses no request or datagram while another task floods `target`.
+ */
 async function underFlood(
   t: Test,
   lab: Lab,
-  asker: TestClient,
+  client: TestClient,
   { target, perMs, servers = [LOCAL_SERVER, REMOTE_SERVER] }: Flood,
 ): Promise<void> {
   const storm: Storm = {
@@ -88,10 +91,10 @@ async function underFlood(
   const command = [process.execPath, script, JSON.stringify(storm)];
   const flooder = lab.spawn(netnsOf(lab, FLOODER), command);
   await new Lines(flooder).until(/^flooding$/);
-  for (const server of servers) await asker.beat(server, server, UDP_PORT, 10);
+  for (const server of servers) await client.beat(server, server, UDP_PORT, 10);
   const before = performance.now();
   const urls = servers.map((server) => `http://${server}:${HTTP_PORT}`);
-  const replies = await asker.get(urls, REQUESTS);
+  const replies = await client.get(urls, REQUESTS);
   const tookMs = performance.now() - before;
   t.same(
     replies.filter(({ ok }) => !ok),
@@ -99,29 +102,32 @@ async function underFlood(
     `all of ${REQUESTS} requests are answered`,
   );
   for (const server of servers) {
-    const { longestMs, sent, answers } = await asker.endBeat(server);
+    const { longestMs, sent, answers } = await client.endBeat(server);
     t.equal(answers, sent, `every datagram to ${server} is answered`);
     t.comment(`${server}: no answer for ${Math.round(longestMs)} ms at most`);
   }
   t.comment(`${REQUESTS} requests took ${Math.round(tookMs)} ms`);
-  t.ok(flooder.exitCode === null, 'all the time');
+  t.ok(flooder.exitCode === null, 'the flood lasted for the whole test');
   flooder.kill('SIGKILL');
 }
 
-test('a flood by one task', {
+test('a flood from one task causes no packet loss for other tasks', {
   skip: !canMakeLab() && 'needs root',
   timeout: 120_000,
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const asker = await setUp(lab);
+  const client = await setUp(lab);
   for (const [name, flood] of [
-    ['to another node', { target: REMOTE_SINK, perMs: REMOTE_PER_MS }],
-    ['to another node, all that goes', { target: REMOTE_SINK, servers: [LOCAL_SERVER] }],
-    ['to a task beside it', { target: LOCAL_SERVER }],
-    ['to the server that others ask', { target: REMOTE_SERVER, perMs: REMOTE_PER_MS }],
-    ['to nobody', { target: NOBODY }],
+    ['rate-limited flood to another node', { target: REMOTE_SINK, perMs: REMOTE_PER_MS }],
+    ['unlimited flood to another node', { target: REMOTE_SINK, servers: [LOCAL_SERVER] }],
+    ['flood to a task on the same node', { target: LOCAL_SERVER }],
+    [
+      'flood to the remote server that the client also uses',
+      { target: REMOTE_SERVER, perMs: REMOTE_PER_MS },
+    ],
+    ['flood to an unused address', { target: UNUSED }],
   ] as const) {
-    await t.test(name, (t) => underFlood(t, lab, asker, flood));
+    await t.test(name, (t) => underFlood(t, lab, client, flood));
   }
 });

@@ -1,4 +1,5 @@
-// An agent whose state directory is full or read-only: it starts, carries traffic, and says so.
+// Tests an agent whose state directory is full or read-only. The agent must start, forward traffic
+// and report the problem.
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
@@ -26,7 +27,7 @@ function makeRoom(directory: string): void {
   for (let number = 0; number < 8; number += 1) rmSync(`${directory}/fill-${number}`);
 }
 
-test('a disk without room', {
+test('an agent keeps serving when it cannot write to its disk', {
   skip: !canMakeLab() && 'needs root',
   timeout: 300_000,
 }, async (t) => {
@@ -43,7 +44,10 @@ test('a disk without room', {
   const client = await TestClient.start(lab, outside);
   const url = `http://${agent.host.address}:${PORT}`;
 
-  /** Kills the agent and starts another one, which must serve and name the fault. */
+  /**
+   * Kills and restarts the agent. Checks that the new agent serves traffic and reports the disk
+   * error.
+   */
   const restarted = async (t: Test, fault: RegExp) => {
     await agent.kill();
     await agent.start();
@@ -55,13 +59,13 @@ test('a disk without room', {
     t.equal(lines.length, 1, 'one line in the log');
   };
   const recovered = async () => {
-    await eventually('all is written', async () => {
+    await eventually('the status reports no more problems', async () => {
       const { problems } = await statusOf(agent);
       return problems?.length === 0 || undefined;
     });
   };
 
-  t.test('a cluster cannot be created on a full disk, and can when there is room', async (t) => {
+  t.test('init fails on a full disk and succeeds once space is free', async (t) => {
     fill(stateDirectory);
     t.match(await agent.refused('init'), `Cannot write ${stateDirectory}/`);
     t.match(await agent.refused('init'), 'no space is left on its disk (ENOSPC)');
@@ -71,7 +75,7 @@ test('a disk without room', {
     await client.firstAnswer(url);
   });
 
-  t.test('full', async (t) => {
+  t.test('an agent restarts on a full disk, reports the problem and recovers', async (t) => {
     fill(stateDirectory);
     t.match(await agent.refused(...create, 'two', 'sleep', '1000'), /state\.db: .*full/);
     await restarted(t, /^Cannot write to .*: no space is left on its disk \(ENOSPC\)/);
@@ -82,15 +86,19 @@ test('a disk without room', {
     );
   });
 
-  t.test('read-only', async (t) => {
-    // A file system with files that are open for writing stays writable: only this way to it is not.
-    execFileSync('mount', ['--bind', stateDirectory, stateDirectory]);
-    execFileSync('mount', ['-o', 'remount,bind,ro', stateDirectory]);
-    await restarted(t, /^Cannot write to .*: its file system is read-only \(EROFS\)/);
-    execFileSync('mount', ['-o', 'remount,bind,rw', stateDirectory]);
-    await recovered();
-    await eventually('the manager is back', async () =>
-      agent.weft('service', 'ls').catch(() => undefined),
-    );
-  });
+  t.test(
+    'an agent restarts on a read-only file system, reports the problem and recovers',
+    async (t) => {
+      // Linux cannot remount a file system read-only while files are open for writing. The test uses
+      // a read-only bind mount instead.
+      execFileSync('mount', ['--bind', stateDirectory, stateDirectory]);
+      execFileSync('mount', ['-o', 'remount,bind,ro', stateDirectory]);
+      await restarted(t, /^Cannot write to .*: its file system is read-only \(EROFS\)/);
+      execFileSync('mount', ['-o', 'remount,bind,rw', stateDirectory]);
+      await recovered();
+      await eventually('the manager is back', async () =>
+        agent.weft('service', 'ls').catch(() => undefined),
+      );
+    },
+  );
 });

@@ -1,4 +1,5 @@
-// The keys of gossip on three hosts: rotated, missed, kept and forgotten; and a cluster that starts in plaintext.
+// Tests gossip keys on three hosts: distribution, rotation, missed rotations, storage and deletion.
+// Also tests a cluster that starts with plaintext gossip.
 import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { test } from 'tap';
@@ -7,10 +8,16 @@ import { type Cluster, eventually, type LabAgent, startCluster } from '../suppor
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { aliveMembers, statusOf } from '../support/services.ts';
 
-/** What encrypted packets begin with: the version of memberlist's encryption that has no padding. */
+/**
+ * First byte of an encrypted gossip packet: memberlist's encryption version 1, which has no
+ * padding.
+ */
 const SEALED = 1;
 
-/** Counts gossip packets that leave, by whether they begin as sealed ones do. */
+/**
+ * Ruleset for nftables that counts outgoing gossip packets as encrypted or plaintext, based on
+ * their first byte.
+ */
 const WATCH = `table inet watch {
   counter plain {}
   counter sealed {}
@@ -33,7 +40,7 @@ async function seen(lab: Lab, host: LabHost): Promise<{ plain: number; sealed: n
   return { plain: counts.get('plain') ?? 0, sealed: counts.get('sealed') ?? 0 };
 }
 
-/** The agent's metrics, by name and labels. */
+/** Fetches the agent's metrics, keyed by name and labels. */
 async function metricsOf(lab: Lab, agent: LabAgent): Promise<ReadonlyMap<string, number>> {
   const script = `process.stdout.write(await (await fetch('http://127.0.0.1:9477/metrics')).text())`;
   const { stdout } = await lab.exec(agent.host, [process.execPath, '-e', script]);
@@ -41,7 +48,7 @@ async function metricsOf(lab: Lab, agent: LabAgent): Promise<ReadonlyMap<string,
   return new Map(samples.map(([, name = '', value]) => [name, Number(value)]));
 }
 
-/** How often each agent could not open something, or would not take it. */
+/** Lists every agent's gossip fault counters that concern encryption or decryption. */
 async function refusals(lab: Lab, agents: readonly LabAgent[]): Promise<readonly string[]> {
   const all = await Promise.all(agents.map((agent) => metricsOf(lab, agent)));
   return all.flatMap((metrics, at) =>
@@ -73,12 +80,15 @@ function lostMembers(agents: readonly LabAgent[]): readonly string[] {
   return agents.flatMap(({ log }) => log.match(/^.*"change":"failed".*$/gm) ?? []);
 }
 
-/** What is shown of all keys on the manager: id, state, nodes. */
+/** Lists the ID, state and node count of each gossip key, as the manager reports them. */
 async function keysOf({ manager }: Cluster): Promise<readonly Record<string, string>[]> {
   return await manager.list('gossip', 'key', 'list');
 }
 
-test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, async (t) => {
+test('gossip keys are distributed, rotated and removed', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
@@ -88,32 +98,35 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
   for (const { host } of agents) await lab.exec(host, ['nft', WATCH]);
   await allAlive(agents);
 
-  t.test('every node holds them, and nothing but its file shows them', async (t) => {
-    const [key] = keyFile(first).keys;
-    t.ok(key !== undefined);
-    for (const agent of agents) {
-      t.same(keyFile(agent), { version: 1, mode: 'strict', keys: [key] });
-      t.equal(statSync(`${agent.stateDirectory}/gossip-keys.json`).mode & 0o777, 0o600);
-      t.equal((await metricsOf(lab, agent)).get('weft_gossip_keys'), 1);
-      const { stdout: status } = await agent.weft('status', '--format', 'json');
-      for (const [where, text] of [
-        ['log', agent.log],
-        ['status', status],
-        ['node.json', readFileSync(`${agent.stateDirectory}/node.json`, 'utf8')],
-        ['assignments', readFileSync(`${agent.stateDirectory}/assignments.json`, 'utf8')],
-      ] as const) {
-        t.notOk(text.includes(key?.key ?? ''), where);
+  t.test(
+    'every node has the key, which appears only in the key file and with --show-keys',
+    async (t) => {
+      const [key] = keyFile(first).keys;
+      t.ok(key !== undefined);
+      for (const agent of agents) {
+        t.same(keyFile(agent), { version: 1, mode: 'strict', keys: [key] });
+        t.equal(statSync(`${agent.stateDirectory}/gossip-keys.json`).mode & 0o777, 0o600);
+        t.equal((await metricsOf(lab, agent)).get('weft_gossip_keys'), 1);
+        const { stdout: status } = await agent.weft('status', '--format', 'json');
+        for (const [where, text] of [
+          ['log', agent.log],
+          ['status', status],
+          ['node.json', readFileSync(`${agent.stateDirectory}/node.json`, 'utf8')],
+          ['assignments', readFileSync(`${agent.stateDirectory}/assignments.json`, 'utf8')],
+        ] as const) {
+          t.notOk(text.includes(key?.key ?? ''), where);
+        }
       }
-    }
-    t.match(await keysOf(cluster), [{ ID: key?.id, State: 'primary', Nodes: '3/3' }]);
-    t.notOk((await manager.weft('gossip', 'key', 'list')).stdout.includes(key?.key ?? ''));
-    const shown = await manager.list('gossip', 'key', 'list', '--show-keys');
-    t.equal(shown[0]?.Key, key?.key);
-    t.ok((await metricsOf(lab, manager)).has('weft_gossip_key_age_seconds'));
-  });
+      t.match(await keysOf(cluster), [{ ID: key?.id, State: 'primary', Nodes: '3/3' }]);
+      t.notOk((await manager.weft('gossip', 'key', 'list')).stdout.includes(key?.key ?? ''));
+      const shown = await manager.list('gossip', 'key', 'list', '--show-keys');
+      t.equal(shown[0]?.Key, key?.key);
+      t.ok((await metricsOf(lab, manager)).has('weft_gossip_key_age_seconds'));
+    },
+  );
 
-  t.test('nodes tell the same of members and endpoints', async (t) => {
-    const digests = await eventually('they have the same digest', async () => {
+  t.test('all nodes report the same members and endpoint digest', async (t) => {
+    const digests = await eventually('all nodes have the same digest', async () => {
       const all = await Promise.all(agents.map((agent) => agent.list('endpoints', '--digest')));
       const texts = new Set(all.map((lines) => JSON.stringify(lines)));
       return texts.size === 1 ? all[0] : undefined;
@@ -130,7 +143,7 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
     }
   });
 
-  t.test('a rotation reaches all nodes, and no packet is lost to it', async (t) => {
+  t.test('a key rotation reaches all nodes without packet loss', async (t) => {
     const [before] = keyFile(first).keys;
     const { stdout } = await manager.weft('gossip', 'key', 'rotate');
     t.match(stdout, /verify: all nodes have the keys\n$/);
@@ -150,25 +163,25 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
     await allAlive(agents);
   });
 
-  t.test('nothing readable is on the wire', async (t) => {
+  t.test('no gossip packet is sent in plaintext', async (t) => {
     for (const { host } of agents) {
       const { plain, sealed } = await seen(lab, host);
       t.equal(plain, 0, `${host.name} sent nothing in plaintext`);
-      t.ok(sealed > 0, `${host.name} sent ${sealed} sealed packets`);
+      t.ok(sealed > 0, `${host.name} sent ${sealed} encrypted packets`);
     }
   });
 
-  t.test('a node that was away for two rotations comes back by its session', async (t) => {
+  t.test('a node that missed two rotations gets the keys through its session', async (t) => {
     await third.stop();
     for (const _ of [1, 2]) {
       const { stdout } = await manager.weft('gossip', 'key', 'rotate');
       t.match(stdout, /Nodes that are down get the keys when they come back: host3\n/);
     }
-    t.equal(keyFile(first).keys.length, 3, 'the oldest one is gone');
+    t.equal(keyFile(first).keys.length, 3, 'the oldest key was removed');
     const old = keyFile(third).keys.map(({ id }) => id);
     t.notOk(old.includes(keyFile(first).keys[0]?.id ?? ''));
     await third.start();
-    await eventually('it has the keys', async () => {
+    await eventually('the restarted node has the current primary key', async () => {
       const { keys } = keyFile(third);
       return keys[0]?.id === keyFile(first).keys[0]?.id || undefined;
     });
@@ -176,7 +189,7 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
     t.match(await keysOf(cluster), [{ Nodes: '3/3' }, { Nodes: '3/3' }, { Nodes: '3/3' }]);
   });
 
-  t.test('a node starts with its keys while no manager answers', async (t) => {
+  t.test('a node starts with its saved keys while the manager is down', async (t) => {
     await manager.stop();
     await second.kill();
     await second.start();
@@ -191,7 +204,7 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
     await third.start();
     t.match(third.log, /no gossip keys are known: gossip waits for a manager/);
     t.equal((await metricsOf(lab, third)).get('weft_gossip_keys'), 0);
-    t.equal((await aliveMembers(third)).length, 1, 'without keys it says nothing');
+    t.equal((await aliveMembers(third)).length, 1, 'a node without keys does not gossip');
     await manager.start();
     await allAlive(agents);
   });
@@ -210,19 +223,20 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
     await allAlive(agents);
   });
 
-  t.test('a host without a key is not heard', async (t) => {
+  t.test('a plaintext packet from a host without the key is dropped', async (t) => {
     const before = await metricsOf(lab, first);
-    // A ping's type is 0, which is what one version of the encryption begins with.
+    // A ping's message type is 0, which is also an encryption version. The agent therefore counts
+    // the ping as undecryptable.
     const name = 'weft_gossip_faults_total{reason="packet_undecryptable"}';
     await sendPing(lab, outside, first);
-    await eventually('its packet is dropped', async () => {
+    await eventually('the ping is dropped', async () => {
       const after = await metricsOf(lab, first);
       return (after.get(name) ?? 0) > (before.get(name) ?? 0) || undefined;
     });
-    t.pass('it is counted');
+    t.pass('the drop is counted');
   });
 
-  t.test('an agent of serf gets in by the key that is shown', { skip: NO_SERF }, async (t) => {
+  t.test('a serf agent can join with the key from --show-keys', { skip: NO_SERF }, async (t) => {
     const keys = await manager.list('gossip', 'key', 'list', '--show-keys');
     const key = keys.find(({ State }) => State === 'primary')?.Key ?? '';
     const serf = lab.spawn(outside, [
@@ -232,24 +246,24 @@ test('keys of gossip', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }
     serf.stdout?.resume();
     serf.stderr?.resume();
     for (const agent of agents) {
-      const member = await eventually(`${agent.host.name} sees it`, async () => {
+      const member = await eventually(`${agent.host.name} sees the serf agent`, async () => {
         const members = await agent.list('gossip', 'members');
         return members.find(({ ID, State }) => ID === 'stranger' && State === 'alive');
       });
       t.match(member, { Name: 'stranger', Address: `${outside.address}:7946` });
     }
     const { stdout } = await lab.exec(outside, ['serf', 'members', '-status=alive']);
-    t.equal(stdout.trim().split('\n').length, 1 + agents.length, 'and it sees all nodes');
+    t.equal(stdout.trim().split('\n').length, 1 + agents.length, 'the serf agent sees all nodes');
   });
 
-  t.test('a node that leaves forgets the keys', async (t) => {
+  t.test('a node deletes its keys when it leaves', async (t) => {
     await third.weft('leave');
     t.notOk(existsSync(`${third.stateDirectory}/gossip-keys.json`));
     t.ok(existsSync(`${second.stateDirectory}/gossip-keys.json`));
   });
 });
 
-/** Sends what memberlist would answer, in plaintext. */
+/** Sends a valid memberlist ping in plaintext. */
 async function sendPing(lab: Lab, from: LabHost, to: LabAgent): Promise<void> {
   const ping = encodeMessage({ kind: 'ping', sequence: 1, node: '' });
   const script = `
@@ -259,7 +273,7 @@ async function sendPing(lab: Lab, from: LabHost, to: LabAgent): Promise<void> {
   await lab.exec(from, [process.execPath, '-e', script]);
 }
 
-test('a cluster in plaintext', {
+test('a cluster starts with plaintext gossip and enables encryption later', {
   skip: !canMakeLab() && 'needs root',
   timeout: 120_000,
 }, async (t) => {
@@ -278,18 +292,18 @@ test('a cluster in plaintext', {
   for (const { host } of agents) await lab.exec(host, ['nft', WATCH]);
   await allAlive(agents);
 
-  t.test('works, and has no keys', async (t) => {
+  t.test('gossip works without keys', async (t) => {
     t.same(await keysOf(cluster), []);
     for (const agent of agents) {
       t.notOk(existsSync(`${agent.stateDirectory}/gossip-keys.json`));
-      await eventually(`${agent.host.name} sends`, async () => {
+      await eventually(`${agent.host.name} sends plaintext gossip`, async () => {
         return (await seen(lab, agent.host)).plain > 10 || undefined;
       });
     }
     t.same(await refusals(lab, agents), []);
   });
 
-  t.test('is encrypted by a rotation, and loses nobody', async (t) => {
+  t.test('a key rotation enables encryption without losing a member', async (t) => {
     for (const agent of agents) agent.log = '';
     await manager.weft('gossip', 'key', 'rotate');
     t.match(await keysOf(cluster), [{ State: 'primary', Nodes: '3/3' }]);

@@ -1,4 +1,5 @@
-// Five hosts of which two are cut off the other three, and one is lost for good: what all show of the others.
+// Tests the endpoint tables of five hosts during a network partition and after the permanent loss
+// of a host.
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
@@ -6,7 +7,7 @@ import { aliveMembers, runningTasks, statusOf } from '../support/services.ts';
 
 const WAIT_MS = 120_000;
 const CUT_MS = 60_000;
-/** Tasks of a service on each host before the cut. */
+/** Number of tasks on each host before the partition. */
 const REPLICAS = 2;
 
 /** An endpoint, as `weft endpoints --format json` shows it. */
@@ -20,7 +21,7 @@ async function endpoints(agent: LabAgent): Promise<readonly Shown[]> {
   return (await agent.list('endpoints')) as unknown as readonly Shown[];
 }
 
-/** Host names of the nodes whose endpoints an agent shows. */
+/** Returns the host names of the nodes whose endpoints an agent lists. */
 async function nodesShown(agent: LabAgent): Promise<readonly string[]> {
   return [...new Set((await endpoints(agent)).map(({ node }) => node))].sort();
 }
@@ -34,7 +35,7 @@ async function allShow(agents: readonly LabAgent[], nodes: readonly LabAgent[]):
   await Promise.all(
     agents.map((agent) =>
       eventually(
-        `${agent.host.name} shows endpoints of ${expected}, and of no one else`,
+        `${agent.host.name} shows only the endpoints of ${expected}`,
         async () => (await nodesShown(agent)).join() === expected || undefined,
         WAIT_MS,
       ),
@@ -42,16 +43,18 @@ async function allShow(agents: readonly LabAgent[], nodes: readonly LabAgent[]):
   );
 }
 
-/** Ids of the tasks that a host's agent runs, in order. */
+/** Returns the sorted IDs of the tasks that an agent runs. */
 async function tasksOn(agent: LabAgent): Promise<readonly string[]> {
   const { tasks = [] } = await statusOf(agent);
   return tasks.flatMap(({ id, state }) => (state === 'running' ? [id] : [])).sort();
 }
 
-/** Waits until all agents have one digest, and show of each host the tasks that it runs. */
+/**
+ * Waits until all agents have the same digest and list exactly the endpoints of the running tasks.
+ */
 async function agree(t: Test, agents: readonly LabAgent[]): Promise<void> {
   const digests = await eventually(
-    'all digests are equal, and endpoints are those of the tasks that run',
+    'all digests are equal, and the endpoints match the running tasks',
     async () => {
       const all = await Promise.all(agents.map((agent) => agent.list('endpoints', '--digest')));
       const [first, ...rest] = all.map((lines) => JSON.stringify(lines));
@@ -64,7 +67,11 @@ async function agree(t: Test, agents: readonly LabAgent[]): Promise<void> {
     },
     WAIT_MS,
   );
-  t.match(digests.at(-1), { digest: /^[0-9a-f]{16}$/, endpoints: Number }, 'all agree');
+  t.match(
+    digests.at(-1),
+    { digest: /^[0-9a-f]{16}$/, endpoints: Number },
+    'all nodes have the same digest',
+  );
 }
 
 function serviceOn({ host }: LabAgent): string {
@@ -82,7 +89,7 @@ async function startServices({ manager, agents }: Cluster): Promise<void> {
   }
 }
 
-/** Waits until none of `agents` shows the task. */
+/** Waits until no agent in `agents` lists an endpoint of the task. */
 async function noneShow(agents: readonly LabAgent[], taskId: string): Promise<void> {
   await eventually(`task ${taskId} is not shown any more`, async () => {
     const shown = await Promise.all(agents.map(endpoints));
@@ -90,7 +97,10 @@ async function noneShow(agents: readonly LabAgent[], taskId: string): Promise<vo
   });
 }
 
-test('five hosts', { skip: !canMakeLab() && 'needs root', timeout: 800_000 }, async (t) => {
+test('the endpoint tables of five hosts converge after partitions and failures', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 800_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const cluster = await startCluster(lab, 5);
@@ -101,7 +111,7 @@ test('five hosts', { skip: !canMakeLab() && 'needs root', timeout: 800_000 }, as
   await agree(t, agents);
   const pids = agents.map(({ pid }) => pid);
 
-  t.test('a task that is to stop is draining to all before it ends', async (t) => {
+  t.test('all nodes see a stopping task as draining before it exits', async (t) => {
     const [last] = agents.slice(-1);
     if (last === undefined) throw new Error('there is no last host');
     await manager.weft(
@@ -114,54 +124,59 @@ test('five hosts', { skip: !canMakeLab() && 'needs root', timeout: 800_000 }, as
     if (task === undefined) throw new Error('there is no task');
     await agree(t, agents);
     await manager.weft('service', 'scale', '-d', 'stubborn=0');
-    await eventually('all see it draining', async () => {
+    await eventually('all nodes see the task as draining', async () => {
       const shown = await Promise.all(agents.map(endpoints));
       const isDraining = shown.every((those) =>
         those.some(({ taskId, state }) => taskId === task.id && state === 'draining'),
       );
       return isDraining || undefined;
     });
-    t.ok(process.kill(task.pid, 0), 'it still runs');
+    t.ok(process.kill(task.pid, 0), 'the task still runs');
     process.kill(task.pid, 'SIGKILL');
     await noneShow(agents, task.id);
     await agree(t, agents);
   });
 
-  t.test('each side of a cut hides the other, and both agree after it', async (t) => {
-    const near = agents.slice(0, 2);
-    const far = agents.slice(2);
-    const [, nearest] = near;
-    const [farthest] = far;
-    if (nearest === undefined || farthest === undefined) throw new Error('a side is empty');
-    const [nearTask] = await runningTasks(cluster, serviceOn(nearest), REPLICAS, WAIT_MS);
-    const [farTask] = await runningTasks(cluster, serviceOn(farthest), REPLICAS, WAIT_MS);
-    if (nearTask === undefined || farTask === undefined) throw new Error('there is a task missing');
-    lab.cut(far.map(({ host }) => host));
-    const isOver = new Promise((resolve) => setTimeout(resolve, CUT_MS));
-    await Promise.all([allShow(near, near), allShow(far, far)]);
-    t.pass('both sides show their own endpoints alone');
-    // Both sides change: there a manager starts another task, here none does.
-    process.kill(nearTask.pid, 'SIGKILL');
-    process.kill(farTask.pid, 'SIGKILL');
-    await Promise.all([noneShow(near, nearTask.id), noneShow(far, farTask.id)]);
-    await isOver;
-    lab.mend();
-    await allShow(agents, agents);
-    await agree(t, agents);
-    for (const { id } of [nearTask, farTask]) await noneShow(agents, id);
-    t.same(
-      agents.map(({ pid, isRunning }) => isRunning && pid),
-      pids,
-      'no agent was restarted',
-    );
-  });
+  t.test(
+    'each side of a partition hides the other side’s endpoints, and both converge afterward',
+    async (t) => {
+      const near = agents.slice(0, 2);
+      const far = agents.slice(2);
+      const [, nearest] = near;
+      const [farthest] = far;
+      if (nearest === undefined || farthest === undefined) throw new Error('a side is empty');
+      const [nearTask] = await runningTasks(cluster, serviceOn(nearest), REPLICAS, WAIT_MS);
+      const [farTask] = await runningTasks(cluster, serviceOn(farthest), REPLICAS, WAIT_MS);
+      if (nearTask === undefined || farTask === undefined)
+        throw new Error('there is a task missing');
+      lab.cut(far.map(({ host }) => host));
+      const isOver = new Promise((resolve) => setTimeout(resolve, CUT_MS));
+      await Promise.all([allShow(near, near), allShow(far, far)]);
+      t.pass('each side shows only its own endpoints');
+      // Kills a task on each side. Only the side with the manager can start a replacement.
+      process.kill(nearTask.pid, 'SIGKILL');
+      process.kill(farTask.pid, 'SIGKILL');
+      await Promise.all([noneShow(near, nearTask.id), noneShow(far, farTask.id)]);
+      await isOver;
+      lab.mend();
+      await allShow(agents, agents);
+      await agree(t, agents);
+      for (const { id } of [nearTask, farTask]) await noneShow(agents, id);
+      t.same(
+        agents.map(({ pid, isRunning }) => isRunning && pid),
+        pids,
+        'no agent was restarted',
+      );
+    },
+  );
 
-  t.test('a killed agent has failed for all others, whose digests stay equal', async (t) => {
+  t.test('all other nodes mark a killed agent as dead and keep equal digests', async (t) => {
     const [, , killed] = agents;
     if (killed === undefined) throw new Error('there is no third host');
     const others = agents.filter((agent) => agent !== killed);
     const ids = await Promise.all(others.map(async (agent) => (await statusOf(agent)).node.id));
-    // Tasks that were replaced during the cut may just have ended: it is to have some that go with it.
+    // Tasks that were replaced during the partition may have just exited. The host needs running
+    // tasks before the test kills its agent.
     await runningTasks(cluster, serviceOn(killed), REPLICAS, WAIT_MS);
     await allShow(agents, agents);
     await killed.kill();

@@ -1,5 +1,5 @@
-// Ports published in host mode: each leads to the one task of its node, from outside and from the host,
-// over restarts of the agent, for as long as the task is there.
+// Tests ports published in host mode. Each port leads to the task on the same node, from outside
+// and from the host. The port survives agent restarts and closes when the task is removed.
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
 import {
@@ -34,7 +34,7 @@ interface Setup {
   readonly cluster: Cluster;
   readonly outside: LabHost;
   readonly client: TestClient;
-  /** Two replicas of `web`, and the agent that has none. */
+  /** Tasks of the `web` service. Its two replicas run on all agents except `bystander`. */
   readonly web: readonly PlacedTask[];
   readonly bystander: LabAgent;
 }
@@ -65,7 +65,10 @@ async function setUp(lab: Lab): Promise<Setup> {
   return { lab, cluster, outside, client, web, bystander };
 }
 
-/** A task gets flows when it listens, and that is known on its node: a moment after it runs. */
+/**
+ * Waits until a host serves a port. A running task gets flows only after its node detects that the
+ * task listens.
+ */
 async function serves(client: TestClient, { host }: LabAgent, port: number): Promise<void> {
   await eventually(`${host.name} serves port ${port}`, async () => {
     const [reply] = await client.get([`http://${host.address}:${port}`], 1);
@@ -73,7 +76,7 @@ async function serves(client: TestClient, { host }: LabAgent, port: number): Pro
   });
 }
 
-/** Whether nothing accepts connections there. */
+/** Checks whether a host refuses connections to a port, over both IPv4 and IPv6. */
 async function refuses(client: TestClient, { host }: LabAgent, port: number): Promise<boolean> {
   const urls = [host.address, `[${host.address6}]`].map((address) => `http://${address}:${port}`);
   const replies = await client.get(urls, 4);
@@ -91,17 +94,28 @@ async function leadsToItsTask(t: Test, setup: Setup, { agent, slot }: PlacedTask
     const replies = await client.get([`${url}:${PUBLISHED}`], 20);
     t.ok(
       replies.every(({ ok, task }) => ok && name.test(task ?? '')),
-      `${address}: its own task`,
+      `${address} leads to the task on that host`,
     );
-    t.same(tally(replies.map((reply) => reply.client)), { [seen]: 20 }, 'sees the client itself');
+    t.same(
+      tally(replies.map((reply) => reply.client)),
+      { [seen]: 20 },
+      'the task sees the client’s address',
+    );
     const datagrams = await client.who(address, PUBLISHED_UDP, 12);
     t.ok(datagrams.every(({ task }) => name.test(task ?? '')));
-    t.same(tally(datagrams.map((reply) => reply.client)), { [seen]: 12 }, 'by UDP, too');
+    t.same(
+      tally(datagrams.map((reply) => reply.client)),
+      { [seen]: 12 },
+      'the task sees the client’s address over UDP',
+    );
     t.same(await client.echo(address, PUBLISHED_UDP, DATAGRAM_BYTES), DATAGRAM_BYTES);
   }
 }
 
-/** What a task says who is asked by UDP from one and the same port, so as a part of one flow. */
+/**
+ * Sends a UDP request and returns the name of the responding task. The fixed source port puts all
+ * requests into one flow.
+ */
 async function askFrom(setup: Setup, { host }: LabAgent, port: number): Promise<string> {
   const script = `
     const socket = require('dgram').createSocket('udp4');
@@ -137,7 +151,9 @@ async function chosenPorts(setup: Setup, service: string): Promise<number[]> {
   });
 }
 
-/** The service that a flow by a port of this host is shown to lead to. */
+/**
+ * Lists an agent's flows to a service, each as its kind and service name, such as `published web`.
+ */
 async function flowsTo(agent: LabAgent, service: string): Promise<readonly (string | undefined)[]> {
   const flows = await agent.list('flows', '--service', service);
   return flows.map(({ way, service: to }) => `${way} ${to}`);
@@ -147,7 +163,10 @@ async function rules({ lab }: Setup, { host }: LabAgent): Promise<string> {
   return (await lab.exec(host, ['nft', 'list', 'table', 'inet', 'weft'])).stdout;
 }
 
-/** What the agent’s restart must not touch: connections, a run of datagrams, numbers of ports. */
+/**
+ * Checks that an agent restart breaks no connection, loses no datagram and keeps the assigned port
+ * numbers.
+ */
 async function outlivesTheAgent(t: Test, setup: Setup): Promise<void> {
   const { client, web } = setup;
   const { agent } = web[0]!;
@@ -164,30 +183,33 @@ async function outlivesTheAgent(t: Test, setup: Setup): Promise<void> {
   t.equal(answers, sent, 'not one datagram is lost');
   for (const [index, address] of [agent.host.address, agent.host.address6].entries()) {
     const second = await client.say(address, 'second');
-    t.equal(second, opened[index]?.replace('first', 'second'), 'a connection goes on');
+    t.equal(second, opened[index]?.replace('first', 'second'), 'the connection survives');
   }
   await leadsToItsTask(t, setup, web[0]!);
 
   await setup.bystander.kill();
   await setup.bystander.start();
   for (const port of ports) await serves(client, setup.bystander, port);
-  t.same(await chosenPorts(setup, 'any'), ports, 'chosen ports stay');
+  t.same(await chosenPorts(setup, 'any'), ports, 'the assigned ports are unchanged');
 }
 
-test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, async (t) => {
+test('host-mode ports lead to the task on the same host', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const setup = await setUp(lab);
   const { cluster, client, web, bystander } = setup;
   const { manager, agents } = cluster;
 
-  t.test('each leads to the task of its host', async (t) => {
+  t.test('each port leads to the task on its own host', async (t) => {
     for (const task of web) await leadsToItsTask(t, setup, task);
     const flows = new Set(await flowsTo(web[0]!.agent, 'web'));
     t.same([...flows], ['published web'], 'flows are shown with their service');
   });
 
-  t.test('a host without a task refuses', async (t) => {
+  t.test('a host without a task refuses connections', async (t) => {
     t.ok(await refuses(client, bystander, PUBLISHED));
     t.same(await client.who(bystander.host.address, PUBLISHED_UDP, 1, 3), [{ ok: false }]);
   });
@@ -205,13 +227,13 @@ test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 
     const far = await local.get([`http://${web[1]!.agent.host.address}:${PUBLISHED}`], 6);
     t.ok(
       far.every(({ task }) => task?.startsWith(`web.${web[1]!.slot}.`)),
-      'and that of another',
+      'the host also reaches the port of another host',
     );
   });
 
-  t.test('a node chooses where a service does not, and says what', async (t) => {
+  t.test('a node assigns a port if the service specifies none, and reports the port', async (t) => {
     const where = ['--constraint', `node.hostname==${bystander.host.name}`];
-    // Without a network of its own: on the ingress network alone.
+    // The service has no network of its own, so its tasks attach only to the ingress network.
     await manager.weft(
       ...[...CREATE, 'any', '--replicas', '2', ...where],
       ...hostPort(0, HTTP_PORT),
@@ -219,7 +241,7 @@ test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 
     );
     const tasks = await runningTasks(cluster, 'any', 2);
     const ports = await chosenPorts(setup, 'any');
-    t.equal(new Set(ports).size, 2, 'two tasks on one host, and a port for each');
+    t.equal(new Set(ports).size, 2, 'two tasks on one host get different ports');
     const answered = new Set<string | undefined>();
     for (const port of ports) {
       t.ok(port > 1_024, String(port));
@@ -228,15 +250,15 @@ test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 
       t.equal(reply?.client, setup.outside.address);
       answered.add(reply?.task?.split('.')[1]);
     }
-    t.equal(answered.size, tasks.length, 'each leads to another task');
+    t.equal(answered.size, tasks.length, 'each port leads to a different task');
     const shown = await manager.list('service', 'ps', 'any');
     const columns = shown.map(({ Ports }) => Ports).sort();
     t.same(columns, ports.map((port) => `*:${port}->${HTTP_PORT}/tcp`).sort());
   });
 
-  t.test('they outlive the agent', (t) => outlivesTheAgent(t, setup));
+  t.test('ports and connections survive an agent restart', (t) => outlivesTheAgent(t, setup));
 
-  t.test('a port that a process of the host has', async (t) => {
+  t.test('a task is rejected while a host process uses its port', async (t) => {
     const listener = `require('net').createServer().listen(${TAKEN}, () => console.log('there'))`;
     const holder = lab.spawn(bystander.host, [process.execPath, '-e', listener]);
     await once(holder.stdout!, 'data');
@@ -257,11 +279,11 @@ test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 
     holder.kill();
     await runningTasks(cluster, 'late', 1);
     await serves(client, bystander, TAKEN);
-    t.same((await statusOf(bystander)).portConflicts, [], 'the conflict is over');
+    t.same((await statusOf(bystander)).portConflicts, [], 'the conflict is cleared');
     await manager.weft('service', 'rm', 'late');
   });
 
-  t.test('a port follows its task', async (t) => {
+  t.test('an existing UDP flow moves to the replacement task', async (t) => {
     const { agent } = web[0]!;
     const where = ['--constraint', `node.hostname==${agent.host.name}`];
     await manager.weft(
@@ -269,15 +291,15 @@ test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 
     );
     await runningTasks(cluster, 'dns', 1);
     const ask = () => askFrom(setup, agent, 5300).catch(() => undefined);
-    const before = await eventually('it answers', ask);
+    const before = await eventually('the first task answers', ask);
     await manager.weft('service', 'update', '--force', 'dns');
     const [after] = await runningTasks(cluster, 'dns', 1);
     const name = await eventually('the next task answers', ask);
     t.not(name, before);
-    t.equal(name, `dns.1.${after?.id}`, 'in what the kernel takes for the same flow');
+    t.equal(name, `dns.1.${after?.id}`, 'the same conntrack flow reaches the new task');
   });
 
-  t.test('they go with the task', async (t) => {
+  t.test('ports close when their task is removed', async (t) => {
     const { agent } = web[0]!;
     t.match(await rules(setup, agent), String(PUBLISHED));
     await manager.weft('service', 'rm', 'web');
@@ -286,6 +308,6 @@ test('ports of a host', { skip: !canMakeLab() && 'needs root', timeout: 240_000 
       return rest.every((text) => !text.includes(String(PUBLISHED))) || undefined;
     });
     for (const { agent } of web) t.ok(await refuses(client, agent, PUBLISHED));
-    t.not((await chosenPorts(setup, 'any')).length, 0, 'others stay');
+    t.not((await chosenPorts(setup, 'any')).length, 0, 'the ports of other services remain');
   });
 });

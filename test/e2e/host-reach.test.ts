@@ -1,5 +1,5 @@
-// Hosts reach services and tasks by their addresses on networks, from every node and by both families; tasks
-// reach the DNS port of their own network's gateway, and nothing else of the host.
+// Tests traffic between hosts and overlay networks. Every host reaches VIPs and task addresses over
+// IPv4 and IPv6. On the host, a task reaches only the DNS port of its own network's gateway.
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
@@ -18,7 +18,7 @@ import {
   vipOf,
 } from '../support/services.ts';
 
-/** Servers of the test's own stand where names are asked for. */
+/** Agent flags that turn off the DNS server, so that the test's own server can bind port 53. */
 const NO_NAMES = { dns: 'off' };
 const CREATE = ['service', 'create', '--runtime', 'process', '--name'];
 const DATAGRAM_BYTES = [1, 1_400, 9_000];
@@ -28,13 +28,13 @@ interface Setup {
   readonly lab: Lab;
   readonly cluster: Cluster;
   readonly agents: readonly LabAgent[];
-  /** A client on each host. */
+  /** Test clients, one on each host. */
   readonly clients: readonly TestClient[];
-  /** A machine without an agent. */
+  /** Host on the same underlay that runs no agent. */
   readonly neighbour: LabHost;
 }
 
-/** A service of three tasks on a network of its own name, one on each node. */
+/** A service with one task on each of the three nodes, on a network with the service's name. */
 interface Served {
   readonly tasks: readonly PlacedTask[];
   readonly vips: Vips;
@@ -59,7 +59,11 @@ function url(address: string): string {
   return address.includes(':') ? `http://[${address}]` : `http://${address}`;
 }
 
-/** @param seconds - Timeout of the answer: short where none is expected. */
+/**
+ * Sends one ping and returns true if a reply arrives.
+ *
+ * @param seconds - Timeout for the reply. Use a short timeout if no reply is expected.
+ */
 async function pings(
   lab: Lab,
   from: string | LabHost,
@@ -73,8 +77,10 @@ async function pings(
   );
 }
 
-/** What the host routes into networks, its addresses of gateways, and its rules. */
-async function ownOf({ lab }: Setup, { host }: LabAgent): Promise<string> {
+/**
+ * Returns the overlay routes, gateway addresses and routing rules that weft has added to a host.
+ */
+async function hostRouting({ lab }: Setup, { host }: LabAgent): Promise<string> {
   const show = async (...words: string[]): Promise<string> =>
     (await lab.exec(host, ['ip', ...words])).stdout;
   const all = await Promise.all([
@@ -87,7 +93,7 @@ async function ownOf({ lab }: Setup, { host }: LabAgent): Promise<string> {
   return all.join('');
 }
 
-/** A host reaches one address of a task or service by all protocols. */
+/** Checks that a host reaches a task address or VIP over TCP, UDP and ICMP. */
 async function reachesOne(
   t: Test,
   { lab, clients, agents }: Setup,
@@ -105,7 +111,10 @@ async function reachesOne(
   t.ok(await pings(lab, host, address, 10), `${host.name} pings ${address}`);
 }
 
-/** From every host: the VIP leads to all tasks, and a task's address to that task. */
+/**
+ * Checks from every host that the VIP reaches all tasks and that each task address reaches its
+ * task.
+ */
 async function reachesAll(t: Test, setup: Setup, { tasks, vips }: Served): Promise<void> {
   for (const [index, client] of setup.clients.entries()) {
     for (const [vip, own] of [
@@ -114,31 +123,40 @@ async function reachesAll(t: Test, setup: Setup, { tasks, vips }: Served): Promi
     ] as const) {
       await reachesOne(t, setup, index, vip);
       const replies = await client.get([url(vip)], 60);
-      t.equal(Object.keys(tally(replies.map(({ task }) => task))).length, 3, 'all tasks have some');
+      t.equal(
+        Object.keys(tally(replies.map(({ task }) => task))).length,
+        3,
+        'every task gets requests',
+      );
       for (const task of tasks) {
         await reachesOne(t, setup, index, own(task));
         const [reply] = await client.get([url(own(task))], 1);
-        t.match(reply?.task, new RegExp(`\\.${task.slot}\\.`), 'it is that task');
+        t.match(reply?.task, new RegExp(`\\.${task.slot}\\.`), 'the addressed task responds');
       }
     }
   }
 }
 
-/** Whether a host gets any answer by TCP, UDP or a ping. */
+/**
+ * Checks whether the first host gets no response from any of the addresses over TCP, UDP or ICMP.
+ */
 async function isCutOff({ lab, agents, clients }: Setup, addresses: string[]): Promise<boolean> {
   const [agent, client] = [agents[0], clients[0]];
-  if (agent === undefined || client === undefined) throw new Error('There is a first host');
-  const hears = await Promise.all(
+  if (agent === undefined || client === undefined) throw new Error('Expected a first host');
+  const responses = await Promise.all(
     addresses.map(async (address) => {
       const [reply] = await client.get([url(address)], 1, 3_000);
       const [datagram] = await client.who(address, UDP_PORT, 1, 3);
       return reply?.ok || datagram?.ok || (await pings(lab, agent.host, address, 1));
     }),
   );
-  return hears.every((hear) => !hear);
+  return responses.every((response) => !response);
 }
 
-/** A name server’s part: answers by UDP and TCP from the address and port that it was asked at. */
+/**
+ * Script that stands in for a DNS server. The script listens on ports 53 and 54, over UDP and TCP.
+ * Each response contains the request and the client's address.
+ */
 const NAME_SERVER = `
   const [, ...addresses] = process.argv;
   const { once } = require('events');
@@ -157,7 +175,7 @@ const NAME_SERVER = `
   }));
   Promise.all(ready).then(() => console.log('ready'));`;
 
-/** Asks at an address from a namespace until there is an answer. */
+/** Repeats {@link ask} until a response arrives. */
 async function answer(...args: Parameters<typeof ask>): Promise<string> {
   const [, , how, address] = args;
   return await eventually(
@@ -166,7 +184,7 @@ async function answer(...args: Parameters<typeof ask>): Promise<string> {
   );
 }
 
-/** Asks once at an address from a namespace; null without an answer. */
+/** Sends one request from a network namespace. Returns the response, or null if none arrives. */
 async function ask(
   { lab }: Setup,
   netns: string,
@@ -195,13 +213,14 @@ async function ask(
   return JSON.parse((await lab.exec(netns, command)).stdout) as string | null;
 }
 
-/** Tasks ask their own gateway for names, and reach nothing else of the host. */
-async function namesAreAsked(t: Test, setup: Setup, on: Served, other: Served): Promise<void> {
+/**
+ * Checks that a task reaches port 53 of its own gateway and no other address or port of the host.
+ */
+async function reachesOnlyDns(t: Test, setup: Setup, on: Served, other: Served): Promise<void> {
   const { lab, neighbour } = setup;
   const [task] = on.tasks;
   const elsewhere = on.tasks.find((one) => one.agent !== task?.agent);
-  if (task === undefined || elsewhere === undefined)
-    throw new Error('There are tasks on two nodes');
+  if (task === undefined || elsewhere === undefined) throw new Error('Expected tasks on two nodes');
   const { host } = task.agent;
   const { gateway, gateway6 } = on.vips;
   const addresses = [gateway, gateway6, other.vips.gateway, host.address];
@@ -209,9 +228,13 @@ async function namesAreAsked(t: Test, setup: Setup, on: Served, other: Served): 
   const lines = new Lines(server);
   await lines.until(/^ready$/);
   for (const how of ['udp', 'tcp'] as const) {
-    t.equal(await answer(setup, task.netns, how, gateway), `who ${task.address}`, `by ${how}`);
+    t.equal(
+      await answer(setup, task.netns, how, gateway),
+      `who ${task.address}`,
+      `the gateway responds over ${how}`,
+    );
     const by6 = await answer(setup, task.netns, how, gateway6);
-    t.equal(by6, `who ${task.address6}`, `by ${how}, IPv6`);
+    t.equal(by6, `who ${task.address6}`, `the IPv6 gateway responds over ${how}`);
   }
   const refused = await Promise.all([
     ask(setup, task.netns, 'udp', gateway, 54),
@@ -226,22 +249,25 @@ async function namesAreAsked(t: Test, setup: Setup, on: Served, other: Served): 
     `nothing else answers: ${refused}`,
   );
 
-  // A neighbour of the host does not get there, whichever way it routes.
+  // A neighbor of the host cannot reach the gateway, even with a route through the host.
   lab.ip([`route add ${gateway}/32 via ${host.address}`], neighbour);
-  t.equal(await ask(setup, neighbour.netns, 'udp', gateway), null, 'no neighbour of the host asks');
+  t.equal(await ask(setup, neighbour.netns, 'udp', gateway), null, 'a neighbor gets no response');
   lab.ip([`route del ${gateway}/32`], neighbour);
   const ended = once(server, 'exit');
   server.kill();
   await ended;
 }
 
-/** Another network’s tasks, and whoever the host forwards for, do not get to a network by the host. */
+/**
+ * Checks that the host forwards no traffic into a network, neither from other networks' tasks nor
+ * from routed clients.
+ */
 async function isIsolated(t: Test, setup: Setup, on: Served, other: Served): Promise<void> {
   const { lab, agents } = setup;
   const [task, outsider] = [on.tasks[0], other.tasks[0]];
   const [agent] = agents;
   if (task === undefined || outsider === undefined || agent === undefined)
-    throw new Error('There are hosts with tasks');
+    throw new Error('Expected hosts with tasks');
   const box = `${lab.prefix}box`;
   lab.ip([
     `netns add ${box}`,
@@ -266,15 +292,15 @@ async function restartsInUse(t: Test, setup: Setup, { tasks, vips }: Served): Pr
   const [client] = setup.clients;
   const remote = tasks.find((task) => task.agent !== agent);
   if (agent === undefined || client === undefined || remote === undefined)
-    throw new Error('There are hosts with tasks');
-  const before = await ownOf(setup, agent);
+    throw new Error('Expected hosts with tasks');
+  const before = await hostRouting(setup, agent);
   const opened = [vips.vip, vips.vip6, remote.address, remote.address6];
   for (const address of opened) await client.open(address, address, ECHO_PORT);
   await agent.kill();
   const said = Promise.all(opened.map((address) => client.say(address, 'still here')));
   await agent.start(NO_NAMES);
   t.ok((await said).every((line) => line?.endsWith('still here')));
-  t.equal(await ownOf(setup, agent), before, 'routes and addresses are as they were');
+  t.equal(await hostRouting(setup, agent), before, 'routes and addresses are unchanged');
 }
 
 async function isSwitched(t: Test, setup: Setup, { tasks, vips }: Served): Promise<void> {
@@ -283,7 +309,7 @@ async function isSwitched(t: Test, setup: Setup, { tasks, vips }: Served): Promi
   await cluster.manager.weft('update', '--host-reach', 'off');
   for (const agent of agents) {
     await eventually(`${agent.host.name} has no routes`, async () => {
-      return !/ src /.test(await ownOf(setup, agent)) || undefined;
+      return !/ src /.test(await hostRouting(setup, agent)) || undefined;
     });
   }
   t.ok(await isCutOff(setup, addresses));
@@ -293,13 +319,16 @@ async function isSwitched(t: Test, setup: Setup, { tasks, vips }: Served): Promi
 
 async function leaves(t: Test, setup: Setup): Promise<void> {
   const agent = setup.agents.at(-1);
-  if (agent === undefined) throw new Error('There is a last agent');
-  t.match(await ownOf(setup, agent), 'weft0');
+  if (agent === undefined) throw new Error('Expected an agent');
+  t.match(await hostRouting(setup, agent), 'weft0');
   await agent.weft('leave');
-  t.equal(await ownOf(setup, agent), '', 'nothing is left');
+  t.equal(await hostRouting(setup, agent), '', 'nothing is left');
 }
 
-test('hosts and networks', { skip: !canMakeLab() && 'needs root', timeout: 800_000 }, async (t) => {
+test('hosts reach overlay networks, and the networks stay isolated', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 800_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const setup = await setUp(lab);
@@ -308,13 +337,13 @@ test('hosts and networks', { skip: !canMakeLab() && 'needs root', timeout: 800_0
   const sealed = await serve(setup, 'sealed', '-o', 'encrypted');
   const hidden = await serve(setup, 'hidden', '-o', 'weft.host-reach=false');
   for (const [name, served] of Object.entries({ app, sealed })) {
-    await t.test(`every host reaches all of ${name}`, async (t) => {
+    await t.test(`every host reaches the VIPs and tasks of ${name}`, async (t) => {
       await reachesAll(t, setup, served);
       const { sent, received } = (await client?.upload(url(served.vips.vip), MEGABYTES_20)) ?? {};
       t.equal(received, sent, '20 MiB to a VIP');
     });
   }
-  await t.test('a network that hosts do not reach', async (t) => {
+  await t.test('hosts cannot reach a network with weft.host-reach=false', async (t) => {
     const { vips, tasks } = hidden;
     const remote = tasks.filter(({ agent }) => agent !== setup.agents[0]).slice(0, 1);
     const addresses = [
@@ -323,10 +352,12 @@ test('hosts and networks', { skip: !canMakeLab() && 'needs root', timeout: 800_0
       ...remote.flatMap((one) => [one.address, one.address6]),
     ];
     t.ok(await isCutOff(setup, addresses));
-    await namesAreAsked(t, setup, hidden, app);
+    await reachesOnlyDns(t, setup, hidden, app);
   });
-  await t.test('names, where hosts reach', (t) => namesAreAsked(t, setup, app, hidden));
-  await t.test('networks stay apart', (t) => isIsolated(t, setup, app, hidden));
+  await t.test('tasks reach only the DNS port of their gateway on a host-reachable network', (t) =>
+    reachesOnlyDns(t, setup, app, hidden),
+  );
+  await t.test('networks stay isolated from each other', (t) => isIsolated(t, setup, app, hidden));
   await t.test('tasks on two networks are reached on both', async (t) => {
     const { manager } = setup.cluster;
     const networks = ['--network', 'app', '--network', 'sealed'];
@@ -343,7 +374,11 @@ test('hosts and networks', { skip: !canMakeLab() && 'needs root', timeout: 800_0
       }
     }
   });
-  await t.test('an agent starts again', (t) => restartsInUse(t, setup, app));
-  await t.test('the cluster decides', (t) => isSwitched(t, setup, app));
-  await t.test('a node leaves', (t) => leaves(t, setup));
+  await t.test('connections from the host survive an agent restart', (t) =>
+    restartsInUse(t, setup, app),
+  );
+  await t.test('weft update --host-reach turns access off and on for all hosts', (t) =>
+    isSwitched(t, setup, app),
+  );
+  await t.test('a leaving node removes its routes, addresses and rules', (t) => leaves(t, setup));
 });

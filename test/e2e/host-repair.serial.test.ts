@@ -1,5 +1,5 @@
-// Published ports and networks come back when others change the host's rules, interfaces, routes and settings,
-// while an agent runs and when it starts.
+// Tests that the agent repairs outside changes to the host's rules, interfaces, routes and sysctls.
+// Published ports and networks must recover, both while the agent runs and when it starts.
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
@@ -10,7 +10,10 @@ const PUBLISHED = 8080;
 const PUBLISHED_UDP = 5140;
 const CREATE = ['service', 'create', '--runtime', 'process', '--name'];
 
-/** Commands of an administrator, and what the agent's log says about them. */
+/**
+ * Commands that break the host's configuration, each with the text that the agent must log in
+ * response.
+ */
 const CHANGES: readonly (readonly [command: string, logged: string])[] = [
   ['nft flush ruleset', 'table inet weft is missing'],
   ['ip link del weft0', 'weft0 is missing'],
@@ -25,7 +28,10 @@ async function run(lab: Lab, { host }: LabAgent, command: string): Promise<void>
   await lab.exec(host, command.split(' '));
 }
 
-/** Makes each change while requests run, and waits until all of them succeed again. */
+/**
+ * Applies each change under load and waits until requests succeed again. Then repeats the changes
+ * while the agent is down.
+ */
 async function repairs(t: Test, lab: Lab, client: LabHost, agent: LabAgent): Promise<void> {
   const { name, address } = agent.host;
   const load = new SteadyLoad(lab, client, `http://${address}:${PUBLISHED}`);
@@ -46,7 +52,8 @@ async function repairs(t: Test, lab: Lab, client: LabHost, agent: LabAgent): Pro
   for (const kind of ['nftables', 'interface', 'route', 'setting']) t.ok(counted.has(kind), kind);
 
   await agent.kill();
-  for (const [command] of CHANGES) await run(lab, agent, command).catch(() => {}); // weft0 is gone
+  // Some commands fail because weft0 is already deleted.
+  for (const [command] of CHANGES) await run(lab, agent, command).catch(() => {});
   await agent.start();
   const { ms } = await load.steady();
   t.pass(`a new agent of ${name} repairs everything`);
@@ -55,11 +62,14 @@ async function repairs(t: Test, lab: Lab, client: LabHost, agent: LabAgent): Pro
   await run(lab, agent, 'ip route flush dev weft0');
   await agent.start();
   await load.steady();
-  t.pass(`a new agent of ${name} repairs the routes of an interface that is there`);
+  t.pass(`a new agent of ${name} repairs the routes of an existing interface`);
   load.stop();
 }
 
-/** Renames the host's interface while an agent runs, and while none does. */
+/**
+ * Checks that the agent recreates `weft0` after a rename, whether the agent was running or down at
+ * the time.
+ */
 async function survivesRenaming(t: Test, lab: Lab, client: LabHost, agent: LabAgent) {
   const load = new SteadyLoad(lab, client, `http://${agent.host.address}:${PUBLISHED}`);
   const rename = () =>
@@ -67,17 +77,20 @@ async function survivesRenaming(t: Test, lab: Lab, client: LabHost, agent: LabAg
   await load.steady();
   rename();
   await load.steady();
-  t.pass('a running agent makes the interface again');
+  t.pass('a running agent recreates the interface');
   await agent.kill();
   rename();
   await agent.start();
   await load.steady();
-  t.pass('and so does a new agent');
+  t.pass('a restarted agent recreates the interface');
   await t.rejects(run(lab, agent, 'ip link show old0'), 'the renamed interface is removed');
   load.stop();
 }
 
-/** A neighbour that routes into a private network by a host gets nowhere, also while rules are missing. */
+/**
+ * Checks that a neighbor cannot route into a private network through a host, even while the
+ * nftables rules are missing.
+ */
 async function staysPrivate(t: Test, cluster: Cluster, neighbour: LabHost): Promise<void> {
   const { lab, manager } = cluster;
   await manager.weft('network', 'create', 'private');
@@ -96,11 +109,14 @@ async function staysPrivate(t: Test, cluster: Cluster, neighbour: LabHost): Prom
   lab.ip([`route add ${address}/32 via ${agent.host.address}`], neighbour);
   for (let attempt = 1; attempt <= 5; attempt++) {
     await run(lab, agent, 'nft flush ruleset');
-    await t.rejects(lab.exec(neighbour, get), 'a neighbour does not');
+    await t.rejects(lab.exec(neighbour, get), 'a neighbor cannot reach the task');
   }
 }
 
-/** An interface without forwarding is the administrator's choice: the status says what that costs. */
+/**
+ * Checks that the status warns about an interface with forwarding off. The agent leaves that
+ * setting to the operator.
+ */
 async function reportsClosedInterface(t: Test, lab: Lab, agent: LabAgent): Promise<void> {
   const status = async (): Promise<string> => (await agent.weft('status')).stdout;
   const setting = 'net/ipv4/conf/eth0/forwarding';
@@ -112,13 +128,13 @@ async function reportsClosedInterface(t: Test, lab: Lab, agent: LabAgent): Promi
   t.notMatch(await status(), /Problems/);
 }
 
-/** A task whose interface was deleted is replaced by one that answers. */
+/** Checks that a task is replaced after its interface is deleted. */
 async function replacesCutOff(t: Test, cluster: Cluster, client: LabHost): Promise<void> {
   const { lab, manager } = cluster;
   const [lost] = await runningTasks(cluster, 'web', 2);
   if (lost === undefined) return;
   lab.ip(['link del eth0'], lost.netns);
-  await eventually('another task runs', async () => {
+  await eventually('service ps reports the deleted interface', async () => {
     const { stdout } = await manager.weft('service', 'ps', 'web', '--no-trunc');
     return stdout.includes('a network interface of the task was deleted') || undefined;
   });
@@ -127,28 +143,34 @@ async function replacesCutOff(t: Test, cluster: Cluster, client: LabHost): Promi
   const tasks = await runningTasks(cluster, 'web', 2);
   t.notOk(
     tasks.some(({ id }) => id === lost.id),
-    'by another task',
+    'the task was replaced',
   );
   load.stop();
 }
 
-/** One socket goes on sending while its port gets a service, loses it, and gets another one. */
+/**
+ * Checks that one UDP flow keeps reaching a published port while its service is created, removed
+ * and created again.
+ */
 async function followsUdp(t: Test, { lab, manager }: Cluster, client: LabHost): Promise<void> {
   const load = new SteadyLoad(lab, client, `udp://${manager.host.address}:${PUBLISHED_UDP}`);
   const publish = ['--publish', `${PUBLISHED_UDP}:${UDP_PORT}/udp`];
   const create = () => manager.weft(...CREATE, 'syslog', ...publish, ...SERVER_COMMAND);
   await create();
-  t.ok((await load.steady()).failed > 0, 'datagrams from before the service had no answer');
+  t.ok(
+    (await load.steady()).failed > 0,
+    'datagrams sent before the service existed got no response',
+  );
   await manager.weft('service', 'rm', 'syslog');
   await create();
   t.ok((await load.steady()).failed > 0, 'the same socket reaches the next service');
   await run(lab, manager, 'nft flush ruleset');
   await load.steady();
-  t.pass('and reaches it after a repair');
+  t.pass('the same socket reaches the service after a repair');
   load.stop();
 }
 
-test('what others change on a host is repaired', {
+test('the agent repairs outside changes to its host', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
@@ -160,15 +182,28 @@ test('what others change on a host is repaired', {
   const publish = ['--publish', `${PUBLISHED}:${HTTP_PORT}`];
   await manager.weft(...CREATE, 'web', '--replicas', '2', ...publish, ...SERVER_COMMAND);
   await runningTasks(cluster, 'web', 2);
-  await t.test('rules, interfaces, routes and settings', async (t) => {
-    for (const agent of agents) await repairs(t, lab, client, agent);
-  });
-  await t.test('a renamed interface', (t) => survivesRenaming(t, lab, client, manager));
-  await t.test('a private network', (t) => staysPrivate(t, cluster, neighbour));
-  await t.test('a deleted interface of a task', (t) => replacesCutOff(t, cluster, client));
-  await t.test('UDP flows', (t) => followsUdp(t, cluster, client));
-  await t.test('a closed interface', (t) => reportsClosedInterface(t, lab, manager));
-  await t.test('the socket of the agent', async (t) => {
+  await t.test(
+    'deleted or changed rules, interfaces, routes and sysctls are restored',
+    async (t) => {
+      for (const agent of agents) await repairs(t, lab, client, agent);
+    },
+  );
+  await t.test('a renamed host interface is recreated', (t) =>
+    survivesRenaming(t, lab, client, manager),
+  );
+  await t.test('a private network stays unreachable while nftables rules are missing', (t) =>
+    staysPrivate(t, cluster, neighbour),
+  );
+  await t.test('a task whose interface was deleted is replaced', (t) =>
+    replacesCutOff(t, cluster, client),
+  );
+  await t.test('a UDP flow reaches the service that currently publishes its port', (t) =>
+    followsUdp(t, cluster, client),
+  );
+  await t.test('the status reports an interface with forwarding off', (t) =>
+    reportsClosedInterface(t, lab, manager),
+  );
+  await t.test('the agent recreates its deleted socket', async (t) => {
     await run(lab, manager, `rm ${manager.socket}`);
     await eventually('the agent answers again', async () =>
       manager.weft('status').then(

@@ -1,4 +1,5 @@
-// Managers that are lost, locked or starting: the lists say so, and a new host takes the place of a lost one.
+// Tests how the CLI reports lost, locked and starting managers, and how a new host replaces a lost
+// manager.
 
 import { test } from 'tap';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
@@ -12,12 +13,14 @@ async function losePower(agent: LabAgent): Promise<void> {
   killMember(agent);
 }
 
-/** Matches the row of a manager that counts, in `weft store status`. */
-function counts({ host }: LabAgent): RegExp {
+/**
+ * Returns a pattern for a manager's row in `weft store status` with the status Leader or Reachable.
+ */
+function healthyRow({ host }: LabAgent): RegExp {
   return new RegExp(`${host.name} +\\S+ +(Leader|Reachable)`);
 }
 
-test('hosts of managers are replaced', {
+test('a new host can replace a lost manager', {
   skip: !canMakeLab() && 'needs root',
   timeout: 800_000,
 }, async (t) => {
@@ -30,7 +33,7 @@ test('hosts of managers are replaced', {
   logOnFailure(t, [...managers, fourth]);
 
   await t.test(
-    'without a quorum no leader is shown, and the messages say what to do',
+    'without a quorum, the CLI shows no leader and explains how to recover',
     async (t) => {
       const leader = await leaderOf(managers);
       const [survivor, other] = managers.filter((agent) => agent !== leader) as [
@@ -44,25 +47,25 @@ test('hosts of managers are replaced', {
         t.notMatch(await survivor.shows(advice, ...command), /Leader|Reachable|Ready|following/);
       }
       await Promise.all([leader.start(), other.start()]);
-      for (const agent of managers) await survivor.shows(counts(agent), 'store', 'status');
+      for (const agent of managers) await survivor.shows(healthyRow(agent), 'store', 'status');
     },
   );
 
   await t.test(
-    'a new manager joins while the lost one is listed, and the lost one may return',
+    'a new manager joins while a lost manager is still listed, and the lost manager can return',
     async (t) => {
       await losePower(third);
       await join(await leaderOf([first, second]), fourth, 'manager');
-      t.match(await fourth.shows(counts(fourth), 'store', 'status'), /host3 +\S+ +Unreachable/);
+      t.match(await fourth.shows(healthyRow(fourth), 'store', 'status'), /host3 +\S+ +Unreachable/);
       await third.start();
-      await third.shows(counts(third), 'store', 'status');
+      await third.shows(healthyRow(third), 'store', 'status');
       await fourth.weft('leave', '--force');
       await first.shows(/^host4$/m, 'node', 'rm', 'host4');
     },
   );
 
   await t.test(
-    'a locked manager is shown as such, and named by a join that it obstructs',
+    'a locked manager is listed as locked, and a join that it blocks names it',
     async (t) => {
       await first.weft('update', '--autolock', 'true');
       const UnlockKey = (await third.weft('unlock-key', '-q')).stdout.trim();
@@ -82,10 +85,10 @@ test('hosts of managers are replaced', {
       await t.rejects(join(first, fourth, 'manager'), { message: obstacle });
       t.match((await fourth.weft('status')).stdout, obstacle);
       await first.shows(/host4 +Ready +Active +Starting/, 'node', 'ls');
-      await fourth.kill(); // the next agent goes on with the promotion
+      await fourth.kill(); // The restarted agent resumes the promotion.
       await fourth.start();
       await third.api.json('POST', '/swarm/unlock', { body: { UnlockKey } });
-      for (const agent of [third, fourth]) await first.shows(counts(agent), 'store', 'status');
+      for (const agent of [third, fourth]) await first.shows(healthyRow(agent), 'store', 'status');
     },
   );
 });

@@ -1,5 +1,5 @@
-// 100,000 packets that nobody should send, against running agents: each is dropped and counted, and
-// nothing else happens.
+// Sends at least 100,000 malformed or unauthorized packets to a running agent. The agent must drop
+// and count them without other effects.
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, startCluster } from '../support/cluster.ts';
@@ -20,13 +20,13 @@ const SEED = Number(process.env.WEFT_SEED ?? 1);
 const PUBLISHED = 8080;
 const MEGABYTES_4 = 4 * 1024 * 1024;
 /**
- * What an agent may grow by under the storm. It is buffers and what the collector has not yet
- * looked at; a leak of each packet would be twice as much.
+ * Maximum growth of the agent's resident memory during the test. The limit covers buffers and
+ * uncollected garbage. Leaking every packet would take twice as much.
  */
 const GROWTH_BYTES_MAX = 96 * 1024 * 1024;
 const STORM = new URL('../support/packet-storm.ts', import.meta.url).pathname;
 
-/** Drops that mutated frames from a known VTEP and from a task must have caused. */
+/** Drop reasons that the test's packets must each trigger at least once. */
 const EXPECTED_DROPS = [
   'runt',
   'bad-ipv4',
@@ -51,14 +51,14 @@ function residentBytes(pid: number): number {
   return Number(/^VmRSS:\s+(\d+)/m.exec(status)?.[1]) * 1024;
 }
 
-test(`hostile packets, seed ${SEED}`, {
+test(`an agent drops and counts hostile packets and keeps serving (seed ${SEED})`, {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
-  // In plaintext, so that gossip's decoders get the storm.
+  // Gossip runs in plaintext so that the malformed packets reach its decoders.
   const cluster = await startCluster(lab, 3, ['--gossip-encryption', 'off']);
   const { manager, agents } = cluster;
   const [, neighbour] = agents;
@@ -124,7 +124,7 @@ test(`hostile packets, seed ${SEED}`, {
   t.comment(JSON.stringify({ known, strange, raw, gossip, foreign, streams }));
 
   t.ok(manager.isRunning, 'the agent is alive');
-  t.equal(manager.pid, pid, 'as the same process');
+  t.equal(manager.pid, pid, 'the agent was not restarted');
   const after = { drops: await drops(), metrics: await metrics() };
   const grew = (reason: string): number => (after.drops[reason] ?? 0) - (before.drops[reason] ?? 0);
   t.comment(JSON.stringify(after.drops));
@@ -133,7 +133,7 @@ test(`hostile packets, seed ${SEED}`, {
     [],
     'drops are counted by reason',
   );
-  t.ok(grew('unknown-vtep') >= strange * 0.9, 'no packet of a stranger came further');
+  t.ok(grew('unknown-vtep') >= strange * 0.9, 'packets from an unknown VTEP are dropped');
   const faults = (from: ReadonlyMap<string, number>): number =>
     [...from].reduce(
       (sum, [name, value]) => sum + (name.startsWith('weft_gossip_faults') ? value : 0),
@@ -171,7 +171,7 @@ test(`hostile packets, seed ${SEED}`, {
     'the VIP answers',
   );
   const up = await inTask.upload(`http://${target.address}`, MEGABYTES_4);
-  t.equal(up.received, up.sent, 'bytes arrive as they were sent');
+  t.equal(up.received, up.sent, 'an upload arrives intact');
   const growth = residentBytes(pid) - before.bytes;
   t.ok(growth < GROWTH_BYTES_MAX, `the agent grew by ${(growth / 2 ** 20).toFixed(1)} MiB`);
 });

@@ -1,4 +1,5 @@
-// Who gets in at a manager's address and who does not, and what of a cluster's secrets lies on disks.
+// Tests authentication at the manager's port, and checks that no secret of the cluster is stored in
+// plaintext.
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
@@ -39,7 +40,10 @@ async function updateSwarm(
   });
 }
 
-/** Files below `folder` that have `text` in them, plain or in base64. The agent may replace some of them meanwhile. */
+/**
+ * Lists the files below `folder` that contain `text`, in plaintext or base64. Retries if the agent
+ * replaces a file during the scan.
+ */
 function filesWith(folder: string, text: string): readonly string[] {
   for (;;) {
     try {
@@ -59,14 +63,14 @@ function isIn(file: string, text: string): boolean {
   return content.includes(text) || content.includes(base64);
 }
 
-/** What `openssl s_client` says of a manager's address. */
+/** Runs `openssl s_client` against a manager's port and returns the output. */
 async function openssl(lab: Lab, from: LabAgent, ...args: string[]): Promise<string> {
   const command = `openssl s_client -connect ${from.host.address}:${PORT} ${args.join(' ')}`;
   const { stdout } = await lab.exec(from.host, ['sh', '-c', `echo | ${command} 2>&1 || true`]);
   return stdout;
 }
 
-test('certificates, tokens and locks of a cluster', {
+test('certificates, join tokens and autolock protect the cluster', {
   skip: !canMakeLab() && 'needs root',
   timeout: 400_000,
 }, async (t) => {
@@ -85,7 +89,7 @@ test('certificates, tokens and locks of a cluster', {
   const pid = async (): Promise<number> => worker.pid;
   const running = await pid();
 
-  await t.test('the root is replaced by a given one, and no node is lost by it', async (t) => {
+  await t.test('rotating to a user-provided root CA loses no node', async (t) => {
     const { certificate: SigningCACert, key: SigningCAKey } = authority.root;
     const CAConfig = { SigningCACert, SigningCAKey, ForceRotate: 1 };
     await updateSwarm(manager, { CAConfig });
@@ -95,7 +99,7 @@ test('certificates, tokens and locks of a cluster', {
     });
     t.equal(after.TLSInfo.TrustRoot.trim(), SigningCACert.trim());
     t.not(after.TLSInfo.TrustRoot, before.TrustRoot);
-    t.not(after.JoinTokens.Worker, firstTokens.Worker, 'tokens name the new root');
+    t.not(after.JoinTokens.Worker, firstTokens.Worker, 'the join token changes with the root');
     const nodes = (await manager.api.json('GET', '/nodes')) as readonly Node[];
     t.same(
       nodes.map(({ Status }) => Status.State),
@@ -106,42 +110,47 @@ test('certificates, tokens and locks of a cluster', {
     t.match(old, /already part of a swarm/);
   });
 
-  await t.test('only certificates of members count, each for what it says', async (t) => {
-    const now = Date.now();
-    const valid = await authority.identify(identity);
-    const asWorker = async (method: string, path: string, trust: ManagerTrust = valid) =>
-      await client.ask({ host, trust, method, path });
-    t.match(await asWorker('GET', '/weft/v1/api/services'), {
-      status: 403,
-      message: /is not a manager/,
-    });
-    t.match(await asWorker('POST', '/weft/v1/invitation'), { status: 403 });
-    const stranger = await TestAuthority.make();
-    const trust = authority.root.certificate;
-    // An agent that is told 401 forgets the cluster: one whose certificate has expired may come back.
-    const refused: readonly (readonly [ManagerTrust, number, RegExp])[] = [
-      [{ trust }, 401, /it has shown no certificate/],
-      [{ ...(await stranger.identify(identity)), trust }, 401, /signed by an unknown authority/],
-      [
-        await authority.identify(identity, { notBeforeMs: now - 9e6, notAfterMs: now - 1e3 }),
-        ...([403, /has expired/] as const),
-      ],
-      [await authority.identify({ ...identity, clusterId: 'other' }), 401, /of another cluster/],
-      [
-        await authority.identify({ ...identity, nodeId: 'nobody' }),
-        401,
-        /has left or been removed/,
-      ],
-    ];
-    for (const [shown, status, message] of refused) {
-      t.match(await asWorker('POST', '/weft/v1/status', shown), { status, message });
-    }
-    // What the cluster knows of a node counts, too.
-    const demoted = await authority.identify({ ...identity, role: 'manager' });
-    t.match(await asWorker('GET', '/weft/v1/api/services', demoted), { status: 403 });
-  });
+  await t.test(
+    'the manager accepts only valid certificates of current nodes, limited to their role',
+    async (t) => {
+      const now = Date.now();
+      const valid = await authority.identify(identity);
+      const asWorker = async (method: string, path: string, trust: ManagerTrust = valid) =>
+        await client.ask({ host, trust, method, path });
+      t.match(await asWorker('GET', '/weft/v1/api/services'), {
+        status: 403,
+        message: /is not a manager/,
+      });
+      t.match(await asWorker('POST', '/weft/v1/invitation'), { status: 403 });
+      const stranger = await TestAuthority.make();
+      const trust = authority.root.certificate;
+      // A 401 makes an agent forget the cluster. An expired certificate gets 403 instead, so that its
+      // node can return.
+      const refused: readonly (readonly [ManagerTrust, number, RegExp])[] = [
+        [{ trust }, 401, /it has shown no certificate/],
+        [{ ...(await stranger.identify(identity)), trust }, 401, /signed by an unknown authority/],
+        [
+          await authority.identify(identity, { notBeforeMs: now - 9e6, notAfterMs: now - 1e3 }),
+          ...([403, /has expired/] as const),
+        ],
+        [await authority.identify({ ...identity, clusterId: 'other' }), 401, /of another cluster/],
+        [
+          await authority.identify({ ...identity, nodeId: 'nobody' }),
+          401,
+          /has left or been removed/,
+        ],
+      ];
+      for (const [shown, status, message] of refused) {
+        t.match(await asWorker('POST', '/weft/v1/status', shown), { status, message });
+      }
+      // The manager also checks the node's role in the cluster state, not only the role in the
+      // certificate.
+      const demoted = await authority.identify({ ...identity, role: 'manager' });
+      t.match(await asWorker('GET', '/weft/v1/api/services', demoted), { status: 403 });
+    },
+  );
 
-  await t.test('nothing is said in clear, nor by old versions of TLS', async (t) => {
+  await t.test('the manager refuses plain HTTP and old TLS versions', async (t) => {
     const shown = await openssl(lab, manager, '-showcerts');
     t.match(shown, /subject=.*swarm-manager/);
     t.notMatch(shown, new RegExp(manager.host.name), 'no host names');
@@ -154,7 +163,7 @@ test('certificates, tokens and locks of a cluster', {
     t.equal(answer.stdout, '000', 'plain HTTP has no answer');
   });
 
-  await t.test('a token ends with its rotation, and a request to join is good once', async (t) => {
+  await t.test('a rotated token and a replayed join request are refused', async (t) => {
     const { JoinTokens } = await swarmOf(manager);
     const { request: certificateRequest } = await newCertificateRequest();
     const body = {
@@ -187,7 +196,7 @@ test('certificates, tokens and locks of a cluster', {
     await manager.weft('node', 'rm', '--force', 'ghost');
   });
 
-  await t.test('a removed node is out', async (t) => {
+  await t.test('a removed node is refused and forgets the cluster', async (t) => {
     const nodeId = await idOf(leaving);
     const kept = JSON.parse(readFileSync(`${leaving.stateDirectory}/certificate.json`, 'utf8'));
     await leaving.kill();
@@ -202,7 +211,7 @@ test('certificates, tokens and locks of a cluster', {
   });
 
   await t.test(
-    'secrets lie on no disk in clear, and stay locked until somebody unlocks',
+    'secrets are never stored in plaintext, and autolock requires the unlock key after a restart',
     async (t) => {
       const Data = Buffer.from(SECRET).toString('base64');
       await manager.api.json('POST', '/secrets/create', { body: { Name: 'password', Data } });
@@ -219,7 +228,7 @@ test('certificates, tokens and locks of a cluster', {
       );
       t.notOk(
         agents.some(({ log }) => log.includes(SECRET) || log.includes(Data)),
-        'nor in logs',
+        'no log contains the secret',
       );
       t.notMatch(JSON.stringify(await manager.api.json('GET', '/secrets')), Data);
 
@@ -241,7 +250,7 @@ test('certificates, tokens and locks of a cluster', {
       t.same(
         (await web.get(urls, 20)).filter(({ ok }) => !ok),
         [],
-        'services go on',
+        'services keep serving while the manager is locked',
       );
       const wrong = UnlockKey.replace(/.$/, (last) => (last === 'A' ? 'E' : 'A'));
       const unlock = (key: string) =>
@@ -254,47 +263,50 @@ test('certificates, tokens and locks of a cluster', {
     },
   );
 
-  await t.test('the state moves to etcd while requests are answered', async (t) => {
+  await t.test('services keep serving while the state migrates to etcd', async (t) => {
     const web = await TestClient.start(lab, outside);
     const urls = [manager, worker].map((agent) => `http://${agent.host.address}:${PUBLISHED}/`);
     const tasks = await taskIds(manager);
     const asked = web.get(urls, 1_000);
     await manager.api.json('POST', '/weft/store/migrate', { body: { HighlyAvailable: true } });
-    t.same(await taskIds(manager), tasks, 'the same tasks');
+    t.same(await taskIds(manager), tasks, 'no task was replaced');
     t.same(
       (await asked).filter(({ ok }) => !ok),
       [],
-      'all of 1,000 requests',
+      'all 1,000 requests succeed',
     );
     await manager.weft('service', 'scale', 'web=3');
   });
 
-  await t.test('a lost manager comes back from its backup, with all that it had', async (t) => {
-    const backup = `${lab.folder}/cluster.weft-backup`;
-    const known = async (): Promise<unknown> => {
-      const { ID, JoinTokens } = await swarmOf(manager);
-      const services = (await manager.api.json('GET', '/services')) as readonly Service[];
-      const vips = services.map((service) => [service.ID, service.Endpoint.VirtualIPs]);
-      return { ID, JoinTokens, vips };
-    };
-    const had = await known();
-    await manager.api.json('POST', '/weft/store/backup', { body: { Path: backup } });
-    t.notOk(isIn(backup, SECRET), 'nor is the secret in the backup');
-    await manager.weft('leave', '--force');
-    rmSync(manager.stateDirectory, { recursive: true, force: true });
-    await manager.api.json('POST', '/swarm/init', { body: { Restore: { Path: backup } } });
-    t.same(await known(), had, 'ids, addresses and tokens');
-    await eventually(
-      'the worker is back',
-      async () => {
-        const node = (await manager.api.json('GET', `/nodes/${worker.host.name}`)) as Node;
-        return node.Status.State === 'ready' ? true : undefined;
-      },
-      60_000,
-    );
-    const web = await TestClient.start(lab, outside);
-    await web.firstAnswer(`http://${worker.host.address}:${PUBLISHED}/`);
-  });
+  await t.test(
+    'a lost manager is restored from a backup with its IDs, VIPs and tokens',
+    async (t) => {
+      const backup = `${lab.folder}/cluster.weft-backup`;
+      const known = async (): Promise<unknown> => {
+        const { ID, JoinTokens } = await swarmOf(manager);
+        const services = (await manager.api.json('GET', '/services')) as readonly Service[];
+        const vips = services.map((service) => [service.ID, service.Endpoint.VirtualIPs]);
+        return { ID, JoinTokens, vips };
+      };
+      const had = await known();
+      await manager.api.json('POST', '/weft/store/backup', { body: { Path: backup } });
+      t.notOk(isIn(backup, SECRET), 'the backup does not contain the plaintext secret');
+      await manager.weft('leave', '--force');
+      rmSync(manager.stateDirectory, { recursive: true, force: true });
+      await manager.api.json('POST', '/swarm/init', { body: { Restore: { Path: backup } } });
+      t.same(await known(), had, 'IDs, VIPs and tokens are unchanged');
+      await eventually(
+        'the worker is back',
+        async () => {
+          const node = (await manager.api.json('GET', `/nodes/${worker.host.name}`)) as Node;
+          return node.Status.State === 'ready' ? true : undefined;
+        },
+        60_000,
+      );
+      const web = await TestClient.start(lab, outside);
+      await web.firstAnswer(`http://${worker.host.address}:${PUBLISHED}/`);
+    },
+  );
 });
 
 async function taskIds(agent: LabAgent): Promise<readonly string[]> {

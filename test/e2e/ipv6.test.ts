@@ -1,4 +1,4 @@
-// Dual-stack networks, over an underlay of IPv4 and over one that has nothing but IPv6.
+// Tests dual-stack networks over an IPv4 underlay and over an IPv6-only underlay.
 import { test } from 'tap';
 import { eventually, LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
@@ -18,7 +18,7 @@ import {
 const PUBLISHED = 8080;
 const PUBLISHED_UDP = 5300;
 const MEGABYTES_20 = 20 * 1024 * 1024;
-/** Whole, with fragments beyond the overlay's MTU, and close to the largest of UDP. */
+/** UDP payload sizes, from one byte to nearly UDP's maximum. The larger sizes need fragments. */
 const DATAGRAM_BYTES = [1, 1_400, 9_000, 60_000];
 const SKIP = !canMakeLab() && 'needs root';
 
@@ -32,7 +32,10 @@ for (const [underlay, ipv4] of [
   ['IPv4', true],
   ['IPv6 alone', false],
 ] as const) {
-  test(`a dual-stack service over ${underlay}`, { skip: SKIP, timeout: 240_000 }, async (t) => {
+  test(`a dual-stack service works over ${underlay}`, {
+    skip: SKIP,
+    timeout: 240_000,
+  }, async (t) => {
     const lab = new Lab({ ipv4 });
     t.teardown(() => lab.close());
     const outside = lab.addHost('client');
@@ -74,7 +77,7 @@ for (const [underlay, ipv4] of [
       return replies.every(({ ok }) => ok) || undefined;
     });
 
-    t.test('the nodes meet at the addresses of the underlay', async (t) => {
+    t.test('nodes gossip over their underlay addresses', async (t) => {
       for (const agent of agents) {
         await eventually(`${agent.host.name} sees two members alive`, async () => {
           return (await aliveMembers(agent)).length === 2 || undefined;
@@ -88,7 +91,7 @@ for (const [underlay, ipv4] of [
       }
     });
 
-    t.test('a task has both addresses, and nothing else of IPv6', async (t) => {
+    t.test('a task has exactly one IPv6 address', async (t) => {
       const { stdout } = await lab.exec(probe!.netns, ['ip', '-j', '-6', 'addr', 'show', 'eth0']);
       const [link] = JSON.parse(stdout);
       t.match(link.addr_info, [{ local: probe!.address6, prefixlen: 64 }]);
@@ -99,7 +102,7 @@ for (const [underlay, ipv4] of [
       await t.resolves(pings(probe!.netns, gateway6), 'ping of the gateway');
       for (const { address, address6 } of web) {
         await t.resolves(pings(probe!.netns, address6), `ping of ${address6}`);
-        await t.resolves(pings(probe!.netns, address6, 60_000), 'in fragments');
+        await t.resolves(pings(probe!.netns, address6, 60_000), 'fragmented ping');
         for (const host of [`[${address6}]`, address]) {
           const [reply] = await inside.get([`http://${host}`], 1);
           t.match(reply, { ok: true }, host);
@@ -126,7 +129,7 @@ for (const [underlay, ipv4] of [
       t.same(
         await inside.echo(vip6, UDP_PORT, DATAGRAM_BYTES),
         DATAGRAM_BYTES,
-        'in fragments, too',
+        'fragmented datagrams',
       );
       t.same(
         await inside.echoWithOptions(vip6, UDP_PORT, DATAGRAM_BYTES),
@@ -136,25 +139,32 @@ for (const [underlay, ipv4] of [
       await t.resolves(pings(probe!.netns, vip6), 'ping of the VIP');
       const self = await TestClient.start(lab, web[0]!.netns);
       t.same(taskNumbers(await self.get([`http://[${vip6}]`], 40)), names, 'from a replica itself');
-      t.same(taskNumbers(await inside.get([`http://${vip}`], 40)), names, 'the IPv4 one as well');
+      t.same(
+        taskNumbers(await inside.get([`http://${vip}`], 40)),
+        names,
+        'the IPv4 VIP also reaches all replicas',
+      );
     });
 
-    t.test('the published port is served at IPv6 addresses, with the client’s own', async (t) => {
-      for (const [index, url] of urls.entries()) {
-        const replies = await client.get([url], 40);
-        t.same(
-          replies.filter(({ ok }) => !ok),
-          [],
-        );
-        t.same(tally(replies.map((reply) => reply.client)), { [outside.address6]: 40 });
-        t.same(taskNumbers(replies), names, `host ${index + 1}`);
-      }
-      for (const { host } of agents) {
-        const replies = await client.who(host.address6, PUBLISHED_UDP, 12);
-        t.same(tally(replies.map((reply) => reply.client)), { [outside.address6]: 12 }, 'by UDP');
-        t.same(await client.echo(host.address6, PUBLISHED_UDP, DATAGRAM_BYTES), DATAGRAM_BYTES);
-      }
-    });
+    t.test(
+      'the published port is served over IPv6 and preserves the client’s address',
+      async (t) => {
+        for (const [index, url] of urls.entries()) {
+          const replies = await client.get([url], 40);
+          t.same(
+            replies.filter(({ ok }) => !ok),
+            [],
+          );
+          t.same(tally(replies.map((reply) => reply.client)), { [outside.address6]: 40 });
+          t.same(taskNumbers(replies), names, `host ${index + 1}`);
+        }
+        for (const { host } of agents) {
+          const replies = await client.who(host.address6, PUBLISHED_UDP, 12);
+          t.same(tally(replies.map((reply) => reply.client)), { [outside.address6]: 12 }, 'by UDP');
+          t.same(await client.echo(host.address6, PUBLISHED_UDP, DATAGRAM_BYTES), DATAGRAM_BYTES);
+        }
+      },
+    );
 
     t.test('a host reaches its own published port by IPv6', async (t) => {
       for (const { host } of agents) {
@@ -168,13 +178,13 @@ for (const [underlay, ipv4] of [
           );
           t.notOk(
             replies.some((reply) => reply.client === '::1'),
-            'seen by a real address',
+            'the task sees no loopback address as the client',
           );
         }
       }
     });
 
-    t.test('20 MB arrive as they were sent', async (t) => {
+    t.test('transfers of 20 MB arrive intact', async (t) => {
       for (const [what, from, base] of [
         ['the published port', client, urls[0]],
         ['the published port of another host', client, urls[1]],
@@ -182,13 +192,13 @@ for (const [underlay, ipv4] of [
         ['the IPv4 VIP', inside, `http://${vip}`],
       ] as const) {
         const up = await from.upload(String(base), MEGABYTES_20);
-        t.equal(up.received, up.sent, `up through ${what}`);
+        t.equal(up.received, up.sent, `upload through ${what}`);
         const down = await from.download(String(base), MEGABYTES_20);
-        t.equal(down.received, down.sent, `down through ${what}`);
+        t.equal(down.received, down.sent, `download through ${what}`);
       }
     });
 
-    t.test('what the CLI shows', async (t) => {
+    t.test('the CLI shows the network’s IPv6 settings', async (t) => {
       t.match(await manager.list('network', 'ls', '--filter', 'name=app'), [{ IPv6: 'true' }]);
       const { stdout } = await manager.weft('network', 'inspect', 'app');
       t.match(JSON.parse(stdout), [
@@ -198,7 +208,10 @@ for (const [underlay, ipv4] of [
   });
 }
 
-test('a cluster is of one family, and says so', { skip: SKIP, timeout: 120_000 }, async (t) => {
+test('a node cannot join with an address of the other IP family', {
+  skip: SKIP,
+  timeout: 120_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const { manager } = await startCluster(lab, 1);

@@ -1,5 +1,5 @@
-// Interoperation with Linux' own VXLAN device (RFC 7348): an agent's port on one host, a kernel VTEP
-// with a static forwarding database on the other.
+// Tests interoperation with the Linux VXLAN device (RFC 7348). One host runs weft's data plane. The
+// other host has a kernel VTEP with a static FDB.
 import { type Test, test } from 'tap';
 import { formatMac, macOfIpv4, parseIpv4 } from '../../src/core/address.ts';
 import type { HostTables } from '../support/data-plane-host.ts';
@@ -52,7 +52,8 @@ async function setUp(lab: Lab, threads: number): Promise<Setup> {
     kernel,
   );
   const mac = formatMac(macOfIpv4(parseIpv4(OURS)));
-  // The first entry carries data; the second one ARP, which the agent answers.
+  // The first FDB entry carries unicast traffic. The all-zeros entry carries ARP requests, which
+  // the agent answers.
   for (const entry of [mac, '00:00:00:00:00:00']) {
     const to = ['dev', 'vx0', 'dst', host.address];
     await lab.exec(kernel, ['bridge', 'fdb', 'append', entry, ...to]);
@@ -84,7 +85,7 @@ async function move(
   return { sent: stdout.trim(), received: await received.next() };
 }
 
-/** How many pings of 1, 2, … 1400 bytes payload were answered, one of each. */
+/** Sends one ping for each payload size from 1 to 1400 bytes. Returns the number of replies. */
 async function answeredSizes(lab: Lab, from: string | LabHost, address: string): Promise<number> {
   const each = `seq 1 1400 | xargs -P 8 -I SIZE ping -c 1 -W 5 -q -s SIZE ${address} || true`;
   const { stdout } = await lab.exec(from, ['sh', '-c', each], 120_000);
@@ -103,29 +104,29 @@ async function exchange(t: Test, threads: number): Promise<void> {
     'pings of 1 to 1400 bytes from the kernel',
   );
   const large = ['ping', '-c', '2', '-W', '10', '-s', '60000'];
-  await t.resolves(lab.exec(task, [...large, THEIRS]), 'fragments of a 60,000-byte ping, ours');
-  await t.resolves(lab.exec(kernel, [...large, OURS]), 'fragments of a 60,000-byte ping, theirs');
+  await t.resolves(lab.exec(task, [...large, THEIRS]), 'a 60,000-byte ping from our port');
+  await t.resolves(lab.exec(kernel, [...large, OURS]), 'a 60,000-byte ping from the kernel');
 
   const out = await move(lab, task, kernel, THEIRS);
-  t.equal(out.received, out.sent, '100 MB to the kernel arrive as they were sent');
+  t.equal(out.received, out.sent, '100 MB to the kernel arrive intact');
   const back = await move(lab, kernel, task, OURS);
-  t.equal(back.received, back.sent, '100 MB from the kernel arrive as they were sent');
+  t.equal(back.received, back.sent, '100 MB from the kernel arrive intact');
 
   const { traffic, drops } = await counters();
   t.ok((traffic['arp-replies'] ?? 0) >= 2, 'the agent answered ARP on both sides');
   t.ok(
     (traffic['port-bytes-in'] ?? 0) / (traffic['port-frames-in'] ?? 1) > 2_000,
-    'superframes were cut by us, not by the task’s kernel',
+    'the data plane segments superframes, not the task’s kernel',
   );
   const unexpected = Object.entries(drops).filter(
     ([reason, count]) => count > 0 && !['multicast', 'nd-unknown'].includes(reason),
   );
-  t.same(unexpected, [], 'nothing was dropped but multicast and probes for duplicates');
+  t.same(unexpected, [], 'only multicast and duplicate address probes were dropped');
 }
 
 for (const threads of [1, 2]) {
   test(
-    `a kernel VXLAN device is a valid peer of ${threads} packet threads`,
+    `a kernel VXLAN device interoperates with a data plane of ${threads} packet threads`,
     {
       skip: !canMakeLab() && 'needs root',
       timeout: 240_000,

@@ -1,13 +1,14 @@
-// The packet path under Debian's kernels, in an emulated machine: `packet-path.test.ts` runs there.
-//   KERNELS       series, with blanks between (default 6.1, the oldest that weft supports)
-//   PACKET_SHARE  share of the whole amounts to send (default 0.04)
+// Runs `packet-path.test.ts` in an emulated machine under Debian's kernels.
+//
+//   KERNELS       space-separated kernel series (default 6.1, the oldest that weft supports)
+//   PACKET_SHARE  fraction of the full traffic volume to send (default 0.04)
 import { test } from 'tap';
 import { canMakeLab } from '../support/lab.ts';
 
 const { KERNELS = '6.1', PACKET_SHARE = '0.04' } = process.env;
 const MACHINE = 'scripts/kernel-machine.mjs';
 const PROGRAM = 'test/e2e/packet-path.test.ts';
-/** Timeout of one kernel's tests with the whole amounts, on a busy machine. */
+/** Timeout for one kernel's tests. Allows for the full traffic volume on a busy machine. */
 const TIMEOUT_MS = 3_600_000;
 
 const environment = [
@@ -17,7 +18,7 @@ const environment = [
   `NODE_COMPILE_CACHE='${process.env.NODE_COMPILE_CACHE ?? ''}'`,
 ].join(' ');
 
-test('packets between two agents', {
+test('the packet path works under each selected kernel', {
   skip: !canMakeLab() && 'needs root',
   timeout: 0,
 }, async (t) => {

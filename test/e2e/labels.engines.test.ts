@@ -1,4 +1,5 @@
-// Containers that weft did not start join services by their labels, on two hosts with engines of their own.
+// Tests discovered containers on two hosts with real engines. These containers join services
+// through their `weft.*` labels.
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
@@ -9,7 +10,7 @@ import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 
 const skip = !canMakeLab() && 'needs root';
 const DOCKER_MS = 120_000;
-/** Flows by which the share of a weight is measured. */
+/** Number of flows used to measure a weighted backend's share. */
 const FLOWS = 400;
 
 class World {
@@ -35,19 +36,28 @@ class World {
     return (await engine.docker(args, { timeoutMs: DOCKER_MS })).stdout.trim();
   }
 
-  /** Starts a container that answers with its name on port 80, on the default bridge unless flags say otherwise. */
+  /**
+   * Starts a container that responds with its name on port 80. Uses the default bridge unless
+   * `flags` select another network.
+   */
   async run(host: EngineHost, name: string, ...flags: readonly string[]): Promise<void> {
     const words = ['run', '-d', '--name', name, '--hostname', name, ...flags];
     await this.docker(host, ...words, BUSYBOX_IMAGE, 'serve', '80');
   }
 
-  /** Who answers a request, and whom it takes for its client. */
+  /**
+   * Fetches a URL. Returns the responding container's host name and the client address that the
+   * container saw.
+   */
   async ask(from: LabHost, url: string): Promise<ReturnType<typeof readWho>> {
     const { stdout } = await this.lab.exec(from, ['curl', '-sS', '--fail', '-m', '5', url]);
     return readWho(stdout);
   }
 
-  /** Names of those that answer `count` requests to a published port of a host. */
+  /**
+   * Sends `count` requests to a host's published port and returns the names of the responding
+   * containers.
+   */
   async answers({ host }: EngineHost, port: number, count = 20): Promise<readonly string[]> {
     const url = `http://${host.address}:${port}/`;
     const script = 'i=0; while [ $i -lt "$2" ]; do curl -sS --fail -m 5 "$1"; i=$((i+1)); done';
@@ -57,7 +67,7 @@ class World {
     return lines.map((line) => readWho(line).hostname);
   }
 
-  /** Waits until requests to both hosts are answered by exactly these. */
+  /** Waits until exactly the containers in `names` serve the port on both hosts. */
   async served(port: number, names: readonly string[]): Promise<void> {
     const wanted = [...names].sort().join(' ');
     for (const host of this.hosts) {
@@ -76,7 +86,10 @@ class World {
     }
   }
 
-  /** Waits until both hosts know an endpoint of a service: gossip may have given up a host whose agent was away. */
+  /**
+   * Waits until both hosts list an endpoint of a service. Gossip may have marked a host as dead
+   * while its agent was down.
+   */
   async known(service: string): Promise<void> {
     for (const { agent, host } of this.hosts) {
       await eventually(`${host.name} knows an endpoint of ${service}`, async () => {
@@ -85,7 +98,7 @@ class World {
     }
   }
 
-  /** Labels on the status of a host. */
+  /** Returns the discovered containers in a host's `weft status`. */
   async status({ agent }: EngineHost): Promise<readonly Record<string, unknown>[]> {
     const { stdout } = await agent.weft('status', '--format', 'json');
     return (JSON.parse(stdout) as { readonly labelled: readonly Record<string, unknown>[] })
@@ -101,7 +114,7 @@ class World {
 const WEB = ['--label', 'weft.service=web', '--label', 'weft.network=backend'];
 const PUBLISHED = ['--label', 'weft.port=8080:80'];
 
-test('containers of two hosts are parts of services by their labels', { skip }, async (t) => {
+test('containers on two hosts join services through their labels', { skip }, async (t) => {
   const lab = new Lab();
   const cluster = await startEngineCluster(lab, 2, { agentFlags: { 'advertise-addr': 'eth0' } });
   t.teardown(async () => {
@@ -113,7 +126,7 @@ test('containers of two hosts are parts of services by their labels', { skip }, 
   const { one, two, client } = world;
   const { agent } = one;
 
-  await t.test('from the default bridge they are behind a VIP and a published port', async (t) => {
+  await t.test('containers on the default bridge serve a VIP and a published port', async (t) => {
     await agent.weft('network', 'create', '--ipv6', 'backend');
     await world.run(one, 'w1', ...WEB, ...PUBLISHED);
     await world.run(two, 'w2', ...WEB);
@@ -137,60 +150,65 @@ test('containers of two hosts are parts of services by their labels', { skip }, 
         readWho(await world.docker(two, 'exec', 'w2', 'wget', '-qO-', `http://${vip}/`)).hostname,
       );
     }
-    t.same([...asked].sort(), ['w1', 'w2'], 'by the VIP from a container');
+    t.same([...asked].sort(), ['w1', 'w2'], 'a container reaches both backends through the VIP');
     const named = await world.docker(two, 'exec', 'w2', 'wget', '-qO-', 'http://web/');
-    t.match(readWho(named).hostname, /^w[12]$/, 'and by its name');
+    t.match(readWho(named).hostname, /^w[12]$/, 'a container reaches the service by name');
     const links = await world.docker(two, 'exec', 'plain', 'ip', 'link');
-    t.notMatch(links, /weft/, 'one without labels is left alone');
+    t.notMatch(links, /weft/, 'a container without labels gets no interface');
     const out = await world.docker(one, 'exec', 'w1', 'ip', 'route');
-    t.match(out, /default via 172\.17\./, 'its way out is as before');
+    t.match(out, /default via 172\.17\./, 'the default route is unchanged');
   });
 
-  await t.test('weights share new flows', async (t) => {
+  await t.test('new flows are distributed by weight', async (t) => {
     await world.run(two, 'w3', ...WEB, '--label', 'weft.weight=2');
     await world.run(two, 'w0', ...WEB, '--label', 'weft.weight=0');
     await world.served(8080, ['w1', 'w2', 'w3']);
     const answers = await world.answers(one, 8080, FLOWS);
     const share = answers.filter((name) => name === 'w3').length / FLOWS;
-    t.ok(share > 0.4 && share < 0.6, `w3 has 2 of 4 parts: ${share}`);
+    t.ok(share > 0.4 && share < 0.6, `w3 gets about half of the flows: ${share}`);
     await world.docker(two, 'rm', '-f', 'w3', 'w0');
     await world.served(8080, ['w1', 'w2']);
   });
 
-  await t.test('health, pauses and signals take flows away, and give them back', async (t) => {
-    const check = ['--health-cmd', 'test -e /tmp/ok', '--health-interval', '200ms'];
-    await world.run(one, 'sick', ...WEB, ...check, '--health-retries', '1');
-    await eventually('it is unhealthy', async () =>
-      (await world.docker(one, 'inspect', '-f', '{{.State.Health.Status}}', 'sick')) === 'unhealthy'
-        ? true
-        : undefined,
-    );
-    await world.served(8080, ['w1', 'w2']);
-    await eventually('it counts, and not as serving', async () =>
-      (await world.replicas('web')) === '2/3' ? true : undefined,
-    );
-    await world.docker(one, 'exec', 'sick', 'touch', '/tmp/ok');
-    await world.served(8080, ['sick', 'w1', 'w2']);
-    await world.docker(one, 'pause', 'w1');
-    await world.served(8080, ['sick', 'w2']);
-    await world.docker(one, 'unpause', 'w1');
-    await world.served(8080, ['sick', 'w1', 'w2']);
-    await world.docker(one, 'kill', 'sick');
-    await world.served(8080, ['w1', 'w2']);
-    await world.docker(one, 'start', 'sick');
-    await world.docker(one, 'restart', '-t', '1', 'w1');
-    await world.docker(one, 'rename', 'sick', 'well');
-    await eventually('the new name is shown', async () =>
-      (await world.status(one)).some(({ name, state }) => name === 'well' && state === 'active')
-        ? true
-        : undefined,
-    );
-    await world.docker(one, 'rm', '-f', 'well');
-    await world.served(8080, ['w1', 'w2']);
-    t.equal(await world.replicas('web'), '2/2');
-  });
+  await t.test(
+    'unhealthy, paused and killed containers get no flows until they recover',
+    async (t) => {
+      const check = ['--health-cmd', 'test -e /tmp/ok', '--health-interval', '200ms'];
+      await world.run(one, 'sick', ...WEB, ...check, '--health-retries', '1');
+      await eventually('the container is unhealthy', async () =>
+        (await world.docker(one, 'inspect', '-f', '{{.State.Health.Status}}', 'sick')) ===
+        'unhealthy'
+          ? true
+          : undefined,
+      );
+      await world.served(8080, ['w1', 'w2']);
+      await eventually(
+        'the unhealthy container counts as a replica, but not as running',
+        async () => ((await world.replicas('web')) === '2/3' ? true : undefined),
+      );
+      await world.docker(one, 'exec', 'sick', 'touch', '/tmp/ok');
+      await world.served(8080, ['sick', 'w1', 'w2']);
+      await world.docker(one, 'pause', 'w1');
+      await world.served(8080, ['sick', 'w2']);
+      await world.docker(one, 'unpause', 'w1');
+      await world.served(8080, ['sick', 'w1', 'w2']);
+      await world.docker(one, 'kill', 'sick');
+      await world.served(8080, ['w1', 'w2']);
+      await world.docker(one, 'start', 'sick');
+      await world.docker(one, 'restart', '-t', '1', 'w1');
+      await world.docker(one, 'rename', 'sick', 'well');
+      await eventually('the new name is shown', async () =>
+        (await world.status(one)).some(({ name, state }) => name === 'well' && state === 'active')
+          ? true
+          : undefined,
+      );
+      await world.docker(one, 'rm', '-f', 'well');
+      await world.served(8080, ['w1', 'w2']);
+      t.equal(await world.replicas('web'), '2/2');
+    },
+  );
 
-  await t.test('a connection outlives the agents, and the engine its restart', async (t) => {
+  await t.test('a connection survives restarts of the agents and the engine', async (t) => {
     const labels = ['--label', 'weft.service=echo', '--label', 'weft.network=backend'];
     const port = ['--label', 'weft.port=9000:9000'];
     const command = ['nc', '-ll', '-p', '9000', '-e', 'cat'];
@@ -212,7 +230,7 @@ test('containers of two hosts are parts of services by their labels', { skip }, 
     await world.known('echo');
     t.equal(await talk.say('no engine, new agent'), 'no engine, new agent');
     await two.engine.startDaemon();
-    await eventually('the agent knows it again', async () =>
+    await eventually('the container is active again', async () =>
       (await world.status(two)).some(({ name, state }) => name === 'echo' && state === 'active')
         ? true
         : undefined,
@@ -227,54 +245,63 @@ test('containers of two hosts are parts of services by their labels', { skip }, 
     await world.served(8080, ['w1', 'w2']);
   });
 
-  await t.test('a service with tasks takes them in, and keeps its own ports', async (t) => {
-    const server = `require('http').createServer((_, r) => r.end('task 0.0.0.0\\n')).listen(80)`;
-    await agent.weft(
-      ...['service', 'create', '--runtime', 'process', '--name', 'api', '--network', 'backend'],
-      ...['--publish', '8081:80', process.execPath, '-e', server],
-    );
-    await world.run(two, 'a1', '--label', 'weft.service=api', '--label', 'weft.port=8082:80');
-    await world.served(8081, ['a1', 'task']);
-    t.equal(await world.replicas('api'), '2/2');
-    await eventually('what its label does not get is shown', async () => {
-      const [status] = (await world.status(two)).filter(({ name }) => name === 'a1');
-      return String(status?.problems).includes('port 8082:80/tcp is not published') || undefined;
-    });
-    await world.docker(two, 'rm', '-f', 'a1');
-    await world.served(8081, ['task']);
-    await agent.weft('service', 'rm', 'api');
-  });
+  await t.test(
+    'a container can join a service that has tasks, but cannot add ports to the service',
+    async (t) => {
+      const server = `require('http').createServer((_, r) => r.end('task 0.0.0.0\\n')).listen(80)`;
+      await agent.weft(
+        ...['service', 'create', '--runtime', 'process', '--name', 'api', '--network', 'backend'],
+        ...['--publish', '8081:80', process.execPath, '-e', server],
+      );
+      await world.run(two, 'a1', '--label', 'weft.service=api', '--label', 'weft.port=8082:80');
+      await world.served(8081, ['a1', 'task']);
+      t.equal(await world.replicas('api'), '2/2');
+      await eventually('the status reports the ignored port label', async () => {
+        const [status] = (await world.status(two)).filter(({ name }) => name === 'a1');
+        return String(status?.problems).includes('port 8082:80/tcp is not published') || undefined;
+      });
+      await world.docker(two, 'rm', '-f', 'a1');
+      await world.served(8081, ['task']);
+      await agent.weft('service', 'rm', 'api');
+    },
+  );
 
-  await t.test('one that is on the network by its engine needs no interface', async (t) => {
-    await agent.weft('network', 'create', '--attachable', 'front');
-    await world.docker(one, 'network', 'create', '-d', 'weft', '--ipam-driver', 'weft', 'front');
-    const labels = ['--label', 'weft.service=shop', '--label', 'weft.port=8083:80'];
-    await world.run(one, 's1', '--network', 'front', ...labels);
-    await world.served(8083, ['s1']);
-    t.notMatch(await world.docker(one, 'exec', 's1', 'ip', 'link'), /weft/);
-    const kept = await world.ask(client, `http://${two.host.address}:8083/`);
-    t.equal(kept.client, client.address);
-    await world.docker(one, 'rm', '-f', 's1');
-    await world.docker(one, 'network', 'rm', 'front');
-  });
+  await t.test(
+    'a container that the engine attached to the network gets no extra interface',
+    async (t) => {
+      await agent.weft('network', 'create', '--attachable', 'front');
+      await world.docker(one, 'network', 'create', '-d', 'weft', '--ipam-driver', 'weft', 'front');
+      const labels = ['--label', 'weft.service=shop', '--label', 'weft.port=8083:80'];
+      await world.run(one, 's1', '--network', 'front', ...labels);
+      await world.served(8083, ['s1']);
+      t.notMatch(await world.docker(one, 'exec', 's1', 'ip', 'link'), /weft/);
+      const kept = await world.ask(client, `http://${two.host.address}:8083/`);
+      t.equal(kept.client, client.address);
+      await world.docker(one, 'rm', '-f', 's1');
+      await world.docker(one, 'network', 'rm', 'front');
+    },
+  );
 
-  await t.test('what cannot be is said, and breaks nothing', async (t) => {
-    await world.run(one, 'odd', '--label', 'weft.service=web', '--label', 'weft.weight=heavy');
-    await world.run(one, 'hosted', '--network', 'host', ...WEB);
-    const reasons = await eventually('both are refused', async () => {
-      const refused = (await world.status(one)).filter(({ state }) => state === 'refused');
-      return refused.length === 2
-        ? refused.map(({ problems }) => String(problems)).sort()
-        : undefined;
-    });
-    t.match(reasons, [
-      /container hosted an interface: it shares the host's/,
-      /"heavy" as the label/,
-    ]);
-    await world.docker(one, 'rm', '-f', 'odd', 'hosted');
-  });
+  await t.test(
+    'containers with an invalid label or host networking are refused with a reason',
+    async (t) => {
+      await world.run(one, 'odd', '--label', 'weft.service=web', '--label', 'weft.weight=heavy');
+      await world.run(one, 'hosted', '--network', 'host', ...WEB);
+      const reasons = await eventually('both containers are refused', async () => {
+        const refused = (await world.status(one)).filter(({ state }) => state === 'refused');
+        return refused.length === 2
+          ? refused.map(({ problems }) => String(problems)).sort()
+          : undefined;
+      });
+      t.match(reasons, [
+        /container hosted an interface: it shares the host's/,
+        /"heavy" as the label/,
+      ]);
+      await world.docker(one, 'rm', '-f', 'odd', 'hosted');
+    },
+  );
 
-  await t.test('when all have gone nothing of them is left', async (t) => {
+  await t.test('removed containers leave no endpoints or leases behind', async (t) => {
     await world.docker(one, 'rm', '-f', 'w1');
     await world.docker(two, 'rm', '-f', 'w2', 'plain');
     for (const host of world.hosts) {
@@ -282,7 +309,7 @@ test('containers of two hosts are parts of services by their labels', { skip }, 
         const endpoints = await host.agent.list('endpoints');
         return endpoints.length === 0 && (await world.status(host)).length === 0 ? true : undefined;
       });
-      await eventually(`${host.host.name} has given its addresses back`, async () => {
+      await eventually(`${host.host.name} has released its addresses`, async () => {
         const text = readFileSync(`${host.agent.stateDirectory}/address-leases.json`, 'utf8');
         const { leases } = JSON.parse(text) as { readonly leases: readonly { holder?: string }[] };
         return leases.some(({ holder }) => holder !== undefined) ? undefined : true;
@@ -294,22 +321,22 @@ test('containers of two hosts are parts of services by their labels', { skip }, 
   });
 });
 
-/** A connection on which every line comes back. */
+/** TCP connection to an echo server. */
 class Talk {
   readonly #child: ChildProcess;
-  #heard = '';
+  #received = '';
 
   private constructor(child: ChildProcess) {
     this.#child = child;
-    child.stdin?.on('error', () => {}); // nobody listened: nothing will come back
+    child.stdin?.on('error', () => {}); // Writes fail if nc could not connect.
     child.stdout?.on('data', (chunk) => {
-      this.#heard += String(chunk);
+      this.#received += String(chunk);
     });
   }
 
-  /** Opens it as soon as somebody answers. */
+  /** Connects to the echo server, retrying until a line is echoed. */
   static async begin(lab: Lab, from: LabHost, address: string, port: number): Promise<Talk> {
-    return await eventually('a connection', async () => {
+    return await eventually('the echo server accepts a connection', async () => {
       const talk = new Talk(lab.spawn(from, ['busybox', 'nc', address, String(port)]));
       const answered = await talk.say('hello', 1_000).catch(() => undefined);
       if (answered === 'hello') return talk;
@@ -319,11 +346,11 @@ class Talk {
   }
 
   async say(line: string, timeoutMs?: number): Promise<string> {
-    this.#heard = '';
+    this.#received = '';
     this.#child.stdin?.write(`${line}\n`);
     return await eventually(
-      `"${line}" comes back`,
-      async () => (this.#heard.endsWith('\n') ? this.#heard.trim() : undefined),
+      `"${line}" is echoed`,
+      async () => (this.#received.endsWith('\n') ? this.#received.trim() : undefined),
       timeoutMs,
     );
   }

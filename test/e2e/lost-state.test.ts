@@ -1,4 +1,5 @@
-// A manager whose files are missing or damaged: nothing is replaced, and each message has the command that helps.
+// Tests a manager whose files are missing or damaged. The agent must overwrite nothing, and each
+// error must name the command that fixes the problem.
 import {
   existsSync,
   readdirSync,
@@ -21,7 +22,10 @@ interface Setup {
   readonly url: string;
 }
 
-/** Replaces a file of the state directory while no agent runs. */
+/**
+ * Stops the agent, overwrites a file in its state directory and restarts the agent. Deletes the
+ * file if `content` is undefined.
+ */
 async function damage(agent: LabAgent, name: string, content: string | undefined): Promise<void> {
   await agent.stop();
   const path = `${agent.stateDirectory}/${name}`;
@@ -30,7 +34,9 @@ async function damage(agent: LabAgent, name: string, content: string | undefined
   await agent.start();
 }
 
-/** Runs the `weft init --restore …` that a message advises. */
+/**
+ * Runs the `weft init --restore …` command that an error message suggests, and checks the result.
+ */
 async function restoreAsAdvised(t: Test, { agent }: Setup, message: string) {
   const [, command = ''] = /"weft (init --restore [^\s"]+)"/.exec(message) ?? [];
   t.match(command, `${agent.stateDirectory}/manager/backups/`, 'the newest backup is named');
@@ -54,7 +60,10 @@ async function setUp(lab: Lab): Promise<Setup> {
   return { agent, client, url };
 }
 
-test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, async (t) => {
+test('a manager recovers from missing or damaged files', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 300_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const setup = await setUp(lab);
@@ -62,7 +71,7 @@ test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, as
   const tasks = `${lab.prefix}${agent.host.name}-`;
   const backups = `${agent.stateDirectory}/manager/backups`;
 
-  t.test('a new cluster has a backup soon', async () => {
+  t.test('a new cluster is backed up soon after a change', async () => {
     await agent.weft(
       ...['service', 'create', '--name', 'late', '--runtime', 'process', '--replicas', '0'],
       'true',
@@ -77,7 +86,7 @@ test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, as
     });
   });
 
-  t.test('a host with a damaged store carries traffic', async (t) => {
+  t.test('a manager with a damaged store still forwards traffic and can be restored', async (t) => {
     await agent.stop();
     truncateSync(`${agent.stateDirectory}/manager/state.db`);
     rmSync(`${agent.stateDirectory}/manager/state.db-wal`, { force: true });
@@ -89,7 +98,7 @@ test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, as
     await restoreAsAdvised(t, setup, refusal);
   });
 
-  t.test('a manager without its identity replaces no state', async (t) => {
+  t.test('a manager without a valid node.json does not overwrite its state', async (t) => {
     for (const [content, reason] of [
       ['', 'it is empty'],
       [undefined, 'the file is missing'],
@@ -99,10 +108,10 @@ test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, as
       t.match(problem, `Cannot use ${agent.stateDirectory}/node.json: ${reason}. `);
       for (const command of [['init'], ['join', '--token', 'SWMTKN-1-x', '192.0.2.1:2377']]) {
         const refusal = await agent.refused(...command);
-        if (command[0] === 'init') t.match(refusal, problem, 'weft init says the same');
+        if (command[0] === 'init') t.match(refusal, problem, 'weft init reports the same problem');
       }
-      t.ok(existsSync(`${agent.stateDirectory}/manager/state.db`), 'the state is there');
-      t.ok(existsSync(`${agent.stateDirectory}/certificate.json`), 'and the certificate');
+      t.ok(existsSync(`${agent.stateDirectory}/manager/state.db`), 'the state still exists');
+      t.ok(existsSync(`${agent.stateDirectory}/certificate.json`), 'the certificate still exists');
       if (content === undefined) await restoreAsAdvised(t, setup, problem);
     }
     const kept = readdirSync(`${agent.stateDirectory}/manager`).find((name) =>
@@ -111,7 +120,7 @@ test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, as
     t.ok(existsSync(`${agent.stateDirectory}/manager/${kept}/state.db`), 'the old state is kept');
   });
 
-  t.test('a file of a newer weft is refused by name, and nothing is changed', async (t) => {
+  t.test('a file from a newer weft is named in the error and left unchanged', async (t) => {
     const path = `${agent.stateDirectory}/node.json`;
     const sound = readFileSync(path, 'utf8');
     const newer = sound.replace('"version": 1', '"version": 9');
@@ -127,16 +136,16 @@ test('lost files', { skip: !canMakeLab() && 'needs root', timeout: 300_000 }, as
     }
     t.equal(readFileSync(path, 'utf8'), newer);
     await damage(agent, 'node.json', sound);
-    t.equal((await agent.list('service', 'ls')).length, 2, 'the cluster goes on');
+    t.equal((await agent.list('service', 'ls')).length, 2, 'the cluster still has its services');
   });
 
-  t.test('a new cluster takes its place on purpose', async (t) => {
+  t.test('weft leave --force discards the old state and allows a new cluster', async (t) => {
     await client.firstAnswer(url);
     await damage(agent, 'node.json', undefined);
     t.match(await agent.refused('leave'), 'To delete that state: "weft leave --force"');
     await agent.weft('leave', '--force');
     const namespaces = readdirSync('/run/netns').filter((name) => name.startsWith(tasks));
-    t.same(namespaces, [], 'the tasks have ended');
+    t.same(namespaces, [], 'the tasks were removed');
     await agent.weft('init');
     t.same(await agent.list('service', 'ls'), []);
     await agent.weft('leave', '--force');

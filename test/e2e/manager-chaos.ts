@@ -1,7 +1,10 @@
-// Managers and workers are killed, restarted, cut off, and run out of disk or jump in time at random, while a service
-// is updated and clients write. Now and then the cluster is forced to go on with one manager, or is restored from a
-// backup. At the end everything must be as it was acknowledged, but for what managers have listed as given up.
-// `npm test` has this test only when it is named. CHAOS_SEED and CHAOS_SECONDS make another run of it, or a longer one:
+// Injects random faults into managers and workers: kills, restarts, partitions, full disks and
+// clock jumps. Meanwhile a service is updated and clients write. Occasionally the test recovers the
+// cluster with `--force-new-cluster` or from a backup. In the end, every acknowledged write must
+// exist, unless a recovery has listed the write as lost.
+//
+// `npm test` runs this file only if it is named explicitly. CHAOS_SEED and CHAOS_SECONDS select a
+// different or longer run:
 // `TAP_TIMEOUT=1500 CHAOS_SECONDS=600 npm test -- test/e2e/manager-chaos.ts`.
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
@@ -25,7 +28,9 @@ const SEED = Number(process.env.CHAOS_SEED ?? 1);
 const SECONDS = Number(process.env.CHAOS_SECONDS ?? 20);
 const REPLICAS = 6;
 const WAIT_MS = 120_000;
-/** Share of the turns in which the cluster is forced or restored. */
+/**
+ * Fraction of turns that run a recovery (`--force-new-cluster` or `--restore`) instead of a fault.
+ */
 const RECOVERY_SHARE = 0.2;
 
 interface Task {
@@ -36,7 +41,7 @@ interface Task {
   readonly Status: { readonly State: string };
 }
 
-test('random mishaps cost neither writes nor tasks', {
+test('random faults lose no acknowledged writes and no tasks', {
   skip: !canMakeLab() && 'needs root',
   timeout: SECONDS * 1_000 + 6 * WAIT_MS,
 }, async (t) => {
@@ -68,25 +73,29 @@ test('random mishaps cost neither writes nor tasks', {
   t.same(
     { unlisted, phantoms },
     { unlisted: [], phantoms: [] },
-    'writes are as they were answered',
+    'the stored writes match the responses',
   );
-  t.comment(`${missing.length} writes were given up by recoveries, and listed`);
+  t.comment(`recoveries lost and listed ${missing.length} writes`);
   await settled(t, agents);
   over.abort();
-  t.same(await rivals, [], 'no earlier cluster leads again after it has met the recovered one');
+  t.same(await rivals, [], 'an old cluster has no leader after contact with the recovered cluster');
   t.comment(
-    `an earlier cluster stopped ${Math.round(recoveries.longestOverlapMs)} ms after the meeting at the latest`,
+    `an earlier cluster stopped ${Math.round(recoveries.longestOverlapMs)} ms after contact at the latest`,
   );
-  t.same(await addresses.end(), [], 'no address was given twice at any time');
+  t.same(await addresses.end(), [], 'no address was ever allocated twice');
   await checkPorts(t, agents);
   const counts = Object.groupBy(ledger.writes, ({ outcome }) => outcome);
   t.comment(
     `seed ${SEED}: ${JSON.stringify(done)}; ${counts.acknowledged?.length} writes acknowledged, ` +
-      `${counts.unknown?.length ?? 0} without an answer; ${addresses.count} looks at addresses`,
+      `${counts.unknown?.length ?? 0} without an answer; ${addresses.count} address checks`,
   );
 });
 
-/** Does one thing after the other to hosts, each in the middle of a rolling update. @returns what, and how often */
+/**
+ * Injects faults and recoveries turn by turn, each during a rolling update.
+ *
+ * @returns the number of times each fault or recovery occurred
+ */
 async function trouble(
   t: Test,
   { lab, managers, agents }: ManagedCluster,
@@ -114,7 +123,7 @@ async function trouble(
       done[kind] = (done[kind] ?? 0) + 1;
       continue;
     }
-    // Now and then two at once: of three managers too few are left then.
+    // Some turns hit two hosts at once. If both are managers, the cluster can lose its quorum.
     const first = random.next() < 0.4 ? leader : pick(agents);
     const victims = new Set([first, ...(random.next() < 0.3 ? [pick(managers)] : [])]);
     const isQuorumLost = managers.filter((manager) => victims.has(manager)).length > 1;
@@ -134,12 +143,15 @@ async function trouble(
   return done;
 }
 
-/** The service has its tasks, once each, and every host runs those that the cluster gave it, with addresses of their own. */
+/**
+ * Checks that each slot has one task and each task has a unique address. The hosts must run exactly
+ * their assigned tasks.
+ */
 async function settled(t: Test, agents: readonly LabAgent[]): Promise<void> {
   const [first] = agents as [LabAgent];
   const { ID: webId } = (await first.api.json('GET', '/services/web')) as { readonly ID: string };
   const slots = await eventually(
-    'the service has its tasks, and hosts run these and no others',
+    'all tasks run, and the hosts run no other tasks',
     async () => {
       const all = (await first.api.json('GET', '/tasks')) as readonly Task[];
       const wanted = all.filter(({ DesiredState }) => DesiredState === 'running');
@@ -154,7 +166,7 @@ async function settled(t: Test, agents: readonly LabAgent[]): Promise<void> {
     },
     WAIT_MS,
   );
-  t.same(slots.sort(), [1, 2, 3, 4, 5, 6], 'one in each slot');
+  t.same(slots.sort(), [1, 2, 3, 4, 5, 6], 'each slot has one task');
   const addresses = await eventually(
     'a host knows the address of each task',
     async () => {
@@ -163,10 +175,12 @@ async function settled(t: Test, agents: readonly LabAgent[]): Promise<void> {
     },
     WAIT_MS,
   );
-  t.equal(new Set(addresses).size, REPLICAS, 'no address is given twice');
+  t.equal(new Set(addresses).size, REPLICAS, 'no address is allocated twice');
 }
 
-/** Each published port is that of one service, and every host has it. */
+/**
+ * Checks that each published port belongs to one service and that no host reports a port conflict.
+ */
 async function checkPorts(t: Test, agents: readonly LabAgent[]): Promise<void> {
   const [first] = agents as [LabAgent];
   const services = (await first.api.json('GET', '/services')) as readonly {
@@ -175,14 +189,14 @@ async function checkPorts(t: Test, agents: readonly LabAgent[]): Promise<void> {
   const ports = services.flatMap(({ Endpoint }) =>
     Endpoint.Ports.map((port) => port.PublishedPort),
   );
-  t.equal(new Set(ports).size, services.length, `no port is given twice: ${ports.join(' ')}`);
+  t.equal(new Set(ports).size, services.length, `no port is allocated twice: ${ports.join(' ')}`);
   for (const agent of agents) {
     const { portConflicts } = await statusOf(agent);
-    t.same(portConflicts, [], `${agent.host.name} has them all`);
+    t.same(portConflicts, [], `${agent.host.name} has no port conflict`);
   }
 }
 
-/** Ids of the tasks that an agent runs itself. */
+/** Returns the IDs of the tasks that an agent reports as running. */
 async function runningOn(agent: LabAgent): Promise<readonly string[]> {
   const { tasks = [] } = await statusOf(agent);
   return tasks.flatMap(({ id, state }) => (state === 'running' ? [id] : []));

@@ -1,4 +1,5 @@
-// Three managers and two workers: what becomes of writes, services and clients when managers are lost.
+// Tests how the loss of managers affects writes, services and clients. The cluster has three
+// managers and two workers.
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { EtcdClient } from '../../src/io/etcd/etcd-client.ts';
@@ -16,12 +17,14 @@ import { HTTP_PORT, SERVER_COMMAND, TestClient } from '../support/services.ts';
 
 const PUBLISHED = 8080;
 const REPLICAS = 4;
-/** Timeout of steps that start several agents, or wait for etcd: etcd takes one member after the other. */
+/**
+ * Timeout for steps that start several agents or wait for etcd, which adds members one at a time.
+ */
 const SLOW_MS = 90_000;
-/** Too few managers are left to agree on anything. */
+/** Expected error for a write while the cluster has no quorum. */
 const REFUSED = { message: /(cluster's state|manager that leads) cannot be reached|No manager/ };
 
-/** Ids of the tasks that run, with their nodes. */
+/** Returns a map from the ID of each running task to its node ID. */
 async function placement(agent: LabAgent): Promise<ReadonlyMap<string, string>> {
   const tasks = (await agent.api.json('GET', '/tasks')) as readonly {
     readonly ID: string;
@@ -38,7 +41,7 @@ async function placement(agent: LabAgent): Promise<ReadonlyMap<string, string>> 
   );
 }
 
-/** Waits until the service has as many running tasks as it is to have, by the word of `agent`. */
+/** Waits until `agent` reports exactly `replicas` running tasks, and returns their placement. */
 async function runs(agent: LabAgent, replicas = REPLICAS): Promise<ReadonlyMap<string, string>> {
   return await eventually(
     `${replicas} tasks run`,
@@ -54,7 +57,7 @@ function others(all: readonly LabAgent[], one: LabAgent): readonly LabAgent[] {
   return all.filter((agent) => agent !== one);
 }
 
-/** The member of etcd that a manager runs. */
+/** Connects to the etcd member that a manager runs. */
 async function etcdOf(t: Test, { runDirectory }: LabAgent): Promise<EtcdClient> {
   const endpoint = `unix:${runDirectory}/etcd/${CLIENT_SOCKET}`;
   const client = await EtcdClient.open({ endpoints: [endpoint], log: SILENT_LOG });
@@ -62,7 +65,7 @@ async function etcdOf(t: Test, { runDirectory }: LabAgent): Promise<EtcdClient> 
   return client;
 }
 
-test('a cluster with three managers', {
+test('a cluster with three managers survives the loss of managers', {
   skip: !canMakeLab() && 'needs root',
   timeout: 800_000,
 }, async (t) => {
@@ -75,7 +78,7 @@ test('a cluster with three managers', {
   t.teardown(() => {
     for (const { host, log } of t.passing() ? [] : cluster.agents) {
       const lines = log.split('\n').filter((line) => /"level":[56]0/.test(line));
-      t.comment(`${host.name} says: ${lines.slice(-20).join('\n')}`);
+      t.comment(`${host.name} logged: ${lines.slice(-20).join('\n')}`);
     }
   });
   const client = await TestClient.start(lab, outside);
@@ -90,7 +93,7 @@ test('a cluster with three managers', {
   };
 
   await t.test(
-    'any manager takes writes, and shows at once what another one has taken',
+    'every manager accepts writes and immediately sees the writes of other managers',
     async (t) => {
       await second.weft(
         ...[
@@ -127,7 +130,7 @@ test('a cluster with three managers', {
   );
 
   await t.test(
-    'a manager that leads is killed: another one does, and no write is lost',
+    'another manager takes over from a killed leader, and no write is lost',
     async (t) => {
       const ledger = new WriteLedger(managers);
       await ledger.nextAcknowledged();
@@ -139,18 +142,18 @@ test('a cluster with three managers', {
       t.not(await leaderOf(rest), leader);
       await allAnswer(t);
       await leader.start();
-      await eventually('it is a manager again', async () => {
+      await eventually('the old leader is a manager again', async () => {
         const nodes = await leader.list('node', 'ls').catch(() => []);
         return nodes.length === 5 && !JSON.stringify(nodes).includes('Down') ? true : undefined;
       });
       await ledger.nextAcknowledged();
       t.same(await ledger.end(rest[0] as LabAgent), { missing: [], phantoms: [] });
       t.ok(ledger.writes.length > 20, `${ledger.writes.length} writes were tried`);
-      t.same(await runs(leader), before, 'tasks are the same, where they were');
+      t.same(await runs(leader), before, 'no task was replaced or moved');
     },
   );
 
-  await t.test('a manager that leads is cut off, and takes no writes then', async (t) => {
+  await t.test('a partitioned leader refuses writes', async (t) => {
     const leader = await leaderOf(managers);
     const rest = others(managers, leader);
     const ledger = new WriteLedger(rest);
@@ -160,57 +163,64 @@ test('a cluster with three managers', {
     const alone = leader.api.json('POST', '/configs/create', {
       body: { Name: 'alone', Data: 'eA==' },
     });
-    await t.rejects(alone, REFUSED, 'one without the others refuses');
+    await t.rejects(alone, REFUSED, 'the partitioned leader refuses the write');
     const seen = (await leader.api.json('GET', '/services')) as readonly unknown[];
-    t.equal(seen.length, 1, 'and shows what it knew');
+    t.equal(seen.length, 1, 'the partitioned leader still serves its last known state');
     lab.setLink(leader.host, true);
     const successor = await leaderOf(rest);
     t.not(successor, leader);
-    await eventually('it follows', async () => {
+    await eventually('the old leader accepts writes as a follower', async () => {
       const body = { Name: `back-${performance.now()}`.replace('.', '-'), Data: 'eA==' };
       return await leader.api.json('POST', '/configs/create', { body }).catch(() => undefined);
     });
     t.same(await ledger.end(leader), { missing: [], phantoms: [] });
     const configs = JSON.stringify(await successor.api.json('GET', '/configs'));
-    t.notMatch(configs, /"alone"/, 'what was refused is not there');
+    t.notMatch(configs, /"alone"/, 'the refused write was not stored');
   });
 
-  await t.test('a database that was full takes writes again by itself', async (t) => {
-    const client = await etcdOf(t, first);
-    const { header } = await client.call('Maintenance/Status', {});
-    // As the member does when its database reaches the quota: from here on all members refuse all writes.
-    const alarm = { memberID: header.memberId, alarm: 'NOSPACE' } as const;
-    await client.call('Maintenance/Alarm', { action: 'ACTIVATE', ...alarm });
-    const body = { Name: 'after-full', Data: 'eA==' };
-    await eventually('a write is accepted', async () => {
-      return await second.api.json('POST', '/configs/create', { body }).catch(() => undefined);
-    });
-    await eventually('the log says so', async () =>
-      first.log.includes('the database of etcd was full') ? true : undefined,
-    );
-    const { errors } = await client.call('Maintenance/Status', {});
-    t.same(errors, [], 'the alarm is over');
-  });
+  await t.test(
+    'the cluster clears a NOSPACE alarm automatically and accepts writes again',
+    async (t) => {
+      const client = await etcdOf(t, first);
+      const { header } = await client.call('Maintenance/Status', {});
+      // Raises the alarm that a member raises when its database reaches the quota. All members then
+      // refuse writes.
+      const alarm = { memberID: header.memberId, alarm: 'NOSPACE' } as const;
+      await client.call('Maintenance/Alarm', { action: 'ACTIVATE', ...alarm });
+      const body = { Name: 'after-full', Data: 'eA==' };
+      await eventually('a write is accepted', async () => {
+        return await second.api.json('POST', '/configs/create', { body }).catch(() => undefined);
+      });
+      await eventually('the manager logs the alarm', async () =>
+        first.log.includes('the database of etcd was full') ? true : undefined,
+      );
+      const { errors } = await client.call('Maintenance/Status', {});
+      t.same(errors, [], 'the alarm is cleared');
+    },
+  );
 
-  await t.test('without any manager services go on, and names and ports with them', async (t) => {
-    const before = await runs(first);
-    await Promise.all(managers.map((manager) => manager.kill()));
-    await allAnswer(t, 100);
-    const worker = workers[0] as LabAgent;
-    t.match(await worker.refused('node', 'ls'), /not a swarm manager/);
-    await Promise.all(managers.map((manager) => manager.start()));
-    await leaderOf(managers);
-    t.same(await runs(second), before, 'the same tasks, where they were');
-    await first.weft('service', 'scale', `web=${REPLICAS + 1}`);
-    await runs(third, REPLICAS + 1);
-    await first.weft('service', 'scale', `web=${REPLICAS}`);
-  });
+  await t.test(
+    'services and published ports keep working while all managers are down',
+    async (t) => {
+      const before = await runs(first);
+      await Promise.all(managers.map((manager) => manager.kill()));
+      await allAnswer(t, 100);
+      const worker = workers[0] as LabAgent;
+      t.match(await worker.refused('node', 'ls'), /not a swarm manager/);
+      await Promise.all(managers.map((manager) => manager.start()));
+      await leaderOf(managers);
+      t.same(await runs(second), before, 'no task was replaced or moved');
+      await first.weft('service', 'scale', `web=${REPLICAS + 1}`);
+      await runs(third, REPLICAS + 1);
+      await first.weft('service', 'scale', `web=${REPLICAS}`);
+    },
+  );
 
-  await t.test('five managers bear the loss of two, the one that leads among them', async (t) => {
+  await t.test('five managers survive the loss of two, including the leader', async (t) => {
     for (const worker of workers) await setRole(first, worker, 'manager');
     const etcd = await etcdOf(t, first);
     await eventually(
-      'all five have a vote',
+      'all five are voting members',
       async () => {
         const { members } = await etcd.call('Cluster/MemberList', {});
         return members.filter(({ isLearner }) => !isLearner).length === 5 ? true : undefined;
@@ -234,24 +244,25 @@ test('a cluster with three managers', {
       SLOW_MS,
     );
     await setRole(staying, workers[1] as LabAgent, 'worker');
-    await runs(staying); // which no manager may
+    // The service may run only on workers, so its tasks can start again after this demotion.
+    await runs(staying);
   });
 
-  await t.test('managers come and go by demotion and leave', async (t) => {
+  await t.test('the leader can be demoted, and a manager can leave with --force', async (t) => {
     const [worker] = workers as [LabAgent];
     await worker.api.json('POST', '/configs/create', { body: { Name: 'promoted', Data: 'eA==' } });
     const all = [...managers, worker];
     const leader = await leaderOf(all);
     const rest = others(all, leader);
     await setRole(rest[0] as LabAgent, leader, 'worker');
-    await eventually('the one that led is a worker', async () => {
+    await eventually('the old leader is a worker', async () => {
       const refusal = await leader.refused('node', 'ls').catch(() => '');
       return refusal.includes('not a swarm manager') ? true : undefined;
     });
     const [leaving, staying] = rest as [LabAgent, LabAgent];
     t.match(await leaving.refused('leave'), /participating as a manager/);
     await leaving.weft('leave', '--force');
-    await eventually('two managers are left, and take writes', async () => {
+    await eventually('two managers remain', async () => {
       const { Managers } = ((await staying.api.json('GET', '/info')) as Info).Swarm;
       return Managers === 2 ? true : undefined;
     });
@@ -259,7 +270,7 @@ test('a cluster with three managers', {
     await allAnswer(t);
   });
 
-  await t.test('one that has lost all others goes on when it is told to', async (t) => {
+  await t.test('the last manager recovers with --force-new-cluster', async (t) => {
     const left: LabAgent[] = [];
     for (const agent of cluster.agents) {
       const { Swarm } = (await agent.api.json('GET', '/info')) as Info;
@@ -275,7 +286,7 @@ test('a cluster with three managers', {
     t.match(await survivor.api.json('GET', '/info'), { Swarm: { Managers: 1 } });
     await runs(survivor);
     await lost.start();
-    await eventually('the lost one is a worker', async () => {
+    await eventually('the lost manager returns as a worker', async () => {
       const { Swarm } = (await lost.api.json('GET', '/info')) as Info;
       return Swarm.ControlAvailable ? undefined : true;
     });

@@ -1,4 +1,5 @@
-// Names on three hosts: by dig, by two C libraries in tasks, and from the hosts, whatever becomes of the rest.
+// Tests DNS on three hosts, including during failures. Queries come from dig, glibc and musl in
+// tasks, and from the hosts.
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
@@ -13,7 +14,7 @@ import {
 } from '../support/services.ts';
 
 const MUSL_SOURCE = new URL('../support/getaddrinfo.c', import.meta.url).pathname;
-/** Tasks that are asked from. */
+/** Command for idle tasks, in whose namespaces the test runs queries. */
 const SLEEP = ['sh', '-c', 'exec sleep infinity'];
 
 function words(output: string): readonly string[] {
@@ -30,8 +31,8 @@ test('every service, task and node has a name on every node', {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('dns');
-  const asked = await startScript(lab, outside, './dns-upstream.ts', [outside.address]);
-  await asked.until(/^ready$/);
+  const upstream = await startScript(lab, outside, './dns-upstream.ts', [outside.address]);
+  await upstream.until(/^ready$/);
   const flags = { 'dns-upstream': outside.address };
   const cluster = await startCluster(lab, 3, [], undefined, flags);
   const { manager, agents } = cluster;
@@ -73,14 +74,14 @@ test('every service, task and node has a name on every node', {
   const gatewayOf = (name: string) =>
     networks.find(({ Name }) => Name === name)?.IPAM.Config[0]?.Gateway.replace(/\/.*/, '') ?? '';
 
-  /** What a command prints in the namespaces of a task. */
+  /** Runs a command in a task's network and mount namespaces and returns the output. */
   const within = async (task: PlacedTask, ...command: string[]): Promise<string> => {
     const enter = ['nsenter', '-t', String(task.pid), '--net', '--mount', '--'];
     return (await lab.exec(task.agent.host, [...enter, ...command])).stdout;
   };
   const dig = async (task: PlacedTask, ...question: string[]): Promise<readonly string[]> =>
     words(await within(task, 'dig', '+short', '+tries=5', '+time=2', ...question));
-  /** All of dig's answer. */
+  /** Runs dig in a task and returns the full output, without `+short`. */
   const full = (task: PlacedTask, ...question: string[]): Promise<string> =>
     within(task, 'dig', '+tries=5', '+time=2', ...question);
   const addresses = (tasks: readonly PlacedTask[]) => tasks.map(({ address }) => address).sort();
@@ -89,14 +90,15 @@ test('every service, task and node has a name on every node', {
     if (found === undefined) throw new Error(`No task runs on ${agent.host.name}`);
     return found;
   };
-  const asker = on(second);
-  if (alone === undefined) throw new Error('No task is on one network alone');
+  const caller = on(second);
+  if (alone === undefined) throw new Error('The service alone has no task');
 
-  t.test('dig finds all that has a name, on every node', async (t) => {
+  t.test('dig resolves services, tasks and nodes on every node', async (t) => {
     const names = async (agent: LabAgent, name: string, ...more: string[]) =>
       await dig(on(agent), name, ...more);
     for (const agent of agents) {
-      // A task has a name once it listens, and other nodes hear of that a moment later.
+      // A task gets its DNS record once it listens. Other nodes learn about the record slightly
+      // later.
       await eventually(`all tasks have names on ${agent.host.name}`, async () => {
         const known = [...(await names(agent, 'tasks.web')), ...(await names(agent, 'rr'))];
         return known.length === web.length + rr.length || undefined;
@@ -121,14 +123,14 @@ test('every service, task and node has a name on every node', {
     }
     for (const { id, slot, address, address6 } of web) {
       const name = `web.${slot}.${id}`;
-      t.same(await dig(asker, name), [address]);
-      t.same(await dig(asker, name, 'AAAA'), [address6]);
-      t.same(await dig(asker, '-x', address), [`${name}.backend.weft.`]);
-      t.same(await dig(asker, '-x', address6), [`${name}.backend.weft.`]);
+      t.same(await dig(caller, name), [address]);
+      t.same(await dig(caller, name, 'AAAA'), [address6]);
+      t.same(await dig(caller, '-x', address), [`${name}.backend.weft.`]);
+      t.same(await dig(caller, '-x', address6), [`${name}.backend.weft.`]);
     }
-    t.same(await dig(asker, '-x', vip ?? ''), ['web.backend.weft.']);
-    t.same(await dig(asker, '-x', vip6 ?? ''), ['web.backend.weft.']);
-    const places = await full(asker, `_${HTTP_PORT}._tcp.web`, 'SRV');
+    t.same(await dig(caller, '-x', vip ?? ''), ['web.backend.weft.']);
+    t.same(await dig(caller, '-x', vip6 ?? ''), ['web.backend.weft.']);
+    const places = await full(caller, `_${HTTP_PORT}._tcp.web`, 'SRV');
     for (const { id, slot, address } of web) {
       t.match(
         places,
@@ -136,27 +138,27 @@ test('every service, task and node has a name on every node', {
       );
       t.match(places, new RegExp(`A\\s+${address}\\n`));
     }
-    t.match(await full(asker, 'none.backend.weft'), 'status: NXDOMAIN');
-    const noV6 = await full(asker, 'alone.front.weft', 'AAAA');
+    t.match(await full(caller, 'none.backend.weft'), 'status: NXDOMAIN');
+    const noV6 = await full(caller, 'alone.front.weft', 'AAAA');
     t.match(noV6, 'status: NOERROR');
     t.match(noV6, 'ANSWER: 0');
-    t.match(await full(asker, '+tcp', 'web'), `\tA\t${vip}`);
+    t.match(await full(caller, '+tcp', 'web'), `\tA\t${vip}`);
   });
 
-  t.test('nobody sees the names of networks that he is not on', async (t) => {
+  t.test('a task cannot resolve the names of networks that it is not attached to', async (t) => {
     t.match(await full(alone, 'web.backend.weft'), 'status: NXDOMAIN');
     t.match(await full(alone, '-x', web[0]?.address ?? ''), 'status: NXDOMAIN');
-    t.same(await dig(alone, 'tasks.both'), await dig(asker, 'tasks.both.front'));
-    t.not((await dig(asker, 'tasks.both')).join(), (await dig(alone, 'tasks.both')).join());
+    t.same(await dig(alone, 'tasks.both'), await dig(caller, 'tasks.both.front'));
+    t.not((await dig(caller, 'tasks.both')).join(), (await dig(alone, 'tasks.both')).join());
   });
 
-  t.test('the C libraries find names by the resolv.conf of the task', async (t) => {
-    const conf = await within(asker, 'cat', '/etc/resolv.conf');
+  t.test('glibc and musl resolve names through the task’s resolv.conf', async (t) => {
+    const conf = await within(caller, 'cat', '/etc/resolv.conf');
     t.match(conf, `nameserver ${gatewayOf('backend')}\nsearch backend.weft front.weft`);
-    const vips = [...(await dig(asker, 'web', 'A')), ...(await dig(asker, 'web', 'AAAA'))].sort();
+    const vips = [...(await dig(caller, 'web', 'A')), ...(await dig(caller, 'web', 'AAAA'))].sort();
     const tasks = [...addresses(web), ...web.map(({ address6 }) => address6)].sort();
     const glibc = async (name: string) => {
-      const lines = (await within(asker, 'getent', 'ahosts', name)).split('\n');
+      const lines = (await within(caller, 'getent', 'ahosts', name)).split('\n');
       return words(
         lines
           .filter((line) => line.includes('STREAM'))
@@ -164,7 +166,7 @@ test('every service, task and node has a name on every node', {
           .join(' '),
       );
     };
-    for (const lookUp of [glibc, async (name: string) => words(await within(asker, musl, name))]) {
+    for (const lookUp of [glibc, async (name: string) => words(await within(caller, musl, name))]) {
       t.same(await lookUp('web'), vips);
       t.same(await lookUp('www'), vips);
       t.same(await lookUp('web.example.com'), vips);
@@ -172,22 +174,26 @@ test('every service, task and node has a name on every node', {
       t.same(await lookUp('web.backend'), vips);
       t.same(await lookUp('alone.front'), await dig(alone, 'alone'));
       t.same(await lookUp('www.example'), ['198.51.100.7', '2001:db8::7']);
-      t.rejects(lookUp('gone.example'), 'and what is not there is not found');
+      t.rejects(lookUp('gone.example'), 'an unknown name does not resolve');
     }
     t.match(
-      await within(asker, 'getent', 'hosts', 'web.1.'.concat(web[0]?.id ?? '')),
+      await within(caller, 'getent', 'hosts', 'web.1.'.concat(web[0]?.id ?? '')),
       web[0]?.address6,
     );
-    t.match(await within(asker, 'getent', 'hosts', web[0]?.address ?? ''), `web.1.${web[0]?.id}`);
+    t.match(await within(caller, 'getent', 'hosts', web[0]?.address ?? ''), `web.1.${web[0]?.id}`);
   });
 
-  t.test('the hosts ask, and so do people', async (t) => {
+  t.test('hosts and weft dns resolve cluster names', async (t) => {
     const fromHost = async (agent: LabAgent, ...question: string[]) =>
       words((await lab.exec(agent.host, ['dig', '@127.0.0.89', '+short', ...question])).stdout);
-    const [vip = ''] = await dig(asker, 'web');
+    const [vip = ''] = await dig(caller, 'web');
     for (const agent of agents) {
       t.same(await fromHost(agent, 'web.backend.weft'), [vip]);
-      t.same(await fromHost(agent, 'web'), [vip], 'one network alone has it');
+      t.same(
+        await fromHost(agent, 'web'),
+        [vip],
+        'a short name resolves if only one network has it',
+      );
       t.same(await fromHost(agent, '-x', vip), ['web.backend.weft.']);
       t.same(await fromHost(agent, 'www.example'), ['198.51.100.7']);
     }
@@ -205,16 +211,16 @@ test('every service, task and node has a name on every node', {
     );
   });
 
-  t.test('what is none of ours is asked of the servers that the agent was given', async (t) => {
-    t.same(await dig(asker, 'www.example'), ['198.51.100.7']);
-    t.match(await full(asker, 'gone.example'), 'status: NXDOMAIN');
-    const big = await full(asker, '+notcp', '+ignore', 'big.example');
-    t.match(big, /flags:[^;]* tc/, 'too long for a datagram');
-    t.equal((await dig(asker, 'big.example')).length, 200, 'and whole over TCP');
-    t.ok(await asked.until(/^tcp A big.example$/));
+  t.test('external names are forwarded to the configured upstream resolver', async (t) => {
+    t.same(await dig(caller, 'www.example'), ['198.51.100.7']);
+    t.match(await full(caller, 'gone.example'), 'status: NXDOMAIN');
+    const big = await full(caller, '+notcp', '+ignore', 'big.example');
+    t.match(big, /flags:[^;]* tc/, 'the UDP response is truncated');
+    t.equal((await dig(caller, 'big.example')).length, 200, 'the TCP response is complete');
+    t.ok(await upstream.until(/^tcp A big.example$/));
   });
 
-  t.test('a published port 53 is for clients from outside, and takes no names away', async (t) => {
+  t.test('a published port 53 serves external clients and does not break DNS', async (t) => {
     await create('dns53', ['backend'], '--publish', `53:${HTTP_PORT}`, ...SERVER_COMMAND);
     await runningTasks(cluster, 'dns53', 1);
     const client = await TestClient.start(lab, outside);
@@ -224,26 +230,27 @@ test('every service, task and node has a name on every node', {
         return reply?.ok === true ? true : undefined;
       });
     }
-    const [vip = ''] = await dig(asker, 'web');
-    t.same(await dig(asker, '+tcp', 'web'), [vip]);
+    const [vip = ''] = await dig(caller, 'web');
+    t.same(await dig(caller, '+tcp', 'web'), [vip]);
     const stub = ['dig', '@127.0.0.89', '+tcp', '+short', 'web.backend.weft'];
     t.same(words((await lab.exec(second.host, stub)).stdout), [vip]);
     await manager.weft('service', 'rm', 'dns53');
   });
 
-  t.test('a server that is silent delays no name of ours', async (t) => {
+  t.test('an unresponsive upstream resolver does not delay cluster names', async (t) => {
     let round = 0;
-    await eventually('tasks.web is answered while 20 others still wait', async () => {
+    await eventually('tasks.web resolves while 20 upstream queries are pending', async () => {
       round += 1;
       const name = `round${round}.slow.example`;
       const slow = Array.from({ length: 20 }, () =>
-        full(asker, '+time=20', name).catch((error) => String(error)),
+        full(caller, '+time=20', name).catch((error) => String(error)),
       );
-      await asked.until(new RegExp(name));
+      await upstream.until(new RegExp(name));
       const ended: string[] = [];
       for (const one of slow) void one.then(() => ended.push(name));
-      t.equal((await dig(asker, 'tasks.web')).length, 3);
-      // On a busy machine the others have given up before `dig` has started.
+      t.equal((await dig(caller, 'tasks.web')).length, 3);
+      // On a busy machine, the slow queries can time out before `dig` starts. The test then repeats
+      // the round.
       const isFirst = ended.length === 0;
       for (const text of await Promise.all(slow))
         t.match(text, /SERVFAIL|no servers could be reached/);
@@ -251,7 +258,10 @@ test('every service, task and node has a name on every node', {
     });
   });
 
-  /** Waits until all nodes lead to what is there alone, and says how long that took. */
+  /**
+   * Waits until `tasks.web` resolves to exactly the expected addresses on all nodes. Reports the
+   * elapsed time.
+   */
   const follow = async (what: string, expected: () => readonly string[]) => {
     const sinceMs = performance.now();
     for (const agent of agents) {
@@ -264,41 +274,41 @@ test('every service, task and node has a name on every node', {
     );
   };
 
-  t.test('names follow what becomes of tasks', async (t) => {
+  t.test('DNS records follow unhealthy, replaced, removed and killed tasks', async (t) => {
     const [first, ...others] = web;
     execFileSync('rm', [health]);
-    await follow('what is ill has gone', () => addresses(others));
+    await follow('the unhealthy task’s record is gone', () => addresses(others));
     writeFileSync(health, '');
-    const healed = await eventually('it is replaced', async () => {
+    const healed = await eventually('the unhealthy task is replaced', async () => {
       const tasks = await runningTasks(cluster, 'web', 3, 60_000);
       return tasks.every(({ id }) => id !== first?.id) ? tasks : undefined;
     });
-    await follow('its successor is there', () => addresses(healed));
+    await follow('the replacement has a record', () => addresses(healed));
 
     await manager.weft('service', 'scale', '--detach', 'web=2');
-    await eventually('one stops', async () =>
+    await eventually('the service has two tasks', async () =>
       (await runningTasks(cluster, 'web', 2)).length === 2 ? true : undefined,
     );
     const two = await runningTasks(cluster, 'web', 2);
-    await follow('what was scaled away has gone', () => addresses(two));
+    await follow('the removed task’s record is gone', () => addresses(two));
 
     const victim = two[1];
     process.kill(victim?.pid ?? 0, 'SIGKILL');
-    await follow('what was killed has gone', () => addresses(two.slice(0, 1)));
-    t.same(await dig(asker, `web.${victim?.slot}.${victim?.id}`), []);
+    await follow('the killed task’s record is gone', () => addresses(two.slice(0, 1)));
+    t.same(await dig(caller, `web.${victim?.slot}.${victim?.id}`), []);
     await runningTasks(cluster, 'web', 2, 60_000);
   });
 
-  t.test('a node that is drained has no name of the service', async () => {
+  t.test('DNS records follow the tasks that move off a drained node', async () => {
     const [one] = await runningTasks(cluster, 'web', 2);
     await manager.weft('node', 'update', '--availability', 'drain', String(one?.nodeId));
-    const moved = await eventually('they are elsewhere', async () => {
+    const moved = await eventually('the tasks have left the drained node', async () => {
       const tasks = await runningTasks(cluster, 'web', 2, 60_000);
       return tasks.every(({ nodeId }) => nodeId !== one?.nodeId) ? tasks : undefined;
     });
-    const askers = await runningTasks(cluster, 'both', 2);
-    await eventually('all others know', async () => {
-      const found = await Promise.all(askers.map((task) => dig(task, 'tasks.web')));
+    const callers = await runningTasks(cluster, 'both', 2);
+    await eventually('the other nodes return the new addresses', async () => {
+      const found = await Promise.all(callers.map((task) => dig(task, 'tasks.web')));
       return found.every((one) => one.join() === addresses(moved).join()) ? true : undefined;
     });
     await manager.weft('node', 'update', '--availability', 'active', String(one?.nodeId));
@@ -306,30 +316,34 @@ test('every service, task and node has a name on every node', {
   });
 
   t.test(
-    'answers go on without the others, without a manager, and at once after a restart',
+    'names resolve during a partition, without a manager and right after an agent restart',
     async (t) => {
-      const askers = await runningTasks(cluster, 'both', 3);
-      const here = askers.find(({ agent }) => agent === third);
-      const there = askers.find(({ agent }) => agent === second);
-      if (here === undefined || there === undefined) throw new Error('No task to ask from');
+      const callers = await runningTasks(cluster, 'both', 3);
+      const here = callers.find(({ agent }) => agent === third);
+      const there = callers.find(({ agent }) => agent === second);
+      if (here === undefined || there === undefined)
+        throw new Error('No task to send queries from');
       const vip = await dig(here, 'web');
       t.equal(vip.length, 1);
       lab.cut([third.host]);
-      t.same(await dig(here, 'web'), vip, 'a node that is cut off');
+      t.same(await dig(here, 'web'), vip, 'a partitioned node resolves the VIP');
       t.not((await dig(there, 'tasks.web')).length, 0);
       lab.mend();
-      const all = await eventually('the nodes know each other again', async () => {
+      const all = await eventually('both nodes return all tasks again', async () => {
         const [one, other] = [await dig(here, 'tasks.both'), await dig(there, 'tasks.both')];
         return one.length === 3 && one.join() === other.join() ? one : undefined;
       });
       await manager.kill();
-      t.same(await dig(there, 'web'), vip, 'without a manager');
+      t.same(await dig(there, 'web'), vip, 'the VIP resolves without a manager');
       t.not((await dig(there, 'tasks.both')).length, 0);
       await second.kill();
       await second.start(flags);
-      t.same(await dig(there, 'web'), vip, 'a new agent');
+      t.same(await dig(there, 'web'), vip, 'a restarted agent resolves the VIP');
       const known = await dig(there, 'tasks.both');
-      t.ok(known.length > 0 && known.every((one) => all.includes(one)), `it knows ${known.join()}`);
+      t.ok(
+        known.length > 0 && known.every((one) => all.includes(one)),
+        `the restarted agent returns ${known.join()}`,
+      );
       t.same(words(await within(there, musl, 'web')).length, 2);
     },
   );

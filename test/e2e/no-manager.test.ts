@@ -1,5 +1,8 @@
-// No manager is there: services, names and published ports go on, also when a host is lost meanwhile. ABSENCE_SECONDS
-// makes it longer: `TAP_TIMEOUT=1500 ABSENCE_SECONDS=600 npm test -- test/e2e/no-manager.test.ts`.
+// Tests that services, DNS and published ports keep working without a manager, even if another host
+// fails meanwhile.
+//
+// ABSENCE_SECONDS sets the length of the outage:
+// `TAP_TIMEOUT=1500 ABSENCE_SECONDS=600 npm test -- test/e2e/no-manager.test.ts`.
 import { setTimeout as delay } from 'node:timers/promises';
 import { test } from 'tap';
 import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
@@ -15,7 +18,7 @@ import {
 const SECONDS = Number(process.env.ABSENCE_SECONDS ?? 6);
 const PUBLISHED = 8080;
 
-test('all goes on without a manager', {
+test('services, DNS and published ports keep working without a manager', {
   skip: !canMakeLab() && 'needs root',
   timeout: 200_000 + SECONDS * 2_000,
 }, async (t) => {
@@ -32,22 +35,25 @@ test('all goes on without a manager', {
   await manager.weft(...create, ...onWorkers, '--name', 'web', ...publish, ...SERVER_COMMAND);
   await manager.weft(...create, ...onWorkers, '--name', 'asker', 'sleep', 'infinity');
   const tasks = await runningTasks(cluster, 'web', 3);
-  const asker = (await runningTasks(cluster, 'asker', 3)).find(({ agent }) => agent === first);
-  if (asker === undefined) throw new Error('No task asks');
+  const caller = (await runningTasks(cluster, 'asker', 3)).find(({ agent }) => agent === first);
+  if (caller === undefined) throw new Error('The first worker has no task to send queries from');
 
   const within = async (task: PlacedTask, ...command: string[]): Promise<string> => {
     const enter = ['nsenter', '-t', String(task.pid), '--net', '--mount', '--'];
     return (await lab.exec(task.agent.host, [...enter, ...command])).stdout.trim();
   };
   const known = async (): Promise<readonly string[]> =>
-    (await within(asker, 'dig', '+short', '+search', 'tasks.web')).split('\n').sort();
+    (await within(caller, 'dig', '+short', '+search', 'tasks.web')).split('\n').sort();
   const addressesOn = (...agents: LabAgent[]): readonly string[] =>
     tasks
       .filter(({ agent }) => agents.includes(agent))
       .map(({ address }) => address)
       .sort();
   const counts = { outside: 0, byName: 0 };
-  /** From outside by the published port, and from a task by the service's name. */
+  /**
+   * Checks for `seconds` that all requests succeed. Requests go from outside to the published port,
+   * and from a task to the service name.
+   */
   const allAnswer = async (seconds: number, agents: readonly LabAgent[]): Promise<void> => {
     const urls = agents.map(({ host }) => `http://${host.address}:${PUBLISHED}/`);
     const failures: unknown[] = [];
@@ -55,7 +61,7 @@ test('all goes on without a manager', {
     while (performance.now() < untilMs) {
       const replies = await client.get(urls, 20);
       failures.push(...replies.filter(({ ok }) => !ok));
-      await within(asker, 'curl', '-fsS', '--max-time', '5', 'http://web/').catch((error) =>
+      await within(caller, 'curl', '-fsS', '--max-time', '5', 'http://web/').catch((error) =>
         failures.push(error),
       );
       counts.outside += replies.length;
@@ -77,24 +83,30 @@ test('all goes on without a manager', {
   t.same(await known(), addressesOn(first, second, lost));
 
   lab.setLink(lost.host, false);
-  await eventually('the lost host has no names any more', async () =>
+  await eventually('DNS drops the lost host’s task', async () =>
     (await known()).length === 2 ? true : undefined,
   );
   t.same(await known(), addressesOn(first, second));
   await allAnswer(SECONDS / 3, [first, second]);
 
   lab.setLink(lost.host, true);
-  await eventually('it is back', async () => ((await known()).length === 3 ? true : undefined));
+  await eventually('DNS returns the host’s task again', async () =>
+    (await known()).length === 3 ? true : undefined,
+  );
   await allAnswer(SECONDS / 3, [first, second, lost]);
   t.same(await known(), addressesOn(first, second, lost));
 
   lab.setLink(manager.host, true);
   await manager.start();
-  await eventually('all are connected', async () => {
+  await eventually('all nodes are ready', async () => {
     const nodes = await manager.list('node', 'ls');
     return nodes.every((node) => Object.values(node).includes('Ready')) ? true : undefined;
   });
   const after = await runningTasks(cluster, 'web', 3);
-  t.same(after.map(({ id }) => id).sort(), tasks.map(({ id }) => id).sort(), 'the same tasks');
+  t.same(
+    after.map(({ id }) => id).sort(),
+    tasks.map(({ id }) => id).sort(),
+    'no task was replaced',
+  );
   t.comment(`${counts.outside} requests from outside, ${counts.byName} by name in ${SECONDS} s`);
 });

@@ -1,4 +1,4 @@
-// Hosts whose kernel, device or settings lack offloads carry the same traffic as others.
+// Tests that hosts carry the same traffic when their kernel, device or settings lack offloads.
 import { test } from 'tap';
 import { type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
@@ -12,11 +12,11 @@ import {
 } from '../support/services.ts';
 
 const MEGABYTES_5 = 5 * 1024 * 1024;
-/** Datagrams sent at once: fewer than a TAP's queue holds. */
+/** Number of datagrams in a burst. A burst must fit into a TAP's queue. */
 const BURST = 100;
 const BURST_BYTES = [100, 1_000];
 
-test('traffic without offloads', {
+test('TCP and UDP traffic arrives intact without offloads', {
   skip: !canMakeLab() && 'needs root',
   timeout: 600_000,
 }, async (t) => {
@@ -25,7 +25,7 @@ test('traffic without offloads', {
   const cluster = await startCluster(lab, 2);
   const { manager, agents } = cluster;
   const [first, second] = agents as [LabAgent, LabAgent];
-  // Before Linux 6.11 the kernel refuses UDP_SEGMENT on such a device with EIO.
+  // Before Linux 6.11, UDP_SEGMENT fails with EIO on a device without checksum offload.
   await lab.exec(first.host, ['ethtool', '-K', 'eth0', 'tx', 'off']);
   await second.stop();
   await second.start({ 'udp-segmentation': 'off' });
@@ -74,6 +74,6 @@ test('traffic without offloads', {
   t.match(
     metrics.stdout,
     /^weft_offload_enabled\{offload="udp-segment",device="underlay"\} 0$/m,
-    'the metric',
+    'the metric shows the offload as disabled',
   );
 });

@@ -1,5 +1,6 @@
-// Packets between two agents, and beside them between two kernel VXLAN devices: what a kernel can do differently.
-// `npm run test:kernels` runs this file under other kernels, in an emulated machine that is some 20 times slower.
+// Tests the parts of the packet path between two agents that can differ between kernel versions.
+// `npm run test:kernels` runs this file under other kernels, in an emulated machine that is about
+// 20 times slower.
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
@@ -17,7 +18,7 @@ import {
 } from '../support/services.ts';
 
 const NODE = process.execPath;
-/** Timeout of every single step; an emulated machine needs most of it. */
+/** Timeout for each step. An emulated machine needs most of this time. */
 const STEP_MS = 600_000;
 const PUBLISHED = 8080;
 const STREAM_PORT = 5000;
@@ -25,18 +26,22 @@ const BURST_PORT = 5001;
 const BURST_DATAGRAMS = 40;
 const DATAGRAM_BYTES = [100, 1_200];
 const MEGABYTE = 1024 * 1024;
-/** Share of the whole amounts to send, for short runs. */
+/** Fraction of the full traffic volume to send. Values below 1 shorten the run. */
 const SHARE = Number(process.env.PACKET_SHARE ?? 1);
-/** Drop reasons of what each interface's own stack sends to nobody. */
+/**
+ * Drop reasons that the test ignores. Each interface's network stack sends such packets on its own.
+ */
 const EXPECTED_DROPS = ['multicast', 'nd-unknown', 'arp-unknown'];
 
-/** Amounts to send in each direction. */
+/** Traffic volume to send in each direction. */
 interface Amounts {
   readonly streamBytes: number;
   readonly datagrams: number;
 }
 
-/** Takes {@link SHARE} of the whole amounts for an address. IPv6 gets a tenth of that. */
+/**
+ * Scales the traffic volume by {@link SHARE}. An IPv6 address gets a tenth of the scaled volume.
+ */
 function partFor(address: string, { streamBytes, datagrams }: Amounts) {
   const share = isIPv6(address) ? SHARE / 10 : SHARE;
   const ofEachSize = (datagrams * share) / DATAGRAM_BYTES.length;
@@ -46,7 +51,7 @@ function partFor(address: string, { streamBytes, datagrams }: Amounts) {
   };
 }
 
-/** Ends of a path: network namespaces with their addresses. */
+/** One end of a path: a network namespace and its addresses. */
 interface End {
   readonly netns: string | LabHost;
   readonly addresses: readonly string[];
@@ -70,7 +75,7 @@ async function sendBursts(lab: Lab, from: End, address: string, bursts: number, 
   return { received: Number(received), isWhole: sent === arrived };
 }
 
-/** Sends streams and bursts in both directions, by every address family that both ends have. */
+/** Sends TCP streams and UDP bursts in both directions, to every address of each end. */
 async function exchange(t: Test, lab: Lab, ends: readonly [End, End], amounts: Amounts) {
   for (const end of ends) {
     const server = ['serve', `${BURST_PORT}`];
@@ -109,7 +114,8 @@ async function serviceOn(cluster: Cluster, network: string, options: readonly st
     ...SERVER_COMMAND,
   );
   const [first, second] = await runningTasks(cluster, name, 2, STEP_MS);
-  if (first === undefined || second === undefined) throw new Error(`${name} has no two tasks`);
+  if (first === undefined || second === undefined)
+    throw new Error(`${name} has fewer than two tasks`);
   return [first, second] as const;
 }
 
@@ -138,7 +144,9 @@ async function checkNames(t: Test, lab: Lab, cluster: Cluster, task: PlacedTask)
   }
 }
 
-/** Counts the packets that the agents dropped, by host and reason, but for what nobody waits for. */
+/**
+ * Counts the packets that the agents dropped, by host and reason. Ignores {@link EXPECTED_DROPS}.
+ */
 async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, number>> {
   const drops = new Map<string, number>();
   for (const agent of agents) {
@@ -157,7 +165,8 @@ async function exchangeWhole(
   [first, second]: readonly [PlacedTask, PlacedTask],
   amounts: Amounts,
 ) {
-  // The first packets of an encrypted network wait for a session, and a slow machine drops them.
+  // Opens the encrypted channel before counting drops. On a slow machine, the first packets expire
+  // while they wait for the handshake.
   await stream(cluster.lab, endOf(first), endOf(second), second.address, 1);
   const before = await dropsOf(cluster);
   await exchange(t, cluster.lab, [endOf(first), endOf(second)], amounts);
@@ -166,28 +175,30 @@ async function exchangeWhole(
   t.same(more, [], 'no agent dropped a packet');
 }
 
-test(`packets between two agents on Linux ${release()}`, {
+test(`packets pass between two agents on Linux ${release()}`, {
   skip: !canMakeLab() && 'needs root',
   timeout: 4 * STEP_MS,
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
-  // Timings for slow links: a member that an emulated machine delays stays alive.
+  // The `wan` profile has long timeouts, so gossip does not mark a slow emulated host as dead.
   const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan']);
 
   const plain = await serviceOn(cluster, 'plain', []);
-  await t.test('by a plain network', async (t) => {
+  await t.test('TCP and UDP cross an unencrypted network without drops', async (t) => {
     await exchangeWhole(t, cluster, plain, {
       streamBytes: 100 * MEGABYTE,
       datagrams: 50_000,
     });
   });
-  await t.test('by a published port', (t) => checkPublishedPort(t, lab, cluster, outside));
-  await t.test('questions for names', (t) => checkNames(t, lab, cluster, plain[0]));
+  await t.test('a published port responds over IPv4 and IPv6', (t) =>
+    checkPublishedPort(t, lab, cluster, outside),
+  );
+  await t.test('a service name resolves to its VIPs', (t) => checkNames(t, lab, cluster, plain[0]));
 
   const sealed = await serviceOn(cluster, 'sealed', ['--opt', 'encrypted']);
-  await t.test('by an encrypted network', async (t) => {
+  await t.test('TCP and UDP cross an encrypted network without drops', async (t) => {
     await exchangeWhole(t, cluster, sealed, {
       streamBytes: 20 * MEGABYTE,
       datagrams: 10_000,

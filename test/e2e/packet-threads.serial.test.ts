@@ -1,5 +1,5 @@
-// Several packet threads in one agent: they carry the same traffic as one does, and an agent with another
-// number of them takes over what the last one left.
+// Tests agents with several packet threads. Several threads must carry the same traffic as one
+// thread. Connections must survive a restart with a different thread count.
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import type { HostTables } from '../support/data-plane-host.ts';
@@ -16,11 +16,17 @@ import {
 
 const SKIP = !canMakeLab() && 'needs root';
 const NODE = process.execPath;
-/** Streams each way: that all of them meet in one of two threads is less likely than one in a hundred. */
+/**
+ * Number of TCP streams per direction. The chance that all streams hash to the same one of two
+ * threads is below 1%.
+ */
 const STREAMS = 8;
 const STREAM_BYTES = 8 * 1024 * 1024;
 const FIRST_PORT = 5000;
-/** What IPv6 of an interface says of itself, and probes from a host that is not known yet. */
+/**
+ * Drop reasons that the test ignores: each interface's own IPv6 announcements, and probes from a
+ * peer that is not yet known.
+ */
 const EXPECTED_DROPS = ['multicast', 'nd-unknown', 'unknown-vtep'];
 
 interface Counted {
@@ -28,7 +34,7 @@ interface Counted {
   readonly framesByThread: readonly number[];
 }
 
-/** A data plane with one task, that knows the other host's. */
+/** One host's data plane with a single task. Its tables also contain the other host's task. */
 interface Side {
   readonly netns: string;
   readonly address: string;
@@ -67,7 +73,10 @@ async function startSide(
   return { netns, address: addresses[0], counted };
 }
 
-/** Moves bytes over a connection of its own; says what was sent and what arrived. */
+/**
+ * Sends data over a new TCP connection. Returns the sender's and the receiver's summary of the
+ * data.
+ */
 async function stream(lab: Lab, from: Side, to: Side, port: number): Promise<[string, string]> {
   const script = new URL('../support/stream.ts', import.meta.url).pathname;
   const received = new Lines(lab.spawn(to.netns, [NODE, script, 'serve', `${port}`]));
@@ -81,7 +90,10 @@ for (const [here, there] of [
   [2, 2],
   [1, 3],
 ] as const) {
-  test(`${here} threads talk to ${there}`, { skip: SKIP, timeout: 600_000 }, async (t) => {
+  test(`a host with ${here} packet threads exchanges traffic with a host with ${there}`, {
+    skip: SKIP,
+    timeout: 600_000,
+  }, async (t) => {
     const lab = new Lab();
     t.teardown(() => lab.close());
     const [a, b] = [lab.addHost('a'), lab.addHost('b')];
@@ -93,11 +105,13 @@ for (const [here, there] of [
       stream(lab, right, left, FIRST_PORT + index),
     ]);
     for (const [sent, received] of await Promise.all(ways)) t.equal(received, sent);
-    // One after the other: a slow machine would collect more fragments than a TAP's queue holds.
+    // The pings run one at a time. Otherwise a slow machine would collect more fragments than a
+    // TAP's queue holds.
     const large = ['ping', '-c', '1', '-W', '20', '-s', '60000', right.address];
     for (let turn = 0; turn < 20; turn += 1) await lab.exec(left.netns, large);
-    t.pass('fragments come together');
-    // Enough flows for each thread to get some: a flow's thread depends on its ports.
+    t.pass('fragmented pings are reassembled');
+    // A flow's ports determine its thread. The test opens enough flows for every thread to get
+    // some.
     for (const [from, to] of [
       [left, right],
       [right, left],
@@ -110,12 +124,12 @@ for (const [here, there] of [
       const { drops, framesByThread } = await side.counted();
       t.ok(
         framesByThread.every((frames) => frames > 0),
-        `every thread had something to do: ${framesByThread.join()}`,
+        `every thread handled frames: ${framesByThread.join()}`,
       );
       const unexpected = Object.entries(drops).filter(
         ([reason, count]) => count > 0 && !EXPECTED_DROPS.includes(reason),
       );
-      t.same(unexpected, [], 'nothing else was dropped');
+      t.same(unexpected, [], 'there were no unexpected drops');
     }
   });
 }
@@ -124,15 +138,18 @@ interface Service {
   readonly cluster: Cluster;
   readonly client: TestClient;
   readonly task: TestClient;
-  /** By the id of a connection: the client that has it, and what it was told first. */
+  /** Open connections by ID, each with its client and the first reply. */
   readonly connections: ReadonlyMap<string, readonly [TestClient, string]>;
 }
 
 const PUBLISHED_ECHO = 7007;
-/** By the VIP and by each node. */
+/** Number of connections to the VIP, and to the published port of each node. */
 const CONNECTIONS = 12;
 
-/** Two agents that run a service on an encrypted network, and connections to it that must live on. */
+/**
+ * Starts two agents and a service on an encrypted network. Opens the connections that must survive
+ * restarts.
+ */
 async function startService(lab: Lab): Promise<Service> {
   const outside = lab.addHost('client');
   const cluster = await startCluster(lab, 2);
@@ -176,10 +193,10 @@ async function restartWith(t: Test, service: Service, agent: LabAgent, threads: 
     const reply = await by.say(id, word);
     if (reply !== first.replace('first', word)) lost.push(`${id}: ${reply}`);
   }
-  t.same(lost, [], `all connections go on with ${threads}`);
+  t.same(lost, [], `all connections survive a restart with ${threads} threads`);
 }
 
-test('an agent is restarted with another number of packet threads', {
+test('connections survive an agent restart with a different number of packet threads', {
   skip: SKIP,
   timeout: 600_000,
 }, async (t) => {

@@ -1,5 +1,5 @@
-// Two hosts whose path loses half of its width while they work: a link of 1280 bytes in the middle, once with
-// routers that say so, and once with routers that say nothing (a black hole).
+// Tests two hosts whose path MTU drops from 1500 to 1280 bytes while connections are open. The
+// routers either send ICMP errors or drop oversized packets silently (a black hole).
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
@@ -17,13 +17,18 @@ import {
 
 const MEGABYTES_10 = 10 * 1024 * 1024;
 const NARROW_MTU = 1280;
-/** What the tunnel adds to an inner packet, and what more it does on an encrypted network. */
+/**
+ * Bytes that VXLAN adds to an inner packet. An encrypted network also adds
+ * {@link ENCRYPTION_OVERHEAD}.
+ */
 const OVERHEAD = 50;
 const ENCRYPTION_OVERHEAD = 32;
 const PUBLISHED = 8080;
 const UDP_HEADERS = 28;
 
-/** Routers that are silent about packets that they cannot pass on. */
+/**
+ * Ruleset for nftables that turns a router into a black hole by dropping its outgoing ICMP errors.
+ */
 const SILENCE = `table inet silence {
   chain out {
     type filter hook output priority 0;
@@ -32,7 +37,7 @@ const SILENCE = `table inet silence {
   }
 }`;
 
-/** Two routers with a narrow link between them. */
+/** Creates two routers that are connected by a link with {@link NARROW_MTU}. */
 function addRouters(lab: Lab): readonly [LabHost, LabHost] {
   const left = lab.addHost('left');
   const right = lab.addHost('right');
@@ -53,7 +58,7 @@ async function configureRouter(lab: Lab, router: LabHost, isSilent: boolean): Pr
   if (isSilent) await lab.exec(router, ['nft', SILENCE]);
 }
 
-/** Leads what `a` and `b` send to each other through the narrow link. */
+/** Routes the traffic between `a` and `b` through the low-MTU link. */
 function narrow(
   lab: Lab,
   [a, b]: readonly [LabHost, LabHost],
@@ -65,7 +70,7 @@ function narrow(
   lab.ip([`route replace ${a.address}/32 via ${right.address} dev eth0`], b);
 }
 
-/** MTUs of the paths to other nodes that an agent uses. */
+/** Returns the path MTU that each agent uses for each of its peers. */
 async function pathMtus({ agents }: Cluster): Promise<readonly (number | undefined)[]> {
   const statuses = await Promise.all(agents.map((agent) => statusOf(agent)));
   return statuses.flatMap(({ paths = [] }) => paths.map(({ mtuBytes }) => mtuBytes));
@@ -73,12 +78,15 @@ async function pathMtus({ agents }: Cluster): Promise<readonly (number | undefin
 
 async function moves(t: Test, client: TestClient, base: string, name: string): Promise<void> {
   const up = await client.upload(base, MEGABYTES_10);
-  t.equal(up.received, up.sent, `10 MB ${name} arrive as they were sent`);
+  t.equal(up.received, up.sent, `10 MB upload ${name} arrives intact`);
   const down = await client.download(base, MEGABYTES_10);
-  t.equal(down.received, down.sent, `10 MB back ${name} arrive as they were sent`);
+  t.equal(down.received, down.sent, `10 MB download ${name} arrives intact`);
 }
 
-/** Sends three pings, one after the other. `ping -c 3` would wait less than a second for the last answer. */
+/**
+ * Sends three pings one at a time and returns the number of replies. `ping -c 3` would wait less
+ * than a second for the last reply.
+ */
 async function answered(lab: Lab, from: PlacedTask, address: string, option: string) {
   let answers = 0;
   for (let turn = 0; turn < 3; turn += 1) {
@@ -96,14 +104,14 @@ async function ping(lab: Lab, from: PlacedTask, address: string, ...options: str
 }
 
 for (const [name, isSilent, isEncrypted] of [
-  ['with routers that say what does not pass', false, false],
-  ['with routers that say nothing', true, false],
-  ['under an encrypted network', true, true],
+  ['when routers send ICMP errors', false, false],
+  ['when routers send no ICMP errors', true, false],
+  ['on an encrypted network without ICMP errors', true, true],
 ] as const) {
-  /** What the narrow path leaves to an inner packet. */
+  /** Maximum size of an inner packet on the low-MTU path. */
   const innerMtu = NARROW_MTU - OVERHEAD - (isEncrypted ? ENCRYPTION_OVERHEAD : 0);
   const datagramBytes = [1, innerMtu - UDP_HEADERS, innerMtu - UDP_HEADERS + 1, 1_370, 9_000];
-  test(`a path that becomes narrow, ${name}`, {
+  test(`traffic adapts to a lower path MTU ${name}`, {
     skip: !canMakeLab() && 'needs root',
     timeout: 240_000,
   }, async (t) => {
@@ -113,7 +121,8 @@ for (const [name, isSilent, isEncrypted] of [
     const cluster = await startCluster(lab, 2);
     const { manager, agents } = cluster;
     const hosts = agents.map(({ host }) => host) as unknown as readonly [LabHost, LabHost];
-    // Sessions between the agents are TCP of the host, which finds its way by itself if it may.
+    // Sessions between agents use the host's TCP, which needs MTU probing to get through a black
+    // hole.
     for (const host of hosts) await lab.exec(host, ['sysctl', '-qw', 'net.ipv4.tcp_mtu_probing=1']);
     const routers = addRouters(lab);
     for (const router of routers) await configureRouter(lab, router, isSilent);
@@ -134,36 +143,43 @@ for (const [name, isSilent, isEncrypted] of [
       TestClient.start(lab, outside),
     ]);
 
-    await eventually('both paths are confirmed at their full width', async () => {
+    await eventually('path MTU discovery completes on both hosts', async () => {
       const statuses = await Promise.all(agents.map((agent) => statusOf(agent)));
       const paths = statuses.flatMap((status) => status.paths ?? []);
       const isReady = paths.length === 2 && paths.every(({ state }) => state === 'complete');
       return isReady || undefined;
     });
     t.same(await pathMtus(cluster), [1500, 1500]);
-    await moves(t, fromHere, `http://${there.address}`, 'before');
+    await moves(t, fromHere, `http://${there.address}`, 'before the change');
     t.equal(await fromHere.open('old', there.address, ECHO_PORT), true);
 
     narrow(lab, hosts, routers);
     const text = 'x'.repeat(200_000);
     const said = await fromHere.say('old', text);
-    t.ok(said?.endsWith(text), 'a connection of before goes on, in both directions');
-    await eventually('both ends know', async () => {
+    t.ok(said?.endsWith(text), 'an existing connection still works in both directions');
+    await eventually('both agents detect the lower MTU', async () => {
       const mtus = await pathMtus(cluster);
       return mtus.every((mtu) => mtu === NARROW_MTU) || undefined;
     });
-    await moves(t, fromHere, `http://${there.address}`, 'after');
-    await moves(t, fromThere, `http://${here.address}`, 'after, from the other side');
+    await moves(t, fromHere, `http://${there.address}`, 'after the change');
+    await moves(t, fromThere, `http://${here.address}`, 'after the change, from the other host');
     await moves(t, fromHere, `http://${vip}`, 'to the VIP');
     for (const host of hosts) {
       await moves(t, client, `http://${host.address}:${PUBLISHED}`, `to the port of ${host.name}`);
     }
 
-    t.equal(await answered(lab, here, there.address, 'dont'), 3, 'without DF');
+    t.equal(await answered(lab, here, there.address, 'dont'), 3, 'pings without DF pass');
     const refused = await ping(lab, here, there.address, '-M', 'do');
-    t.match(refused, new RegExp(`mtu ?= ?${innerMtu}`), 'with DF the sender is told');
+    t.match(
+      refused,
+      new RegExp(`mtu ?= ?${innerMtu}`),
+      'a ping with DF gets an ICMP error with the MTU',
+    );
     t.match(refused, / 0 received/);
-    t.ok((await answered(lab, here, there.address, 'want')) >= 2, 'and heeds it');
+    t.ok(
+      (await answered(lab, here, there.address, 'want')) >= 2,
+      'the sender adapts to the reported MTU',
+    );
     const echoed = await fromThere.echo(here.address, UDP_PORT, datagramBytes);
     t.same(echoed, datagramBytes, 'datagrams around the limit');
 
@@ -174,13 +190,13 @@ for (const [name, isSilent, isEncrypted] of [
       (path?.rttMs ?? 0) > 0 && (path?.rttMs ?? 1e9) < 1_000,
       `a round trip of ${path?.rttMs} ms`,
     );
-    // Each of the few probes until now counts much.
+    // Only a few probes have been sent so far, so each lost probe raises the ratio sharply.
     const isNoLoss = async (): Promise<true | undefined> => {
       const [now] = (await statusOf(agents[0] as (typeof agents)[number])).paths ?? [];
       return (now?.lossRatio ?? 1) < 0.5 || undefined;
     };
     await eventually('less than half of the probes are lost', isNoLoss, 90_000);
-    t.equal(dataPlane?.drops['too-big'], undefined, 'who could be told was told');
+    t.equal(dataPlane?.drops['too-big'], undefined, 'every oversized packet got an ICMP error');
     t.ok((dataPlane?.packets['too-big-answers'] ?? 0) > 0);
     const url = 'http://127.0.0.1:9477/metrics';
     const metrics = await lab.exec(hosts[0], [

@@ -1,4 +1,5 @@
-// Clusters that were forced or restored, and the managers of before that come back: one cluster is left.
+// Tests recovery with `--force-new-cluster` and `--restore`. When the former managers return, only
+// the recovered cluster may remain.
 
 import { test } from 'tap';
 import { AddressWatch } from '../support/address-watch.ts';
@@ -17,7 +18,7 @@ import { HTTP_PORT, SERVER_COMMAND, statusOf } from '../support/services.ts';
 
 const SLOW_MS = 120_000;
 
-/** Creates a service whose tasks run for ever on a network. */
+/** Creates a service of idle tasks on the `app` network. */
 async function create(agent: LabAgent, name: string, replicas: number): Promise<void> {
   await agent.weft(
     ...['service', 'create', '-d', '--name', name, '--runtime', 'process', '--network', 'app'],
@@ -32,7 +33,7 @@ async function serviceNames(agent: LabAgent): Promise<readonly string[]> {
   return services.map(({ Spec }) => Spec.Name).sort();
 }
 
-/** Waits until `agent` has so many running tasks of a service. */
+/** Waits until `agent` reports exactly `count` running tasks of a service. */
 async function runs(agent: LabAgent, name: string, count: number): Promise<void> {
   await eventually(
     `${count} tasks of ${name} run`,
@@ -48,7 +49,7 @@ async function runs(agent: LabAgent, name: string, count: number): Promise<void>
   );
 }
 
-/** Waits until all hosts follow one manager, and no other one leads. */
+/** Waits until `winner` lists all nodes as ready and every other agent is a worker. */
 async function oneLeads(agents: readonly LabAgent[], winner: LabAgent): Promise<void> {
   await allReady(winner, agents.length);
   for (const agent of agents) {
@@ -61,7 +62,7 @@ async function oneLeads(agents: readonly LabAgent[], winner: LabAgent): Promise<
   }
 }
 
-test('a forced cluster takes the place of the one before', {
+test('a cluster recovered with --force-new-cluster replaces the old cluster', {
   skip: !canMakeLab() && 'needs root',
   timeout: 600_000,
 }, async (t) => {
@@ -88,7 +89,7 @@ test('a forced cluster takes the place of the one before', {
   const warning = /Former manager host2 \(172\.30\.0\.2:2377\) has not returned.*weft node rm/;
   t.match((await first.weft('node', 'ls')).stderr, warning);
   t.match((await first.weft('status')).stdout, warning);
-  t.notMatch(first.log, /"level":50/, 'a force logs no error');
+  t.notMatch(first.log, /"level":50/, '--force-new-cluster logs no error');
 
   const addresses = new AddressWatch(agents);
   t.teardown(() => addresses.end());
@@ -97,9 +98,9 @@ test('a forced cluster takes the place of the one before', {
   await runs(first, 'before', 2);
   await runs(first, 'forced', 3);
   t.same(await serviceNames(first), ['before', 'forced']);
-  t.same(await addresses.end(), [], 'no address is given twice');
+  t.same(await addresses.end(), [], 'no address is allocated twice');
   const said = await eventually(
-    'the changes that are given up are listed',
+    'the log lists the lost changes',
     async () => {
       const logs = [second.log, third.log].join('\n');
       return logs.includes('"lost":["services: given-up","removal of secrets: old"]')
@@ -109,7 +110,7 @@ test('a forced cluster takes the place of the one before', {
     SLOW_MS,
   );
   t.match(said, /this manager has stopped: the cluster was forced on host1/);
-  t.match(said, /"backup":"[^"]+-outdated-[^"]+"/, 'and kept in a backup');
+  t.match(said, /"backup":"[^"]+-outdated-[^"]+"/, 'the old state is saved in a backup');
   t.match(said, /tasks end that the cluster does not have/);
   t.match(
     await majority.shows(/Lost changes/, 'status'),
@@ -134,7 +135,8 @@ test('a forced cluster takes the place of the one before', {
   await first.weft('store', 'backup', backup);
   await create(first, 'after-backup', 1);
   await runs(first, 'after-backup', 1);
-  await first.weft('gossip', 'key', 'rotate'); // the restored cluster cannot read this one's gossip
+  // The backup lacks the new key, so the restored cluster cannot decrypt this cluster's gossip.
+  await first.weft('gossip', 'key', 'rotate');
   const restored = new LabAgent(lab, lab.addHost('host9'));
   await restored.start();
   const refusal = await restored.refused('init', '--restore', backup);
@@ -158,7 +160,11 @@ test('nodes return to a restored cluster with their tasks', {
   const late = new LabAgent(lab, lab.addHost('late'));
   const restored = new LabAgent(lab, lab.addHost('restored'));
   logOnFailure(t, [manager, worker, late, restored]);
-  t.notMatch(manager.log, /session ended/, 'the first manager listens before its own node asks');
+  t.notMatch(
+    manager.log,
+    /session ended/,
+    'the first manager listens before its own node connects',
+  );
   await manager.weft(
     ...['service', 'create', '--name', 'web', '--runtime', 'process', '-p', `8080:${HTTP_PORT}`],
     ...['--constraint', 'node.hostname==host2', ...SERVER_COMMAND],
@@ -200,12 +206,12 @@ test('nodes return to a restored cluster with their tasks', {
   await restored.weft('node', 'rm', 'host1');
   await manager.start();
   t.match(await manager.shows(/Cluster\n none/, 'status'), /weft init/, 'a removed manager leaves');
-  t.match(manager.log, /-outdated-/, 'and keeps its state in a backup');
+  t.match(manager.log, /-outdated-/, 'the removed manager saves its state in a backup');
   const nodes = await restored.list('node', 'ls');
   t.same(
     nodes.map(({ Hostname }) => Hostname),
     ['host2', 'late', 'restored'],
     'no node is listed twice',
   );
-  t.same(await pids(), before, 'the task has run on');
+  t.same(await pids(), before, 'the task was not restarted');
 });

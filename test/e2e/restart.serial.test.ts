@@ -1,5 +1,5 @@
-// What a crash of an agent and a cut of the network cost: tasks and connections outlive the first,
-// requests the second.
+// Tests agent crashes and network partitions. Tasks and connections must survive a crash. Requests
+// to the remaining hosts must succeed during a partition.
 import { existsSync, readdirSync, readlinkSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
@@ -21,9 +21,12 @@ import {
 const PUBLISHED = 8080;
 const PUBLISHED_ECHO = 7007;
 const PUBLISHED_UDP = 5353;
-/** Connections by each way: with three replicas, one of them is almost surely on the victim. */
+/**
+ * Number of connections to each host and to the VIP. With three replicas, some connection almost
+ * certainly reaches the restarted node.
+ */
 const CONNECTIONS = 8;
-/** Three replicas and one caller. */
+/** Number of endpoints in the cluster: three replicas and one caller. */
 const ENDPOINTS = 4;
 
 interface Setup {
@@ -70,7 +73,10 @@ async function setUp(lab: Lab): Promise<Setup> {
   return { cluster, client, task, vip, urls };
 }
 
-/** What must be the same after a restart: namespaces, processes, interfaces, addresses, tables. */
+/**
+ * Collects the state that a restart must not change: namespaces, processes, interfaces, addresses
+ * and tables.
+ */
 async function inventory({ cluster }: Setup, lab: Lab) {
   const tasks = await tasksOf(cluster, 'web');
   const addressing = async ({ netns }: PlacedTask) => {
@@ -101,7 +107,10 @@ async function inventory({ cluster }: Setup, lab: Lab) {
   };
 }
 
-/** What all nodes must agree on: the size of every table, and how many members are alive. */
+/**
+ * Returns each agent's table sizes and number of alive members. All nodes must agree on these
+ * numbers.
+ */
 async function agreed(agents: readonly LabAgent[]) {
   const statuses = await Promise.all(agents.map(statusOf));
   return statuses.map(({ dataPlane, gossip }) => ({
@@ -113,9 +122,9 @@ async function agreed(agents: readonly LabAgent[]) {
   }));
 }
 
-/** Waits until every agent knows all others, alive, and all endpoints. */
+/** Waits until every agent sees all members as alive and knows all endpoints. */
 async function settled({ agents }: Cluster): Promise<void> {
-  await eventually('every agent knows all', async () => {
+  await eventually('every agent knows all members and endpoints', async () => {
     const statuses = await Promise.all(agents.map(statusOf));
     const members = await Promise.all(agents.map(aliveMembers));
     const knowsAll =
@@ -125,7 +134,10 @@ async function settled({ agents }: Cluster): Promise<void> {
   });
 }
 
-/** Opens connections by every ingress and by the VIP; says who answers on each. */
+/**
+ * Opens connections to every host's published port and to the VIP. Returns each connection's first
+ * reply, which names the task.
+ */
 async function openConnections(
   { cluster, client, task, vip }: Setup,
   name: string,
@@ -144,7 +156,11 @@ async function openConnections(
   return opened;
 }
 
-/** @param how - `kill` as a crash, `stop` as an upgrade does. */
+/**
+ * Restarts an agent under traffic and checks that no datagram, connection or state is lost.
+ *
+ * @param how - `kill` simulates a crash, and `stop` simulates an upgrade.
+ */
 async function restart(
   t: Test,
   lab: Lab,
@@ -154,7 +170,8 @@ async function restart(
 ): Promise<void> {
   const { cluster, client, task, urls } = setup;
   await settled(cluster);
-  // What happened before may still be a suspicion somewhere: that is no state to come back to.
+  // A member may still be suspect after an earlier subtest. The baseline must not include that
+  // state.
   const before = await eventually('all nodes see each other alive', async () => {
     const found = await inventory(setup, lab);
     return found.tables.every(({ alive }) => alive === found.tables.length) ? found : undefined;
@@ -165,17 +182,17 @@ async function restart(
   const onVictim = [...connections.values()].filter((reply) =>
     own.some(({ slot }) => reply.startsWith(`web.${slot}.`)),
   );
-  t.ok(onVictim.length > 0, 'which serves some of the connections');
+  t.ok(onVictim.length > 0, 'the victim’s replica serves some of the connections');
 
   await client.beat('published', victim.host.address, PUBLISHED_UDP);
   await task.beat('VIP', setup.vip, UDP_PORT);
   await victim[how]();
   const url = urls[cluster.agents.indexOf(victim)]!;
   const [resumedMs] = await Promise.all([client.firstAnswer(url), victim.start()]);
-  t.comment(`requests succeed ${Math.round(resumedMs)} ms after the agent was started anew`);
+  t.comment(`requests succeed ${Math.round(resumedMs)} ms after the agent was restarted`);
   for (const [name, from] of [['published', client] as const, ['VIP', task] as const]) {
     const { longestMs, sent, answers } = await from.endBeat(name);
-    t.equal(answers, sent, `${name}: what arrived meanwhile has waited, not one datagram is lost`);
+    t.equal(answers, sent, `${name}: no datagram is lost during the restart`);
     t.comment(`${name}: no answer for ${Math.round(longestMs)} ms at most`);
   }
 
@@ -185,45 +202,52 @@ async function restart(
     const reply = await from.say(id, 'second');
     if (reply !== first.replace('first', 'second')) lost.push(`${id}: ${reply}`);
   }
-  t.same(lost, [], 'all connections go on with the task they were with');
+  t.same(lost, [], 'every connection stays with its task');
   const replies = await client.get(urls, 60);
   t.same(
     replies.filter(({ ok }) => !ok),
     [],
     'every host serves',
   );
-  const after = await eventually('everything is as it was', async () => {
+  const after = await eventually('the state matches the baseline', async () => {
     const found = await inventory(setup, lab);
     return JSON.stringify(found) === JSON.stringify(before) ? found : undefined;
   }).catch(() => inventory(setup, lab));
   t.same(after, before, 'same namespaces, processes, interfaces, addresses and tables');
 }
 
-test('crashes and cuts', { skip: !canMakeLab() && 'needs root', timeout: 240_000 }, async (t) => {
+test('a cluster keeps serving through agent crashes and partitions', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const setup = await setUp(lab);
   const { cluster, client, urls } = setup;
   const [manager, worker, third] = cluster.agents;
 
-  t.test('a worker’s agent is killed', (t) => restart(t, lab, setup, worker!));
-  t.test('the manager’s agent is killed', (t) => restart(t, lab, setup, manager!));
-  t.test('an agent is stopped for a new one', (t) => restart(t, lab, setup, worker!, 'stop'));
+  t.test('connections survive a crash of a worker’s agent', (t) => restart(t, lab, setup, worker!));
+  t.test('connections survive a crash of the manager’s agent', (t) =>
+    restart(t, lab, setup, manager!),
+  );
+  t.test('connections survive a graceful restart of an agent', (t) =>
+    restart(t, lab, setup, worker!, 'stop'),
+  );
 
-  t.test('a node is cut off and comes back', async (t) => {
+  t.test('a partitioned node’s tasks are replaced, and the node rejoins afterward', async (t) => {
     await settled(cluster);
     const before = await agreed(cluster.agents);
     const cut = (await tasksOf(cluster, 'web')).filter(({ agent }) => agent === third);
-    t.ok(cut.length > 0, 'it has tasks');
+    t.ok(cut.length > 0, 'the node has tasks');
     lab.setLink(third!.host, false);
     const here = urls.slice(0, 2);
     const during = await client.get(here, 40);
     t.same(
       during.filter(({ ok }) => !ok),
       [],
-      'requests elsewhere succeed all the time',
+      'requests to the other hosts keep succeeding',
     );
-    await eventually('it and its endpoints vanish elsewhere', async () => {
+    await eventually('the other nodes drop the partitioned node', async () => {
       const statuses = await Promise.all([manager!, worker!].map(statusOf));
       const members = await Promise.all([manager!, worker!].map(aliveMembers));
       const isGone =
@@ -232,7 +256,7 @@ test('crashes and cuts', { skip: !canMakeLab() && 'needs root', timeout: 240_000
       return isGone || undefined;
     });
     const replaced = await eventually(
-      'its tasks are replaced',
+      'the partitioned node’s tasks are replaced',
       async () => {
         const tasks = await tasksOf(cluster, 'web');
         const running = tasks.filter(({ state, agent }) => state === 'running' && agent !== third);
@@ -241,13 +265,14 @@ test('crashes and cuts', { skip: !canMakeLab() && 'needs root', timeout: 240_000
       60_000,
     );
     const addresses = replaced.map(({ address }) => address);
-    t.equal(new Set(addresses).size, 3, 'no address is given twice');
+    t.equal(new Set(addresses).size, 3, 'no address is allocated twice');
     t.same(
       cut.filter(({ address }) => addresses.includes(address)),
       [],
-      'not even that of a task that nobody could ask',
+      'the addresses of unreachable tasks are not reused',
     );
-    for (const { pid } of cut) t.ok(existsSync(`/proc/${pid}`), 'the cut node goes on meanwhile');
+    for (const { pid } of cut)
+      t.ok(existsSync(`/proc/${pid}`), 'the partitioned node keeps its tasks running');
     const replies = await client.get(here, 40);
     t.same(
       replies.filter(({ ok }) => !ok),
@@ -258,11 +283,11 @@ test('crashes and cuts', { skip: !canMakeLab() && 'needs root', timeout: 240_000
     await eventually('the old tasks are stopped', async () => {
       return cut.every(({ netns }) => !existsSync(`/run/netns/${netns}`)) || undefined;
     });
-    const after = await eventually('all tables are as they were', async () => {
+    const after = await eventually('all tables match the baseline', async () => {
       const found = await agreed(cluster.agents);
       return JSON.stringify(found) === JSON.stringify(before) ? found : undefined;
     }).catch(() => agreed(cluster.agents));
-    t.same(after, before, 'all nodes know again what they knew');
+    t.same(after, before, 'all nodes have the same tables as before');
     const nodes = await cluster.manager.list('node', 'ls');
     t.same(
       nodes.map(({ Status }) => Status),

@@ -1,5 +1,5 @@
-// Updates of a published service under load: not one request fails, whatever way its tasks are replaced,
-// though its programs end at once at their stop signal.
+// Tests rolling updates of a published service under load. No request may fail with any update
+// strategy, although the servers exit immediately on their stop signal.
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
@@ -16,7 +16,7 @@ interface Setup {
   readonly urls: readonly string[];
 }
 
-/** Does `change` under load. */
+/** Runs `change` while a client sends requests, and returns the client's report. */
 async function underLoad(
   { cluster, client, urls }: Setup,
   change: () => Promise<unknown>,
@@ -41,31 +41,38 @@ function succeeds(
   const { requests, failed, p50Ms, p99Ms, seconds, versions, errors } = report;
   t.equal(failed, 0, `all of ${requests} requests are answered`);
   t.same(errors, []);
-  t.ok(requests >= Math.floor(LOAD.rate * seconds), 'at the rate that was asked for');
-  t.same(Object.keys(versions).sort(), [...new Set([from, to])].sort(), 'by both versions');
+  t.ok(requests >= Math.floor(LOAD.rate * seconds), 'the client reached the configured rate');
+  t.same(Object.keys(versions).sort(), [...new Set([from, to])].sort(), 'both versions responded');
   const total = Object.values(versions).reduce((sum, count) => sum + count, 0);
-  t.equal(total, requests, 'each of them is counted');
+  t.equal(total, requests, 'every response is counted for a version');
   const times = `p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms`;
   t.comment(`${requests} requests in ${seconds.toFixed(1)} s, ${times}`);
   if (failed > 0) comment(t, cluster);
 }
 
-/** What agents log of tasks that did not leave as they should. */
-const HASTE = /nodes did not confirm|stopped in use/;
+/** Pattern of log lines about tasks that were stopped before they were drained. */
+const UNDRAINED = /nodes did not confirm|stopped in use/;
 
 function comment(t: Test, { agents }: Cluster): void {
   for (const { log, host } of agents) {
-    for (const line of log.split('\n')) if (HASTE.test(line)) t.comment(`${host.name}: ${line}`);
+    for (const line of log.split('\n'))
+      if (UNDRAINED.test(line)) t.comment(`${host.name}: ${line}`);
   }
 }
 
-/** Updates to a version, and waits until that is done. */
+/**
+ * Updates the service to a version. Waits for the update to finish unless `flags` include
+ * `--detach`.
+ */
 async function update({ cluster }: Setup, version: string, ...flags: string[]): Promise<void> {
   const how = ['--env-add', `VERSION=${version}`, ...flags];
   await cluster.manager.weft('service', 'update', ...how, 'web');
 }
 
-test('updates under load', { skip: !canMakeLab() && 'needs root', timeout: 270_000 }, async (t) => {
+test('no request fails during rolling updates', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 270_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const client = lab.addHost('client');
@@ -75,7 +82,7 @@ test('updates under load', { skip: !canMakeLab() && 'needs root', timeout: 270_0
   const setup = { cluster, client, urls };
   const { manager } = cluster;
 
-  t.test('one task after the other, stop first', async (t) => {
+  t.test('a stop-first update of one task at a time loses no request', async (t) => {
     const flags = ['--update-order', 'stop-first', '--update-parallelism', '1'];
     succeeds(t, setup, await underLoad(setup, () => update(setup, 'v2', ...flags)), {
       from: 'v1',
@@ -83,7 +90,7 @@ test('updates under load', { skip: !canMakeLab() && 'needs root', timeout: 270_0
     });
   });
 
-  t.test('start first', async (t) => {
+  t.test('a start-first update loses no request', async (t) => {
     const flags = ['--update-order', 'start-first'];
     succeeds(t, setup, await underLoad(setup, () => update(setup, 'v3', ...flags)), {
       from: 'v2',
@@ -91,7 +98,7 @@ test('updates under load', { skip: !canMakeLab() && 'needs root', timeout: 270_0
     });
   });
 
-  t.test('two at a time, stop first', async (t) => {
+  t.test('a stop-first update of two tasks at a time loses no request', async (t) => {
     const flags = ['--update-order', 'stop-first', '--update-parallelism', '2'];
     succeeds(t, setup, await underLoad(setup, () => update(setup, 'v4', ...flags)), {
       from: 'v3',
@@ -99,18 +106,18 @@ test('updates under load', { skip: !canMakeLab() && 'needs root', timeout: 270_0
     });
   });
 
-  t.test('rolled back', async (t) => {
+  t.test('a rollback loses no request', async (t) => {
     const back = () => manager.weft('service', 'rollback', 'web');
     succeeds(t, setup, await underLoad(setup, back), { from: 'v4', to: 'v3' });
   });
 
-  t.test('a node is drained in the middle', async (t) => {
+  t.test('draining a node during an update loses no request', async (t) => {
     const [victim] = (await tasksOf(cluster, 'web')).map(({ agent }) => agent.host.name);
     const report = await underLoad(setup, async () => {
       await update(setup, 'v5', '--update-parallelism', '1', '--detach');
       await manager.weft('node', 'update', '--availability', 'drain', String(victim));
       await eventually(
-        'all is updated, elsewhere',
+        'the update completes, and no task runs on the drained node',
         async () => {
           const tasks = await tasksOf(cluster, 'web');
           const running = tasks.filter(({ state, agent }) => {

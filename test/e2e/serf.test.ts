@@ -1,4 +1,4 @@
-// Nodes of ours and agents of Debian's serf in one cluster.
+// Tests weft nodes and agents of Debian's serf in one gossip cluster.
 import { spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
@@ -12,11 +12,16 @@ import {
 
 const TIMEOUT_MS = 240_000;
 const WAIT_MS = 60_000;
-/** Serf takes queries of at most 1,024 bytes, encoded (`QuerySizeLimit`). */
+/** Payload size of a test query. Serf limits an encoded query to 1,024 bytes (`QuerySizeLimit`). */
 const QUERY_PAYLOAD_BYTES = 850;
-/** Serf takes events of at most 512 bytes, encoded (`UserEventSizeLimit`). */
+/**
+ * Payload size of a test event. Serf limits an encoded event to 512 bytes (`UserEventSizeLimit`).
+ */
 const EVENT_PAYLOAD_BYTES = 450;
-/** What serf says of members that were killed (s3 and w2), of itself when it was, and of its command line. */
+/**
+ * Pattern of expected warnings in serf's log. They concern the killed members (s3 and w2), serf's
+ * own restart and its CLI connections.
+ */
 const EXPECTED_TROUBLE =
   /connection refused|(UDP|other) probes failed|reply for non-running query|Refuting a|Serf shutdown detected|agent\.ipc|(Push\/Pull with|fallback ping|dial tcp).* (timeout|reset by peer|EOF)/;
 
@@ -26,7 +31,7 @@ interface Mixed {
   readonly weft: readonly [WeftNode, WeftNode];
 }
 
-/** Waits until all `observers` say of all `names` that they are in `state`. */
+/** Waits until every observer lists every member in `names` with the given state. */
 async function allSee(
   observers: readonly MixedMember[],
   names: readonly string[],
@@ -56,27 +61,30 @@ async function tablesAreEqual(t: Test, { weft }: Pick<Mixed, 'weft'>): Promise<v
       a?.endpoints.join() === endpoints.join() && b?.endpoints.join() === a.endpoints.join();
     return (whole && a?.summary === b?.summary) || undefined;
   });
-  t.pass('the endpoint tables of our nodes are equal');
+  t.pass('the endpoint tables of the weft nodes are equal');
 }
 
 const namesOf = (members: readonly MixedMember[]): string[] => members.map(({ name }) => name);
 
 /**
- * Asks all members until each agent of serf has answered one question. Each member passes a query on four times, to
- * members that it picks at random. By that, about one query in a thousand misses a member.
+ * Repeats a query until every serf agent acknowledges the same attempt. Each member retransmits a
+ * query four times to random members. About one query in a thousand therefore misses a member.
  */
 async function reachesAll(
   what: string,
   serf: readonly SerfAgent[],
   ask: () => Promise<readonly string[]>,
 ): Promise<void> {
-  await eventually(`${what} reaches all agents of serf`, async () => {
+  await eventually(`${what} reaches all serf agents`, async () => {
     const answered = await ask();
     return namesOf(serf).every((name) => answered.includes(name)) || undefined;
   });
 }
 
-/** What serf can say to all members. None of it is for us, and none may be new to us. */
+/**
+ * Makes serf broadcast an event, queries and a tag change. The weft nodes must understand these
+ * messages, although only the tags concern them.
+ */
 async function chatter(t: Test, { serf, weft }: Mixed): Promise<void> {
   const [first, second, third] = serf;
   await first.command('event', 'deploy', 'e'.repeat(EVENT_PAYLOAD_BYTES));
@@ -87,12 +95,12 @@ async function chatter(t: Test, { serf, weft }: Mixed): Promise<void> {
     );
     return (JSON.parse(reply) as { readonly Acks: readonly string[] }).Acks;
   });
-  t.pass('a query has acks from all agents of serf');
+  t.pass('all serf agents acknowledge a query');
   await reachesAll('a ping', serf, async () => {
     const reachability = await third.command('reachability', '-verbose');
     return Array.from(reachability.matchAll(/Ack from '(\S+)'/g), ([, name = '']) => name);
   });
-  t.pass('all agents of serf are reached');
+  t.pass('all serf agents are reachable');
   await second.command('tags', '-set', 'zone=b', '-set', 'role=web');
   await Promise.all(
     weft.map((node) =>
@@ -116,12 +124,12 @@ async function isQuiet(t: Test, { cluster, weft }: Mixed): Promise<void> {
     const odd = Object.entries(counters).filter(([name]) =>
       /malformed|unknown|foreign|unsupported|unexpected|too_large|full/.test(name),
     );
-    t.same(odd, [], `${node.name} understood all that it was told`);
+    t.same(odd, [], `${node.name} understood every message`);
   }
   const complaints = cluster.serfLog.filter(
     (line) => /\[(ERR|WARN)\]/.test(line) && !EXPECTED_TROUBLE.test(line),
   );
-  t.same(complaints, [], 'serf has nothing to complain of');
+  t.same(complaints, [], 'serf logs no unexpected warning or error');
 }
 
 async function life(t: Test, cluster: MixedCluster): Promise<void> {
@@ -132,21 +140,25 @@ async function life(t: Test, cluster: MixedCluster): Promise<void> {
   const all = (): readonly MixedMember[] => [...mixed.serf, ...mixed.weft];
   const names = namesOf(all());
   await allSee(all(), names, 'alive');
-  t.pass('all members are alive to all');
+  t.pass('all members see each other as alive');
   const tags = (await s3.known()).get('w1')?.tags;
-  t.same(tags, { role: 'weft', hostname: 'host-w1', version: '1.2.3' }, 'serf shows our tags');
+  t.same(
+    tags,
+    { role: 'weft', hostname: 'host-w1', version: '1.2.3' },
+    'serf shows the tags of a weft node',
+  );
   await tablesAreEqual(t, mixed);
   await chatter(t, mixed);
 
   await s3.kill();
   await isSeenGone(mixed, s3, 'failed');
-  t.pass('a killed agent of serf is failed to all others');
+  t.pass('all members see a killed serf agent as failed');
   mixed = { ...mixed, serf: [s1, s2, await cluster.serf('s3', 3, [w1])] };
   await allSee(all(), names, 'alive');
   await w2.kill();
   await isSeenGone(mixed, w2, 'failed');
-  t.same((await w1.state()).endpoints, ['w1/task'], 'endpoints of the failed are hidden');
-  t.pass('a killed node of ours is failed to all others');
+  t.same((await w1.state()).endpoints, ['w1/task'], 'the endpoints of a failed node are hidden');
+  t.pass('all members see a killed weft node as failed');
   mixed = { ...mixed, weft: [w1, await cluster.weft('w2', 12, [s1])] };
   await allSee(all(), names, 'alive');
   await tablesAreEqual(t, mixed);
@@ -154,27 +166,30 @@ async function life(t: Test, cluster: MixedCluster): Promise<void> {
   const [, , leaver] = mixed.serf;
   await leaver.leave();
   await isSeenGone(mixed, leaver, 'left');
-  t.pass('an agent of serf that leaves is left to all others');
+  t.pass('all members see a leaving serf agent as left');
   mixed = { ...mixed, serf: [s1, s2, await cluster.serf('s3', 3, [w1])] };
   const [, weftLeaver] = mixed.weft;
   await weftLeaver.leave();
   await isSeenGone(mixed, weftLeaver, 'left');
-  t.pass('a node of ours that leaves is left to all others');
+  t.pass('all members see a leaving weft node as left');
   mixed = { ...mixed, weft: [w1, await cluster.weft('w2', 12, [s1])] };
   await allSee(all(), names, 'alive');
   await tablesAreEqual(t, mixed);
-  t.pass('and both are alive again to all');
+  t.pass('all members see both as alive after they rejoin');
   await chatter(t, mixed);
   await isQuiet(t, mixed);
   await conflict(t, mixed);
 }
 
-/** A second "s2" at another address: known to all as the one that was there first. */
+/**
+ * Starts a second "s2" at another address. Checks that the weft nodes report the conflict and keep
+ * the original member.
+ */
 async function conflict(t: Test, { cluster, serf, weft }: Mixed): Promise<void> {
   const [, existing] = serf;
   const impostor = await cluster.serf(existing.name, 4, weft);
   const claimed = { address: impostor.address, port: 7946 };
-  await eventually('our nodes report the conflict', async () => {
+  await eventually('the weft nodes report the conflict', async () => {
     const reported = weft.every(({ events }) =>
       events.some(
         (event) =>
@@ -187,7 +202,11 @@ async function conflict(t: Test, { cluster, serf, weft }: Mixed): Promise<void> 
   });
   for (const node of weft) {
     const member = (await node.known()).get(existing.name);
-    t.match(member, { state: 'alive', address: `${existing.address}:7946` }, 'the member stays');
+    t.match(
+      member,
+      { state: 'alive', address: `${existing.address}:7946` },
+      'the original member keeps its name',
+    );
   }
 }
 
@@ -198,10 +217,13 @@ const KINDS = [
   { name: 'compressed and encrypted', encrypted: true, compressed: true },
 ];
 const skip = spawnSync('serf', ['version']).error !== undefined && 'needs serf';
-/** Test files of several checkouts may run at once: they use addresses of their own. */
+/**
+ * First address block of this run, as the octet after 127. It depends on the process ID, because
+ * several checkouts may run this test at once.
+ */
 const FIRST_OCTET = 4 + (process.pid % 60) * KINDS.length;
 
-test('our nodes and agents of serf are members of one cluster', { skip }, async (t) => {
+test('weft nodes and serf agents form one cluster', { skip }, async (t) => {
   t.jobs = KINDS.length;
   t.setTimeout(TIMEOUT_MS);
   await Promise.all(

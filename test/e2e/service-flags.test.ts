@@ -1,11 +1,12 @@
-// `weft service create|update` beside Docker's client: the same flags must store the same spec.
+// Compares `weft service create|update` with the docker CLI. The same flags must produce the same
+// stored spec.
 import { test } from 'tap';
 import { weft } from '../cli/fake-agent.ts';
 import { LabAgent } from '../support/cluster.ts';
 import { DEBIAN_DOCKER, docker } from '../support/docker-command.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 
-/** Lists whose order means something. */
+/** Spec fields whose list order is significant. */
 const ORDERED: readonly string[] = ['Args', 'Command', 'Test', 'Hosts'];
 
 const CREATE: readonly string[] = [
@@ -21,7 +22,7 @@ const CREATE: readonly string[] = [
   '--health-cmd true --health-retries 2 --limit-memory 64m --reserve-cpu 0.5 --entrypoint /bin/sh',
 ];
 
-/** Each is run after the ones before it. */
+/** Flags for successive `service update` commands. Each update builds on the previous updates. */
 const UPDATES: readonly string[] = [
   '--publish-add 8006:80',
   '--publish-add published=8007,target=81,protocol=udp',
@@ -58,7 +59,7 @@ const UPDATES: readonly string[] = [
   '--log-driver local --log-opt max-file=2 --force',
 ];
 
-/** Commands, and templates by which both clients print the same. */
+/** Commands and `--format` templates for which both CLIs must print the same output. */
 const FORMATS: readonly (readonly [string, string])[] = [
   ['service ls', '{{.ID}} {{.Name}} {{.Replicas}} {{.Mode}} {{.Image}}'],
   ['service ls', 'table {{.Name}}\\t{{.Replicas}}\\t{{upper .Mode}}'],
@@ -77,37 +78,41 @@ const skip = !canMakeLab() && 'needs root';
 test('weft and the docker CLI store the same specs', { skip, timeout: 280_000 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  // A published port belongs to one service of a cluster, so each client has a cluster of its own.
-  const [docked, woven] = await Promise.all([
+  // A published port can belong to only one service per cluster, so each CLI gets its own cluster.
+  const [dockerCluster, weftCluster] = await Promise.all([
     startCluster(lab, 'host1'),
     startCluster(lab, 'host2'),
   ]);
   for (const cli of [DEBIAN_DOCKER, 'docker']) {
     const both = async (ofDocker: readonly string[], ofWeft: readonly string[]): Promise<void> => {
       await Promise.all([
-        docker(docked.agent.socket, ['service', ...ofDocker], { cli }),
-        woven.run('service', ...ofWeft),
+        docker(dockerCluster.agent.socket, ['service', ...ofDocker], { cli }),
+        weftCluster.run('service', ...ofWeft),
       ]);
     };
     const flags = ['--detach', '--name', 'web', ...CREATE.flatMap(wordsOf)];
     const create = [...flags, 'nginx:1', '-c', 'sleep 9'];
     await both(['create', '--no-resolve-image', ...create], ['create', ...create]);
-    t.same(await woven.spec(), await docked.spec(), `${cli}: create`);
+    t.same(await weftCluster.spec(), await dockerCluster.spec(), `${cli}: create`);
     for (const update of UPDATES) {
       const words = ['--detach', ...wordsOf(update), 'web'];
       await both(['update', '--no-resolve-image', ...words], ['update', ...words]);
-      t.same(await woven.spec(), await docked.spec(), `${cli}: ${update}`);
+      t.same(await weftCluster.spec(), await dockerCluster.spec(), `${cli}: ${update}`);
     }
     for (const [command, format] of FORMATS) {
       const words = [...command.split(' '), '--format', format];
-      const printed = await docker(docked.agent.socket, words, { cli });
-      t.equal(await docked.run(...words), printed.stdout.trim(), `${cli}: ${command} ${format}`);
+      const printed = await docker(dockerCluster.agent.socket, words, { cli });
+      t.equal(
+        await dockerCluster.run(...words),
+        printed.stdout.trim(),
+        `${cli}: ${command} ${format}`,
+      );
     }
     await both(['rm', 'web'], ['rm', 'web']);
   }
 });
 
-/** Words between spaces; one between double quotes may have some. */
+/** Splits a line at spaces, keeping double-quoted text together. */
 function wordsOf(line: string): string[] {
   return Array.from(line.matchAll(/"([^"]*)"|\S+/g), ([word, quoted]) => quoted ?? word);
 }
@@ -134,7 +139,10 @@ async function startCluster(lab: Lab, name: string) {
   return { agent, run, spec };
 }
 
-/** A spec without what asks for nothing, and with names in place of ids. */
+/**
+ * Normalizes a spec for comparison: drops empty values, sorts unordered lists and replaces IDs with
+ * names.
+ */
 function comparable(key: string, value: unknown, names: ReadonlyMap<string, string>): unknown {
   if (typeof value === 'string') return names.get(value) ?? value;
   if (typeof value !== 'object' || value === null) return value;

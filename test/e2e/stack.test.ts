@@ -1,5 +1,5 @@
-// biome-ignore-all lint/suspicious/noTemplateCurlyInString: the texts are those of Compose files
-// A stack of processes on two hosts, from its file to its end.
+// biome-ignore-all lint/suspicious/noTemplateCurlyInString: Compose files use this syntax
+// Tests the life cycle of a stack of process services on two hosts, from deployment to removal.
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { eventually, startCluster } from '../support/cluster.ts';
@@ -27,7 +27,7 @@ secrets: {pw: {file: ./pw.txt}}
 configs: {conf: {content: "for \${WHO}"}}
 `;
 
-test('a stack from its file to its end', {
+test('a stack is deployed, updated and removed', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
@@ -52,7 +52,7 @@ test('a stack from its file to its end', {
   const names = async (...command: string[]) =>
     (await manager.list(...command)).map((row) => row.Name);
 
-  t.test('what is wrong makes nothing', async (t) => {
+  t.test('an invalid stack file creates nothing', async (t) => {
     const wrong = write('wrong.yml', STACK.replace('command: [', 'comand: ['));
     t.match(
       await manager.refused('stack', 'deploy', '-c', wrong, 'st'),
@@ -79,7 +79,7 @@ test('a stack from its file to its end', {
     t.same(await names('network', 'ls'), ['ingress']);
   });
 
-  t.test('it runs as its file says', async (t) => {
+  t.test('a deployed stack matches its file', async (t) => {
     const { stdout, stderr } = await deploy();
     t.match(stdout, 'Creating service st_teller');
     t.match(stdout, 'verify: Service converged');
@@ -90,11 +90,11 @@ test('a stack from its file to its end', {
       const replies = await client.get(urls, 2);
       return replies.every(({ ok }) => ok) || undefined;
     });
-    const told = await eventually('the task has its secret and config', async () => {
+    const output = await eventually('the task has its secret and config', async () => {
       const logs = await manager.weft('service', 'logs', '--raw', 'st_teller');
       return logs.stdout === '' ? undefined : logs.stdout;
     });
-    t.equal(told, 'hello hunter2 for all\n');
+    t.equal(output, 'hello hunter2 for all\n');
     t.same(await names('stack', 'ls'), ['st']);
     t.same(await names('stack', 'services', 'st'), ['st_teller', 'st_web']);
     t.same(await names('stack', 'ps', 'st'), ['st_teller.1', 'st_web.1', 'st_web.2']);
@@ -102,7 +102,7 @@ test('a stack from its file to its end', {
     t.same(await names('config', 'ls'), ['st_conf']);
   });
 
-  t.test('a second time changes nothing, and what differs alone', async (t) => {
+  t.test('a repeated deploy updates only the services that changed', async (t) => {
     const before = await manager.list('stack', 'ps', 'st');
     const again = await deploy();
     t.match(again.stdout, 'Service st_web is up to date');
@@ -115,7 +115,7 @@ test('a stack from its file to its end', {
     t.same(
       (await manager.list('stack', 'ps', 'st')).map(({ ID: id }) => id),
       before.map(({ ID: id }) => id),
-      'no task was replaced for a port',
+      'a port change replaces no task',
     );
     write('pw.txt', 'other');
     t.match(
@@ -125,22 +125,28 @@ test('a stack from its file to its end', {
     write('pw.txt', 'hunter2');
   });
 
-  t.test('what `config` prints is the same stack', async (t) => {
+  t.test('the output of stack config deploys without changes', async (t) => {
     const { stdout } = await manager.weft('stack', 'config', '-c', file);
     const printed = write('printed.yml', stdout);
     const result = await manager.weft('stack', 'deploy', '-c', printed, 'st');
     t.notMatch(result.stdout, /Creating|Updating/);
   });
 
-  t.test('it goes with all that is of it', async (t) => {
-    const smaller = write('smaller.yml', STACK.replace(/ {2}teller:[\s\S]*(?=secrets: \{pw)/, ''));
-    const pruned = await manager.weft('stack', 'deploy', '--prune', '-c', smaller, 'st');
-    t.match(pruned.stdout, 'Removing service st_teller');
-    await manager.weft('stack', 'rm', 'st');
-    t.same(await names('stack', 'ls'), []);
-    t.same(await names('service', 'ls'), []);
-    t.same(await names('secret', 'ls'), []);
-    t.same(await names('config', 'ls'), []);
-    t.same(await names('network', 'ls'), ['ingress']);
-  });
+  t.test(
+    '--prune removes dropped services, and stack rm removes all objects of the stack',
+    async (t) => {
+      const smaller = write(
+        'smaller.yml',
+        STACK.replace(/ {2}teller:[\s\S]*(?=secrets: \{pw)/, ''),
+      );
+      const pruned = await manager.weft('stack', 'deploy', '--prune', '-c', smaller, 'st');
+      t.match(pruned.stdout, 'Removing service st_teller');
+      await manager.weft('stack', 'rm', 'st');
+      t.same(await names('stack', 'ls'), []);
+      t.same(await names('service', 'ls'), []);
+      t.same(await names('secret', 'ls'), []);
+      t.same(await names('config', 'ls'), []);
+      t.same(await names('network', 'ls'), ['ingress']);
+    },
+  );
 });

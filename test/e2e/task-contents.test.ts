@@ -1,4 +1,5 @@
-// Secrets, configs and health checks through a whole agent, which a scripted manager tells what to do.
+// Tests secrets and health checks on a real agent that gets its assignments from a scripted
+// manager.
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
@@ -12,7 +13,7 @@ const SCRIPT = new URL('../support/scripted-manager.ts', import.meta.url).pathna
 const SECRET = 'correct horse battery staple';
 const SECRET_BASE64 = Buffer.from(SECRET).toString('base64');
 
-/** A service that is healthy as long as the file `ok` exists. */
+/** Builds a task that reads a secret and is healthy while the file `ok` exists. */
 function taskOf(folder: string, id: string, more: Partial<TaskAssignment> = {}): TaskAssignment {
   const secret = { contentId: 'password', name: 'password', uid: 0, gid: 0, mode: 0o400 };
   return {
@@ -42,7 +43,7 @@ function taskOf(folder: string, id: string, more: Partial<TaskAssignment> = {}):
   };
 }
 
-/** What the manager is told to say. */
+/** Builds the assignments that the scripted manager sends to the agent. */
 function setOf(
   tasks: readonly TaskAssignment[],
   managers: readonly string[],
@@ -62,7 +63,7 @@ function setOf(
   };
 }
 
-/** All that is in the files of a folder. */
+/** Returns the concatenated contents of all files below a folder. */
 function everything(folder: string): string {
   const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
   const files = entries.filter((entry) => entry.isFile());
@@ -71,7 +72,7 @@ function everything(folder: string): string {
     .join('\n');
 }
 
-test('a task with a secret and a health check', {
+test('a task gets its secret, and its endpoint follows its health check', {
   skip: !canMakeLab() && 'needs root',
   timeout: 120_000,
 }, async (t) => {
@@ -109,15 +110,16 @@ test('a task with a secret and a health check', {
   await inState('active');
   t.equal(readFileSync(join(lab.folder, 'first-read'), 'utf8'), SECRET);
 
-  // No manager answers: the agent that starts now takes the task over, and what it has to say of it.
+  // The manager is paused, so the restarted agent must take over the task and its health state
+  // unaided.
   manager.kill('SIGSTOP');
   await agent.kill();
   await agent.start();
-  t.match(await endpoints(), [{ state: 'active' }], 'it was healthy, and is');
+  t.match(await endpoints(), [{ state: 'active' }], 'the endpoint stays active across the restart');
   manager.kill('SIGCONT');
   for (const part of [SECRET, SECRET_BASE64]) {
     t.notMatch(everything(agent.stateDirectory), part, 'the state directory has no secret');
-    t.notMatch(agent.log, part, 'nor has the log');
+    t.notMatch(agent.log, part, 'the log has no secret');
   }
 
   rmSync(join(lab.folder, 'ok'));
@@ -134,7 +136,7 @@ test('a task with a secret and a health check', {
 
   assign();
   const contents = join(lab.folder, 'host1-run', 'contents');
-  await eventually('the secret is forgotten', async () => !existsSync(contents) || undefined);
+  await eventually('the secret is deleted', async () => !existsSync(contents) || undefined);
   t.same(mountsBelow(lab.folder), []);
   t.same(controlGroups(lab.prefix), []);
   await agent.weft('leave', '--force');

@@ -1,5 +1,6 @@
-// Agents are upgraded one by one from the first release to the current program, and one of them back: with one manager,
-// and with three. Meanwhile there are requests: to the published port of every host, and from a task to the VIP.
+// Upgrades agents one at a time from the first release to the current program, then rolls one agent
+// back. Runs with one manager and with three. Meanwhile, clients send requests to every host's
+// published port and from a task to the VIP.
 import { type Test, test } from 'tap';
 import {
   allowLongRestarts,
@@ -19,16 +20,20 @@ import { runningTasks, vipOf } from '../support/services.ts';
 const PORT = 8080;
 const TARGET = 80;
 const REPLICAS = 3;
-/** Requests a second, by each way. */
+/** Request rate of each client, per second. */
 const LOAD = { rate: 20 };
 
 interface Setup {
   readonly cluster: Cluster;
-  /** Clients, each with what it asks. */
+  /** Clients that generate load, each with the URLs that it requests. */
   readonly clients: readonly { readonly host: LabHost; readonly urls: readonly string[] }[];
 }
 
-/** @param managers - 1 or 3 of the three hosts. */
+/**
+ * Starts three hosts that run `program`, and creates a service and its clients.
+ *
+ * @param managers - Number of managers: 1 or 3.
+ */
 async function setUp(lab: Lab, program: string, managers: number): Promise<Setup> {
   const outside = lab.addHost('client');
   const cluster = await startCluster(lab, 3, managers > 1 ? ['--ha'] : [], program);
@@ -59,7 +64,11 @@ async function setUp(lab: Lab, program: string, managers: number): Promise<Setup
   return { cluster, clients };
 }
 
-/** Replaces the program of an agent under load. @returns the new agent */
+/**
+ * Restarts an agent with another program under load, and checks that no request fails.
+ *
+ * @returns the new agent
+ */
 async function replace(
   t: Test,
   { cluster, clients }: Setup,
@@ -73,7 +82,7 @@ async function replace(
   await agent.stop();
   const next = new LabAgent(lab, agent.host, program);
   await next.start();
-  await eventually('it has a session', async () => {
+  await eventually('the new agent has a session', async () => {
     const { stdout } = await next.weft('status');
     return /Session: +connected/.test(stdout) || undefined;
   });
@@ -87,7 +96,7 @@ async function replace(
 }
 
 for (const managers of [1, 3]) {
-  test(`a rolling upgrade with ${managers} of 3 hosts as managers`, {
+  test(`a rolling upgrade with ${managers} of 3 hosts as managers loses no request or task`, {
     skip: !canMakeLab() && 'needs root',
     timeout: 300_000,
   }, async (t) => {
@@ -112,7 +121,11 @@ for (const managers of [1, 3]) {
       await manager.weft('config', 'create', 'made-later', '/etc/hostname');
       const back = await replace(t, setup, manager, old);
       const names = (await back.list('config', 'ls')).map(({ Name }) => Name);
-      t.same(names, ['made-later'], 'it has what the newer program has written');
+      t.same(
+        names,
+        ['made-later'],
+        'the old release reads the config that the new release created',
+      );
     });
 
     t.same(await pids(), before, 'no task was lost');
