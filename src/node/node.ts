@@ -483,8 +483,9 @@ export class Node {
   }
 
   /**
-   * Waits until this node and `nodes` have applied this node's changes. Returns the nodes that did
-   * not confirm. See {@link DrainingDeps.settled}.
+   * Waits until all live nodes have applied the announcements of this node and of `nodes`.
+   *
+   * @returns the names of the nodes that did not confirm in time
    */
   async #settled(nodes: readonly string[]): Promise<readonly string[]> {
     const [missing] = await Promise.all([this.peers.settled(nodes), this.#applied()]);
