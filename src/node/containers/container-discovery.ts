@@ -34,46 +34,48 @@ import {
 } from './discovered-endpoints.ts';
 import {
   type AddedInterface,
+  type ContainerNamespaceOps,
   DiscoveredInterfaces,
-  type InsideOfContainers,
   LABEL_DEVICE,
   type LabelLease,
   type WantedInterface,
 } from './discovered-interfaces.ts';
 
-/** What {@link ContainerDiscovery} works with. */
 export interface ContainerDiscoveryDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly engine: HostEngine;
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  /** The engine's networks that stand for the cluster's. */
+  /** Engine networks that represent cluster networks. */
   readonly networks: Pick<
     ContainerNetworks,
     'clusterNetworkOf' | 'enginePath' | 'leases' | 'resolvers'
   >;
-  /** What the managers said last. */
+  /** Returns the networks and services of the latest assignments. */
   readonly assigned: () => {
     readonly networks: readonly NetworkAssignment[];
     readonly services: readonly ServiceAssignment[];
   };
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** Told that the manager is to hear of other containers. */
+  /** Called when the list of discovered containers to report to the manager changes. */
   readonly reported: () => void;
   readonly signal: AbortSignal;
 }
 
-/** Containers of this host's engine as parts of the services that their labels name: wires what follows and what makes. */
+/**
+ * Discovery of this host's containers that join a service by their `weft.*` labels. Connects the
+ * engine watcher to the code that creates their interfaces and endpoints.
+ */
 export class ContainerDiscovery {
   readonly #deps: ContainerDiscoveryDeps;
   readonly #file: SavedValue<readonly DiscoveredRecord[]>;
   readonly #containers: DiscoveredContainers;
   readonly #endpoints: DiscoveredEndpoints;
   #records: readonly DiscoveredRecord[] = [];
-  #unfollow = async (): Promise<void> => {};
+  #unwatch = async (): Promise<void> => {};
 
-  /** @param runDir - What is kept there is of no use after a boot. */
+  /** @param runDir - Directory for the saved records, which are useless after a reboot. */
   constructor(deps: ContainerDiscoveryDeps, runDir: string) {
     const { clock, log, engine, ports } = deps;
     this.#deps = deps;
@@ -105,62 +107,71 @@ export class ContainerDiscovery {
         enginePath: (path) => networks.enginePath(path),
         inside: insideOf(networks.resolvers),
       }),
-      listening: (...those) => this.#listening(...those),
+      listening: (...args) => this.#listening(...args),
       save: (records) => this.#save(records),
       reported: deps.reported,
     });
   }
 
-  /** Takes over what an earlier agent has made. Services and networks must be known. */
+  /**
+   * Restores the interfaces that the previous agent created. Call this method only after services
+   * and networks are known.
+   */
   async restore(): Promise<void> {
-    // Written by this agent's kind alone, whole, since the last boot.
+    // The file needs no validation: only agents write it, atomically, and a reboot deletes it.
     const saved = await this.#file.read().catch(() => undefined);
     this.#records = (saved ?? []) as readonly DiscoveredRecord[];
     await this.#endpoints.restore(this.#records);
     await this.#leases.keepOnly((...at) => this.#endpoints.isUsed(...at), LABELLED);
   }
 
-  /** Follows the engine from now on. */
+  /** Starts watching the engine's containers. */
   start(): void {
     const containers = this.#containers;
-    this.#unfollow = this.#deps.engine.watcher.follow({
+    this.#unwatch = this.#deps.engine.watcher.follow({
       connected: () => containers.connected(),
       event: (event) => containers.event(event),
     });
   }
 
-  /** The managers have said something else, or the engine's networks have changed. */
+  /** Reconciles the discovered containers after the assignments or the engine's networks change. */
   changed(): void {
     this.#endpoints.changed();
   }
 
-  /** What the manager does not do of what labels ask for. */
+  /** Records the label requests that the manager refused. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#endpoints.refused(refusals);
   }
 
-  /** What the manager is told of; undefined while it is not known. */
+  /**
+   * Discovered containers to report to the manager. Undefined until the engine has listed its
+   * containers.
+   */
   get reports(): readonly DiscoveredContainer[] | undefined {
     return this.#endpoints.reports;
   }
 
-  /** All of them, for operators. */
+  /** Status of every discovered container, for operators. */
   get status(): readonly DiscoveredStatus[] {
     return this.#endpoints.status;
   }
 
-  /** Lets go: what was made stays, for the next agent. */
+  /** Stops watching the engine. Leaves the interfaces in place for the next agent. */
   async close(): Promise<void> {
     this.#endpoints.close();
     this.#containers.close();
-    await this.#unfollow();
-    await this.#file.save().catch(() => undefined); // what is being written is written
+    await this.#unwatch();
+    await this.#file.save().catch(() => undefined); // Waits for any write in progress.
   }
 
-  /** Takes all interfaces away: this host is in no cluster any more. */
+  /**
+   * Removes the interfaces that the agent added to containers. Called when this host leaves its
+   * cluster.
+   */
   async remove(): Promise<void> {
     this.#containers.close();
-    await this.#unfollow();
+    await this.#unwatch();
     await this.#endpoints.removeAll();
     await this.#file.remove();
   }
@@ -179,7 +190,10 @@ export class ContainerDiscovery {
     return lease;
   }
 
-  /** Resolves at the first flow; the container's ports are followed until it listens on all of them. */
+  /**
+   * Waits until the container is ready for its first flow. Keeps checking the target ports in the
+   * background until the container listens on all of them.
+   */
   async #listening(
     { container }: SeenContainer,
     serviceId: string,
@@ -200,7 +214,7 @@ export class ContainerDiscovery {
       });
     follow()
       .catch((error: unknown) => {
-        log.debug({ container: container.name, error: String(error) }, 'engine is out of reach');
+        log.debug({ container: container.name, error: String(error) }, 'engine is unreachable');
       })
       .finally(resolve);
     await ready;
@@ -211,14 +225,17 @@ export class ContainerDiscovery {
     try {
       await this.#file.save();
     } catch (error) {
-      this.#deps.log.error({ error: String(error) }, 'labelled containers cannot be kept');
+      this.#deps.log.error({ error: String(error) }, 'cannot save the discovered containers');
     }
   }
 }
 
-function insideOf(resolvers: ContainerResolvers): InsideOfContainers {
+function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
   const ip = new IpCommand();
-  /** Finds the queries that are redirected to the gateway; undefined if names are asked elsewhere. */
+  /**
+   * Returns the destinations whose DNS queries are redirected to the gateway. Returns undefined if
+   * this interface does not handle the container's DNS queries.
+   */
   const queriesOf = (made: AddedInterface): NameRedirect['queries'] | undefined => {
     const { asksNames, hasEngineResolver = false } = made;
     const upstreams = asksNames === undefined ? undefined : resolvers.upstreams();
@@ -228,8 +245,8 @@ function insideOf(resolvers: ContainerResolvers): InsideOfContainers {
   };
   const addResolver = (made: AddedInterface): void => {
     const { id: containerId, sandboxKey, address } = made;
-    const isAsked = queriesOf(made) === 'container';
-    resolvers.set(parseIpv4(address), isAsked ? { containerId, sandboxKey } : undefined);
+    const isQueried = queriesOf(made) === 'container';
+    resolvers.set(parseIpv4(address), isQueried ? { containerId, sandboxKey } : undefined);
   };
   return {
     canHaveIpv6,
@@ -237,12 +254,13 @@ function insideOf(resolvers: ContainerResolvers): InsideOfContainers {
     removeResolver: ({ address }) => resolvers.set(parseIpv4(address), undefined),
     setUp: async (netnsPath, config, { network, made }) => {
       await configureInterface(netnsPath, config);
-      const ends = endsOf(config, network);
+      const addresses = addressesAndGatewaysOf(config, network);
       const { name, hasManyQueues = false } = config;
-      await setUpContainer(netnsPath, { name, hasManyQueues, ...ends });
+      await setUpContainer(netnsPath, { name, hasManyQueues, ...addresses });
       addResolver(made);
       const queries = queriesOf(made);
-      if (queries !== undefined) await redirectNames(netnsPath, { queries, device: name, ...ends });
+      if (queries !== undefined)
+        await redirectNames(netnsPath, { queries, device: name, ...addresses });
     },
     remove: async (netnsPath, made) => {
       await ip.batch(netnsPath, [`link delete ${LABEL_DEVICE}`]);
@@ -259,7 +277,10 @@ function addressesOf({ address, address6 }: AddedInterface) {
   };
 }
 
-function endsOf({ address, ipv6 }: InterfaceConfig, { gateway, gateway6 }: NetworkAssignment) {
+function addressesAndGatewaysOf(
+  { address, ipv6 }: InterfaceConfig,
+  { gateway, gateway6 }: NetworkAssignment,
+) {
   return {
     address,
     gateway: parseIpv4(gateway),

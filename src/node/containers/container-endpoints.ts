@@ -20,48 +20,56 @@ import type {
 } from '../tasks/endpoint-ports.ts';
 import type { ContainerResolvers } from './container-resolvers.ts';
 
-/** What {@link ContainerEndpoints} works with. */
 export interface ContainerEndpointsDeps {
   readonly log: Log;
   readonly ports: EndpointPorts;
-  /** MTU of the interfaces on a network. */
+  /** Returns the MTU of the interfaces on a network. */
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** What a task's endpoint is announced as when it comes to be. */
+  /** Returns the state in which a task's new endpoint is announced. */
   readonly taskState: (taskId: string) => EndpointState;
-  /** A path of the engine's namespace of mounts, as one of this process. @throws {Error} if the engine is away */
+  /**
+   * Translates a path in the engine's mount namespace to a path that this process can open.
+   *
+   * @throws {Error} if the engine is unreachable
+   */
   readonly enginePath: (path: string) => string;
   readonly resolvers: ContainerResolvers;
 }
 
-interface End {
+interface Endpoint {
   record: EngineEndpointRecord;
   readonly network: NetworkAssignment;
   readonly port: OpenedPort;
-  /** Whose ends it is among. */
+  /** Id of the task or container that owns the endpoint. */
   ownerId: string;
-  /** What is done in its namespace goes one after the other. */
+  /** Queue that serializes the operations in the endpoint's network namespace. */
   work: Promise<void>;
   isSetUp: boolean;
-  /** Of its own container's name servers, if that names some. */
+  /** Name servers configured for the container. Undefined if the container specifies none. */
   servers: readonly Ip[] | undefined;
-  /** Text of the upstream servers that the rules in its namespace are for. */
+  /** Upstream resolvers, as JSON, for which the namespace's DNS redirect rules were written. */
   redirected: string | undefined;
   readonly closed: AbortController;
 }
 
-/** How long the engine may take to move an interface to its container: it makes the container meanwhile. */
-const MOVE_MS_MAX = 300_000;
+/**
+ * Timeout for the engine to move an interface into its container. The timeout is long because the
+ * engine creates the container during this time.
+ */
+const MOVE_TIMEOUT_MS = 300_000;
 
 /**
- * The host's side of containers' endpoints. A TAP is made in the host's namespace, from where the engine moves
- * it; when it is up in the container, what the engine leaves out is set up there.
+ * Host side of the containers' endpoints.
+ *
+ * This class creates each TAP in the host's network namespace, and the engine moves the TAP into
+ * the container. Once the TAP is up there, this class adds the configuration that the engine omits.
  */
 export class ContainerEndpoints implements EndpointDevices {
   readonly #deps: ContainerEndpointsDeps;
   readonly #links: LinkEvents;
   readonly #ip = new IpCommand();
-  /** By the engine's id. BOUNDED by the endpoints of the engine. */
-  readonly #ends = new Map<string, End>();
+  /** Open endpoints, keyed by the engine's endpoint id. BOUNDED by the engine's endpoints. */
+  readonly #endpoints = new Map<string, Endpoint>();
 
   constructor(deps: ContainerEndpointsDeps) {
     this.#deps = deps;
@@ -81,13 +89,13 @@ export class ContainerEndpoints implements EndpointDevices {
       await ports.close(owner.named.id, network.id, place.address);
       throw error;
     }
-    const end = this.#note(record, network, port);
+    const endpoint = this.#register(record, network, port);
     this.#announce(record, owner.named.id);
-    void this.#whenMoved(end);
+    void this.#whenMoved(endpoint);
   }
 
   async reopen(record: EngineEndpointRecord, network: NetworkAssignment): Promise<boolean> {
-    if (this.#ends.has(record.id)) return true;
+    if (this.#endpoints.has(record.id)) return true;
     const { ports } = this.#deps;
     const owner = ownerOf(record);
     const place = placeOf(record, network);
@@ -97,57 +105,63 @@ export class ContainerEndpoints implements EndpointDevices {
       if (found === undefined) return false;
       port = await ports.open(owner, { ...place, ...found });
     }
-    const end = this.#note(record, network, port);
-    this.#updateResolver(end); // before the first query: the rules of the last agent are in place
-    ports.nameEnd(owner.named.id, network.id, place.address, record.names);
+    const endpoint = this.#register(record, network, port);
+    this.#updateResolver(endpoint); // The previous agent's rules already redirect queries.
+    ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
-    if (tapName(port.fd) === record.device) void this.#whenMoved(end);
-    else this.#setUp(end);
+    if (tapName(port.fd) === record.device) void this.#whenMoved(endpoint);
+    else this.#setUp(endpoint);
     return true;
   }
 
   isOpen(endpointId: string): boolean {
-    return this.#ends.has(endpointId);
+    return this.#endpoints.has(endpointId);
   }
 
   describe(record: EngineEndpointRecord): void {
-    const end = this.#ends.get(record.id);
-    if (end === undefined) return;
+    const endpoint = this.#endpoints.get(record.id);
+    if (endpoint === undefined) return;
     const { ports } = this.#deps;
     const owner = ownerOf(record);
-    end.record = record;
-    if (end.ownerId === owner.named.id) ports.describe(owner);
-    else ports.handOver(end.ownerId, owner);
-    end.ownerId = owner.named.id;
-    ports.nameEnd(end.ownerId, record.clusterId, parseIpv4(record.address), record.names);
+    endpoint.record = record;
+    if (endpoint.ownerId === owner.named.id) ports.describe(owner);
+    else ports.transfer(endpoint.ownerId, owner);
+    endpoint.ownerId = owner.named.id;
+    ports.setEndpointNames(
+      endpoint.ownerId,
+      record.clusterId,
+      parseIpv4(record.address),
+      record.names,
+    );
   }
 
   settle(endpointId: string, dnsServers: readonly string[]): void {
-    const end = this.#ends.get(endpointId);
-    if (end === undefined) return;
-    end.servers = dnsServers.length === 0 ? undefined : dnsServers.map(parseIp);
-    if (!end.isSetUp) this.#setUp(end);
-    else if (end.redirected === JSON.stringify(this.#upstreamsOf(end))) this.#updateResolver(end);
-    else this.#run(end, (path, name) => this.#redirect(path, end, name));
+    const endpoint = this.#endpoints.get(endpointId);
+    if (endpoint === undefined) return;
+    endpoint.servers = dnsServers.length === 0 ? undefined : dnsServers.map(parseIp);
+    if (!endpoint.isSetUp) this.#setUp(endpoint);
+    else if (endpoint.redirected === JSON.stringify(this.#upstreamsOf(endpoint)))
+      this.#updateResolver(endpoint);
+    else this.#run(endpoint, (path, name) => this.#redirect(path, endpoint, name));
   }
 
-  async close(endpointId: string, isForGood = false): Promise<void> {
-    const end = this.#ends.get(endpointId);
-    if (end === undefined) return;
-    this.#ends.delete(endpointId);
-    end.closed.abort();
-    this.#deps.resolvers.set(parseIpv4(end.record.address), undefined);
-    this.#clear(end);
-    if (isForGood) releaseTap(end.port.fd);
-    const { clusterId, address } = end.record;
-    await this.#deps.ports.close(end.ownerId, clusterId, parseIpv4(address));
+  async close(endpointId: string, isPermanent = false): Promise<void> {
+    const endpoint = this.#endpoints.get(endpointId);
+    if (endpoint === undefined) return;
+    this.#endpoints.delete(endpointId);
+    endpoint.closed.abort();
+    this.#deps.resolvers.set(parseIpv4(endpoint.record.address), undefined);
+    this.#clear(endpoint);
+    if (isPermanent) releaseTap(endpoint.port.fd);
+    const { clusterId, address } = endpoint.record;
+    await this.#deps.ports.close(endpoint.ownerId, clusterId, parseIpv4(address));
   }
 
   async remove(device: string): Promise<void> {
     if (!(await this.devices()).includes(device)) return;
-    // It may be on its way back from its container, and gone with that.
+    // The deletion may fail: a TAP can disappear together with its container.
     await this.#ip.batch(undefined, [`link delete ${device}`]).catch((error: unknown) => {
-      this.#deps.log.debug({ device, error: String(error) }, 'a TAP went by itself');
+      this.#deps.log.debug({ device, error: String(error) }, 'TAP was already deleted');
     });
   }
 
@@ -156,22 +170,23 @@ export class ContainerEndpoints implements EndpointDevices {
     return links.map(({ name }) => name).filter(isEndpointDevice);
   }
 
-  /** Waits for nothing any more. Interfaces stay as they are, for the next agent. */
-  letGo(): void {
-    for (const { closed } of this.#ends.values()) closed.abort();
-    this.#ends.clear();
+  /** Cancels all pending waits. Leaves the interfaces in place for the next agent. */
+  detach(): void {
+    for (const { closed } of this.#endpoints.values()) closed.abort();
+    this.#endpoints.clear();
   }
 
   /**
-   * Other nodes hear of an endpoint while the engine makes its container, or the first packets of that would find no
-   * way back. Nobody sends it flows that it has not asked for, unless it is behind a service.
+   * Announces an endpoint to other nodes while the engine is still creating the container.
+   * Otherwise replies to the container's first packets would have no route back. Announcing early
+   * is safe: only a service's backends receive unsolicited flows.
    */
   #announce({ isTask }: EngineEndpointRecord, ownerId: string): void {
     this.#deps.ports.announce(ownerId, isTask ? this.#deps.taskState(ownerId) : 'active');
   }
 
-  #note(record: EngineEndpointRecord, network: NetworkAssignment, port: OpenedPort): End {
-    const end: End = {
+  #register(record: EngineEndpointRecord, network: NetworkAssignment, port: OpenedPort): Endpoint {
+    const endpoint: Endpoint = {
       record,
       network,
       port,
@@ -182,11 +197,14 @@ export class ContainerEndpoints implements EndpointDevices {
       closed: new AbortController(),
       redirected: undefined,
     };
-    this.#ends.set(record.id, end);
-    return end;
+    this.#endpoints.set(record.id, endpoint);
+    return endpoint;
   }
 
-  /** The namespace that the engine has moved an endpoint's TAP to, and its name there. */
+  /**
+   * Finds the network namespace into which the engine moved an endpoint's TAP, and the TAP's name
+   * there.
+   */
   async #find({
     sandboxKey,
     mac,
@@ -197,74 +215,89 @@ export class ContainerEndpoints implements EndpointDevices {
       const link = (await this.#ip.interfaces(netnsPath)).find((one) => one.mac === mac);
       return link && { netnsPath, device: link.name };
     } catch (error) {
-      this.#deps.log.debug({ sandboxKey, error: String(error) }, 'a container is out of reach');
+      this.#deps.log.debug(
+        { sandboxKey, error: String(error) },
+        'cannot reach the network namespace of a container',
+      );
       return undefined;
     }
   }
 
-  async #whenMoved(end: End): Promise<void> {
-    const { mac, device } = end.record;
-    const signal = AbortSignal.any([end.closed.signal, AbortSignal.timeout(MOVE_MS_MAX)]);
+  async #whenMoved(endpoint: Endpoint): Promise<void> {
+    const { mac, device } = endpoint.record;
+    const signal = AbortSignal.any([endpoint.closed.signal, AbortSignal.timeout(MOVE_TIMEOUT_MS)]);
     const isMoved = await this.#links.wait(
       (link) => link.isUp && link.name !== device && link.mac === mac,
       signal,
     );
-    if (isMoved && !end.isSetUp) this.#setUp(end);
+    if (isMoved && !endpoint.isSetUp) this.#setUp(endpoint);
   }
 
-  #setUp(end: End): void {
-    this.#run(end, async (path, name) => {
-      const { record, network, port, closed } = end;
-      if (end.isSetUp || closed.signal.aborted || name === record.device) return;
+  #setUp(endpoint: Endpoint): void {
+    this.#run(endpoint, async (path, name) => {
+      const { record, network, port, closed } = endpoint;
+      if (endpoint.isSetUp || closed.signal.aborted || name === record.device) return;
       await setUpContainer(path, {
         name,
         hasManyQueues: port.hasManyQueues,
         ...addressesOf(record, network),
       });
-      end.isSetUp = true;
-      await this.#redirect(path, end, name);
+      endpoint.isSetUp = true;
+      await this.#redirect(path, endpoint, name);
     });
   }
 
   /** Redirects DNS queries in a container to the gateway of its first network. */
-  async #redirect(path: string, end: End, device: string): Promise<void> {
-    this.#updateResolver(end);
-    const first = this.#inSandbox(end.record.sandboxKey).find(({ isSetUp }) => isSetUp);
-    if (first !== undefined && first !== end) return;
-    const upstreams = this.#upstreamsOf(end);
+  async #redirect(path: string, endpoint: Endpoint, device: string): Promise<void> {
+    this.#updateResolver(endpoint);
+    const first = this.#inSandbox(endpoint.record.sandboxKey).find(({ isSetUp }) => isSetUp);
+    if (first !== undefined && first !== endpoint) return;
+    const upstreams = this.#upstreamsOf(endpoint);
     if (upstreams === undefined) return;
     const queries = upstreams.isHostAsked ? 'container' : upstreams.servers;
-    await redirectNames(path, { queries, device, ...addressesOf(end.record, end.network) });
-    end.redirected = JSON.stringify(upstreams);
+    await redirectNames(path, {
+      queries,
+      device,
+      ...addressesOf(endpoint.record, endpoint.network),
+    });
+    endpoint.redirected = JSON.stringify(upstreams);
   }
 
-  /** Finds the servers that Docker's embedded DNS server asks in the container of an end. */
-  #upstreamsOf({ servers, record }: End): EngineUpstreams | undefined {
+  /**
+   * Returns the upstream resolvers that Docker's embedded DNS server uses in an endpoint's
+   * container.
+   */
+  #upstreamsOf({ servers, record }: Endpoint): EngineUpstreams | undefined {
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
-    // Tasks name the gateways; the engine says so later.
+    // A task's name servers are the gateways. The engine reports them only later.
     if (record.isTask) return { servers: servers ?? [], isHostAsked: false };
     return servers === undefined ? upstreams : { servers, isHostAsked: false };
   }
 
   /**
-   * Lets the gateway ask Docker's embedded DNS server if the container's queries come to the gateway. It must not where
-   * that server asks the gateway.
+   * Lets the gateway query Docker's embedded DNS server if the container's queries are redirected
+   * to the gateway. Disables this if the embedded server itself forwards to the gateway, which
+   * would loop.
    */
-  #updateResolver(end: End): void {
-    const { ownerId: containerId, record } = end;
+  #updateResolver(endpoint: Endpoint): void {
+    const { ownerId: containerId, record } = endpoint;
     const { sandboxKey, address } = record;
-    const isAsked = sandboxKey !== undefined && this.#upstreamsOf(end)?.isHostAsked === true;
-    this.#deps.resolvers.set(parseIpv4(address), isAsked ? { containerId, sandboxKey } : undefined);
+    const isQueried = sandboxKey !== undefined && this.#upstreamsOf(endpoint)?.isHostAsked === true;
+    this.#deps.resolvers.set(
+      parseIpv4(address),
+      isQueried ? { containerId, sandboxKey } : undefined,
+    );
   }
 
   /**
-   * What was set up goes with the namespace, but that may go on without this network. Setting up may be under way, or
-   * have failed half-way. In the host's namespace, where a TAP is before and after, there is nothing of it.
+   * Removes an endpoint's configuration from its container, which may keep running without this
+   * network. Also handles a setup that is in progress or failed halfway. Does nothing if the TAP is
+   * in the host's namespace, which holds no such configuration.
    */
-  #clear(end: End): void {
-    this.#run(end, async (path, name) => {
-      const { record, network } = end;
+  #clear(endpoint: Endpoint): void {
+    this.#run(endpoint, async (path, name) => {
+      const { record, network } = endpoint;
       if (name === record.device) return;
       await clearContainer(path, addressesOf(record, network));
       const next = this.#inSandbox(record.sandboxKey).find(({ isSetUp }) => isSetUp);
@@ -274,28 +307,31 @@ export class ContainerEndpoints implements EndpointDevices {
     });
   }
 
-  #inSandbox(sandboxKey: string | undefined): readonly End[] {
-    return [...this.#ends.values()].filter(
+  #inSandbox(sandboxKey: string | undefined): readonly Endpoint[] {
+    return [...this.#endpoints.values()].filter(
       ({ record }) => sandboxKey !== undefined && record.sandboxKey === sandboxKey,
     );
   }
 
-  /** Does something in the namespace that an end's TAP is in, as long as that exists. */
-  #run(end: End, act: (netnsPath: string, device: string) => Promise<void>): void {
+  /**
+   * Queues an operation in the network namespace of an endpoint's TAP. Skips the operation if the
+   * namespace no longer exists.
+   */
+  #run(endpoint: Endpoint, act: (netnsPath: string, device: string) => Promise<void>): void {
     let namespace = -1;
     try {
-      // At once: the descriptor of the TAP may be closed when its turn comes.
-      namespace = openTapNamespace(end.port.fd);
+      // Open the namespace now: the TAP's descriptor may be closed before the operation runs.
+      namespace = openTapNamespace(endpoint.port.fd);
     } catch {
-      return; // the TAP is gone, and its namespace with it
+      return; // The TAP and its namespace no longer exist.
     }
     const fd = namespace;
-    const name = tapName(end.port.fd) ?? end.record.device;
-    end.work = end.work
+    const name = tapName(endpoint.port.fd) ?? endpoint.record.device;
+    endpoint.work = endpoint.work
       .then(() => act(`/proc/${process.pid}/fd/${fd}`, name))
       .catch((error: unknown) => {
-        if (end.closed.signal.aborted) return; // the container ended meanwhile
-        const fields = { endpoint: end.record.id, error: String(error) };
+        if (endpoint.closed.signal.aborted) return; // The container exited in the meantime.
+        const fields = { endpoint: endpoint.record.id, error: String(error) };
         this.#deps.log.warn(fields, 'a container could not be set up');
       })
       .finally(() => close(fd));

@@ -25,50 +25,53 @@ import { ContainerEndpoints } from './container-endpoints.ts';
 import { ContainerResolvers } from './container-resolvers.ts';
 import { EngineTaskNetworks, type TaskNetworks } from './container-tasks.ts';
 
-/** What {@link ContainerNetworks} works with. */
 export interface ContainerNetworksDeps {
   readonly log: Log;
   readonly random: Random;
   readonly engine: HostEngine;
   readonly ports: EndpointPorts;
-  /** Networks as the managers said last. */
+  /** Returns the networks of the latest assignments. */
   readonly networks: () => readonly NetworkAssignment[];
-  /** Returns the id of the cluster's last recovery; undefined if there was none. */
+  /** Returns the id of the cluster's last recovery, or undefined if there was none. */
   readonly recoveryId: () => string | undefined;
-  /** Asks managers. */
+  /** Sends an address request to a manager. */
   readonly addresses: (request: AddressRequest) => Promise<AddressResponse>;
   readonly network: (request: NetworkRequest) => Promise<NetworkAssignment>;
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** The task of this node that is to have an address. */
+  /** Returns the endpoint of the local task to which an address is assigned, if any. */
   readonly expected: (networkId: string, address: string) => ExpectedEndpoint | undefined;
   readonly taskState: (taskId: string) => EndpointState;
-  /** The DNS server on the gateways of networks; undefined if there is none. */
+  /** DNS server on the networks' gateways. Undefined if this node serves no DNS. */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
 }
 
-/** How long this node may take to hear of a network that a manager has made for it. */
-const HEAR_MS_MAX = 10_000;
+/** Timeout for a network that this node requested to appear in the node's assignments. */
+const ASSIGNMENT_TIMEOUT_MS = 10_000;
 
 /**
- * Networks of this host's engine that stand for networks of the cluster, with the containers on them: what the
- * engine asks of its driver, what it tells, and what an earlier agent has left.
+ * Networks of this host's engine that represent cluster networks, and the containers attached to
+ * them. Serves the engine's network driver requests, watches engine events, and restores the
+ * previous agent's state.
  */
 export class ContainerNetworks {
-  /** Docker's embedded DNS servers in containers on networks of the cluster. */
+  /** Docker's embedded DNS servers in the containers attached to cluster networks. */
   readonly resolvers: ContainerResolvers;
   readonly #deps: ContainerNetworksDeps;
   readonly #file: SavedValue<DriverRecords>;
   readonly #leases: AddressLeases;
-  readonly #ends: ContainerEndpoints;
-  readonly #book: DriverState;
+  readonly #endpoints: ContainerEndpoints;
+  readonly #state: DriverState;
   readonly #resolver: NetworkResolver;
   readonly #driver: NetworkDriver;
   readonly #forTasks: EngineTaskNetworks;
   readonly #follower: EngineFollower;
   readonly #engineNames: EngineNames;
   #unfollow = async (): Promise<void> => {};
-  /** Who waits to hear of a network. BOUNDED by requests of the engine. */
-  readonly #hearing = new Set<() => void>();
+  /**
+   * Callbacks that wait for a network to appear in the assignments. BOUNDED by the engine's
+   * requests.
+   */
+  readonly #waiters = new Set<() => void>();
 
   private constructor(deps: ContainerNetworksDeps, stateDir: string, records: DriverRecords) {
     this.#deps = deps;
@@ -89,7 +92,7 @@ export class ContainerNetworks {
       wanted: () => this.resolvers.containers,
       changed: (names) => this.resolvers.setEngineNames(names),
     });
-    this.#ends = new ContainerEndpoints({
+    this.#endpoints = new ContainerEndpoints({
       log,
       ports,
       mtuBytes: deps.mtuBytes,
@@ -120,16 +123,20 @@ export class ContainerNetworks {
       },
     });
     const parts = { log, book, pools, resolver: this.#resolver, saved };
-    const both = { leases: this.#leases, ends: this.#ends };
+    const both = { leases: this.#leases, ends: this.#endpoints };
     const canHave = (network: NetworkAssignment) => canHaveIpv6(deps.mtuBytes(network));
     this.#driver = new NetworkDriver({ ...parts, ...both, expected, canHaveIpv6: canHave });
     const { client } = engine;
     this.#follower = new EngineFollower({ ...parts, ...both, client, driver: this.#driver });
-    this.#book = book;
+    this.#state = book;
     this.#forTasks = new EngineTaskNetworks({ log, client, book });
   }
 
-  /** Reads what an earlier agent has left. @throws {Error} if a file is damaged */
+  /**
+   * Loads the state that the previous agent saved.
+   *
+   * @throws {Error} if a file is damaged
+   */
   static async recall(deps: ContainerNetworksDeps, stateDir: string): Promise<ContainerNetworks> {
     const file = new SavedValue(driverFileIn(stateDir), () => undefined);
     const saved = await file.read();
@@ -142,34 +149,39 @@ export class ContainerNetworks {
     return networks;
   }
 
-  /** What the engine's requests are answered by. */
+  /** Network driver that serves the engine's requests. */
   get driver(): NetworkDriver {
     return this.#driver;
   }
 
-  /** Ids of the addresses that this node has leased. */
+  /** Address leases that this node holds. */
   get leases(): AddressLeases {
     return this.#leases;
   }
 
-  /** Those of the engine that tasks of this node are on. */
+  /** Engine networks to which this node's tasks attach. */
   get forTasks(): TaskNetworks {
     return this.#forTasks;
   }
 
-  /** Id of the cluster's network that one of the engine stands for; undefined if it stands for none. */
+  /**
+   * Returns the id of the cluster network that an engine network represents, or undefined if it
+   * represents none.
+   */
   clusterNetworkOf(engineNetworkId: string): string | undefined {
-    return this.#book.networks.get(engineNetworkId)?.clusterId;
+    return this.#state.networks.get(engineNetworkId)?.clusterId;
   }
 
-  /** Serves the endpoints that an earlier agent served, as far as their TAPs can be reached without the engine. */
+  /** Reopens the previous agent's endpoints whose TAPs are reachable without the engine. */
   async restore(): Promise<void> {
-    const joined = [...this.#book.endpoints.values()].filter((one) => one.sandboxKey !== undefined);
+    const joined = [...this.#state.endpoints.values()].filter(
+      (one) => one.sandboxKey !== undefined,
+    );
     for (const endpoint of joined) {
       const network = this.#deps.networks().find(({ id }) => id === endpoint.clusterId);
       if (network === undefined) continue;
       try {
-        await this.#ends.reopen(endpoint, network);
+        await this.#endpoints.reopen(endpoint, network);
       } catch (error) {
         const fields = { endpoint: endpoint.id, error: String(error) };
         this.#deps.log.warn(fields, 'a container has no network');
@@ -177,9 +189,9 @@ export class ContainerNetworks {
     }
   }
 
-  /** Follows the engine from now on. */
+  /** Starts watching the engine's events. */
   start(): void {
-    this.#leases.use(this.#book.clusterIds());
+    this.#leases.use(this.#state.clusterIds());
     const follower = this.#follower;
     const { watcher } = this.#deps.engine;
     const unfollow = watcher.follow({
@@ -201,28 +213,37 @@ export class ContainerNetworks {
     };
   }
 
-  /** The managers have said something else of networks. */
+  /**
+   * Wakes the requests that wait for a network, and updates the leases. Called when the assigned
+   * networks change.
+   */
   networksChanged(): void {
-    for (const hear of this.#hearing) hear();
+    for (const check of this.#waiters) check();
     void this.#leases.tend();
   }
 
-  /** A manager answers. */
+  /** Updates the address leases. Called when a manager becomes reachable. */
   managerAnswers(): void {
     void this.#leases.tend();
   }
 
-  /** Lets go of everything: containers go on, for the next agent. */
+  /**
+   * Stops watching the engine and closes the leases. Containers keep their interfaces for the next
+   * agent.
+   */
   async close(): Promise<void> {
     await this.#unfollow();
     await this.#leases.close();
-    this.#ends.letGo();
+    this.#endpoints.detach();
   }
 
-  /** Forgets everything: this host is in no cluster any more. Containers lose these networks. */
+  /**
+   * Removes all endpoints, leases and saved state when this host leaves its cluster. Containers
+   * lose their cluster networks.
+   */
   async remove(): Promise<void> {
     await this.#unfollow();
-    for (const endpoint of [...this.#book.endpoints.values()]) {
+    for (const endpoint of [...this.#state.endpoints.values()]) {
       await this.#driver.removeEndpoint(endpoint);
     }
     await this.#leases.remove();
@@ -249,13 +270,16 @@ export class ContainerNetworks {
 
   async #request(request: NetworkRequest): Promise<NetworkAssignment> {
     const { id } = await this.#deps.network(request);
-    return await this.#heardOf(id);
+    return await this.#whenAssigned(id);
   }
 
-  /** A network is of no use before the packet threads know it. */
-  #heardOf(id: string): Promise<NetworkAssignment> {
+  /**
+   * Waits until a network appears in the assignments. A network is unusable until the packet
+   * threads know it.
+   */
+  #whenAssigned(id: string): Promise<NetworkAssignment> {
     return new Promise((resolve, reject) => {
-      const hear = (): void => {
+      const check = (): void => {
         const network = this.#deps.networks().find((one) => one.id === id);
         if (network === undefined) return;
         end();
@@ -263,18 +287,26 @@ export class ContainerNetworks {
       };
       const timer = setTimeout(() => {
         end();
-        reject(new Error('the manager has made the network, and does not tell of it: try again'));
-      }, HEAR_MS_MAX);
+        reject(
+          new Error(
+            'the manager created the network but has not assigned it to this node: try again',
+          ),
+        );
+      }, ASSIGNMENT_TIMEOUT_MS);
       const end = (): void => {
         clearTimeout(timer);
-        this.#hearing.delete(hear);
+        this.#waiters.delete(check);
       };
-      this.#hearing.add(hear);
-      hear();
+      this.#waiters.add(check);
+      check();
     });
   }
 
-  /** A path of the engine as one of this process. @throws {EngineError} if the engine is away */
+  /**
+   * Translates a path in the engine's mount namespace to a path that this process can open.
+   *
+   * @throws {EngineError} if the engine is unreachable
+   */
   enginePath(path: string): string {
     return pathInEngine(enginePid(this.#deps.engine.client.socketPath), path);
   }

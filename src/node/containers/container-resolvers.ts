@@ -7,54 +7,61 @@ import type { Names } from '../names/names.ts';
 /** Docker's embedded DNS server in a container. */
 export interface ContainerResolver {
   readonly containerId: string;
-  /** The container's network namespace, as a path of the engine. */
+  /** Path of the container's network namespace, as the engine sees it. */
   readonly sandboxKey: string;
 }
 
-/** Dependencies of {@link ContainerResolvers}. */
 export interface ContainerResolversDeps {
-  /** The DNS server on the gateways of networks; undefined if there is none. */
+  /** DNS server on the networks' gateways. Undefined if this node serves no DNS. */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
-  /** Returns the engine's version of the Docker API; undefined if it has not answered yet. */
+  /** Returns the engine's Docker API version, or undefined if the engine has not responded yet. */
   readonly apiVersion: () => string | undefined;
-  /** Returns a path of the engine as one of this process. @throws {Error} if the engine is away */
+  /**
+   * Translates a path in the engine's mount namespace to a path that this process can open.
+   *
+   * @throws {Error} if the engine is unreachable
+   */
   readonly enginePath: (path: string) => string;
-  /** Told that {@link ContainerResolvers.containers} has changed. */
+  /** Called when {@link ContainerResolvers.containers} changes. */
   readonly containersChanged: () => void;
-  /** Saves {@link ContainerResolvers.records}, soon. */
+  /** Schedules a save of {@link ContainerResolvers.records}. */
   readonly save: () => void;
 }
 
-/** Docker's embedded DNS servers in containers of this host, for the DNS server on the gateways. */
+/**
+ * Registry of Docker's embedded DNS servers in this host's containers. The DNS server on the
+ * gateways forwards unknown names to these servers.
+ */
 export class ContainerResolvers {
   readonly #deps: ContainerResolversDeps;
   readonly #lastApiVersion: string | undefined;
-  /** Resolvers, keyed by the text of the container's address on a network. BOUNDED by the containers. */
+  /** Resolvers, keyed by the container's overlay address as text. BOUNDED by the containers. */
   readonly #resolvers = new Map<string, ContainerResolver & { readonly address: Ip }>();
-  /** Names on the engine's own networks, by the container's id. BOUNDED by the containers. */
+  /** DNS names on the engine's own networks, keyed by container id. BOUNDED by the containers. */
   #engineNames: ReadonlyMap<string, readonly string[]>;
 
-  /** @param records - Of the last agent. */
+  /** @param records - State that the previous agent saved. */
   constructor(deps: ContainerResolversDeps, { apiVersion, engineNames = {} }: ResolverRecords) {
     this.#deps = deps;
     this.#lastApiVersion = apiVersion;
     this.#engineNames = new Map(Object.entries(engineNames));
   }
 
-  /** State for the next agent. */
+  /** State to save for the next agent. */
   get records(): ResolverRecords {
     return { apiVersion: this.#apiVersion, engineNames: Object.fromEntries(this.#engineNames) };
   }
 
-  /** Ids of the containers that have resolvers here. */
+  /** Ids of the containers whose embedded DNS server is registered. */
   get containers(): ReadonlySet<string> {
     return new Set([...this.#resolvers.values()].map(({ containerId }) => containerId));
   }
 
   /**
-   * Finds where containers that name no servers themselves ask for names that the engine does not know.
+   * Returns the engine's default upstream resolvers. Containers without name servers of their own
+   * use these for names that the engine does not know.
    *
-   * @returns undefined if the gateways answer no DNS queries, or the engine is not known yet
+   * @returns undefined if the gateways serve no DNS, or the engine's API version is not known yet
    */
   upstreams(): EngineUpstreams | undefined {
     const { names, enginePath } = this.#deps;
@@ -70,34 +77,40 @@ export class ContainerResolvers {
   }
 
   /**
-   * Lets the gateways ask the embedded DNS server of the container at `address` for names that weft does not know;
-   * undefined ends that.
+   * Registers the embedded DNS server of the container at `address`, or unregisters it if
+   * `resolver` is undefined. The gateways query this server for names that weft does not know.
    */
   set(address: Ip, resolver: ContainerResolver | undefined): void {
     const key = formatIp(address);
     const before = this.#resolvers.get(key)?.containerId;
     if (resolver !== undefined) {
       this.#resolvers.set(key, { ...resolver, address });
-      this.#tell(address, resolver);
+      this.#register(address, resolver);
     } else if (this.#resolvers.delete(key)) {
       this.#deps.names?.setEngineResolver(address, undefined);
     }
     if (before !== resolver?.containerId) this.#deps.containersChanged();
   }
 
-  /** Finds the namespaces of all containers anew: the engine has another process. */
+  /**
+   * Resolves the namespace paths of all containers again, because the paths change when the engine
+   * restarts.
+   */
   refresh(): void {
-    for (const resolver of this.#resolvers.values()) this.#tell(resolver.address, resolver);
+    for (const resolver of this.#resolvers.values()) this.#register(resolver.address, resolver);
   }
 
-  /** Replaces the names on the engine's own networks, by the id of each container that is on some. */
+  /**
+   * Replaces the DNS names on the engine's own networks. `names` is keyed by the id of each
+   * container on such a network.
+   */
   setEngineNames(names: ReadonlyMap<string, readonly string[]>): void {
     const before = this.#engineNames;
     this.#engineNames = names;
     for (const resolver of this.#resolvers.values()) {
       const { containerId, address } = resolver;
       if (before.get(containerId)?.join() !== names.get(containerId)?.join()) {
-        this.#tell(address, resolver);
+        this.#register(address, resolver);
       }
     }
     this.#deps.save();
@@ -107,14 +120,17 @@ export class ContainerResolvers {
     return this.#deps.apiVersion() ?? this.#lastApiVersion;
   }
 
-  #tell(address: Ip, { containerId, sandboxKey }: ContainerResolver): void {
+  #register(address: Ip, { containerId, sandboxKey }: ContainerResolver): void {
     this.#deps.names?.setEngineResolver(address, {
       netnsPath: this.#namespaceOf(sandboxKey),
       engineNames: this.#engineNames.get(containerId) ?? [],
     });
   }
 
-  /** Returns a path that leads nowhere while the engine is away, and its DNS servers with it. */
+  /**
+   * Returns the path of a container's network namespace. Returns a nonexistent path while the
+   * engine is down, because its embedded DNS servers are down too.
+   */
   #namespaceOf(sandboxKey: string): string {
     try {
       return this.#deps.enginePath(sandboxKey);

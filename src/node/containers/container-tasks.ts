@@ -13,33 +13,50 @@ import { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import type { ReadContent } from '../../runtime/task-confinement.ts';
 import type { HostEngine } from '../common/shared-deps.ts';
 
-/** Makes this node's engine know networks of the cluster, for tasks of this node. */
+/** Provider of the engine networks that represent cluster networks for this node's tasks. */
 export interface TaskNetworks {
-  /** @returns what the engine calls it. @throws {Error} a sentence, if it cannot know it */
+  /**
+   * Creates the engine network for a cluster network, unless a suitable one exists.
+   *
+   * @returns the engine's name for the network
+   * @throws {Error} with a message for the user, if the engine cannot create the network
+   */
   ensure(network: NetworkAssignment): Promise<string>;
-  /** No task of this node needs it any more. */
+  /** Releases a network that no task of this node needs any more. */
   release(networkId: string): Promise<void>;
 }
 
-/** What {@link dockerRuntime} works with. */
 export interface DockerTasksDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly engine: HostEngine;
   readonly networks: TaskNetworks;
-  /** The network with this id, as the manager assigned it. */
+  /** Returns the assigned network with this id. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   readonly content: ReadContent;
 }
 
-/** Whose tasks they are, and where their files are put, as the engine sees it. */
+/**
+ * Cluster and node that own the tasks, and the directory for the tasks' files as the engine sees
+ * it.
+ */
 export interface DockerTasksOptions {
   readonly clusterId: string;
   readonly nodeId: string;
   readonly filesDirectory: string;
 }
 
-/** The runtime that runs this node's tasks as containers of its engine. */
+export interface EngineTaskNetworksDeps {
+  readonly log: Log;
+  readonly client: Pick<EngineClient, 'networks' | 'createNetwork' | 'removeNetwork'>;
+  /** Mapping from engine networks to the cluster networks that they represent. */
+  readonly book: Pick<DriverState, 'networks'>;
+}
+
+/** Label on the engine networks that the agent created for tasks and later removes. */
+const TASK_NETWORK_LABEL = 'weft.made-for-tasks';
+
+/** Creates the runtime that runs this node's tasks as containers of its engine. */
 export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions): DockerRuntime {
   const { clock, log, engine, content } = deps;
   const { client, watcher } = engine;
@@ -57,7 +74,8 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
           if (network === undefined) {
             throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
           }
-          // The engine's resolver asks by IPv4 alone, and would leave others to the container itself.
+          // Pass only the IPv4 gateway. Docker's embedded DNS server forwards over IPv4 only and
+          // would leave an IPv6 name server to the container.
           const name = await deps.networks.ensure(network);
           return { name, nameservers: [network.gateway] };
         },
@@ -69,7 +87,7 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
         try {
           return pathInEngine(pid(), '/proc');
         } catch {
-          return undefined; // the engine is away
+          return undefined; // The engine is unreachable.
         }
       },
     },
@@ -77,21 +95,13 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
   );
 }
 
-/** What {@link EngineTaskNetworks} work with. */
-export interface EngineTaskNetworksDeps {
-  readonly log: Log;
-  readonly client: Pick<EngineClient, 'networks' | 'createNetwork' | 'removeNetwork'>;
-  /** Which of the engine's networks stand for which of the cluster's. */
-  readonly book: Pick<DriverState, 'networks'>;
-}
-
-/** A label of networks of the engine that the agent has made for tasks, and removes. */
-const OURS_LABEL = 'weft.made-for-tasks';
-
-/** Networks of the engine that tasks of this node are on: those that are there, and what is made where there is none. */
+/**
+ * Engine networks to which this node's tasks attach. Reuses a suitable existing network or creates
+ * one.
+ */
 export class EngineTaskNetworks implements TaskNetworks {
   readonly #deps: EngineTaskNetworksDeps;
-  /** Networks that are being made for tasks, by the cluster's id. BOUNDED by the cluster's networks. */
+  /** Pending network creations, keyed by cluster network id. BOUNDED by the cluster's networks. */
   readonly #ensuring = new Map<string, Promise<string>>();
 
   constructor(deps: EngineTaskNetworksDeps) {
@@ -99,10 +109,10 @@ export class EngineTaskNetworks implements TaskNetworks {
   }
 
   /**
-   * Makes the engine know a network, for tasks of this node. Repeatable.
+   * Creates the engine network for a cluster network, unless a suitable one exists. Idempotent.
    *
-   * @returns what the engine calls it
-   * @throws {Error} with a sentence, if it does not
+   * @returns the engine's name for the network
+   * @throws {Error} with a message for the user, if the engine cannot create the network
    */
   ensure(network: NetworkAssignment): Promise<string> {
     const pending = this.#ensuring.get(network.id);
@@ -112,21 +122,24 @@ export class EngineTaskNetworks implements TaskNetworks {
     return made;
   }
 
-  /** No task of this node needs a network any more: it goes from the engine, if it was made for tasks. */
+  /**
+   * Removes a network that no local task needs from the engine, if the agent created the network
+   * for tasks.
+   */
   async release(networkId: string): Promise<void> {
     const { client } = this.#deps;
-    for (const { id, labels } of await this.#standingFor(networkId)) {
-      if (labels[OURS_LABEL] === undefined) continue;
+    for (const { id, labels } of await this.#engineNetworksOf(networkId)) {
+      if (labels[TASK_NETWORK_LABEL] === undefined) continue;
       await client.removeNetwork(id).catch((error: unknown) => {
         const fields = { networkId, error: String(error) };
-        this.#deps.log.info(fields, 'a network that was made for tasks stays: containers use it');
+        this.#deps.log.info(fields, 'cannot remove a task network: containers still use it');
       });
     }
   }
 
   async #ensure(network: NetworkAssignment): Promise<string> {
-    const standing = await this.#standingFor(network.id);
-    const known = standing.find((one) => this.#takesTasks(one, network));
+    const candidates = await this.#engineNetworksOf(network.id);
+    const known = candidates.find((one) => this.#suitsTasks(one, network));
     if (known !== undefined) return known.name;
     const { subnet, gateway, subnet6, gateway6 } = network;
     const name = await this.#nameForTasks(network);
@@ -143,30 +156,34 @@ export class EngineTaskNetworks implements TaskNetworks {
       ipam: { driver: DRIVER_NAME, options, config },
       internal: network.internal ?? false,
       ipv6: subnet6 !== undefined,
-      labels: { [OURS_LABEL]: 'true' },
+      labels: { [TASK_NETWORK_LABEL]: 'true' },
     });
     return name;
   }
 
   /**
-   * Whether tasks can be on a network of the engine: it lets nobody choose an address on one whose subnet
-   * was not given (moby `daemon/container_operations.go`), and what is internal there alone has no way out.
+   * Checks whether tasks can attach to an engine network. The engine allows static addresses only
+   * on networks created with an explicit subnet (moby `daemon/container_operations.go`). The
+   * `internal` flag must match the cluster network's, or tasks could lose external connectivity.
    */
-  #takesTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
-    if (labels[OURS_LABEL] !== undefined) return true; // also if what was asked is not remembered
+  #suitsTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
+    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // Holds even if the creation options were lost.
     const asked = this.#deps.book.networks.get(id)?.asked;
     const hasSubnets =
       asked?.subnet !== undefined && (network.subnet6 === undefined || asked.subnet6 !== undefined);
     return hasSubnets && internal === (network.internal ?? false);
   }
 
-  /** Its name in the cluster, unless a network that tasks cannot be on has that name here. */
+  /**
+   * Returns the name for a new engine network: the cluster network's name, plus `.tasks` if that
+   * name is taken.
+   */
   async #nameForTasks({ name }: NetworkAssignment): Promise<string> {
     const networks = await this.#deps.client.networks(() => true);
     return networks.some((one) => one.name === name) ? `${name}.tasks` : name;
   }
 
-  async #standingFor(clusterId: string): Promise<readonly EngineNetwork[]> {
+  async #engineNetworksOf(clusterId: string): Promise<readonly EngineNetwork[]> {
     const networks = await this.#deps.client.networks(isOurDriver);
     return networks.filter(({ id }) => this.#deps.book.networks.get(id)?.clusterId === clusterId);
   }

@@ -15,63 +15,97 @@ import {
   type WantedInterface,
 } from './discovered-interfaces.ts';
 
-/** After an interface could not be made, if nothing changes before. */
-const RETRY_MS = 2_000;
+/** Delay before retrying a failed interface creation. Any change triggers the retry earlier. */
+const RETRY_DELAY_MS = 2_000;
 
-/** What is known of a labelled container, for the next agent. */
+/** Saved state of a discovered container, for the next agent. */
 export interface DiscoveredRecord {
   readonly id: string;
   readonly membership?: Membership;
-  /** Its process that listens on its ports. */
+  /** PID of the container's process, once that process listens on its ports. */
   readonly listeningPid?: number;
-  /** The interface that this agent has added to it. */
+  /** Interface that the agent added to the container. */
   readonly made?: AddedInterface;
 }
 
-/** A container with labels of weft, as operators see it. */
+/** Status of a discovered container, for operators. */
 export interface DiscoveredStatus {
   readonly id: string;
   readonly name: string;
-  /** Undefined if its labels cannot be read. */
+  /** Name of the container's service. Undefined if the container's labels are invalid. */
   readonly service: string | undefined;
   readonly network: string | undefined;
-  /** The one that this agent gave it; undefined if it has none of this agent. */
+  /** Address that the agent gave the container. Undefined if the agent added no interface. */
   readonly address: string | undefined;
   readonly state: 'refused' | 'waiting' | Membership['state'];
-  /** What is in the way of what its labels ask for; empty if nothing is. */
+  /**
+   * Problems that prevent the agent from applying the container's labels. Empty if there are none.
+   */
   readonly problems: readonly string[];
 }
 
-/** What {@link DiscoveredEndpoints} works with. */
 export interface DiscoveredEndpointsDeps {
   readonly log: Log;
-  /** Containers whose labels name a service; undefined while the engine has not told of them. */
+  /**
+   * Returns the containers whose labels name a service, or undefined until the engine has listed
+   * them.
+   */
   readonly containers: () => readonly SeenContainer[] | undefined;
   readonly surroundings: () => LabelSurroundings;
   readonly ports: Pick<EndpointPorts, 'join' | 'describe' | 'has'>;
   readonly interfaces: Pick<DiscoveredInterfaces, 'make' | 'reopen' | 'remove'>;
-  /** Resolves when a container takes flows of its service, which come to these TCP ports. */
+  /** Waits until a container is ready to accept its service's flows on the given TCP ports. */
   readonly listening: (
     container: SeenContainer,
     serviceId: string,
     ports: readonly number[],
   ) => Promise<void>;
-  /** Keeps what the next agent needs; a failure is not told here. */
+  /** Saves the records for the next agent. Never rejects. */
   readonly save: (records: readonly DiscoveredRecord[]) => Promise<void>;
-  /** Told that {@link DiscoveredEndpoints.reports} is another. */
+  /** Called when {@link DiscoveredEndpoints.reports} changes. */
   readonly reported: () => void;
 }
 
+/** Length of a short container id, as Docker displays it. */
+const SHORT_ID_CHARS = 12;
+
+/** Desired and observed state of one discovered container. */
+interface DiscoveredEntry {
+  /**
+   * Container as last seen. Undefined once the container has stopped or its labels no longer apply.
+   */
+  seen: SeenContainer | undefined;
+  placement: LabelPlacement | undefined;
+  made: AddedInterface | undefined;
+  isWorking: boolean;
+  /** Error message of the last failed attempt to create or remove the container's interface. */
+  failure: string | undefined;
+  retry: NodeJS.Timeout | undefined;
+  /** PID of the container process for which the readiness check was started. */
+  awaitedPid: number | undefined;
+  listeningPid: number | undefined;
+  /** Problems that were last logged for the container. */
+  loggedProblems: string | undefined;
+}
+
+/** Placement of a container that is a member of a service. */
+type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
+
 /**
- * Containers of the engine as parts of the services that their labels name: whatever changes - a container,
- * the services and networks of the cluster - this brings interfaces and announcements to what follows from
- * it. One that the engine has put on the network is only described anew; others get an interface there.
+ * Reconciler for the endpoints of discovered containers.
+ *
+ * Updates interfaces and announcements whenever a container, service or network changes. If the
+ * engine already attached a container to the network, only the endpoint's description changes. Any
+ * other container gets a new interface on the network.
  */
 export class DiscoveredEndpoints {
   readonly #deps: DiscoveredEndpointsDeps;
-  /** By id of the container. BOUNDED by the containers that are followed, and those that are being left. */
+  /**
+   * Entries, keyed by container id. BOUNDED by the watched containers plus those still being
+   * cleaned up.
+   */
   readonly #entries = new Map<string, DiscoveredEntry>();
-  /** What the manager does not do for containers of this node. BOUNDED by the manager. */
+  /** Label requests of this node's containers that the manager refused. BOUNDED by the manager. */
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
   #saved = '[]';
@@ -82,8 +116,8 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Takes over what an earlier agent has made, as it was, until the engine tells more. What is gone with its
-   * container is given up.
+   * Restores the previous agent's interfaces and memberships, which apply until the engine lists
+   * its containers. Releases the interfaces of containers that no longer exist.
    */
   async restore(records: readonly DiscoveredRecord[]): Promise<void> {
     for (const { id, membership, listeningPid, made } of records) {
@@ -95,14 +129,17 @@ export class DiscoveredEndpoints {
         await this.#deps.interfaces.reopen(made);
       } catch (error) {
         const fields = { container: made.name, error: String(error) };
-        this.#deps.log.info(fields, 'interface of a labelled container is gone');
+        this.#deps.log.info(fields, 'interface of a discovered container is gone');
         entry.made = undefined;
         await this.#deps.interfaces.remove(made);
       }
     }
   }
 
-  /** Containers, services, networks or what the engine has of them may be others. */
+  /**
+   * Reconciles all discovered containers. Called when containers, services, cluster networks or
+   * engine networks may have changed.
+   */
   changed(): void {
     const containers = this.#deps.containers();
     if (containers === undefined || this.#isClosed) return;
@@ -122,28 +159,31 @@ export class DiscoveredEndpoints {
       const entry = this.#entries.get(id);
       if (entry !== undefined) Object.assign(entry, { seen: undefined, placement: undefined });
     }
-    for (const [id, entry] of this.#entries) this.#settle(id, entry);
-    this.#keep();
+    for (const [id, entry] of this.#entries) this.#reconcile(id, entry);
+    this.#reportAndSave();
   }
 
-  /** What the manager does not do of what labels ask for. */
+  /** Records and logs the label requests that the manager refused. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#refusals = refusals;
-    for (const [id, entry] of this.#entries) this.#say(id, entry);
+    for (const [id, entry] of this.#entries) this.#logProblems(id, entry);
   }
 
-  /** What the manager is told of; undefined while the engine has not told of its containers. */
+  /**
+   * Discovered containers to report to the manager. Undefined until the engine has listed its
+   * containers.
+   */
   get reports(): readonly DiscoveredContainer[] | undefined {
     if (this.#deps.containers() === undefined) return undefined;
     return [...this.#entries].flatMap(([id, entry]): DiscoveredContainer[] => {
       const { placement } = entry;
       if (placement === undefined || placement.kind === 'refused') return [];
       const { report } = placement;
-      return [{ ...report, serves: report.serves && this.#isThere(id, entry) }];
+      return [{ ...report, serves: report.serves && this.#isServing(id, entry) }];
     });
   }
 
-  /** All of them, for operators. */
+  /** Status of every discovered container, for operators. */
   get status(): readonly DiscoveredStatus[] {
     return [...this.#entries].flatMap(([id, entry]): DiscoveredStatus[] => {
       const { seen, placement, made } = entry;
@@ -163,7 +203,7 @@ export class DiscoveredEndpoints {
     });
   }
 
-  /** Whether this agent has given an address of a network to a container. */
+  /** Checks whether the agent gave this address on this network to a discovered container. */
   isUsed(networkId: string, address: string): boolean {
     for (const { made } of this.#entries.values()) {
       if (made?.networkId === networkId && made.address === address) return true;
@@ -171,7 +211,10 @@ export class DiscoveredEndpoints {
     return false;
   }
 
-  /** Takes all interfaces away: this node leaves its cluster. */
+  /**
+   * Removes the interfaces that the agent added to containers. Called when this node leaves its
+   * cluster.
+   */
   async removeAll(): Promise<void> {
     this.close();
     for (const [id, { made }] of this.#entries) {
@@ -182,29 +225,32 @@ export class DiscoveredEndpoints {
     await this.#deps.save([]);
   }
 
-  /** Changes nothing any more; what was made stays for the next agent. */
+  /** Stops reconciling. Leaves the interfaces in place for the next agent. */
   close(): void {
     this.#isClosed = true;
     for (const { retry } of this.#entries.values()) clearTimeout(retry);
   }
 
-  /** Brings what is said of a container, and its interface, to what they are to be. */
-  #settle(id: string, entry: DiscoveredEntry): void {
+  /** Brings a container's announced membership and its interface to the desired state. */
+  #reconcile(id: string, entry: DiscoveredEntry): void {
     this.#awaitPorts(id, entry);
     const { placement } = entry;
     const membership = placement?.kind === 'member' ? membershipOf(entry, placement) : undefined;
     this.#deps.ports.join(id, membership);
     this.#rename(entry);
-    this.#say(id, entry);
-    if (!entry.isWorking) void this.#work(id, entry);
+    this.#logProblems(id, entry);
+    if (!entry.isWorking) void this.#reconcileInterface(id, entry);
   }
 
-  /** One thing after the other, until the interface is as it is to be. */
-  async #work(id: string, entry: DiscoveredEntry): Promise<void> {
+  /**
+   * Removes and creates a container's interface, one step at a time, until it matches the desired
+   * state.
+   */
+  async #reconcileInterface(id: string, entry: DiscoveredEntry): Promise<void> {
     entry.isWorking = true;
     clearTimeout(entry.retry);
     while (!this.#isClosed) {
-      const wanted = wantedOf(entry);
+      const wanted = desiredInterfaceOf(entry);
       const { made } = entry;
       if (isSamePlace(wanted, made)) break;
       try {
@@ -213,19 +259,19 @@ export class DiscoveredEndpoints {
           await this.#deps.interfaces.remove(made);
         } else if (wanted !== undefined) {
           entry.made = await this.#deps.interfaces.make(wanted);
-          // Its container may have got another name meanwhile.
+          // The container may have been renamed while its interface was being created.
           this.#rename(entry);
         }
         entry.failure = undefined;
       } catch (error) {
         entry.failure = error instanceof Error ? error.message : String(error);
-        this.#say(id, entry);
-        if (isSamePlace(wanted, wantedOf(entry))) {
-          entry.retry = setTimeout(() => this.#settle(id, entry), RETRY_MS);
+        this.#logProblems(id, entry);
+        if (isSamePlace(wanted, desiredInterfaceOf(entry))) {
+          entry.retry = setTimeout(() => this.#reconcile(id, entry), RETRY_DELAY_MS);
           break;
         }
       }
-      this.#keep();
+      this.#reportAndSave();
     }
     entry.isWorking = false;
     if (entry.made === undefined && entry.placement === undefined) this.#forget(id, entry);
@@ -236,7 +282,7 @@ export class DiscoveredEndpoints {
     if (this.#entries.get(id) === entry) this.#entries.delete(id);
   }
 
-  /** A container gets its first flow when it is ready on the TCP ports that its label says. */
+  /** Delays a container's first flow until the container is ready on the TCP ports in its label. */
   #awaitPorts(id: string, entry: DiscoveredEntry): void {
     const { seen, placement } = entry;
     if (seen === undefined || placement?.kind !== 'member') return;
@@ -252,13 +298,16 @@ export class DiscoveredEndpoints {
     void this.#deps.listening(seen, placement.serviceId, targets).then(() => {
       if (this.#isClosed || entry.awaitedPid !== pid) return;
       entry.listeningPid = pid;
-      this.#settle(id, entry);
-      this.#keep();
+      this.#reconcile(id, entry);
+      this.#reportAndSave();
     });
   }
 
-  /** Whether flows reach it: it has its end on the network, and takes them there. */
-  #isThere(id: string, entry: DiscoveredEntry): boolean {
+  /**
+   * Checks whether flows can reach a container: it must be active and have an endpoint on the
+   * network.
+   */
+  #isServing(id: string, entry: DiscoveredEntry): boolean {
     const { placement } = entry;
     if (placement?.kind !== 'member' || stateOf(entry, placement) !== 'active') return false;
     return this.#deps.ports.has(id, placement.networkId);
@@ -281,24 +330,26 @@ export class DiscoveredEndpoints {
     );
   }
 
-  /** Says once what is in the way. */
-  #say(id: string, entry: DiscoveredEntry): void {
+  /** Logs a container's problems if they changed since they were last logged. */
+  #logProblems(id: string, entry: DiscoveredEntry): void {
     const { seen } = entry;
     const problems = this.#problemsOf(id, entry);
     const text = problems.join('; ');
-    if (seen === undefined || text === (entry.said ?? '')) return;
-    entry.said = text;
+    if (seen === undefined || text === (entry.loggedProblems ?? '')) return;
+    entry.loggedProblems = text;
     if (text === '') return;
     const { name } = seen.container;
     const { log } = this.#deps;
-    // What is waited for mostly comes at once.
+    // Waiting is no reason for a warning, because the wait is usually short.
     if (entry.placement?.kind === 'waiting')
-      log.info({ container: name, id, problems }, 'labelled container waits');
-    else log.warn({ container: name, id, problems }, 'labels of a container are not followed');
+      log.info({ container: name, id, problems }, 'discovered container is waiting');
+    else log.warn({ container: name, id, problems }, 'cannot apply the labels of a container');
   }
 
-  /** Reports and keeps what has changed. */
-  #keep(): void {
+  /**
+   * Reports the discovered containers to the manager and saves their records, each only if changed.
+   */
+  #reportAndSave(): void {
     if (this.#isClosed) return;
     const reported = JSON.stringify(this.reports ?? []);
     if (reported !== this.#reported) {
@@ -328,31 +379,8 @@ export class DiscoveredEndpoints {
   }
 }
 
-/** Of an id, as the engine shows it. */
-const SHORT_ID_CHARS = 12;
-
-/** One container whose labels name a service, and what was made of it. */
-export interface DiscoveredEntry {
-  /** Undefined once it does not run any more, or is none of the labels' business. */
-  seen: SeenContainer | undefined;
-  placement: LabelPlacement | undefined;
-  made: AddedInterface | undefined;
-  isWorking: boolean;
-  /** Why it has no interface though it should. */
-  failure: string | undefined;
-  retry: NodeJS.Timeout | undefined;
-  /** Its process that is waited for, or was, until it listens on its ports. */
-  awaitedPid: number | undefined;
-  listeningPid: number | undefined;
-  /** What was said in the log last. */
-  said: string | undefined;
-}
-
-/** A place as a part of a service. */
-export type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
-
-/** One of which nothing is known. */
-export function newEntry(): DiscoveredEntry {
+/** Creates an empty entry. */
+function newEntry(): DiscoveredEntry {
   return {
     seen: undefined,
     placement: undefined,
@@ -362,12 +390,15 @@ export function newEntry(): DiscoveredEntry {
     retry: undefined,
     awaitedPid: undefined,
     listeningPid: undefined,
-    said: undefined,
+    loggedProblems: undefined,
   };
 }
 
-/** The interface that a container is to have of this agent; undefined if none. */
-export function wantedOf({ seen, placement }: DiscoveredEntry): WantedInterface | undefined {
+/**
+ * Returns the interface that the agent should add to a container, or undefined if the container
+ * needs none.
+ */
+function desiredInterfaceOf({ seen, placement }: DiscoveredEntry): WantedInterface | undefined {
   if (seen === undefined || placement?.kind !== 'member' || placement.isOnNetwork) return undefined;
   const { id, name, sandboxKey, dns } = seen.container;
   const { networkId, report } = placement;
@@ -385,28 +416,28 @@ export function wantedOf({ seen, placement }: DiscoveredEntry): WantedInterface 
   };
 }
 
-/** Whether both are one interface, or there is none of either. */
-export function isSamePlace(
-  a: WantedInterface | undefined,
-  b: WantedInterface | undefined,
-): boolean {
+/** Checks whether two interfaces have the same namespace and network, or are both undefined. */
+function isSamePlace(a: WantedInterface | undefined, b: WantedInterface | undefined): boolean {
   return a?.sandboxKey === b?.sandboxKey && a?.networkId === b?.networkId;
 }
 
-/** What a container is found by on its network, besides its service. */
-export function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
+/** Returns the DNS names of a container on its network, excluding the service's name. */
+function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
   return [...new Set([name, id.slice(0, SHORT_ID_CHARS), hostname])].filter((one) => one !== '');
 }
 
-/** What is said of a container that is part of a service. */
-export function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {
+/** Returns the service membership to announce for a discovered container. */
+function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {
   const { serviceId, networkId, weight } = placement;
   const state = stateOf(entry, placement);
   return { serviceId, networkId, state, ...(weight === undefined ? {} : { weight }) };
 }
 
-/** Whether it takes flows: one whose process does not listen yet is as good as starting. */
-export function stateOf(
+/**
+ * Returns a container's endpoint state. An active container counts as `warm` until its process
+ * listens on its ports.
+ */
+function stateOf(
   { seen, listeningPid }: DiscoveredEntry,
   { state }: MemberPlacement,
 ): Membership['state'] {

@@ -8,77 +8,95 @@ import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointOwner, EndpointPlace, EndpointPorts } from '../tasks/endpoint-ports.ts';
 
 /**
- * What the interface is called in the container. Its number is that of its table of routes, too, and the
- * engine counts its own from `eth0`.
+ * Name of the interface that the agent adds to a discovered container. The number also identifies
+ * the interface's routing table, so it avoids the engine's numbers, which start at `eth0`.
  */
 export const LABEL_DEVICE = 'weft100';
 
-/** An address of a network that a container has for as long as it wants it. */
+/** Overlay addresses leased to a discovered container for as long as the container needs them. */
 export interface LabelLease {
   readonly address: string;
   readonly address6?: string;
 }
 
-/** A container that is to have an interface, and where. */
+/** Desired interface of a discovered container. */
 export interface WantedInterface {
-  /** The container's id. */
+  /** Id of the container. */
   readonly id: string;
-  /** What the engine calls it. */
+  /** Name of the container in the engine. */
   readonly name: string;
-  /** What it is found by on the network. */
+  /** DNS names of the container on the network. */
   readonly names: readonly string[];
-  /** Its namespace, as a path of the engine: another one after each start. */
+  /**
+   * Path of the container's network namespace, as the engine sees it. Changes at each container
+   * start.
+   */
   readonly sandboxKey: string;
   readonly networkId: string;
-  /** Name of the service that it is part of. */
+  /** Name of the container's service. */
   readonly service: string;
   /**
-   * The name servers that it was made with (empty: the engine's), if names are to be asked at this network;
-   * undefined if they are asked at another one.
+   * Name servers that the container was created with. Empty means the engine's defaults. Undefined
+   * if another network handles the container's DNS queries.
    */
   readonly asksNames?: readonly string[];
   /** True if the container has Docker's embedded DNS server. */
   readonly hasEngineResolver?: boolean;
 }
 
-/** An interface that was made, as the next agent needs it. */
+/** Interface that the agent added to a container, as saved for the next agent. */
 export interface AddedInterface extends WantedInterface, LabelLease {}
 
-/** What {@link DiscoveredInterfaces} works with. */
 export interface DiscoveredInterfacesDeps {
   readonly ports: Pick<EndpointPorts, 'open' | 'adopt' | 'announce' | 'close'>;
   readonly log: Log;
-  /** @throws {Error} with a sentence that says why there is no address */
+  /**
+   * Leases an address for an interface.
+   *
+   * @throws {Error} with a message that explains why no address is available
+   */
   readonly lease: (wanted: WantedInterface) => Promise<LabelLease>;
   readonly giveBack: (networkId: string, address: string) => Promise<void>;
-  /** The network with this id, as the manager assigned it. */
+  /** Returns the assigned network with this id. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
-  /** MTU of the interfaces on a network, in bytes. */
+  /** Returns the MTU of the interfaces on a network, in bytes. */
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** A path of the engine as one of this process. @throws {Error} if the engine is away */
+  /**
+   * Translates a path in the engine's mount namespace to a path that this process can open.
+   *
+   * @throws {Error} if the engine is unreachable
+   */
   readonly enginePath: (path: string) => string;
-  /** What is done inside of containers. */
-  readonly inside: InsideOfContainers;
+  readonly inside: ContainerNamespaceOps;
 }
 
-/** What is done in the network namespace of a container. */
-export interface InsideOfContainers {
-  /** Whether an interface can have IPv6. */
+/** Operations in the network namespace of a container. */
+export interface ContainerNamespaceOps {
+  /** Checks whether an interface with this MTU can use IPv6. */
   readonly canHaveIpv6: (mtuBytes: number) => Promise<boolean>;
-  /** Gives an interface its addresses, and makes answers to whoever came by it leave by it, too. */
+  /**
+   * Assigns an interface's addresses, and routes replies out through the interface on which the
+   * request arrived.
+   */
   readonly setUp: (
     netnsPath: string,
     config: InterfaceConfig,
     of: { readonly network: NetworkAssignment; readonly made: AddedInterface },
   ) => Promise<void>;
-  /** Lets the network's gateway ask the container's own DNS server, as far as the container's queries come there. */
+  /**
+   * Lets the network's gateway query the container's embedded DNS server, if the container's
+   * queries are redirected to that gateway.
+   */
   readonly addResolver: (made: AddedInterface) => void;
   readonly removeResolver: (made: AddedInterface) => void;
-  /** Removes an interface and what was set up for it; does nothing if the namespace is gone. */
+  /** Removes an interface and its configuration. Does nothing if the namespace no longer exists. */
   readonly remove: (netnsPath: string, made: AddedInterface) => Promise<void>;
 }
 
-/** The interfaces that this agent adds to containers whose engine has them elsewhere, such as on its default bridge. */
+/**
+ * Overlay interfaces that the agent adds to discovered containers. The engine attached these
+ * containers only to other networks, such as its default bridge.
+ */
 export class DiscoveredInterfaces {
   readonly #deps: DiscoveredInterfacesDeps;
 
@@ -87,9 +105,10 @@ export class DiscoveredInterfaces {
   }
 
   /**
-   * Makes an interface with an address of its own.
+   * Leases an address and creates an interface with that address.
    *
-   * @throws {Error} if there is no address, or the container's namespace is gone; nothing stays then
+   * @throws {Error} if no address is available or the container's namespace is gone. Leaves nothing
+   *   behind in that case.
    */
   async make(wanted: WantedInterface): Promise<AddedInterface> {
     const { address, address6 } = await this.#deps.lease(wanted);
@@ -104,9 +123,10 @@ export class DiscoveredInterfaces {
   }
 
   /**
-   * Opens an interface that an earlier agent has made: as it was kept, or else by the container's namespace.
+   * Reopens an interface that the previous agent created. Uses the preserved file descriptors if
+   * they exist, and the container's namespace otherwise.
    *
-   * @throws {Error} if its network or namespace is gone
+   * @throws {Error} if the interface's network or namespace is gone
    */
   async reopen(made: AddedInterface): Promise<void> {
     const { ports } = this.#deps;
@@ -164,7 +184,7 @@ export class DiscoveredInterfaces {
     };
   }
 
-  /** Takes an interface away, and gives its address back. */
+  /** Removes an interface and releases its address. */
   async remove(made: AddedInterface): Promise<void> {
     const { ports, inside, log, giveBack } = this.#deps;
     inside.removeResolver(made);
@@ -172,22 +192,22 @@ export class DiscoveredInterfaces {
     try {
       await inside.remove(this.#deps.enginePath(made.sandboxKey), made);
     } catch (error) {
-      // It goes with its container, which has mostly ended by now.
+      // The interface disappears with its container, which has usually exited by now.
       log.debug(
         { container: made.name, error: String(error) },
-        'interface is left to its container',
+        'cannot remove the interface: it will be deleted with its container',
       );
     }
     await giveBack(made.networkId, made.address);
   }
 }
 
-/** How a container is told of that has its ends by its labels alone. */
+/** Returns the endpoint owner that describes a container whose interface the agent added. */
 export function ownerOf({ id, name, names }: WantedInterface): EndpointOwner {
   return { named: { id, name, aliases: [] }, serviceId: '', names };
 }
 
-/** The IPv6 side of an interface; undefined if its network has none. */
+/** Returns an interface's IPv6 address and prefix, or undefined if its network has no IPv6. */
 function ipv6Of(
   { subnet6 }: NetworkAssignment,
   { address6 }: LabelLease,

@@ -23,17 +23,16 @@ import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
 import type { DiscoveredStatus } from './discovered-endpoints.ts';
 
-/** What {@link DockerIntegration} tells its node. */
+/** Callbacks from {@link DockerIntegration} to its node. */
 export interface DockerIntegrationEvents {
-  /** The engine answers, for the first time or again. Must not fail. */
+  /** Called each time the agent connects or reconnects to the engine. Must not reject. */
   readonly connected: () => Promise<void>;
-  /** {@link DockerIntegration.describe} says something else than before. */
+  /** Called when the result of {@link DockerIntegration.describe} changes. */
   readonly described: () => void;
-  /** The manager is to hear of other labelled containers. */
+  /** Called when the list of discovered containers to report to the manager changes. */
   readonly labelled: () => void;
 }
 
-/** What {@link DockerIntegration} works with. */
 export interface DockerIntegrationDeps {
   readonly clock: Clock;
   readonly random: Random;
@@ -44,9 +43,12 @@ export interface DockerIntegrationDeps {
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly requests: ManagerRequests;
-  /** Those of this node, which are made after this. */
+  /**
+   * Returns this node's tasks. This is a function because the tasks are constructed after the
+   * integration.
+   */
   readonly tasks: () => Pick<NodeTasks, 'content' | 'expected' | 'isRunning'>;
-  /** The DNS server on the gateways of networks; undefined if there is none. */
+  /** DNS server on the networks' gateways. Undefined if this node serves no DNS. */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
   readonly events: DockerIntegrationEvents;
   /** Aborted when the node is closed. */
@@ -61,22 +63,25 @@ export interface DockerIntegrationOptions {
   readonly runDir: string;
 }
 
-/** How long a node that leaves waits for its engine, to end its containers. */
-const LEAVE_MS = 30_000;
+/** Timeout for the engine to become reachable, so that a leaving node can stop its containers. */
+const LEAVE_TIMEOUT_MS = 30_000;
 
 /**
- * What a node has to do with its host's engine: tasks that run as containers, networks of the cluster for
- * other containers, containers that labels make parts of services, and what the engine is. It need not answer.
+ * Integration of a node with its host's Docker Engine, which may be unreachable at any time. Covers
+ * container tasks, cluster networks for other containers, discovered containers, and the engine's
+ * description.
  */
 export class DockerIntegration {
-  /** Runs this node's tasks that are to be containers. */
+  /** Runtime for this node's container tasks. */
   readonly docker: DockerRuntime;
   readonly #deps: DockerIntegrationDeps;
   readonly #options: DockerIntegrationOptions;
   readonly #facts: EngineFacts;
-  /** Both undefined until they are recalled. */
+  /**
+   * Container networks. This field and `#discovery` are undefined until the saved state is loaded.
+   */
   #networks: ContainerNetworks | undefined;
-  #labels: ContainerDiscovery | undefined;
+  #discovery: ContainerDiscovery | undefined;
 
   constructor(deps: DockerIntegrationDeps, options: DockerIntegrationOptions) {
     const { engine, events } = deps;
@@ -89,32 +94,44 @@ export class DockerIntegration {
     });
   }
 
-  /** What the engine's requests for networks are answered by; undefined until it is recalled. */
+  /**
+   * Network driver that serves the engine's requests. Undefined until the saved state is loaded.
+   */
   get driver(): NetworkDriver | undefined {
     return this.#networks?.driver;
   }
 
-  /** Ids of the addresses that this node has leased; undefined while that is not known. */
+  /** Ids of this node's address leases. Undefined while the leases are unknown. */
   get leases(): readonly string[] | undefined {
     return this.#networks?.leases.ids;
   }
 
-  /** Containers with labels, for the manager; undefined while that is not known. */
+  /**
+   * Discovered containers to report to the manager. Undefined until the engine has listed its
+   * containers.
+   */
   get labelReports(): readonly DiscoveredContainer[] | undefined {
-    return this.#labels?.reports;
+    return this.#discovery?.reports;
   }
 
-  /** Containers with labels, for operators. */
+  /** Status of every discovered container, for operators. */
   get labelled(): readonly DiscoveredStatus[] {
-    return this.#labels?.status ?? [];
+    return this.#discovery?.status ?? [];
   }
 
-  /** Adds to a node's description what its engine is good for, while it answers. */
+  /**
+   * Adds the engine's runtime, version, plugins and labels to a node description, while the engine
+   * is reachable.
+   */
   describe(node: NodeDescription): NodeDescription {
     return this.#facts.describe(node);
   }
 
-  /** Reads what an earlier agent has left. @throws {Error} if a file is damaged */
+  /**
+   * Loads the state that the previous agent saved.
+   *
+   * @throws {Error} if a file is damaged
+   */
   async recall(): Promise<void> {
     const { known, tunnels, requests, tasks, names, ...deps } = this.#deps;
     const { log, clock, random, engine, ports, view, events, signal } = deps;
@@ -138,7 +155,7 @@ export class DockerIntegration {
       stateDir,
     );
     this.#networks = networks;
-    this.#labels = new ContainerDiscovery(
+    this.#discovery = new ContainerDiscovery(
       {
         clock,
         log,
@@ -155,47 +172,50 @@ export class DockerIntegration {
     );
   }
 
-  /** Serves the endpoints that an earlier agent served, as far as that goes without the engine. */
+  /** Reopens those endpoints of the previous agent that are reachable without the engine. */
   async restore(): Promise<void> {
-    await Promise.all([this.#networks?.restore(), this.#labels?.restore()]);
+    await Promise.all([this.#networks?.restore(), this.#discovery?.restore()]);
   }
 
-  /** Follows the engine from now on. */
+  /** Starts watching the engine's events. */
   start(): void {
     this.#networks?.start();
-    this.#labels?.start();
+    this.#discovery?.start();
   }
 
-  /** The managers have said something else. */
+  /** Updates container networks and discovered containers after the assignments change. */
   assignmentsChanged(): void {
     this.#networks?.networksChanged();
-    this.#labels?.changed();
+    this.#discovery?.changed();
   }
 
-  /** A manager answers. */
+  /** Updates the address leases. Called when a manager becomes reachable. */
   managerAnswers(): void {
     this.#networks?.managerAnswers();
   }
 
-  /** What the manager does not do of what labels ask for. */
+  /** Records the label requests that the manager refused. */
   labelsRefused(refusals: readonly LabelRefusal[]): void {
-    this.#labels?.refused(refusals);
+    this.#discovery?.refused(refusals);
   }
 
-  /** Resolves when the engine has been away for longer than a node that leaves waits for it. */
+  /** Resolves once the engine has been unreachable for longer than a leaving node waits. */
   async whenLost(): Promise<void> {
-    await this.docker.isAwayFor(LEAVE_MS);
+    await this.docker.isAwayFor(LEAVE_TIMEOUT_MS);
   }
 
-  /** Takes all interfaces away from containers that are no tasks: this host is in no cluster any more. */
+  /**
+   * Removes the overlay interfaces of all containers other than tasks. Called when this host leaves
+   * its cluster.
+   */
   async remove(): Promise<void> {
-    await this.#labels?.remove();
+    await this.#discovery?.remove();
     await this.#networks?.remove();
   }
 
-  /** Lets go of everything: containers go on, for the next agent. */
+  /** Stops watching the engine. Containers keep running for the next agent. */
   async close(): Promise<void> {
-    await this.#labels?.close();
+    await this.#discovery?.close();
     await this.#networks?.close();
     await this.docker.close();
     await this.#facts.close();
@@ -212,7 +232,7 @@ export class DockerIntegration {
         engine,
         networks: {
           ensure: async (network) => {
-            invariant(this.#networks !== undefined, 'networks are recalled before tasks');
+            invariant(this.#networks !== undefined, 'networks are loaded before tasks');
             return await this.#networks.forTasks.ensure(network);
           },
           release: async (networkId) => await this.#networks?.forTasks.release(networkId),
@@ -225,15 +245,16 @@ export class DockerIntegration {
   }
 }
 
-/** What this node's engine is, for as long as it answers. */
+/** Version, plugins and labels of this node's engine, tracked while the engine is reachable. */
 export class EngineFacts {
   readonly #onChanged: () => void;
   readonly #unfollow: () => Promise<void>;
   #info: EngineInfo | undefined;
 
   /**
-   * @param deps.onChanged - Called when {@link EngineFacts.describe} says something else than before.
-   * @param deps.onConnected - Called when the engine answers, for the first time or again; must not fail.
+   * @param deps.onChanged - Called when the result of {@link EngineFacts.describe} changes.
+   * @param deps.onConnected - Called each time the agent connects or reconnects to the engine. Must
+   *   not reject.
    */
   constructor(
     { client, watcher }: HostEngine,
@@ -251,8 +272,8 @@ export class EngineFacts {
   }
 
   /**
-   * Adds to a node's description what its engine is good for, while it answers. Of labels the node's own
-   * win.
+   * Adds the engine's runtime, version, plugins and labels to a node description, while the engine
+   * is reachable. The node's own labels override the engine's.
    */
   describe(node: NodeDescription): NodeDescription {
     if (this.#info === undefined) return node;
@@ -265,7 +286,7 @@ export class EngineFacts {
     };
   }
 
-  /** Says nothing of the engine any more. */
+  /** Stops watching the engine. */
   async close(): Promise<void> {
     await this.#unfollow();
   }

@@ -4,15 +4,18 @@ import type { FetchHandler } from '../../io/http-server.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
 import { mergeLines } from './merged-lines.ts';
 
-/** What of {@link Engine} is used to ask it. */
-export type AskEngine = Pick<Engine, 'fetch' | 'hasSent' | 'socketPath'>;
+/** Subset of {@link Engine} needed to forward requests to the engine. */
+export type EngineConnection = Pick<Engine, 'fetch' | 'hasSent' | 'socketPath'>;
 
-/** This host's part in a cluster, as `/_ping` says it (moby `api/server/router/system`). */
+/** Swarm role of this host, as `/_ping` reports it (moby `api/server/router/system`). */
 export type SwarmRole = 'inactive' | 'active/worker' | 'active/manager';
 
-/** What is asked of the engine for an answer that weft could give alone: how long that waits for it. */
-const PATIENCE_MS = 5_000;
-/** Of the answer to a ping, what is about the engine: whether it builds, and for which system. */
+/** Timeout for engine requests whose response weft could also produce without the engine. */
+const ENGINE_TIMEOUT_MS = 5_000;
+/**
+ * Headers of a ping response that describe the engine: its builder, experimental mode and operating
+ * system.
+ */
 const PING_HEADERS = ['builder-version', 'docker-experimental', 'ostype'];
 
 const versionSchema = z.object({
@@ -23,19 +26,56 @@ const versionSchema = z.object({
 });
 const objectSchema = z.looseObject({ Warnings: z.array(z.string()).nullish() });
 
+/** Driver names that select a cluster network. All other drivers belong to the engine. */
+const OUR_DRIVERS = ['overlay', 'weft'];
+
+const DEFAULT_DRIVER = 'bridge';
+
+const listSchema = z.array(z.looseObject({ Scope: z.string().optional() }));
+
+const pruneSchema = z.object({ NetworksDeleted: z.array(z.string()).nullish() });
+
+const createSchema = z.looseObject({
+  Driver: z.string().nullish(),
+  Scope: z.string().nullish(),
+});
+
 /**
- * Puts the engine beside weft where both have something to say: `/_ping`, `/version`, `/info`,
- * `/events` and `/networks`. Everything else is weft's own.
+ * First path segments that weft serves: the Swarm endpoints of the Docker Engine API, and weft's
+ * own endpoints.
+ */
+const FAMILIES: readonly string[] = [
+  ...['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'],
+  ...['weft', 'openapi.json'],
+];
+
+/** Methods and paths that weft and the engine serve together. */
+const SHARED: readonly (readonly [methods: string, path: RegExp])[] = [
+  ['GET HEAD', /^\/_ping$/],
+  ['GET HEAD', /^\/(version|info|events|networks)$/],
+  ['POST', /^\/networks\/(create|prune)$/],
+  ['GET HEAD DELETE', /^\/networks\/[^/]+$/],
+];
+
+/** Options for forwarding a client's request to the engine. */
+type ForwardOptions = Pick<EngineRequest, 'body' | 'timeoutMs'>;
+
+/** Function that forwards a client's request to the engine. */
+type Forward = (request: Request, options?: ForwardOptions) => Promise<Response | EngineError>;
+
+/**
+ * Returns a handler that merges the responses of weft and the engine for `/_ping`, `/version`,
+ * `/info`, `/events` and `/networks`. weft alone serves all other paths.
  *
- * @param weft - The agent's API. What it answers on a host that is no manager stands where there is no
- *   engine to answer in its place.
+ * @param weft - The agent's API. On a host that is not a manager, its response applies only if no
+ *   engine can respond instead.
  */
 export function withEngine(
   weft: FetchHandler,
-  engine: AskEngine,
+  engine: EngineConnection,
   role: () => SwarmRole,
 ): FetchHandler {
-  const networks = engineNetworks(weft, (request, options) => ask(engine, request, options));
+  const networks = engineNetworks(weft, (request, options) => forward(engine, request, options));
   return async (request) => {
     const hops = request.headers.get('via')?.split(',') ?? [];
     if (engine.hasSent(hops)) return circular(engine);
@@ -54,18 +94,15 @@ export function withEngine(
   };
 }
 
-/** How the engine is asked on behalf of a client. */
-export type AskOptions = Pick<EngineRequest, 'body' | 'timeoutMs'>;
-
 /**
- * Hands a client's request on.
+ * Forwards a client's request to the engine.
  *
- * @returns the engine's answer, or why there is none
+ * @returns the engine's response, or the error that prevented a response
  */
-async function ask(
-  engine: AskEngine,
+async function forward(
+  engine: EngineConnection,
   { method, url, signal }: Request,
-  options: AskOptions = {},
+  options: ForwardOptions = {},
 ): Promise<Response | EngineError> {
   const { pathname, search } = new URL(url);
   try {
@@ -76,13 +113,16 @@ async function ask(
   }
 }
 
-/** A client that asks by the older of the two versions is understood by both. */
-async function ping(ours: Response, engine: AskEngine, role: SwarmRole): Promise<Response> {
+/**
+ * Merges the `/_ping` responses. Reports the older of the two API versions, which both weft and the
+ * engine support.
+ */
+async function ping(ours: Response, engine: EngineConnection, role: SwarmRole): Promise<Response> {
   const headers = new Headers(ours.headers);
   headers.set('swarm', role);
   headers.set('cache-control', 'no-cache, no-store, must-revalidate');
   const target = new Request('http://weft/_ping');
-  const theirs = await ask(engine, target, { timeoutMs: PATIENCE_MS });
+  const theirs = await forward(engine, target, { timeoutMs: ENGINE_TIMEOUT_MS });
   if (!(theirs instanceof EngineError) && theirs.ok) {
     discard(theirs);
     for (const name of PING_HEADERS) {
@@ -97,8 +137,10 @@ async function ping(ours: Response, engine: AskEngine, role: SwarmRole): Promise
   return new Response(ours.body, { status: ours.status, headers });
 }
 
-async function version(ours: Response, engine: AskEngine): Promise<Response> {
-  const theirs = await ask(engine, new Request('http://weft/version'), { timeoutMs: PATIENCE_MS });
+async function version(ours: Response, engine: EngineConnection): Promise<Response> {
+  const theirs = await forward(engine, new Request('http://weft/version'), {
+    timeoutMs: ENGINE_TIMEOUT_MS,
+  });
   if (!ours.ok || theirs instanceof EngineError) return ours;
   const found = versionSchema.safeParse(await theirs.json().catch(() => undefined));
   if (!found.success) return ours;
@@ -114,39 +156,49 @@ async function version(ours: Response, engine: AskEngine): Promise<Response> {
     MinAPIVersion: minimums.sort(compareVersions).at(-1),
     Components: [
       ...(own.Components ?? []),
-      // Docker itself had no components before 18.09.
+      // Docker reported no components before 18.09.
       ...(Components ?? [{ Name: 'Engine', Version: engineVersion }]),
     ],
   });
 }
 
-/** The engine's, with weft's swarm in place of its own. */
-async function info(ours: Response, engine: AskEngine, request: Request): Promise<Response> {
-  const theirs = await ask(engine, request, { timeoutMs: PATIENCE_MS });
+/** Returns the engine's `/info` response with its `Swarm` field replaced by weft's. */
+async function info(ours: Response, engine: EngineConnection, request: Request): Promise<Response> {
+  const theirs = await forward(engine, request, { timeoutMs: ENGINE_TIMEOUT_MS });
   if (!ours.ok) return ours;
   if (theirs instanceof EngineError) {
-    return theirs.detail.code === 'NO_ENGINE' ? ours : await warned(ours, theirs.message);
+    return theirs.detail.code === 'NO_ENGINE' ? ours : await withWarning(ours, theirs.message);
   }
   const found = objectSchema.safeParse(await theirs.json().catch(() => undefined));
   if (!theirs.ok || !found.success) {
     const message = found.data?.message ?? `it answered with HTTP status ${theirs.status}`;
-    return await warned(ours, `the engine at ${engine.socketPath} tells nothing: ${message}`);
+    return await withWarning(
+      ours,
+      `the engine at ${engine.socketPath} returned no information: ${message}`,
+    );
   }
   const { Swarm } = objectSchema.parse(await ours.json());
   return Response.json({ ...found.data, Swarm });
 }
 
-async function warned(ours: Response, reason: string): Promise<Response> {
+async function withWarning(ours: Response, reason: string): Promise<Response> {
   const object = objectSchema.parse(await ours.json());
   const Warnings = [...(object.Warnings ?? []), `WARNING: ${reason}`];
   return Response.json({ ...object, Warnings });
 }
 
-/** Both streams as one; that of one of them where the other has none. */
-async function events(weft: FetchHandler, engine: AskEngine, request: Request): Promise<Response> {
-  const [ours, theirs] = await Promise.all([weft(request), ask(engine, request)]);
+/**
+ * Merges the event streams of weft and the engine. Returns a single stream if the other is
+ * unavailable.
+ */
+async function events(
+  weft: FetchHandler,
+  engine: EngineConnection,
+  request: Request,
+): Promise<Response> {
+  const [ours, theirs] = await Promise.all([weft(request), forward(engine, request)]);
   const parts = [ours, ...(theirs instanceof EngineError ? [] : [theirs])];
-  // Both read the same parameters: what one finds wrong with them is wrong.
+  // weft and the engine parse the same parameters, so a 400 from either one applies to both.
   const refusal = parts.find(({ status }) => status === 400);
   const streams = parts.filter((part) => part.ok && part.body !== null);
   if (refusal === undefined && streams.length > 0) {
@@ -159,12 +211,12 @@ async function events(weft: FetchHandler, engine: AskEngine, request: Request): 
   return answer;
 }
 
-function circular({ socketPath }: AskEngine): Response {
+function circular({ socketPath }: EngineConnection): Response {
   const message = `${socketPath} leads back to this agent: give --engine-socket the engine's own socket, or none`;
   return Response.json({ message }, { status: 508 });
 }
 
-/** Orders versions of the API, such as 1.9 and 1.41. */
+/** Compares two API versions numerically, so that 1.9 sorts before 1.41. */
 function compareVersions(a: string, b: string): number {
   const [[majorA = 0, minorA = 0], [majorB = 0, minorB = 0]] = [a, b].map((text) =>
     text.split('.').map(Number),
@@ -172,46 +224,35 @@ function compareVersions(a: string, b: string): number {
   return majorA - majorB || minorA - minorB;
 }
 
-/** Asks the engine on behalf of a client. */
-type Ask = (request: Request, options?: AskOptions) => Promise<Response | EngineError>;
-
-/** What a network of the cluster may ask for; all other drivers are the engine's. */
-const OUR_DRIVERS = ['overlay', 'weft'];
-const DEFAULT_DRIVER = 'bridge';
-
-const listSchema = z.array(z.looseObject({ Scope: z.string().optional() }));
-const pruneSchema = z.object({ NetworksDeleted: z.array(z.string()).nullish() });
-const createSchema = z.looseObject({
-  Driver: z.string().nullish(),
-  Scope: z.string().nullish(),
-});
-
 /**
- * `/networks` of the cluster and of the engine as one.
+ * Creates a handler that serves `/networks` for the cluster and the engine together.
  *
- * @returns a handler that answers nothing where the request is not about networks
+ * @returns a handler that returns undefined for requests that are not about networks
  */
-export function engineNetworks(
+function engineNetworks(
   weft: FetchHandler,
-  ask: Ask,
+  forward: Forward,
 ): (request: Request) => Promise<Response | undefined> {
   return async (request) => {
     const path = withoutVersion(new URL(request.url).pathname);
-    if (path === '/networks') return await list(weft, ask, request);
-    if (path === '/networks/create') return await create(weft, ask, request);
-    if (path === '/networks/prune') return await prune(weft, ask, request);
-    if (/^\/networks\/[^/]+$/.test(path)) return await one(weft, ask, request);
+    if (path === '/networks') return await list(weft, forward, request);
+    if (path === '/networks/create') return await create(weft, forward, request);
+    if (path === '/networks/prune') return await prune(weft, forward, request);
+    if (/^\/networks\/[^/]+$/.test(path)) return await inspectOrDelete(weft, forward, request);
     return undefined;
   };
 }
 
-/** The engine's networks of scope swarm are those of a swarm of its own, which weft takes the place of. */
-async function list(weft: FetchHandler, ask: Ask, request: Request): Promise<Response> {
+/**
+ * Lists the networks of the cluster and the engine. Omits the engine's swarm-scoped networks,
+ * because weft replaces the engine's own swarm.
+ */
+async function list(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const [ours, theirs] = await Promise.all([
     weft(request),
-    ask(request, { timeoutMs: PATIENCE_MS }),
+    forward(request, { timeoutMs: ENGINE_TIMEOUT_MS }),
   ]);
-  // Without the engine there are still the cluster's, which do not need it.
+  // Cluster networks do not need the engine, so list them even if the engine is unreachable.
   if (theirs instanceof EngineError) return ours;
   if (!theirs.ok || ours.status === 400) {
     const [answer, other] = theirs.ok ? [ours, theirs] : [theirs, ours];
@@ -223,11 +264,14 @@ async function list(weft: FetchHandler, ask: Ask, request: Request): Promise<Res
   return Response.json([...cluster, ...local]);
 }
 
-/** Unused ones of both: what one side cannot do keeps nothing of the other. */
-async function prune(weft: FetchHandler, ask: Ask, request: Request): Promise<Response> {
+/**
+ * Prunes unused networks in both the cluster and the engine. A failure on one side does not stop
+ * the other.
+ */
+async function prune(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const ours = await weft(request);
   if (ours.status === 400) return ours;
-  const theirs = await ask(request);
+  const theirs = await forward(request);
   if (theirs instanceof EngineError) return ours;
   if (!ours.ok || !theirs.ok) {
     const [answer, other] = ours.ok ? [ours, theirs] : [theirs, ours];
@@ -239,29 +283,36 @@ async function prune(weft: FetchHandler, ask: Ask, request: Request): Promise<Re
   return Response.json({ NetworksDeleted: deleted });
 }
 
-/** A network of the cluster goes before one of the engine that has the same name. */
-async function one(weft: FetchHandler, ask: Ask, request: Request): Promise<Response> {
+/**
+ * Inspects or deletes one network. A cluster network takes precedence over an engine network with
+ * the same name.
+ */
+async function inspectOrDelete(
+  weft: FetchHandler,
+  forward: Forward,
+  request: Request,
+): Promise<Response> {
   const isLocal = new URL(request.url).searchParams.get('scope') === 'local';
   const ours = isLocal ? undefined : await weft(request);
   if (ours !== undefined && ours.status !== 404 && ours.status !== 503) return ours;
-  const theirs = await ask(request);
+  const theirs = await forward(request);
   if (!(theirs instanceof EngineError)) {
     if (ours !== undefined) discard(ours);
     return theirs;
   }
   if (ours !== undefined && theirs.detail.code === 'NO_ENGINE') return ours;
-  return Response.json({ message: capitalise(theirs.message) }, { status: theirs.status });
+  return Response.json({ message: capitalize(theirs.message) }, { status: theirs.status });
 }
 
-async function create(weft: FetchHandler, ask: Ask, request: Request): Promise<Response> {
+async function create(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const body = await request.clone().text();
   const parsed = createSchema.safeParse(readJson(body));
   const { Driver, Scope } = parsed.data ?? {};
   const driver = Driver || (Scope === 'swarm' ? 'overlay' : DEFAULT_DRIVER);
-  // A body that cannot be read is refused by whoever reads it whole.
+  // An invalid body goes to weft, which validates the whole body and rejects it.
   if (!parsed.success || Scope === 'swarm' || OUR_DRIVERS.includes(driver))
     return await weft(request);
-  const theirs = await ask(request, { body });
+  const theirs = await forward(request, { body });
   if (!(theirs instanceof EngineError)) return theirs;
   const status = theirs.detail.code === 'NO_ENGINE' ? 404 : theirs.status;
   const message = `plugin ${JSON.stringify(driver)} not found: networks of this driver are the Docker engine's, and ${theirs.message}; use --driver overlay for a network of the cluster`;
@@ -276,32 +327,20 @@ function readJson(text: string): unknown {
   }
 }
 
-function capitalise(text: string): string {
+function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** Leaves an answer's body unread, which lets go of its connection. */
-export function discard(response: Response): void {
-  response.body?.cancel().catch(() => undefined); // one that is broken is left, too
+/** Cancels a response's body, which releases the connection. */
+function discard(response: Response): void {
+  response.body?.cancel().catch(() => undefined); // A broken body needs no cleanup.
 }
 
-/** First parts of paths that are weft's: the swarm family of the Docker Engine API, and its own. */
-const FAMILIES: readonly string[] = [
-  ...['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'],
-  ...['weft', 'openapi.json'],
-];
-/** Paths that weft answers together with the engine, and their methods. */
-const SHARED: readonly (readonly [methods: string, path: RegExp])[] = [
-  ['GET HEAD', /^\/_ping$/],
-  ['GET HEAD', /^\/(version|info|events|networks)$/],
-  ['POST', /^\/networks\/(create|prune)$/],
-  ['GET HEAD DELETE', /^\/networks\/[^/]+$/],
-];
-
 /**
- * Whether a request is for the Docker engine alone: all that is neither weft's nor answered by both.
+ * Checks whether only the Docker Engine serves a request, which is true unless weft owns or shares
+ * the path.
  *
- * @param path - Without query.
+ * @param path - Request path without the query string.
  */
 export function isForEngine(method: string, path: string): boolean {
   const plain = withoutVersion(path);

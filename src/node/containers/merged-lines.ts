@@ -1,21 +1,24 @@
-/** The streams that are merged. */
+/** Byte stream of newline-terminated lines. */
 type Lines = ReadableStream<Uint8Array>;
 
-/** Longer than any event: an object's attributes are its labels. */
+/**
+ * Maximum length of a line. Exceeds any Docker event, whose largest part is the object's labels.
+ */
 const LINE_BYTES_MAX = 1024 * 1024;
 const LINE_FEED = 10;
 
 /**
- * One stream of lines out of several, whole lines in the order in which they arrive. It ends with the
- * last of them, and breaks off with the first that breaks off: a reader is to know that it misses
- * something. Leaving it leaves them all.
+ * Merges several streams into one, passing whole lines in order of arrival.
  *
- * Memory is BOUNDED by one line and one chunk of each stream: they are read as the merged one is.
+ * The merged stream ends when the last source ends. It fails as soon as any source fails, so the
+ * reader knows that lines are missing. Canceling the merged stream cancels all sources.
+ *
+ * Memory is BOUNDED by one line and one chunk per source, because sources are read only on demand.
  */
 export function mergeLines(streams: readonly Lines[]): Lines {
   const sources = streams.map((stream) => stream.getReader());
   const arrivals = new Arrivals(sources.map((source) => new LineReader(source)));
-  const leave = async (reason: unknown): Promise<void> => {
+  const cancelAll = async (reason: unknown): Promise<void> => {
     await Promise.allSettled(sources.map((source) => source.cancel(reason)));
   };
   return new ReadableStream<Uint8Array>(
@@ -26,36 +29,40 @@ export function mergeLines(streams: readonly Lines[]): Lines {
           if (lines === undefined) controller.close();
           else controller.enqueue(lines);
         } catch (error) {
-          void leave(error);
+          void cancelAll(error);
           controller.error(error);
         }
       },
-      cancel: leave,
+      cancel: cancelAll,
     },
     { highWaterMark: 0 },
   );
 }
 
 type Arrival =
-  | { readonly turn: LineReader; readonly lines: Uint8Array | undefined }
+  | { readonly reader: LineReader; readonly lines: Uint8Array | undefined }
   | { readonly error: unknown };
 
 /**
- * What readers read, in the order of arrival. (Not by `Promise.race`, which would leave a reaction on
- * a silent reader for each line of the others.)
+ * Queue of the results of several line readers, in order of arrival. Avoids `Promise.race`, which
+ * would leak one reaction on an idle reader for each line from the other readers.
  */
 class Arrivals {
-  /** BOUNDED: one of each reader. */
+  /** Results not yet consumed. BOUNDED: one per reader. */
   readonly #arrived: Arrival[] = [];
   #open: number;
   #wake: () => void = () => {};
 
-  constructor(turns: readonly LineReader[]) {
-    this.#open = turns.length;
-    for (const turn of turns) this.#read(turn);
+  constructor(readers: readonly LineReader[]) {
+    this.#open = readers.length;
+    for (const reader of readers) this.#read(reader);
   }
 
-  /** Undefined at the end of the last one. @throws what a reader throws */
+  /**
+   * Returns the next lines from any reader, or undefined once all readers have ended.
+   *
+   * @throws the error of a reader that failed
+   */
   async next(): Promise<Uint8Array | undefined> {
     while (this.#open > 0) {
       const arrival = this.#arrived.shift();
@@ -68,57 +75,64 @@ class Arrivals {
       } else if (arrival.lines === undefined) {
         this.#open -= 1;
       } else {
-        this.#read(arrival.turn);
+        this.#read(arrival.reader);
         return arrival.lines;
       }
     }
     return undefined;
   }
 
-  #read(turn: LineReader): void {
+  #read(reader: LineReader): void {
     const arrive = (arrival: Arrival): void => {
       this.#arrived.push(arrival);
       this.#wake();
     };
-    turn.next().then(
-      (lines) => arrive({ turn, lines }),
+    reader.next().then(
+      (lines) => arrive({ reader, lines }),
       (error: unknown) => arrive({ error }),
     );
   }
 }
 
-/** Reads a stream by whole lines. */
+/** Reader that rereaders only whole lines from a byte stream. */
 class LineReader {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
-  #begun: Uint8Array = new Uint8Array(0);
+  #partialLine: Uint8Array = new Uint8Array(0);
 
   constructor(reader: ReadableStreamDefaultReader<Uint8Array>) {
     this.#reader = reader;
   }
 
-  /** The next lines, one at least; undefined at the end. @throws {RangeError} if a line is too long */
+  /**
+   * Returns one or more whole lines, or undefined at the end of the stream.
+   *
+   * @throws {RangeError} if a line is too long
+   */
   async next(): Promise<Uint8Array | undefined> {
     for (;;) {
       const { done, value } = await this.#reader.read();
       if (done) return this.#rest();
       const end = value.lastIndexOf(LINE_FEED) + 1;
-      const lines = joinBytes(this.#begun, value.subarray(0, end));
+      const lines = joinBytes(this.#partialLine, value.subarray(0, end));
       if (end > 0) {
-        this.#begun = value.slice(end);
+        this.#partialLine = value.slice(end);
         return lines;
       }
-      this.#begun = joinBytes(this.#begun, value);
-      if (this.#begun.length > LINE_BYTES_MAX) {
+      this.#partialLine = joinBytes(this.#partialLine, value);
+      if (this.#partialLine.length > LINE_BYTES_MAX) {
         throw new RangeError(`an event is longer than ${LINE_BYTES_MAX} bytes`);
       }
     }
   }
 
-  /** A last line without an end, which gets one. */
+  /**
+   * Returns the stream's unterminated last line with a line feed appended, or undefined if there is
+   * none.
+   */
   #rest(): Uint8Array | undefined {
-    if (this.#begun.length === 0) return undefined;
-    const lines = joinBytes(this.#begun, Uint8Array.of(LINE_FEED));
-    this.#begun = new Uint8Array(0);
+    if (this.#partialLine.length === 0) return undefined;
+    const lines = joinBytes(this.#partialLine, Uint8Array.of(LINE_FEED));
+    this.#partialLine = new Uint8Array(0);
     return lines;
   }
 }

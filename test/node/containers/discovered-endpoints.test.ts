@@ -33,20 +33,20 @@ function service(name: string, ...networks: string[]): ServiceAssignment {
   return { id: `id-${name}`, name, vips: [], ports: [], names };
 }
 
-/** A node on which all that {@link DiscoveredEndpoints} asks for is noted. */
+/** Fake node that records every call that {@link DiscoveredEndpoints} makes. */
 class World {
   containers: Map<string, SeenContainer> | undefined = new Map();
   services: ServiceAssignment[] = [service('web', 'a', 'b')];
   readonly memberships = new Map<string, Membership>();
-  /** Interfaces that there are, by container and network, however they came. */
+  /** Existing interfaces, keyed by container id and network id. */
   readonly interfaces = new Map<string, AddedInterface>();
-  /** Why none can be made now. */
+  /** Error message with which interface creation fails. Undefined if creation succeeds. */
   failure: string | undefined;
-  /** Whether making waits until {@link release}. */
+  /** True if interface creation blocks until {@link release}. */
   isSlow = false;
   readonly listening: (() => void)[] = [];
   readonly described: EndpointOwner[] = [];
-  /** What each interface is found by, by container. */
+  /** DNS names of each interface, keyed by container id. */
   readonly names = new Map<string, readonly string[]>();
   saved: readonly DiscoveredRecord[] = [];
   reported = 0;
@@ -117,7 +117,7 @@ class World {
     await settle();
   }
 
-  /** `id network sandbox` of each interface. */
+  /** Sorted list of the interfaces, each as `id network sandbox`. */
   get made(): string[] {
     return [...this.interfaces.values()]
       .map(({ id, networkId, sandboxKey }) => `${id} ${networkId} ${sandboxKey}`)
@@ -155,7 +155,7 @@ function startWorld(t: Test): World {
 
 const KEY = '/var/run/docker/netns/c1';
 
-test('a container elsewhere gets an interface, and is told of when it has it', async (t) => {
+test('a container outside the network gets an interface and is then reported as serving', async (t) => {
   const world = startWorld(t);
   world.isSlow = true;
   world.put({ id: 'c1', labels: { 'weft.weight': '3' } });
@@ -180,7 +180,7 @@ test('a container elsewhere gets an interface, and is told of when it has it', a
   t.notOk(world.endpoints.isUsed('a', '10.0.1.2'));
 });
 
-test('one that its engine has put on the network is only described', async (t) => {
+test('a container that the engine attached to the network gets no extra interface', async (t) => {
   const world = startWorld(t);
   world.put({ id: 'c1', endpoints: [engineEndpoint('weft-a')] });
   await settle();
@@ -189,13 +189,13 @@ test('one that its engine has put on the network is only described', async (t) =
   t.match(world.endpoints.reports, [{ serves: true }]);
   world.put({ id: 'c1', endpoints: [] });
   await settle();
-  t.same(world.made, [`c1 a ${KEY}`], 'taken off it, it gets one of its own');
+  t.same(world.made, [`c1 a ${KEY}`], 'a disconnected container gets its own interface');
   world.put({ id: 'c1', endpoints: [engineEndpoint('weft-a')] });
   await settle();
-  t.same(world.made, [], 'and put back it needs none');
+  t.same(world.made, [], 'a reconnected container needs no extra interface');
 });
 
-test('a new start is a new namespace', async (t) => {
+test('a restarted container gets its interface in the new namespace', async (t) => {
   const world = startWorld(t);
   world.put({ id: 'c1' });
   await settle();
@@ -204,10 +204,10 @@ test('a new start is a new namespace', async (t) => {
   await settle();
   world.put({ id: 'c1', pid: 9, sandboxKey: '/netns/3' });
   await world.release();
-  t.same(world.made, ['c1 a /netns/3'], 'however fast they come');
+  t.same(world.made, ['c1 a /netns/3'], 'only the last of several quick restarts counts');
 });
 
-test('a container waits for its service, and leaves with it', async (t) => {
+test('a container gets its interface when its service appears and loses it when the service is removed', async (t) => {
   const world = startWorld(t);
   world.services = [];
   world.put({ id: 'c1', labels: { 'weft.network': 'b' } });
@@ -228,7 +228,7 @@ test('a container waits for its service, and leaves with it', async (t) => {
   t.same(world.made, []);
 });
 
-test('what is in the way is said once, and shown as long as it is so', async (t) => {
+test("a container's problems are logged once and stay in its status while they last", async (t) => {
   const world = startWorld(t);
   world.failure = 'network a is full';
   world.put({ id: 'c1' });
@@ -249,17 +249,17 @@ test('what is in the way is said once, and shown as long as it is so', async (t)
   t.same(
     world.endpoints.reports?.map(({ id }) => id),
     ['c1'],
-    'the manager does not hear of it',
+    'a container with invalid labels is not reported',
   );
 });
 
-test('it takes flows once it listens on its TCP ports', async (t) => {
+test('a container gets flows only once it listens on its TCP ports', async (t) => {
   const world = startWorld(t);
   const labels = { 'weft.port': '8080:80,53:53/udp' };
   world.put({ id: 'c1', labels, health: 'starting' });
   await settle();
   t.equal(world.memberships.get('c1')?.state, 'warm');
-  t.equal(world.listening.length, 0, 'health comes first');
+  t.equal(world.listening.length, 0, 'ports are checked only once the container is healthy');
   world.put({ id: 'c1', labels, health: 'healthy' });
   t.equal(world.memberships.get('c1')?.state, 'warm');
   t.match(world.endpoints.reports, [{ serves: false }]);
@@ -270,14 +270,22 @@ test('it takes flows once it listens on its TCP ports', async (t) => {
   world.put({ id: 'c1', labels, health: 'unhealthy' });
   t.equal(world.memberships.get('c1')?.state, 'draining');
   world.put({ id: 'c1', labels, health: 'healthy' });
-  t.equal(world.memberships.get('c1')?.state, 'active', 'it has listened before');
+  t.equal(
+    world.memberships.get('c1')?.state,
+    'active',
+    'the process has already passed its readiness check',
+  );
   world.put({ id: 'c1', labels, health: 'healthy' }, true);
-  t.equal(world.memberships.get('c1')?.state, 'draining', 'it is to end');
+  t.equal(world.memberships.get('c1')?.state, 'draining', 'a stopping container drains');
   world.put({ id: 'c1', labels, pid: 8, sandboxKey: '/netns/2' });
-  t.equal(world.memberships.get('c1')?.state, 'warm', 'another process');
+  t.equal(
+    world.memberships.get('c1')?.state,
+    'warm',
+    'a new process must pass the readiness check again',
+  );
 });
 
-test('the next agent takes over what is still there, before the engine answers', async (t) => {
+test('a new agent restores the surviving interfaces before the engine responds', async (t) => {
   const world = startWorld(t);
   const labels = { 'weft.port': '80' };
   world.put({ id: 'c1', labels });
@@ -288,7 +296,7 @@ test('the next agent takes over what is still there, before the engine answers',
   await settle();
   world.endpoints.close();
   const { containers } = world;
-  world.interfaces.delete('c2 a'); // it has ended meanwhile
+  world.interfaces.delete('c2 a'); // Container c2 exited in the meantime.
   world.containers = undefined;
   world.memberships.clear();
   const next = world.newAgent();
@@ -298,7 +306,7 @@ test('the next agent takes over what is still there, before the engine answers',
     [...world.memberships].map(([id, { state }]) => `${id} ${state}`),
     ['c1 active', 'c2 active', 'c3 active'],
   );
-  t.equal(next.reports, undefined, 'the manager keeps what it has been told');
+  t.equal(next.reports, undefined, 'nothing is reported before the engine responds');
   next.changed();
   t.same(world.made, [`c1 a ${KEY}`]);
   world.containers = containers;
@@ -307,12 +315,12 @@ test('the next agent takes over what is still there, before the engine answers',
   next.changed();
   await settle();
   t.same(world.made, [`c1 a ${KEY}`]);
-  t.equal(world.memberships.get('c1')?.state, 'active', 'it listens already');
+  t.equal(world.memberships.get('c1')?.state, 'active', 'a restored container stays active');
   t.same([...world.memberships.keys()].sort(), ['c1', 'c3']);
-  t.equal(world.listening.length, 1, 'though the agent looks which of its ports are closed');
+  t.equal(world.listening.length, 1, 'the agent still checks for closed ports');
 });
 
-test('a new name is told', async (t) => {
+test('a renamed container is announced under its new name', async (t) => {
   const world = startWorld(t);
   world.put({ id: 'c1', name: 'old', hostname: 'host' });
   await settle();
@@ -321,7 +329,7 @@ test('a new name is told', async (t) => {
   t.match(world.saved, [{ made: { name: 'new' } }]);
 });
 
-test('a new name is told that came while the interface was made', async (t) => {
+test('a rename during interface creation is announced', async (t) => {
   const world = startWorld(t);
   world.isSlow = true;
   world.put({ id: 'c1', name: 'old' });
@@ -331,7 +339,7 @@ test('a new name is told that came while the interface was made', async (t) => {
   t.match(world.saved, [{ made: { name: 'new' } }]);
 });
 
-test('a node that leaves takes its interfaces along', async (t) => {
+test('a node that leaves its cluster removes the interfaces that it added to containers', async (t) => {
   const world = startWorld(t);
   world.put({ id: 'c1' });
   world.put({ id: 'c2', endpoints: [engineEndpoint('weft-a')] });
@@ -362,7 +370,7 @@ const steps = fc.array(
   { maxLength: 25 },
 );
 
-test('whatever happens in whatever order, at the end what is there follows from it', async (t) => {
+test('interfaces and memberships converge to the desired state after any sequence of events', async (t) => {
   await fc.assert(
     fc.asyncProperty(steps, async (all) => {
       const world = new World();

@@ -3,7 +3,8 @@ import { test } from 'tap';
 import { EngineError, type EngineRequest } from '../../../src/io/engine.ts';
 import { type SwarmRole, withEngine } from '../../../src/node/containers/engine-api.ts';
 
-// As in the agent: a server replaces the global Response, of which answers of `clone` and `fetch` are no instances.
+// As in the agent, let the HTTP server replace the global Response class. The results of `clone`
+// and `fetch` are not instances of the replacement.
 getRequestListener(() => new Response());
 
 const SOCKET = '/run/docker.sock';
@@ -11,7 +12,9 @@ const NO_ENGINE = new EngineError({ code: 'NO_ENGINE' }, `no engine serves ${SOC
 const AWAY = new EngineError({ code: 'ENGINE_AWAY' }, `the engine at ${SOCKET} does not answer: x`);
 const NOT_A_MANAGER = 'This node is not a manager.';
 
-/** Answers by `METHOD path`, without the query; a function gets the query. */
+/**
+ * Canned responses, keyed by `METHOD path` without the query. A function value receives the query.
+ */
 type Answers = Readonly<Record<string, Response | ((query: URLSearchParams) => Response)>>;
 
 function answer(answers: Answers, method: string, target: string): Response {
@@ -21,13 +24,13 @@ function answer(answers: Answers, method: string, target: string): Response {
   return typeof found === 'function' ? found(searchParams) : found.clone();
 }
 
-/** Weft beside an engine, and what the engine was asked. */
+/** Creates the merged API over a fake weft and a fake engine, and records the engine's requests. */
 function make(
   weft: Answers | 'worker',
   engine: Answers | EngineError = NO_ENGINE,
   role: SwarmRole = 'active/manager',
 ) {
-  const asked: EngineRequest[] = [];
+  const requests: EngineRequest[] = [];
   const api = withEngine(
     async ({ method, url }) =>
       weft === 'worker'
@@ -37,7 +40,7 @@ function make(
       socketPath: SOCKET,
       hasSent: (via) => via.includes('1.1 me'),
       fetch: async (request) => {
-        asked.push(request);
+        requests.push(request);
         if (engine instanceof EngineError) throw engine;
         return answer(engine, request.method, request.target);
       },
@@ -48,16 +51,16 @@ function make(
     const init = { method, headers, ...(body === undefined ? {} : { body: JSON.stringify(body) }) };
     return await api(new Request(`http://x${path}`, init));
   };
-  /** The status, and the body if it is JSON. */
+  /** Sends a request and returns the status and the parsed JSON body. */
   const json = async (method: string, path: string, body?: unknown) => {
     const response = await send(method, path, body);
     const content = await response.text();
     return { status: response.status, body: content === '' ? undefined : JSON.parse(content) };
   };
-  return { send, json, asked };
+  return { send, json, requests };
 }
 
-test('a ping tells the version that both speak, and what the engine can', async (t) => {
+test("/_ping reports the older API version and the engine's capabilities", async (t) => {
   const pong = (version: string, more = {}) =>
     new Response('OK', { headers: { 'api-version': version, ...more } });
   const engine = { 'GET /_ping': pong('1.41', { 'builder-version': '1', server: 'x' }) };
@@ -76,7 +79,7 @@ test('a ping tells the version that both speak, and what the engine can', async 
   }
 });
 
-test('a version has the components of both', async (t) => {
+test('/version lists the components of both weft and the engine', async (t) => {
   const ours = {
     Platform: { Name: 'weft' },
     Version: '0.1.0',
@@ -105,7 +108,7 @@ test('a version has the components of both', async (t) => {
   }
 });
 
-test("info is the engine's, with the swarm of weft", async (t) => {
+test("/info returns the engine's information with weft's Swarm section", async (t) => {
   const ours = { ID: 'weft', Containers: 1, Swarm: { NodeID: 'n' }, Warnings: ['W'] };
   const theirs = { ID: 'engine', Containers: 5, Images: 2, Swarm: { LocalNodeState: 'inactive' } };
   const weft = { 'GET /v1.41/info': Response.json(ours) };
@@ -117,11 +120,11 @@ test("info is the engine's, with the swarm of weft", async (t) => {
   const away = `WARNING: the engine at ${SOCKET} does not answer: x`;
   t.same(await get(AWAY), { ...ours, Warnings: ['W', away] });
   const refusal = Response.json({ message: 'too new' }, { status: 400 });
-  const refused = `WARNING: the engine at ${SOCKET} tells nothing: too new`;
+  const refused = `WARNING: the engine at ${SOCKET} returned no information: too new`;
   t.same((await get({ 'GET /v1.41/info': refusal })).Warnings, ['W', refused]);
 });
 
-test('events are those of both, asked for in the same words', async (t) => {
+test('/events merges the streams of weft and the engine and passes the query to both', async (t) => {
   const path = '/v1.41/events?since=1&until=2&filters=%7B%7D';
   const events = (line: string) => (query: URLSearchParams) => new Response(`${line} ${query}\n`);
   const weft = { 'GET /v1.41/events': events('ours') };
@@ -147,11 +150,11 @@ test('events are those of both, asked for in the same words', async (t) => {
   });
 });
 
-test('events end for both when the client goes', async () => {
+test('/events cancels both source streams when the client disconnects', async () => {
   const gone = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const;
   const endless = ({ resolve }: PromiseWithResolvers<void>) =>
     new Response(new ReadableStream({ cancel: () => resolve() }));
-  // Not by clones, of which one would stay unread.
+  // Use functions instead of cloned responses: the unread original would block the cancellation.
   const weft = { 'GET /events': () => endless(gone[0]) };
   const engine = { 'GET /events': () => endless(gone[1]) };
   const { body } = await make(weft, engine).send('GET', '/events');
@@ -159,7 +162,7 @@ test('events end for both when the client goes', async () => {
   await Promise.all(gone.map(({ promise }) => promise));
 });
 
-test("networks are listed with the engine's, but for those of its own swarm", async (t) => {
+test("/networks lists cluster and engine networks, except the engine's swarm-scoped networks", async (t) => {
   const list = (...networks: unknown[]) => Response.json(networks);
   const [ov, bridge] = [
     { Name: 'ov', Scope: 'swarm' },
@@ -171,7 +174,7 @@ test("networks are listed with the engine's, but for those of its own swarm", as
   const get = async (made: ReturnType<typeof make>) => await made.json('GET', path);
   const made = make(weft, engine);
   t.same(await get(made), { status: 200, body: [ov, bridge] });
-  t.equal(made.asked[0]?.target, path);
+  t.equal(made.requests[0]?.target, path);
   t.same(await get(make('worker', engine)), { status: 200, body: [bridge] });
   t.same(await get(make(weft)), { status: 200, body: [ov] });
   t.same(await get(make(weft, AWAY)), { status: 200, body: [ov] });
@@ -181,7 +184,7 @@ test("networks are listed with the engine's, but for those of its own swarm", as
   t.same(await get(make(weft, refusal)), { status: 400, body: { message: 'bad' } });
 });
 
-test("a network is the cluster's, or else the engine's", async (t) => {
+test("a network name refers to the cluster's network first, and otherwise to the engine's", async (t) => {
   const deleted = () => new Response(null, { status: 204 });
   const weft = {
     'GET /networks/ov': Response.json({ of: 'weft' }),
@@ -195,7 +198,7 @@ test("a network is the cluster's, or else the engine's", async (t) => {
   const both = make(weft, engine);
   t.same(await both.json('GET', '/networks/ov'), { status: 200, body: { of: 'weft' } });
   t.same(await both.json('DELETE', '/networks/ov'), { status: 204, body: undefined });
-  t.same(both.asked, []);
+  t.same(both.requests, []);
   t.same(await both.json('GET', '/networks/br'), { status: 200, body: { of: 'engine' } });
   t.same(await both.json('DELETE', '/networks/br'), { status: 204, body: undefined });
   t.same(await both.json('GET', '/networks/ov?scope=local'), {
@@ -212,7 +215,7 @@ test("a network is the cluster's, or else the engine's", async (t) => {
   });
 });
 
-test('unused networks are pruned on both sides', async (t) => {
+test('unused networks are pruned in both the cluster and the engine', async (t) => {
   const path = '/v1.41/networks/prune';
   const deleted = (...names: string[]) => ({
     [`POST ${path}`]: Response.json({ NetworksDeleted: names }),
@@ -228,10 +231,10 @@ test('unused networks are pruned on both sides', async (t) => {
   const refusal = { [`POST ${path}`]: Response.json({ message: 'bad' }, { status: 400 }) };
   const refused = make(refusal, deleted('br'));
   t.match(await prune(refused), { status: 400 });
-  t.same(refused.asked, [], 'nothing is half done');
+  t.same(refused.requests, [], 'the engine prunes nothing after weft rejects the request');
 });
 
-test('a network is created where its driver is', async (t) => {
+test("a network's driver decides whether weft or the engine creates it", async (t) => {
   const path = '/v1.41/networks/create';
   const weft = { [`POST ${path}`]: Response.json({ Id: 'weft' }, { status: 201 }) };
   const engine = { [`POST ${path}`]: Response.json({ Id: 'engine' }, { status: 201 }) };
@@ -246,7 +249,7 @@ test('a network is created where its driver is', async (t) => {
   t.equal(await idOf({ Name: 'n', Driver: null, Scope: 'local' }), 'engine');
   const made = make(weft, engine);
   await made.send('POST', path, { Name: 'n', Extra: 'ü' });
-  t.equal(made.asked[0]?.body, '{"Name":"n","Extra":"ü"}');
+  t.equal(made.requests[0]?.body, '{"Name":"n","Extra":"ü"}');
 
   const alone = await make(weft).json('POST', path, { Name: 'n' });
   t.equal(alone.status, 404);
@@ -257,10 +260,10 @@ test('a network is created where its driver is', async (t) => {
   t.match(await make('worker').json('POST', path, { Driver: 'overlay' }), { status: 503 });
 });
 
-test('the rest is weft’s, and what comes back by the engine’s socket is refused', async (t) => {
+test('weft serves all other paths and rejects requests that loop back through the engine socket', async (t) => {
   const made = make({ 'GET /services': Response.json([]) }, {});
   t.same(await made.json('GET', '/services'), { status: 200, body: [] });
-  t.same(made.asked, []);
+  t.same(made.requests, []);
   const circular = await made.send('GET', '/info', undefined, { via: '1.1 me' });
   t.equal(circular.status, 508);
   t.match(await circular.text(), '--engine-socket');

@@ -19,21 +19,21 @@ const INFO: EngineInfo = {
   plugins: [{ type: 'Log', name: 'local' }],
 };
 
-test('a node tells of its engine for as long as that answers', async (t) => {
+test("a node's description includes its engine only while the engine is reachable", async (t) => {
   let listener: EngineListener | undefined;
-  const told: string[] = [];
+  const events: string[] = [];
   const engine = {
     client: { info: async () => INFO },
     watcher: {
       follow: (one: EngineListener) => {
         listener = one;
-        return async () => void told.push('closed');
+        return async () => void events.push('closed');
       },
     },
   } as unknown as HostEngine;
   const facts = new EngineFacts(engine, {
-    onChanged: () => told.push('changed'),
-    onConnected: async () => void told.push('connected'),
+    onChanged: () => events.push('changed'),
+    onConnected: async () => void events.push('connected'),
   });
   t.same(facts.describe(NODE), NODE, 'nothing is known yet');
   await listener?.connected();
@@ -47,5 +47,5 @@ test('a node tells of its engine for as long as that answers', async (t) => {
   listener?.disconnected?.();
   t.same(facts.describe(NODE), NODE);
   await facts.close();
-  t.same(told, ['changed', 'connected', 'connected', 'changed', 'closed']);
+  t.same(events, ['changed', 'connected', 'connected', 'changed', 'closed']);
 });

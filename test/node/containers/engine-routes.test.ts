@@ -1,7 +1,9 @@
 import { test } from 'tap';
 import { isForEngine } from '../../../src/node/containers/engine-api.ts';
 
-/** All paths of the Docker Engine API 1.54, and those that docker uses beside them. */
+/**
+ * Engine-only routes of the Docker Engine API 1.54, plus further routes that the docker CLI uses.
+ */
 const ENGINE = `
   GET /containers/json
   POST /containers/create
@@ -73,7 +75,10 @@ const ENGINE = `
   POST /session
   POST /grpc
 `;
-/** Those of the swarm family, those that weft answers with the engine's help, and its own. */
+/**
+ * Routes that weft serves: the Swarm routes, the routes shared with the engine, and weft's own
+ * routes.
+ */
 const WEFT = `
   GET /info
   GET /version
@@ -119,7 +124,7 @@ const WEFT = `
   GET /weft/gossip/keys
   POST /weft/gossip/keys/rotate
 `;
-/** What is none of them is the engine's to refuse. */
+/** Unknown routes, which weft forwards so that the engine rejects them. */
 const UNKNOWN = `
   GET /
   GET /nodes-of-old
@@ -130,9 +135,9 @@ const UNKNOWN = `
 `;
 
 for (const [title, requests, expected] of [
-  ["the engine's paths are the engine's", ENGINE, true],
-  ["weft's paths are weft's", WEFT, false],
-  ["unknown paths are the engine's", UNKNOWN, true],
+  ['container, image and volume routes go to the engine', ENGINE, true],
+  ['Swarm, shared and weft routes go to weft', WEFT, false],
+  ['unknown routes go to the engine', UNKNOWN, true],
 ] as const) {
   test(title, (t) => {
     for (const line of requests.trim().split(/\s*\n\s*/)) {
@@ -146,7 +151,7 @@ for (const [title, requests, expected] of [
   });
 }
 
-test('a network may have the name of a part of a path', (t) => {
+test('routes correctly when a network is named create, prune or connect', (t) => {
   for (const [method, path, expected] of [
     ['GET', '/networks/create', false],
     ['GET', '/networks/prune', false],

@@ -18,12 +18,12 @@ const DUAL: NetworkAssignment = { ...NET, subnet6: 'fd00:1::/64', gateway6: 'fd0
 
 type Asked = Partial<EngineNetworkRecord['asked']>;
 
-/** An engine with networks, and what the driver knows of them. */
+/** Fake engine with networks, and the network driver's records of those networks. */
 class World {
   readonly networks: EngineNetwork[] = [];
   readonly records = new Map<string, EngineNetworkRecord>();
   readonly requests: EngineNetworkRequest[] = [];
-  /** Of networks that cannot be removed. */
+  /** Ids of the networks that the engine refuses to remove. */
   readonly used = new Set<string>();
   readonly forTasks = new EngineTaskNetworks({
     log: SILENT_LOG,
@@ -45,7 +45,7 @@ class World {
     return this.networks.map(({ name }) => name);
   }
 
-  /** One that a user has made. */
+  /** Adds an engine network as if a user had created it. */
   made(name: string, asked: Asked, clusterId = NET.id): void {
     const { internal = false } = asked;
     const id = this.#add(name, 'weft', {}, internal);
@@ -74,7 +74,7 @@ class World {
   }
 }
 
-test('a network is made with the addresses of the cluster’s, once, and goes with its last task', async (t) => {
+test("creates an engine network once with the cluster's subnets and removes it with its last task", async (t) => {
   const world = new World();
   t.same(await Promise.all([world.forTasks.ensure(DUAL), world.forTasks.ensure(DUAL)]), [
     'net',
@@ -96,7 +96,7 @@ test('a network is made with the addresses of the cluster’s, once, and goes wi
       },
     },
   ]);
-  t.equal(await world.forTasks.ensure(DUAL), 'net', 'that is used again');
+  t.equal(await world.forTasks.ensure(DUAL), 'net', 'the network is reused');
   t.equal(world.requests.length, 1);
   await world.forTasks.release('another');
   t.same(world.names, ['net']);
@@ -104,31 +104,36 @@ test('a network is made with the addresses of the cluster’s, once, and goes wi
   t.same(world.names, []);
 });
 
-test('a network of a user is taken if tasks can have their addresses on it', async (t) => {
+test("reuses a user's engine network only if its subnets and internal flag match", async (t) => {
   const cases: readonly (readonly [string, NetworkAssignment, Asked, boolean])[] = [
     ['with the subnet', NET, { subnet: NET.subnet }, true],
-    ['without', NET, {}, false],
+    ['without a subnet', NET, {}, false],
     ['with both subnets', DUAL, { subnet: NET.subnet, subnet6: 'fd00:1::/64' }, true],
-    ['with one of two', DUAL, { subnet: NET.subnet }, false],
-    ['without a way out', NET, { subnet: NET.subnet, internal: true }, false],
-    ['as the cluster’s', { ...NET, internal: true }, { subnet: NET.subnet, internal: true }, true],
+    ['with one of two subnets', DUAL, { subnet: NET.subnet }, false],
+    ['internal, unlike the cluster network', NET, { subnet: NET.subnet, internal: true }, false],
     [
-      'with a way out that the cluster’s has not',
+      'internal, like the cluster network',
+      { ...NET, internal: true },
+      { subnet: NET.subnet, internal: true },
+      true,
+    ],
+    [
+      'not internal, unlike the cluster network',
       { ...NET, internal: true },
       { subnet: NET.subnet },
       false,
     ],
   ];
-  for (const [title, network, asked, isTaken] of cases) {
+  for (const [title, network, asked, isReused] of cases) {
     const world = new World();
     world.made('mine', asked);
-    t.equal(await world.forTasks.ensure(network), isTaken ? 'mine' : 'net', title);
+    t.equal(await world.forTasks.ensure(network), isReused ? 'mine' : 'net', title);
     await world.forTasks.release(NET.id);
-    t.same(world.names, ['mine'], 'it stays');
+    t.same(world.names, ['mine'], 'a network that a user created is never removed');
   }
 });
 
-test('names that are taken are left to who has them', async (t) => {
+test("appends .tasks to an engine network's name if the name is taken", async (t) => {
   const world = new World();
   world.made('net', {});
   world.made('mine', { subnet: NET.subnet }, 'another');
@@ -136,15 +141,15 @@ test('names that are taken are left to who has them', async (t) => {
   t.match(world.requests, [{ options: { 'weft.network': 'net' } }]);
   world.used.add('engine-2');
   await world.forTasks.release(NET.id);
-  t.same(world.names, ['net', 'mine', 'net.tasks'], 'a container is on it');
+  t.same(world.names, ['net', 'mine', 'net.tasks'], 'a network in use is not removed');
   t.equal(await world.forTasks.ensure(NET), 'net.tasks');
 });
 
-test('a network that could not be made is made at the next try', async (t) => {
+test('retries a failed engine network creation on the next request', async (t) => {
   const client = {
     networks: async () => [],
     createNetwork: async () => {
-      throw new Error('the engine is away');
+      throw new Error('the engine is unreachable');
     },
     removeNetwork: async () => {},
   };
@@ -153,7 +158,7 @@ test('a network that could not be made is made at the next try', async (t) => {
     client,
     book: { networks: new Map() },
   });
-  await t.rejects(failing.ensure(NET), /the engine is away/);
+  await t.rejects(failing.ensure(NET), /the engine is unreachable/);
   Object.assign(client, { createNetwork: async () => 'id' });
   t.equal(await failing.ensure(NET), 'net');
 });

@@ -8,7 +8,7 @@ import { mergeLines } from '../../../src/node/containers/merged-lines.ts';
 
 const encode = (line: string): Uint8Array => new TextEncoder().encode(line);
 
-/** A stream that the test writes to. */
+/** Creates a stream that the test can write to, end or abort. */
 function source() {
   const left = Promise.withResolvers<unknown>();
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
@@ -23,7 +23,7 @@ function source() {
   };
 }
 
-test('all lines arrive whole and in the order of their stream, however they are cut', async (t) => {
+test('merged lines arrive whole and in per-stream order, however the chunks are split', async (t) => {
   const lines = fc.array(fc.stringMatching(/^[ -~ü€😀]{0,20}$/u), { maxLength: 20 });
   const streams = fc.array(fc.tuple(lines, fc.integer({ min: 1, max: 30 })), { maxLength: 4 });
   await fc.assert(
@@ -50,7 +50,7 @@ test('all lines arrive whole and in the order of their stream, however they are 
   );
 });
 
-test('a line is there as soon as one of the streams has it', async (t) => {
+test('a line is delivered as soon as any source stream produces it', async (t) => {
   const [a, b] = [source(), source()];
   const reader = mergeLines([a.readable, b.readable]).getReader();
   const next = async () => new TextDecoder().decode((await reader.read()).value);
@@ -70,14 +70,14 @@ test('a line is there as soon as one of the streams has it', async (t) => {
   t.equal((await reader.read()).done, true);
 });
 
-test('leaving the merged stream leaves all of them', async () => {
+test('canceling the merged stream cancels all source streams', async () => {
   const [a, b] = [source(), source()];
   const merged = mergeLines([a.readable, b.readable]);
   await merged.cancel(new Error('gone'));
   await Promise.all([a.left, b.left]);
 });
 
-test('a stream that breaks off breaks the merged one off', async (t) => {
+test('an error in one source stream fails the merged stream', async (t) => {
   const [a, b] = [source(), source()];
   const reader = mergeLines([a.readable, b.readable]).getReader();
   const read = reader.read();
@@ -86,14 +86,14 @@ test('a stream that breaks off breaks the merged one off', async (t) => {
   await a.left;
 });
 
-test('a line that does not end is not kept', async (t) => {
+test('an endless line fails the merged stream instead of being buffered', async (t) => {
   async function* endless() {
     for (;;) yield new Uint8Array(64 * 1024);
   }
   await t.rejects(text(mergeLines([ReadableStream.from(endless())])), RangeError);
 });
 
-test('a stream that is silent does not remember the lines of another', async (t) => {
+test('an idle source stream leaks no memory while another stream delivers lines', async (t) => {
   const LINES = 50_000;
   const ROUNDS = 5;
   const silent = new ReadableStream<Uint8Array>();
@@ -109,7 +109,8 @@ test('a stream that is silent does not remember the lines of another', async (t)
     return process.memoryUsage().heapUsed;
   };
   await reader.read();
-  // Other tests of this process use the heap, too. A line that is kept costs memory in every round: the median counts.
+  // Other tests in this process also use the heap. A leak grows the heap in every round, so check
+  // the median.
   const growths: number[] = [];
   for (let round = 0; round < ROUNDS; round += 1) {
     const before = await usedBytes();
