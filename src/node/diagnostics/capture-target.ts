@@ -4,49 +4,53 @@ import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named, type NamedPort } from '../common/find-named.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 
-/** What an operator wants to see. */
+/** Parameters of a packet capture that an operator requests. */
 export interface CaptureRequest {
   /** Name or id of a network. */
   readonly network: string;
-  /** Name, id or address of another node: only what it sends and gets. */
+  /** Name, id or address of a peer. Limits the capture to frames to and from that peer. */
   readonly peer?: string | undefined;
-  /** Name or id of a task of this node: only what it sends and gets. */
+  /** Name or id of a local task. Limits the capture to frames to and from that task. */
   readonly task?: string | undefined;
-  /** Bytes to keep of each frame. */
+  /** Maximum number of bytes to keep of each frame. */
   readonly snaplen: number;
-  /** Frames after which the capture ends. */
+  /** Number of frames after which the capture stops. */
   readonly count?: number | undefined;
-  /** Milliseconds after which it ends. */
+  /** Duration after which the capture stops, in milliseconds. */
   readonly durationMs?: number | undefined;
 }
 
-/** Another node. Its address is an alias. */
+/** Peer that a capture request can name. The peer's address counts as an alias. */
 export interface NamedPeer extends Named {
-  /** Of its VTEP. */
+  /** Address of the peer's VTEP. */
   readonly address: string;
-  /** Where it is counted; {@link SLOT_OF_OTHERS} if not apart. */
+  /**
+   * Slot of the peer's traffic counters. {@link SLOT_OF_OTHERS} if the peer has no slot of its own.
+   */
   readonly slot: number;
 }
 
-/** What there is to capture on this node. */
+/** Networks, switch ports and peers that a capture on this node can name. */
 export interface CaptureNames {
   readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
   readonly ports: readonly NamedPort[];
-  /** The host's own port, `weft0`. */
+  /** Switch port id of the host interface, `weft0`. */
   readonly hostPortId?: number | undefined;
   readonly peers: readonly NamedPeer[];
 }
 
-/** An interface of a capture file. */
+/** Name and description of an interface in a capture file. */
 export interface InterfaceName {
   readonly name: string;
   readonly description: string;
 }
 
 /**
- * Which frames a request is about. The host's own port belongs to the ingress network.
+ * Builds the frame filter for a capture request. The host interface counts as part of the ingress
+ * network.
  *
- * @throws {LocalApiError} if it names something that is not here, with what is
+ * @throws {LocalApiError} if the request names an unknown object. The error lists the known
+ *   objects.
  */
 export function captureFilter(request: CaptureRequest, names: CaptureNames): CaptureFilter {
   const network = findNamed('networks', request.network, names.networks);
@@ -57,8 +61,8 @@ export function captureFilter(request: CaptureRequest, names: CaptureNames): Cap
   }
   if (request.task !== undefined) {
     const here = names.ports.filter(({ networkId }) => networkId === network.id);
-    const these = `tasks of this node on the network ${network.name}`;
-    return { scopes, snaplen, port: findNamed(these, request.task, here).portId };
+    const noun = `tasks of this node on the network ${network.name}`;
+    return { scopes, snaplen, port: findNamed(noun, request.task, here).portId };
   }
   if (request.peer === undefined) return { scopes, snaplen };
   const peer = findNamed('peers', request.peer, names.peers);
@@ -71,7 +75,10 @@ export function captureFilter(request: CaptureRequest, names: CaptureNames): Cap
   return { scopes, snaplen, peer: peer.slot };
 }
 
-/** What the place where a frame crossed is called. What has gone meanwhile has its number only. */
+/**
+ * Names the switch port or peer at which a frame was captured. Falls back to the number if the port
+ * or peer no longer exists.
+ */
 export function captureInterface(
   crossing: number,
   point: number,
@@ -93,10 +100,10 @@ export function captureInterface(
   return { name: port.name, description: `task ${port.id}, ${port.address} on ${network}` };
 }
 
-/** The refusal of one capture too many. */
+/** Returns the error for a request that exceeds the maximum number of concurrent captures. */
 export function tooManyCaptures(): LocalApiError {
   return new LocalApiError(
     409,
-    `Cannot start a capture: ${CAPTURES_MAX} run on this node already, end one of them first`,
+    `Cannot start a capture: ${CAPTURES_MAX} captures are already running on this node, stop one first`,
   );
 }

@@ -19,27 +19,26 @@ import {
 import { PcapngWriter } from './pcapng.ts';
 
 /**
- * How often a ring is emptied. The packet thread does not say when there is something in it: it would wake
- * this one for every packet.
+ * Interval between polls of a capture's ring buffer. The packet thread sends no notification,
+ * because that would wake the main thread for every packet.
  */
-const POLL_MS = 20;
-/** What is handed on in one piece, about. */
+const POLL_INTERVAL_MS = 20;
+/** Approximate size of each chunk of the pcapng stream. */
 const CHUNK_BYTES = 256 * 1024;
 
-/** What {@link Captures} works with. */
 export interface CapturesDeps {
   readonly clock: Clock;
   readonly capture: (filter: CaptureFilter) => Promise<RunningCapture>;
-  /** Read anew whenever something is to be named. */
+  /** Returns the current names of networks, switch ports and peers. The result is never cached. */
   readonly names: () => CaptureNames;
-  /** What made the capture: `weft 1.2.3`. */
+  /** Name of the capturing application for the pcapng header, such as `weft 1.2.3`. */
   readonly application: string;
 }
 
-/** The captures that run on this node, each as a stream of pcapng. */
+/** Packet captures running on this node. Each capture produces a pcapng stream. */
 export class Captures {
   readonly #deps: CapturesDeps;
-  /** By id. BOUNDED by {@link CAPTURES_MAX}. */
+  /** Running captures, keyed by id. BOUNDED by {@link CAPTURES_MAX}. */
   readonly #running = new Map<string, AbortController>();
 
   constructor(deps: CapturesDeps) {
@@ -47,17 +46,22 @@ export class Captures {
   }
 
   /**
-   * Starts a capture. It ends with its count or duration, by {@link end}, or when its stream is cancelled.
-   * Who reads slowly loses frames, which are counted in the stream; nothing waits for a reader.
+   * Starts a capture. The capture stops at its count or duration, on {@link end}, or when its
+   * stream is canceled. Forwarding never waits for a slow reader: the capture drops frames and
+   * reports their number in the stream.
    *
-   * @param id - Chosen by who asks, to name it in {@link end}.
-   * @throws {LocalApiError} if the request names something that is not here, or too many run
+   * @param id - Id that the client chooses, and later passes to {@link end}.
+   * @throws {LocalApiError} if the request names an unknown object, or too many captures are
+   *   running
    */
   async start(id: string, request: CaptureRequest): Promise<ReadableStream<Uint8Array>> {
     const { capture, names } = this.#deps;
     const filter = captureFilter(request, names());
     if (this.#running.has(id)) {
-      throw new LocalApiError(409, `Cannot start a capture: one with the id ${id} runs`);
+      throw new LocalApiError(
+        409,
+        `Cannot start a capture: a capture with the id ${id} is already running`,
+      );
     }
     if (this.#running.size >= CAPTURES_MAX) throw tooManyCaptures();
     const over = new AbortController();
@@ -71,14 +75,18 @@ export class Captures {
     }
   }
 
-  /** Ends a capture: its stream gets what was captured until now, and closes. @returns whether it ran */
+  /**
+   * Stops a capture. The stream delivers the frames captured so far and then closes.
+   *
+   * @returns true if the capture was running
+   */
   end(id: string): boolean {
     const running = this.#running.get(id);
     running?.abort();
     return running !== undefined;
   }
 
-  /** Ends all captures. */
+  /** Stops all captures. */
   close(): void {
     for (const running of this.#running.values()) running.abort();
   }
@@ -128,10 +136,10 @@ export class Captures {
       if (file.isComplete || (isStopped && chunk.length === 0)) break;
       if (isStopped) continue;
       if (over.aborted || clock.nowMs() >= deadlineMs) {
-        await running.stop(); // what came until now is still to be read
+        await running.stop(); // The ring buffer may still hold unread frames.
         isStopped = true;
       } else if (chunk.length === 0) {
-        const pauseMs = Math.min(POLL_MS, deadlineMs - clock.nowMs());
+        const pauseMs = Math.min(POLL_INTERVAL_MS, deadlineMs - clock.nowMs());
         await delay(Math.max(0, pauseMs), undefined, { signal: over }).catch(() => {});
       }
     }
@@ -145,13 +153,19 @@ interface InterfaceTally {
   lost: number;
 }
 
-/** Makes pcapng of what is in a ring. An interface is described when its first frame comes. */
+/**
+ * Converter from a capture's ring buffer to pcapng. Writes each interface's description before that
+ * interface's first frame.
+ */
 class CaptureFile {
   readonly #names: () => CaptureNames;
   readonly #snaplen: number;
   readonly #countMax: number;
   readonly #writer = new PcapngWriter();
-  /** By port id, or by the bitwise complement of a peer's slot. BOUNDED by the ports and peers. */
+  /**
+   * Frame counts, keyed by switch port id or by the bitwise complement of a peer's slot. BOUNDED by
+   * the ports and peers.
+   */
   readonly #interfaces = new Map<number, InterfaceTally>();
   #last: InterfaceTally | undefined;
   #count = 0;
@@ -163,7 +177,7 @@ class CaptureFile {
     this.#countMax = count ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Whether all frames that were asked for are there. */
+  /** True once the requested number of frames has been captured. */
   get isComplete(): boolean {
     return this.#count >= this.#countMax;
   }
@@ -173,7 +187,7 @@ class CaptureFile {
     return this.#writer.take();
   }
 
-  /** Takes frames out of the ring, some at a time. */
+  /** Reads the next batch of frames from the ring buffer and returns them as pcapng blocks. */
   next(ring: CaptureRecords): Uint8Array {
     while (!this.isComplete && this.#writer.length < CHUNK_BYTES && ring.next()) {
       const tally = this.#interface(ring.crossing, ring.point);
@@ -196,8 +210,8 @@ class CaptureFile {
   }
 
   /**
-   * What each interface saw. Frames are lost before anybody looks where they crossed: they count where the
-   * next one did that was kept.
+   * Returns the statistics blocks of all interfaces. A dropped frame's interface is unknown, so the
+   * drop counts against the interface of the next captured frame.
    */
   end(ring: CaptureRecords, timeUs: number): Uint8Array {
     if (this.#last !== undefined && !this.isComplete) this.#last.lost += ring.lost - this.#lost;

@@ -5,11 +5,13 @@ import type { Diagnostics } from './diagnostics.ts';
 import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
 
-/** Bytes of a frame that are kept unless asked otherwise: all of it, as tcpdump does. */
+/**
+ * Default number of bytes to keep of each frame. The default covers whole frames, as in tcpdump.
+ */
 const SNAPLEN_DEFAULT = 262_144;
-/** An Ethernet header. */
+/** Minimum snapshot length: the size of an Ethernet header. */
 const SNAPLEN_MIN = 14;
-/** As long as a timer can be: 24 days. */
+/** Maximum duration of a capture: the longest delay of a timer, about 24 days. */
 const DURATION_MS_MAX = 0x7fff_ffff;
 
 const name = z.string({ error: 'expected a name or an id' }).min(1, 'expected a name or an id');
@@ -39,54 +41,59 @@ const confirmSchema = z.object({ service: name });
 const endpointsSchema = z.object({ network: text, service: text, node: text });
 
 /**
- * What of the agent's API looks at packets, and at what gossip knows:
+ * Creates the agent's API routes for inspecting packets, DNS and gossip:
  *
- * - `GET /capture?id=…&network=…` streams pcapng until the count, the duration or the client ends it
- * - `POST /capture/<id>/end` ends the one with that id, whose stream then closes
- * - `GET /flows` a page of flows, and where to go on
- * - `GET /endpoints` the endpoints that gossip shows; `GET /endpoints/digest` the same in a few numbers
- * - `POST /endpoints/confirm?service=…` waits until all nodes balance by the endpoints of a service
- * - `GET /names` where names are asked for; `GET /names/lookup?name=…` what one leads to
- * - `GET /gossip/members` the members that gossip knows
+ * - `GET /capture?id=…&network=…` streams pcapng until the count, the duration or the client stops
+ *   it
+ * - `POST /capture/<id>/end` stops the capture with that id and closes its stream
+ * - `GET /flows` returns a page of flows and the cursor of the next page
+ * - `GET /endpoints` lists the endpoints in the endpoint table
+ * - `GET /endpoints/digest` returns digests of the endpoint table
+ * - `POST /endpoints/confirm?service=…` waits until all nodes have applied a service's endpoints
+ * - `GET /names` lists the addresses of the DNS server
+ * - `GET /names/lookup?name=…` resolves a name
+ * - `GET /gossip/members` lists the gossip members
  */
-export function diagnosticsApi(insight: () => Diagnostics | undefined): Hono {
+export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono {
   const app = new Hono();
   app.get('/capture', async (context) => {
     const { id, ...request } = readQuery(context.req.query(), captureSchema);
-    const stream = await inCluster(insight).captures.start(id, request);
+    const stream = await inCluster(diagnostics).captures.start(id, request);
     return context.body(stream, 200, { 'content-type': 'application/x-pcapng' });
   });
   app.post('/capture/:id/end', (context) => {
     const id = context.req.param('id');
-    if (inCluster(insight).captures.end(id)) return context.body(null, 204);
-    throw new LocalApiError(404, `Cannot end the capture ${id}: it does not run`);
+    if (inCluster(diagnostics).captures.end(id)) return context.body(null, 204);
+    throw new LocalApiError(404, `Cannot end the capture ${id}: it is not running`);
   });
   app.get('/flows', (context) => {
     const request = readQuery(context.req.query(), flowsSchema);
-    return context.json(inCluster(insight).flows(request));
+    return context.json(inCluster(diagnostics).flows(request));
   });
   app.get('/endpoints', (context) => {
     const request = readQuery(context.req.query(), endpointsSchema);
-    return context.json({ endpoints: inCluster(insight).endpoints(request) });
+    return context.json({ endpoints: inCluster(diagnostics).endpoints(request) });
   });
   app.post('/endpoints/confirm', async (context) => {
     const { service } = readQuery(context.req.query(), confirmSchema);
-    return context.json({ missing: await inCluster(insight).confirm(service) });
+    return context.json({ missing: await inCluster(diagnostics).confirm(service) });
   });
   app.get('/endpoints/digest', (context) =>
-    context.json({ digests: inCluster(insight).digests() }),
+    context.json({ digests: inCluster(diagnostics).digests() }),
   );
-  app.get('/names', async (context) => context.json(await inCluster(insight).names()));
+  app.get('/names', async (context) => context.json(await inCluster(diagnostics).names()));
   app.get('/names/lookup', async (context) => {
     const request = readQuery(context.req.query(), lookupSchema);
-    return context.json({ answers: await inCluster(insight).lookUp(request) });
+    return context.json({ answers: await inCluster(diagnostics).lookUp(request) });
   });
-  app.get('/gossip/members', (context) => context.json({ members: inCluster(insight).members() }));
+  app.get('/gossip/members', (context) =>
+    context.json({ members: inCluster(diagnostics).members() }),
+  );
   return app;
 }
 
-function inCluster(insight: () => Diagnostics | undefined): Diagnostics {
-  const found = insight();
+function inCluster(diagnostics: () => Diagnostics | undefined): Diagnostics {
+  const found = diagnostics();
   if (found !== undefined) return found;
   throw new LocalApiError(
     503,
@@ -94,7 +101,7 @@ function inCluster(insight: () => Diagnostics | undefined): Diagnostics {
   );
 }
 
-/** A whole number in a query, in decimal. */
+/** Returns a schema for a decimal integer in a query parameter. */
 function integer(min: number, max: number): z.ZodType<number, string> {
   return z
     .string()

@@ -43,32 +43,32 @@ import {
   peerReports,
 } from './peer-report.ts';
 
-/** What {@link Diagnostics} looks at. All functions are asked anew each time. */
+/** Data sources of {@link Diagnostics}. The functions' results are never cached. */
 export interface DiagnosticsDeps {
   readonly clock: Clock;
   readonly dataPlane: DataPlane;
-  /** The file that the packet thread's flow table lives in. */
+  /** Path of the file that holds the packet threads' flow table. */
   readonly flowFile: string;
   readonly slots: PeerSlots;
   readonly assignments: () => AssignmentSet | undefined;
-  /** Ports of this node's tasks. */
+  /** Returns the switch ports of this node's tasks. */
   readonly ports: () => readonly NamedPort[];
-  /** Ports of this host that lead to one of its tasks. */
+  /** Returns the ports that this host publishes in host mode. */
   readonly taskPorts: () => readonly TaskPort[];
-  /** Id of the host's own port. */
+  /** Returns the switch port id of the host interface. */
   readonly hostPortId: () => number | undefined;
   readonly members: () => readonly MemberView[];
-  /** What gossip shows. */
+  /** Returns the visible entries of the endpoint table. */
   readonly entries: () => readonly VisibleEntry[];
-  /** What the nodes announce. */
+  /** Index of the endpoints and VTEPs that the nodes announce. */
   readonly view: Pick<EndpointIndex, 'endpoints' | 'vteps'>;
   /** See {@link DrainingDeps.settled}. */
   readonly settled: DrainingDeps['settled'];
-  /** Undefined if this node answers for none. */
+  /** DNS server of this node. Undefined if this node serves no DNS. */
   readonly names: Names | undefined;
 }
 
-/** What an operator can see of the packets of this node, under the names that people use. */
+/** Operator's view of this node's packets, flows, gossip and DNS, with ids resolved to names. */
 export class Diagnostics {
   readonly captures: Captures;
   readonly #deps: DiagnosticsDeps;
@@ -84,15 +84,17 @@ export class Diagnostics {
     });
   }
 
-  /** What went to and came from each other node. */
+  /** Returns the traffic counters of each peer. */
   peers(): PeerReport[] {
     return peerReports(this.#peers(), this.#deps.dataPlane.peerCounters);
   }
 
   /**
-   * Some of the flows that are live now. The packet thread is not asked: its table is read where it lies.
+   * Returns a page of the live flows. Reads the memory-mapped flow table without involving a packet
+   * thread.
    *
-   * @throws {LocalApiError} if the request names something that is not here, with what is
+   * @throws {LocalApiError} if the request names an unknown object. The error lists the known
+   *   objects.
    */
   flows(request: FlowRequest): FlowPage {
     this.#flows ??= new FlowTableReader(
@@ -102,15 +104,16 @@ export class Diagnostics {
     return flowPage(this.#flows, this.#flowNames(), request, this.#deps.clock.epochMs());
   }
 
-  /** The members that gossip knows, this node first. */
+  /** Returns the gossip members, with this node first. */
   members(): MemberReport[] {
     return memberReports(this.#deps.members(), announcingNodes(this.#deps.entries()));
   }
 
   /**
-   * The endpoints that gossip shows.
+   * Returns the endpoints in the endpoint table that match a request.
    *
-   * @throws {LocalApiError} if the request names something that is not here, with what is
+   * @throws {LocalApiError} if the request names an unknown object. The error lists the known
+   *   objects.
    */
   endpoints(request: EndpointRequest): EndpointReport[] {
     const { networks = [], services = [], tasks = [] } = this.#deps.assignments() ?? {};
@@ -119,9 +122,10 @@ export class Diagnostics {
   }
 
   /**
-   * Waits until all live nodes balance by the endpoints of a service as they are announced now, for 5 s at most.
+   * Waits up to 5 s until all live nodes have applied the currently announced endpoints of a
+   * service.
    *
-   * @returns the nodes that have not confirmed that
+   * @returns the names of the nodes that did not confirm
    * @throws {LocalApiError} if there is no such service
    */
   async confirm(service: string): Promise<readonly string[]> {
@@ -131,24 +135,24 @@ export class Diagnostics {
     return missing.map((id) => names.get(id) ?? id);
   }
 
-  /** The same in a few numbers, by which nodes are compared. */
+  /** Returns digests of the endpoint table, with which an operator can compare nodes. */
   digests(): DigestReport[] {
     return digestReports(this.#deps.entries(), this.#deps.assignments()?.networks ?? []);
   }
 
   /**
-   * Where names are asked for, and how the host's programs find them.
+   * Returns the addresses of this node's DNS server and the host's resolver configuration.
    *
-   * @throws {LocalApiError} if this node answers for none
+   * @throws {LocalApiError} if this node serves no DNS
    */
   async names(): Promise<NamesReport> {
     return namesReport(requireNames(this.#deps.names), await hostResolver());
   }
 
   /**
-   * What a name leads to: this node's own server is asked.
+   * Resolves a name by querying this node's own DNS server.
    *
-   * @throws {LocalApiError} if the request names something that is not here, or nothing answers
+   * @throws {LocalApiError} if the request names an unknown network, or the server does not respond
    */
   async lookUp(request: LookupRequest): Promise<readonly LookupReport[]> {
     const names = requireNames(this.#deps.names);
@@ -198,5 +202,5 @@ export class Diagnostics {
 
 function requireNames(names: Names | undefined): Names {
   if (names !== undefined) return names;
-  throw new LocalApiError(503, 'This node answers for no names: its agent runs with --dns off');
+  throw new LocalApiError(503, 'This node serves no DNS: its agent runs with --dns off');
 }

@@ -6,24 +6,27 @@ import { readEndpointRecord, readVtepRecord, VTEP_KEY } from '../tables/announce
 import { endpointDigest } from '../tables/endpoint-digest.ts';
 import type { VisibleEntry } from '../tables/endpoint-index.ts';
 
-/** Which endpoints are asked for: names, ids, or the starts of ids. */
+/** Filters for an endpoint listing. Each filter is a name, an id or an id prefix. */
 export interface EndpointRequest {
   readonly network?: string | undefined;
   readonly service?: string | undefined;
   readonly node?: string | undefined;
 }
 
-/** What ids are called. */
+/** Known objects, for translating ids to names. */
 export interface EndpointNames {
   readonly networks: readonly Named[];
   readonly services: readonly Named[];
-  /** Those of this node. */
+  /** Tasks of this node. */
   readonly tasks: readonly Named[];
 }
 
 /** A task's attachment to a network, as its node announces it. */
 export interface EndpointReport {
-  /** Names where they are known, else ids, here and in the fields without `Id` below. */
+  /**
+   * Name of the network, or its id if the name is unknown. `node`, `service` and `task` follow the
+   * same rule.
+   */
   readonly network: string;
   readonly networkId: string;
   readonly address: string;
@@ -36,20 +39,26 @@ export interface EndpointReport {
   readonly task: string;
   readonly taskId: string;
   readonly state: string;
-  /** Published TCP ports on which the task does not listen, such as `443` or `21100-21110`; absent if none. */
+  /**
+   * Published TCP ports on which the task does not listen, such as `443` or `21100-21110`. Absent
+   * if there are none.
+   */
   readonly closedPorts?: readonly string[];
 }
 
-/** What is known of one network, or of all, in one number. */
+/** Digest of the endpoint table's entries for one network, or of the whole table. */
 export interface DigestReport {
-  /** Absent in the last line, which is about all that nodes announce, their VTEPs included. */
+  /**
+   * Name of the network. Absent in the last row, which covers all announced entries, including
+   * VTEPs.
+   */
   readonly network?: string;
   readonly networkId?: string;
   readonly endpoints: number;
   readonly digest: string;
 }
 
-/** Ids and host names of the nodes that announce anything. */
+/** Returns the ids and host names of the nodes that have entries in the endpoint table. */
 export function announcingNodes(entries: readonly VisibleEntry[]): Named[] {
   const names = new Map<string, string>();
   for (const { node, key, value } of entries) {
@@ -60,9 +69,10 @@ export function announcingNodes(entries: readonly VisibleEntry[]): Named[] {
 }
 
 /**
- * The endpoints that gossip shows, by network, address and node.
+ * Returns the endpoints that match a request, sorted by network, address and node.
  *
- * @throws {LocalApiError} if the request names something that is not here, with what is
+ * @throws {LocalApiError} if the request names an unknown object. The error lists the known
+ *   objects.
  */
 export function endpointReports(
   entries: readonly VisibleEntry[],
@@ -71,8 +81,8 @@ export function endpointReports(
 ): EndpointReport[] {
   const nodes = announcingNodes(entries);
   const { network, service, node } = request;
-  const idOf = (these: string, reference: string | undefined, from: readonly Named[]) =>
-    reference === undefined ? undefined : findNamed(these, reference, from).id;
+  const idOf = (noun: string, reference: string | undefined, from: readonly Named[]) =>
+    reference === undefined ? undefined : findNamed(noun, reference, from).id;
   const networkId = idOf('networks', network, names.networks);
   const serviceId = idOf('services', service, names.services);
   const nodeId = idOf('nodes', node, nodes);
@@ -91,7 +101,7 @@ export function endpointReports(
     );
 }
 
-/** A line for each network, and one for everything that gossip shows. */
+/** Returns one digest per network, followed by a digest of the whole endpoint table. */
 export function digestReports(
   entries: readonly VisibleEntry[],
   networks: readonly Named[],
@@ -101,9 +111,9 @@ export function digestReports(
   const ids = new Set([...networks.map(({ id }) => id), ...byNetwork.keys()]);
   const lines = [...ids].flatMap((networkId): DigestReport[] => {
     if (networkId === undefined) return [];
-    const those = byNetwork.get(networkId) ?? [];
+    const group = byNetwork.get(networkId) ?? [];
     const network = nameOf(networkId);
-    return [{ network, networkId, endpoints: those.length, digest: endpointDigest(those) }];
+    return [{ network, networkId, endpoints: group.length, digest: endpointDigest(group) }];
   });
   lines.sort((a, b) => compare(a.network ?? '', b.network ?? ''));
   const endpoints = lines.reduce((sum, line) => sum + line.endpoints, 0);
@@ -118,7 +128,8 @@ function endpointReport(
   if (record === undefined) return undefined;
   const { networkId, address, address6, serviceId, taskId, state } = record;
   const { names = [], closedPorts = [] } = record;
-  // Only tasks of this node are assigned to it. Other nodes announce the names of theirs.
+  // The assignments name only this node's tasks. For other tasks, use the name that their node
+  // announces.
   const announced = namedTask({ id: taskId, name: names[0] ?? taskId });
   const known = nameOf(taskId);
   return {

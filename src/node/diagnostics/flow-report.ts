@@ -4,22 +4,25 @@ import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named } from '../common/find-named.ts';
 
-/** Slots that are looked at for one answer: about a millisecond's work where they are free. */
+/**
+ * Maximum number of flow table slots to scan for one page. Scanning this many free slots takes
+ * about a millisecond.
+ */
 const SLOTS_PER_PAGE = 65_536;
-/** Flows of one answer, at most. */
+/** Maximum number of flows in one page. */
 export const FLOWS_PER_PAGE = 1_000;
 
-/** Which flows an operator wants to see. */
+/** Filters and paging parameters for a flow listing. */
 export interface FlowRequest {
   /** Name or id of a network. */
   readonly network?: string | undefined;
-  /** Name or id of a task: only those that it is an end of. */
+  /** Name or id of a task. Selects the flows in which the task is the client or the backend. */
   readonly task?: string | undefined;
-  /** Name or id of a service: only those to its VIPs and tasks. */
+  /** Name or id of a service. Selects the flows to the service's VIPs and tasks. */
   readonly service?: string | undefined;
-  /** Flows of this answer; {@link FLOWS_PER_PAGE} at most. */
+  /** Maximum number of flows to return, capped at {@link FLOWS_PER_PAGE}. */
   readonly limit: number;
-  /** Where the last answer ended; 0 to begin with. */
+  /** Cursor from the previous page, or 0 for the first page. */
   readonly cursor: number;
 }
 
@@ -32,7 +35,7 @@ export interface FlowEndpoint {
   readonly serviceId: string;
 }
 
-/** What the addresses of flows are called. */
+/** Known objects, for translating the addresses of flows to names. */
 export interface FlowNames {
   readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
   readonly services: readonly (Named & {
@@ -43,51 +46,54 @@ export interface FlowNames {
     }[];
     readonly ingressVip?: string;
     readonly ingressVip6?: string;
-    /** What stands for ports of this host that lead to one of its tasks. */
+    /** Internal VIPs that represent the service's host-mode published ports on this host. */
     readonly hostVips?: readonly string[];
   })[];
-  /** Tasks that have a name here; others are known by their id. */
+  /** Tasks whose names this node knows. Other tasks appear by id. */
   readonly tasks: readonly Named[];
-  /** Those of all nodes. */
+  /** Endpoints of all nodes. */
   readonly endpoints: readonly FlowEndpoint[];
 }
 
 /**
- * A flow as it is shown. Its way:
- * - `vip`: a task of this node called a service
- * - `published`: a client came in by a published port of this node
- * - `host`: this host called a service or a task by its address on a network
- * - `return`: a client came in by another node, `via`, and talks to a task of this one
+ * Flow as shown to operators. `way` is one of:
+ * - `vip`: a task of this node connected to a service
+ * - `published`: a client connected through a published port of this node
+ * - `host`: this host connected to the overlay address of a service or task
+ * - `return`: a client reached a task of this node through another node, `via`
  */
 export interface FlowView {
   readonly way: 'vip' | 'published' | 'host' | 'return';
   readonly protocol: string;
-  /** Address and port, as all of these. */
+  /** Client's `address:port`. `vip`, `backend` and `via` have the same format. */
   readonly client: string;
-  /** The VIP that the client called, if it did; another node knows that of a `return` flow. */
+  /**
+   * VIP to which the client connected, if any. For a `return` flow, only the ingress node knows the
+   * VIP.
+   */
   readonly vip?: string;
   readonly service?: string;
   readonly backend: string;
   readonly taskId?: string;
-  /** Its name, where that is known on this node. */
+  /** Name of the backend's task, if this node knows the name. */
   readonly task?: string;
   readonly via?: string;
   readonly network: string;
   readonly state: string;
-  /** Whether the backend has left its service. */
+  /** True if the backend has left its service. */
   readonly gone: boolean;
   readonly ageMs: number;
   readonly idleMs: number;
 }
 
-/** Some flows, and where to go on. */
+/** Page of flows, with the cursor of the next page. */
 export interface FlowPage {
   readonly flows: readonly FlowView[];
-  /** For the next request; absent at the end of the table. */
+  /** Cursor for the next request. Absent at the end of the flow table. */
   readonly next?: number;
 }
 
-/** A flow table, as `FlowTableReader` reads it. */
+/** Read access to a flow table, as `FlowTableReader` provides it. */
 export interface FlowSource {
   readonly capacity: number;
   read(slot: number, nowMs: number): FlowRecord | undefined;
@@ -95,12 +101,23 @@ export interface FlowSource {
 
 type Matches = (flow: FlowRecord) => boolean;
 
+/** Placeholder scope for a network that this node does not know. Matches no flow. */
+const NO_SCOPE = -1;
+
+const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
+  [PROTO_TCP, 'tcp'],
+  [PROTO_UDP, 'udp'],
+  [PROTO_ICMP, 'icmp'],
+  [PROTO_ICMPV6, 'icmpv6'],
+]);
+
 /**
- * The next flows of the table that a request is about. Looks at a bounded part of the table: a page may
- * be empty and still have a next one.
+ * Returns the next page of flows that match a request. Scans a bounded part of the flow table, so
+ * even an empty page may have a next page.
  *
  * @param nowMs - Wall-clock milliseconds since the Unix epoch.
- * @throws {LocalApiError} if the request names something that is not here, with what is
+ * @throws {LocalApiError} if the request names an unknown object. The error lists the known
+ *   objects.
  */
 export function flowPage(
   table: FlowSource,
@@ -116,7 +133,7 @@ export function flowPage(
   let slot = request.cursor;
   for (; slot < end && flows.length < limit; slot++) {
     const flow = table.read(slot, nowMs);
-    // A balanced flow is in the table twice: by what its client sends, and by what comes back.
+    // A load-balanced flow has two entries, one per direction. Skip the reverse entry.
     if (flow === undefined || flow.kind === 'reverse' || !matches(flow)) continue;
     flows.push(describe(flow));
   }
@@ -148,14 +165,14 @@ function ofTask(reference: string, names: FlowNames): Matches {
     ]).values(),
   ];
   const { id } = findNamed('tasks', reference, tasks);
-  const ends = endsOf(names, ({ taskId }) => taskId === id);
+  const ends = endpointKeysOf(names, ({ taskId }) => taskId === id);
   return (flow) => ends.has(clientKey(flow)) || ends.has(backendKey(flow));
 }
 
 function ofService(reference: string, names: FlowNames): Matches {
   const { id } = findNamed('services', reference, names.services);
   const vips = vipNames({ ...names, services: names.services.filter((one) => one.id === id) });
-  const ends = endsOf(names, ({ serviceId }) => serviceId === id);
+  const ends = endpointKeysOf(names, ({ serviceId }) => serviceId === id);
   return (flow) =>
     flow.kind === 'return' ? ends.has(backendKey(flow)) : serviceOf(flow, vips) !== undefined;
 }
@@ -204,17 +221,7 @@ function flowDescriber(names: FlowNames): (flow: FlowRecord) => FlowView {
   };
 }
 
-/** The scope of a network that is not known here: no flow has it. */
-const NO_SCOPE = -1;
-
-const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
-  [PROTO_TCP, 'tcp'],
-  [PROTO_UDP, 'udp'],
-  [PROTO_ICMP, 'icmp'],
-  [PROTO_ICMPV6, 'icmpv6'],
-]);
-
-/** Names of services by their VIPs. */
+/** Returns the services' names, keyed by the scope and address of their VIPs. */
 function vipNames(names: FlowNames): ReadonlyMap<string, string> {
   const vnis = vnisOf(names);
   const found = new Map<string, string>();
@@ -230,7 +237,7 @@ function vipNames(names: FlowNames): ReadonlyMap<string, string> {
   return found;
 }
 
-function endsOf(
+function endpointKeysOf(
   names: FlowNames,
   isWanted: (endpoint: FlowEndpoint) => boolean,
 ): ReadonlySet<string> {
@@ -242,7 +249,10 @@ function vnisOf({ networks }: FlowNames): ReadonlyMap<string, number> {
   return new Map(networks.map(({ id, vni }) => [id, vni]));
 }
 
-/** The keys of an endpoint's addresses; none if its network is not known here. */
+/**
+ * Returns the lookup keys of an endpoint's addresses, or none if this node does not know the
+ * endpoint's network.
+ */
 function keysOf(
   { networkId, address, address6 }: FlowEndpoint,
   vnis: ReadonlyMap<string, number>,
@@ -261,7 +271,10 @@ function backendKey({ kind, scope, source, outScope, newDestination }: FlowRecor
   return kind === 'return' ? addressKey(scope, source) : addressKey(outScope, newDestination);
 }
 
-/** The service that the client called. The host calls VIPs of its own scope, and those of networks. */
+/**
+ * Returns the name of the service to which a flow's client connected. The host can connect to VIPs
+ * in its own scope and to VIPs on networks.
+ */
 function serviceOf(
   { scope, outScope, destination }: FlowRecord,
   services: ReadonlyMap<string, string>,

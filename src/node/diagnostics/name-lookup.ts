@@ -8,53 +8,65 @@ import { LocalApiError } from '../common/local-api-error.ts';
 import type { HostResolver } from '../names/host-resolver.ts';
 import type { NameListen, Names } from '../names/names.ts';
 
-/** The types of records that can be looked up. */
+/** DNS record types that a lookup supports. */
 export const LOOKUP_TYPES = ['A', 'AAAA', 'PTR', 'SRV', 'CNAME', 'NS', 'SOA', 'TXT'] as const;
 
-/** What is to be looked up. */
+/** Parameters of a DNS lookup that an operator requests. */
 export interface LookupRequest {
-  /** A name, or an address to find the name of. */
+  /** Name to resolve, or an address for a reverse lookup. */
   readonly name: string;
-  /** Name or id of the network to ask from; absent: as this host's own programs do. */
+  /**
+   * Name or id of the network from which to query. If absent, the lookup queries as the host's own
+   * programs do.
+   */
   readonly network?: string | undefined;
-  /** Absent: the addresses of a name, the name of an address, or the places of a service. */
+  /**
+   * Record type. Defaults to PTR for an address, SRV for a name that starts with `_`, and otherwise
+   * A and AAAA.
+   */
   readonly type?: (typeof LOOKUP_TYPES)[number] | undefined;
 }
 
-/** A record of an answer. */
+/** Resource record from a DNS response. */
 export interface LookupRecord {
   readonly name: string;
   readonly type: string;
   readonly ttlSeconds: number;
   readonly data: string;
-  /** The network that an address is on, and what has it there: a service, a task, a container, a node. */
+  /**
+   * Network of the record's address. `of` names the address's owner: a service, task, container or
+   * node.
+   */
   readonly network?: string;
   readonly of?: string;
 }
 
-/** What a question was answered by. */
+/** Result of one DNS query. */
 export interface LookupReport {
-  /** `address:port`. */
+  /** DNS server that received the query, as `address:port`. */
   readonly server: string;
-  /** The network that was asked from; absent: this host. */
+  /** Network from which the query was made. Absent for a query from the host. */
   readonly from?: string;
   readonly name: string;
   readonly type: string;
-  /** Such as `NOERROR`. */
+  /** Response code, such as `NOERROR`. */
   readonly result: string;
-  /** Whether it is this node's own knowledge, and not that of another server. */
+  /**
+   * True if the response is authoritative, so it came from this node rather than an upstream
+   * resolver.
+   */
   readonly isOwn: boolean;
   readonly records: readonly LookupRecord[];
 }
 
-/** What a lookup looks at. */
+/** Data that a lookup needs to choose a DNS server address and to name the owners of addresses. */
 export interface LookupSources {
   readonly listening: readonly NameListen[];
   readonly networks: Iterable<ZoneNetwork>;
   readonly nodes: readonly ZoneNode[];
 }
 
-/** Names of results and types, as dig(1) prints them. */
+/** Names of DNS response codes (`RESULTS`) and record types (`TYPES`), as dig(1) prints them. */
 const RESULTS = new Map<number, string>(
   Object.entries(RCODE).map(([name, code]) => [code, name.toUpperCase()]),
 );
@@ -63,9 +75,9 @@ const TYPES = new Map<number, string>(
 );
 
 /**
- * Asks this node's own server as a program would.
+ * Queries this node's DNS server as an ordinary client.
  *
- * @throws {LocalApiError} if there is no such network, or nothing answers there
+ * @throws {LocalApiError} if there is no such network, or the server does not respond there
  */
 export async function lookUp(
   request: LookupRequest,
@@ -76,8 +88,8 @@ export async function lookUp(
   const owners = ownersOf(sources);
   return await Promise.all(
     types.map(async (type) => {
-      const asked = await askServer(server, { name, type: typeNumber(type) });
-      return report({ server, name, type, asked, owners });
+      const response = await askServer(server, { name, type: typeNumber(type) });
+      return report({ server, name, type, response, owners });
     }),
   );
 }
@@ -93,13 +105,13 @@ function serverFor(network: string | undefined, listening: readonly NameListen[]
     throw new LocalApiError(
       network === undefined ? 503 : 404,
       network === undefined
-        ? 'This host asks nobody for names: the agent runs without --dns-stub. Use --network to ask as a network does'
-        : `Cannot ask from the network ${network}: this node knows none of that name, or answers for none`,
+        ? 'This host has no DNS stub: the agent runs without --dns-stub. Use --network to query from a network'
+        : `Cannot query from the network ${network}: this node does not know it, or serves no DNS on it`,
     );
   }
   const open = candidates.find(({ failure }) => failure === undefined);
   if (open !== undefined) return open;
-  throw new LocalApiError(503, `Nothing can be asked there: ${first.failure}`);
+  throw new LocalApiError(503, `Cannot query the DNS server: ${first.failure}`);
 }
 
 function questionsOf({ name, type }: LookupRequest): {
@@ -137,11 +149,11 @@ function report(found: {
   readonly server: NameListen;
   readonly name: string;
   readonly type: string;
-  readonly asked: Asked;
+  readonly response: Asked;
   readonly owners: ReadonlyMap<string, Pick<LookupRecord, 'network' | 'of'>>;
 }): LookupReport {
-  const { server, name, type, asked, owners } = found;
-  const { header, answers, additionals } = asked.message;
+  const { server, name, type, response, owners } = found;
+  const { header, answers, additionals } = response.message;
   const rcode = rcodeOf(header.flags);
   const records = [...answers, ...additionals.filter((one) => one.type !== TYPE.opt)];
   return {
@@ -151,7 +163,7 @@ function report(found: {
     type,
     result: RESULTS.get(rcode) ?? `RCODE${rcode}`,
     isOwn: (header.flags & FLAG.authoritative) !== 0,
-    records: records.map((one) => recordOf(asked.bytes, one, owners)),
+    records: records.map((one) => recordOf(response.bytes, one, owners)),
   };
 }
 
@@ -186,7 +198,10 @@ function dataText(bytes: Uint8Array, record: RecordView): string {
   }
 }
 
-/** What has each address. Where several have it, as on networks of the same subnet, it is not said. */
+/**
+ * Maps each address to its owner. Omits the owner of an ambiguous address, as on two networks with
+ * the same subnet.
+ */
 function ownersOf({ networks, nodes }: LookupSources) {
   const owners = new Map<string, Pick<LookupRecord, 'network' | 'of'>>();
   const put = (addresses: readonly Ip[], owner: Pick<LookupRecord, 'network' | 'of'>): void => {
@@ -208,28 +223,28 @@ function ownersOf({ networks, nodes }: LookupSources) {
   return owners;
 }
 
-/** An address where names are asked for. */
+/** Address on which the DNS server listens. */
 export interface NamesAddress {
-  /** `address:port`. */
+  /** Listening address, as `address:port`. */
   readonly address: string;
-  /** The network that asks there; absent: this host. */
+  /** Network that the address serves. Absent for the address that serves the host. */
   readonly network?: string;
-  /** Why nobody answers there; absent if somebody does. */
+  /** Reason why the DNS server cannot listen on the address. Absent while the server listens. */
   readonly failure?: string;
 }
 
-/** Where names are asked for on this host. */
+/** Addresses of this host's DNS server, and the host's resolver configuration. */
 export interface NamesReport {
   readonly addresses: readonly NamesAddress[];
   readonly host: HostResolver;
 }
 
-/** What there is of both. */
+/** Builds the response of `GET /names`. */
 export function namesReport(names: Names, host: HostResolver): NamesReport {
   return { addresses: namesAddresses(names), host };
 }
 
-/** Where names are asked for: that of the host is the last. */
+/** Lists the addresses of the DNS server. The address that serves the host comes last. */
 export function namesAddresses(names: Names): NamesAddress[] {
   return names.listening().map(({ address, port, network, failure }) => ({
     address: formatIpPort(address, port),

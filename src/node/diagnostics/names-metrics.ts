@@ -3,7 +3,7 @@ import type { Names } from '../names/names.ts';
 
 type Counter = keyof ReturnType<Names['counters']>;
 
-/** A metric, and which counter each value of its label is. */
+/** Labeled metric, with the DNS server's counter for each label value. */
 interface Counted {
   readonly name: string;
   readonly help: string;
@@ -14,13 +14,13 @@ interface Counted {
 const COUNTED: readonly Counted[] = [
   {
     name: 'weft_dns_queries_total',
-    help: 'Questions for names that came, by how.',
+    help: 'DNS queries received, by transport.',
     label: 'transport',
     of: { udp: 'queries_udp', tcp: 'queries_tcp' },
   },
   {
     name: 'weft_dns_questions_total',
-    help: 'Questions for names, by the type of record.',
+    help: 'DNS queries, by record type.',
     label: 'type',
     of: {
       A: 'asked_a',
@@ -32,7 +32,7 @@ const COUNTED: readonly Counted[] = [
   },
   {
     name: 'weft_dns_answers_total',
-    help: 'Answers to questions for names, by their result.',
+    help: 'DNS responses, by response code.',
     label: 'result',
     of: {
       NOERROR: 'answered_noerror',
@@ -46,7 +46,7 @@ const COUNTED: readonly Counted[] = [
   },
   {
     name: 'weft_dns_drops_total',
-    help: 'Messages and connections of DNS that got no answer, by reason.',
+    help: 'DNS messages and connections dropped without a response, by reason.',
     label: 'reason',
     of: {
       short: 'dropped_short',
@@ -58,13 +58,13 @@ const COUNTED: readonly Counted[] = [
   },
   {
     name: 'weft_dns_upstream_queries_total',
-    help: 'Questions that this node asked other servers, by how.',
+    help: 'DNS queries sent to upstream resolvers, by transport.',
     label: 'transport',
     of: { udp: 'upstream_queries_udp', tcp: 'upstream_queries_tcp' },
   },
   {
     name: 'weft_dns_upstream_faults_total',
-    help: 'Questions to other servers that had no good answer, by what was wrong.',
+    help: 'Failed queries to upstream resolvers, by reason.',
     label: 'reason',
     of: {
       timeout: 'upstream_timeouts',
@@ -75,13 +75,13 @@ const COUNTED: readonly Counted[] = [
   },
   {
     name: 'weft_dns_cache_hits_total',
-    help: 'Answers of other servers that were remembered, by whether they were still good.',
+    help: 'DNS responses served from the cache, by freshness.',
     label: 'state',
     of: { fresh: 'cache_hits', stale: 'cache_stale' },
   },
 ];
 
-/** Metrics of one value each. */
+/** Metrics without labels. */
 const SINGLE: readonly (readonly [
   name: string,
   kind: 'counter' | 'gauge',
@@ -91,36 +91,34 @@ const SINGLE: readonly (readonly [
   [
     'weft_dns_local_answers_total',
     'counter',
-    'Questions that this node answered itself.',
+    'DNS queries that this node answered itself.',
     'answered_locally',
   ],
   [
     'weft_dns_forwarded_total',
     'counter',
-    'Questions that were for other servers to answer.',
+    'DNS queries for names that upstream resolvers serve.',
     'forwarded',
   ],
   [
     'weft_dns_upstream_seconds_total',
     'counter',
-    'Time that other servers took to answer.',
+    'Total response time of upstream resolvers.',
     'upstream_seconds',
   ],
   [
     'weft_dns_upstream_answers_total',
     'counter',
-    'Good answers of other servers.',
+    'Valid responses from upstream resolvers.',
     'upstream_answers',
   ],
-  [
-    'weft_dns_cache_entries',
-    'gauge',
-    'Answers of other servers that are remembered.',
-    'cache_entries',
-  ],
+  ['weft_dns_cache_entries', 'gauge', 'Cached responses of upstream resolvers.', 'cache_entries'],
 ];
 
-/** Adds what a node's DNS server counts to `metrics`; nothing while there is none. */
+/**
+ * Registers the DNS server's counters in `metrics`. The counters have no samples while the node has
+ * no DNS server.
+ */
 export function addNamesMetrics(metrics: Metrics, names: () => Names | undefined): void {
   for (const { name, help, label, of } of COUNTED) {
     const read = (): Sample[] => {
@@ -142,7 +140,7 @@ export function addNamesMetrics(metrics: Metrics, names: () => Names | undefined
   metrics.add({
     name: 'weft_dns_taken_addresses',
     kind: 'gauge',
-    help: 'Addresses at which another process answers for names, so that this node cannot.',
+    help: 'Addresses on which this node cannot serve DNS because another process uses them.',
     labels: [],
     read: () => {
       const listening = names()?.listening() ?? [];

@@ -1,9 +1,9 @@
 /**
- * Writes pcapng (draft-ietf-opsawg-pcapng): a section, its interfaces, their packets, and statistics at the
- * end, little-endian. Timestamps are microseconds; the link type is Ethernet.
+ * Writer for little-endian pcapng (draft-ietf-opsawg-pcapng): one section, its interfaces, their
+ * packets, and final statistics. Timestamps are in microseconds. The link type is Ethernet.
  */
 
-// Block types (section 11.1) and option codes (sections 3.5, 4.1 to 4.6).
+// pcapng block types (section 11.1 of the draft) and option codes (sections 3.5, 4.1 to 4.6).
 const SECTION_HEADER = 0x0a0d_0d0a;
 const INTERFACE_DESCRIPTION = 1;
 const INTERFACE_STATISTICS = 5;
@@ -20,70 +20,73 @@ const EPB_FLAGS = 2;
 const EPB_DROPCOUNT = 4;
 const ISB_IFRECV = 4;
 const ISB_IFDROP = 5;
-/** Timestamps are in units of 10^-6 s. */
+/** Value of `if_tsresol` for timestamps in units of 10^-6 s. */
 const MICROSECONDS = 6;
 
 const WORD = 0x1_0000_0000;
 const FIRST_BUFFER_BYTES = 64 * 1024;
 const ENCODER = new TextEncoder();
 
-/** An interface of a capture. */
+/** Fields of a pcapng Interface Description Block. */
 export interface PcapngInterface {
   readonly name: string;
   readonly description: string;
-  /** Most bytes kept of a packet. */
+  /** Maximum number of bytes kept of each packet. */
   readonly snaplen: number;
 }
 
-/** A packet of a capture. */
+/** Fields of a pcapng Enhanced Packet Block. */
 export interface PcapngPacket {
-  /** Number of its interface, in the order in which interfaces were written. */
+  /** Index of the packet's interface, in the order in which the interfaces were written. */
   readonly interfaceId: number;
-  /** Microseconds since the Unix epoch. */
+  /** Capture time, in microseconds since the Unix epoch. */
   readonly timeUs: number;
-  /** 1 inbound, 2 outbound. */
+  /** Direction of the packet: 1 for inbound, 2 for outbound. */
   readonly direction: number;
-  /** What was kept of it. */
+  /** Captured bytes of the packet, truncated to the snapshot length. */
   readonly bytes: Uint8Array;
   readonly originalBytes: number;
-  /** Packets lost before this one. */
+  /** Number of packets dropped since the previous captured packet. */
   readonly lost: number;
 }
 
-/** What was counted at an interface. */
+/** Fields of a pcapng Interface Statistics Block. */
 export interface PcapngStatistics {
   readonly interfaceId: number;
-  /** Microseconds since the Unix epoch. */
+  /** Time of the statistics, in microseconds since the Unix epoch. */
   readonly timeUs: number;
-  /** Packets seen, the lost ones among them. */
+  /** Number of packets seen, including the dropped packets. */
   readonly received: number;
   readonly dropped: number;
 }
 
-/** Gathers blocks until they are taken. */
+/** Encoder that buffers pcapng blocks until the caller takes them. */
 export class PcapngWriter {
   #bytes = new Uint8Array(FIRST_BUFFER_BYTES);
   #view = new DataView(this.#bytes.buffer);
   #length = 0;
   #blockStart = 0;
 
-  /** Bytes that {@link take} would give. */
+  /** Number of buffered bytes that {@link take} would return. */
   get length(): number {
     return this.#length;
   }
 
-  /** All blocks written since the last call. */
+  /** Returns all blocks written since the last call, and empties the buffer. */
   take(): Uint8Array<ArrayBuffer> {
     const taken = this.#bytes.slice(0, this.#length);
     this.#length = 0;
     return taken;
   }
 
-  /** The Section Header Block: comes first. Its length is left open, as for every stream. */
+  /**
+   * Writes the Section Header Block, which must come first. Leaves the section length unspecified,
+   * because the output is a stream.
+   */
   section(application: string, os: string): void {
     this.#begin(SECTION_HEADER);
     this.#uint32(BYTE_ORDER_MAGIC);
-    this.#uint16(1); // version 1.0
+    this.#uint16(1); // The format version is 1.0.
     this.#uint16(0);
     this.#uint32(0xffff_ffff);
     this.#uint32(0xffff_ffff);
@@ -93,7 +96,7 @@ export class PcapngWriter {
     this.#end();
   }
 
-  /** An Interface Description Block: comes before the interface's packets. */
+  /** Writes an Interface Description Block, which must precede the interface's packets. */
   interface({ name, description, snaplen }: PcapngInterface): void {
     this.#begin(INTERFACE_DESCRIPTION);
     this.#uint16(LINKTYPE_ETHERNET);
@@ -106,7 +109,7 @@ export class PcapngWriter {
     this.#end();
   }
 
-  /** An Enhanced Packet Block. */
+  /** Writes an Enhanced Packet Block. */
   packet({ interfaceId, timeUs, direction, bytes, originalBytes, lost }: PcapngPacket): void {
     this.#begin(ENHANCED_PACKET);
     this.#uint32(interfaceId);
@@ -122,7 +125,7 @@ export class PcapngWriter {
     this.#end();
   }
 
-  /** An Interface Statistics Block. */
+  /** Writes an Interface Statistics Block. */
   statistics({ interfaceId, timeUs, received, dropped }: PcapngStatistics): void {
     this.#begin(INTERFACE_STATISTICS);
     this.#uint32(interfaceId);
@@ -136,7 +139,7 @@ export class PcapngWriter {
   #begin(type: number): void {
     this.#blockStart = this.#length;
     this.#uint32(type);
-    this.#uint32(0); // the length, known at the end
+    this.#uint32(0); // `#end` fills in the block length.
   }
 
   #end(): void {
@@ -155,7 +158,7 @@ export class PcapngWriter {
     this.#option(code, ENCODER.encode(text));
   }
 
-  /** An option with a 64-bit count. */
+  /** Writes an option whose value is a 64-bit count. */
   #countOption(code: number, count: number): void {
     this.#uint16(code);
     this.#uint16(8);
@@ -168,7 +171,7 @@ export class PcapngWriter {
     this.#uint16(0);
   }
 
-  /** A timestamp: the high word comes first, whatever the byte order. */
+  /** Writes a timestamp. pcapng puts the high word first, regardless of byte order. */
   #time(timeUs: number): void {
     const whole = Math.floor(timeUs);
     this.#uint32(Math.floor(whole / WORD));
@@ -187,7 +190,7 @@ export class PcapngWriter {
     this.#length += 4;
   }
 
-  /** Bytes, and zeros up to the next multiple of four. */
+  /** Writes bytes, padded with zeros to a multiple of four. */
   #padded(bytes: Uint8Array): void {
     const padded = (bytes.length + 3) & ~3;
     this.#reserve(padded);

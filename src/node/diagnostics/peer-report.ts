@@ -4,33 +4,28 @@ import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
 import type { Named } from '../common/find-named.ts';
 
-/** Another node whose VTEP is known. */
+/** Peer with a known VTEP, and the slot of its traffic counters. */
 export interface PlacedPeer {
   /** Id of the node. */
   readonly node: string;
   readonly hostname?: string;
   readonly address: Ip;
   readonly port: number;
-  /** Where it is counted. */
+  /** Slot of the peer's traffic counters. */
   readonly slot: number;
 }
 
-/** What went to and came from a direction's other end. */
+/** Pair of counters: received from a peer, and sent to that peer. */
 interface Directions {
   readonly in: number;
   readonly out: number;
 }
 
-/** The name of a node for people: its hostname, or its id where that is not known. */
-export function peerName({ hostname, node }: PlacedPeer): string {
-  return hostname ?? node;
-}
-
-/** What `weft status` and the metrics show of another node. */
+/** Traffic statistics of a peer, as `weft status` and the metrics show them. */
 export interface PeerReport {
   readonly id: string;
   readonly name: string;
-  /** Of its VTEP. */
+  /** Address of the peer's VTEP. */
   readonly address: string;
   readonly port: number;
   readonly datagrams: Directions;
@@ -39,7 +34,40 @@ export interface PeerReport {
   readonly drops: Directions;
 }
 
-/** What was counted of each peer that is counted apart, by name. */
+/** Index of the current protocol version in a member's memberlist version array. */
+const PROTOCOL_CURRENT = 2;
+
+/** Gossip member, as `GET /weft/gossip/members` shows it. */
+export interface MemberReport {
+  /** Host name of the member, or its gossip name if the host name is unknown. */
+  readonly name: string;
+  /** Gossip name of the member: a weft node's id, or the name that a serf agent chose. */
+  readonly id: string;
+  /** Gossip address of the member, as `host:port`. */
+  readonly address: string;
+  readonly state: string;
+  readonly incarnation: number;
+  /**
+   * Version of the memberlist protocol that the member uses. 0 if the member has not reported a
+   * version.
+   */
+  readonly protocol: number;
+  /** Serf tags that the member advertises. */
+  readonly tags: Readonly<Record<string, string>>;
+}
+
+/**
+ * Control and format characters. Members can send arbitrary text, and these characters must not
+ * reach a terminal.
+ */
+const CONTROLS = /[\p{Cc}\p{Cf}]/gu;
+
+/** Returns a peer's display name: its host name, or its node id if the host name is unknown. */
+export function peerName({ hostname, node }: PlacedPeer): string {
+  return hostname ?? node;
+}
+
+/** Returns the traffic counters of every peer that has its own counter slot, sorted by name. */
 export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters): PeerReport[] {
   const apart = peers.filter(({ slot }) => slot !== SLOT_OF_OTHERS);
   const reports = apart.map((peer) => {
@@ -57,29 +85,12 @@ export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters
   return reports.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0));
 }
 
-/** Where the protocol version that a member speaks is among its versions. */
-const PROTOCOL_CURRENT = 2;
-
-/** A member of gossip, as `GET /weft/gossip/members` shows it. */
-export interface MemberReport {
-  /** Its host's, or what gossip calls it where that is not known. */
-  readonly name: string;
-  /** What gossip calls it: the id of a node, or a name that a serf agent gave itself. */
-  readonly id: string;
-  /** `host:port` of its gossip. */
-  readonly address: string;
-  readonly state: string;
-  readonly incarnation: number;
-  /** memberlist's, that it speaks; 0 if it has not said. */
-  readonly protocol: number;
-  /** What it says about itself, as serf's agents do. */
-  readonly tags: Readonly<Record<string, string>>;
-}
-
-/** What must not get to a terminal: these texts are whatever a member sends. */
-const CONTROLS = /[\p{Cc}\p{Cf}]/gu;
-
-/** @param nodes - Host names by node, as live ones announce them; of others, their tag tells. */
+/**
+ * Describes gossip members for operators.
+ *
+ * @param nodes - Host names that live nodes announce. For any other node, the `hostname` tag
+ *   supplies the name.
+ */
 export function memberReports(
   members: readonly MemberView[],
   nodes: readonly Named[],

@@ -53,7 +53,7 @@ for (const [name, request, expected] of [
   ['a peer by address', { network: 'web', peer: '192.0.2.2' }, { scopes: [4097], peer: 1 }],
   ['a peer by id', { network: 'web', peer: 'node-b' }, { scopes: [4097], peer: 1 }],
 ] as const) {
-  test(`captureFilter() of ${name}`, (t) => {
+  test(`captureFilter() selects ${name}`, (t) => {
     const filter = captureFilter({ snaplen: 96, ...request }, NAMES);
     t.strictSame(filter, { ...expected, snaplen: 96 });
     t.end();
@@ -98,13 +98,13 @@ for (const [name, request, status, message] of [
     'Cannot find "192.0.2.9" among the peers: expected host2 or host3',
   ],
   [
-    'a peer that is not told apart',
+    'a peer without its own counter slot',
     { network: 'web', peer: 'host3' },
     409,
     'Cannot capture the peer host3 alone: this node has too many peers to tell them apart',
   ],
   [
-    'task and peer',
+    'a task combined with a peer',
     { network: 'web', peer: 'host2', task: 'web.1' },
     400,
     'Cannot capture by task and by peer: expected one of them',
@@ -117,7 +117,7 @@ for (const [name, request, status, message] of [
   });
 }
 
-test('captureInterface() names what it can', (t) => {
+test('captureInterface() names known ports and peers, and numbers unknown ones', (t) => {
   for (const [crossing, point, name, description] of [
     [CROSSING_PORT_IN, 1, 'weft0', "the host's own interface, with published ports"],
     [CROSSING_PORT_IN, 3, 'web.1', 'task aaa1, 10.0.2.5 on db'],
@@ -131,7 +131,7 @@ test('captureInterface() names what it can', (t) => {
   t.end();
 });
 
-/** A data plane made of rings, and time that tests move. */
+/** Fake data plane with real capture ring buffers and a manual clock. */
 class FakeDataPlane {
   readonly captures: Captures;
   readonly filters: CaptureFilter[] = [];
@@ -160,7 +160,7 @@ class FakeDataPlane {
     });
   }
 
-  /** Captures a frame of `bytes` bytes that says its number. */
+  /** Captures a frame of `bytes` bytes, each of which has the value `number`. */
   write(number: number, crossing: number = CROSSING_PORT_IN, bytes = 60): void {
     const writer = this.writers[0]!;
     const point = crossing === CROSSING_PORT_IN ? 2 : 1;
@@ -170,7 +170,7 @@ class FakeDataPlane {
   }
 }
 
-/** All that a stream gives until its end. */
+/** Reads a stream to its end and parses it as pcapng. */
 async function readAll(stream: ReadableStream<Uint8Array>) {
   const chunks: Uint8Array[] = [];
   for await (const chunk of stream) chunks.push(chunk);
@@ -181,7 +181,7 @@ function start(plane: FakeDataPlane, more: Partial<CaptureRequest> = {}, id = 'o
   return plane.captures.start(id, { network: 'web', snaplen: SNAPLEN, ...more });
 }
 
-test('a capture ends by its count, with exactly that many frames', async (t) => {
+test('a capture with a count stops after exactly that many frames', async (t) => {
   const plane = new FakeDataPlane();
   const stream = await start(plane, { count: 3 });
   t.same(plane.filters, [{ scopes: [4097], snaplen: SNAPLEN }]);
@@ -203,10 +203,10 @@ test('a capture ends by its count, with exactly that many frames', async (t) => 
     ],
   );
   t.equal(plane.stopped, 1);
-  t.notOk(plane.captures.end('one'), 'it runs no more');
+  t.notOk(plane.captures.end('one'), 'the capture is no longer running');
 });
 
-test('a capture ends by its duration, with what came until then', async (t) => {
+test('a capture with a duration stops on time and delivers the frames captured so far', async (t) => {
   const plane = new FakeDataPlane();
   const reading = start(plane, { durationMs: 1_000 }).then(readAll);
   await turn();
@@ -216,7 +216,7 @@ test('a capture ends by its duration, with what came until then', async (t) => {
   t.equal(plane.stopped, 1);
 });
 
-test('a capture ends by command, and its stream has the rest', async (t) => {
+test('a capture stopped by its id delivers the remaining frames', async (t) => {
   const plane = new FakeDataPlane();
   const stream = await start(plane);
   plane.write(1);
@@ -230,7 +230,7 @@ test('a capture ends by command, and its stream has the rest', async (t) => {
   );
 });
 
-test('a capture ends when nobody reads it any more', async (t) => {
+test('a capture stops when its stream is canceled', async (t) => {
   const plane = new FakeDataPlane();
   const reader = (await start(plane)).getReader();
   await reader.read();
@@ -239,10 +239,10 @@ test('a capture ends when nobody reads it any more', async (t) => {
   t.notOk(plane.captures.end('one'));
   const unread = await start(plane, {}, 'two');
   await unread.cancel();
-  t.equal(plane.stopped, 2, 'also if nobody has begun to read it');
+  t.equal(plane.stopped, 2, 'canceling an unread stream also stops the capture');
 });
 
-test('frames that found no room are counted, the last ones too', async (t) => {
+test('frames dropped by a full ring buffer are counted, including drops after the last captured frame', async (t) => {
   const plane = new FakeDataPlane(1024);
   const stream = await start(plane);
   const reader = stream.getReader();
@@ -265,18 +265,23 @@ test('frames that found no room are counted, the last ones too', async (t) => {
   );
 });
 
-test('captures run side by side, up to a bound', async (t) => {
+test('captures run concurrently up to the maximum number', async (t) => {
   const plane = new FakeDataPlane();
   for (let number = 0; number < CAPTURES_MAX; number++) await start(plane, {}, `id${number}`);
   await refusesStart(
     t,
     plane,
     'more',
-    `Cannot start a capture: ${CAPTURES_MAX} run on this node already, end one of them first`,
+    `Cannot start a capture: ${CAPTURES_MAX} captures are already running on this node, stop one first`,
   );
-  await refusesStart(t, plane, 'id0', 'Cannot start a capture: one with the id id0 runs');
+  await refusesStart(
+    t,
+    plane,
+    'id0',
+    'Cannot start a capture: a capture with the id id0 is already running',
+  );
   plane.captures.close();
-  t.ok(plane.captures.end('id0'), 'an ended one runs until its stream has been read');
+  t.ok(plane.captures.end('id0'), 'a stopped capture stays registered until its stream is read');
 });
 
 async function refusesStart(
@@ -288,7 +293,7 @@ async function refusesStart(
   await t.rejects(start(plane, {}, id), { name: 'LocalApiError', status: 409, message });
 }
 
-test('a capture that the data plane refuses leaves nothing behind', async (t) => {
+test('a capture that the data plane rejects releases its id and slot', async (t) => {
   const captures = new Captures({
     clock: { nowMs: () => 0, epochMs: () => 0 },
     capture: () => Promise.reject(new Error('The packet thread is gone')),

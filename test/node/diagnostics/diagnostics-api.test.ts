@@ -8,7 +8,7 @@ import type { FlowRequest } from '../../../src/node/diagnostics/flow-report.ts';
 import type { LookupRequest } from '../../../src/node/diagnostics/name-lookup.ts';
 import { localApi } from '../../../src/node/local-api.ts';
 
-/** The API of an agent, and what it was asked. */
+/** Creates the diagnostics API over a fake that records its requests. */
 function makeApi() {
   const captures: (readonly [string, CaptureRequest])[] = [];
   const flows: FlowRequest[] = [];
@@ -35,7 +35,7 @@ function makeApi() {
   return { api: diagnosticsApi(() => insight), captures, flows, insight };
 }
 
-test('a capture is streamed as it was asked for', async (t) => {
+test('GET /capture passes its parameters to the capture and streams pcapng', async (t) => {
   const { api, captures } = makeApi();
   const plain = await api.request('/capture?id=a-1&network=web');
   t.equal(plain.status, 200);
@@ -51,18 +51,18 @@ test('a capture is streamed as it was asked for', async (t) => {
   ]);
 });
 
-test('a capture is ended by its id', async (t) => {
+test('POST /capture/:id/end stops the capture with that id', async (t) => {
   const { api } = makeApi();
   t.equal((await api.request('/capture/runs/end', { method: 'POST' })).status, 204);
 });
 
-test('nodes are asked to confirm the endpoints of a service', async (t) => {
+test("POST /endpoints/confirm returns the nodes that did not confirm a service's endpoints", async (t) => {
   const { api } = makeApi();
   const confirmed = await api.request('/endpoints/confirm?service=web', { method: 'POST' });
   t.same(await confirmed.json(), { missing: ['web on host2'] });
 });
 
-test('names are looked up as they are asked for', async (t) => {
+test('GET /names/lookup passes its parameters to the lookup', async (t) => {
   const { api } = makeApi();
   const asked = { name: 'web', network: 'blue', type: 'AAAA' };
   const found = await api.request('/names/lookup?name=web&network=blue&type=AAAA');
@@ -70,7 +70,7 @@ test('names are looked up as they are asked for', async (t) => {
   t.match(await (await api.request('/names')).json(), { addresses: [] });
 });
 
-test('flows are asked for in pages', async (t) => {
+test('GET /flows passes its filters and returns one page', async (t) => {
   const { api, flows } = makeApi();
   const page = await api.request('/flows');
   t.same(await page.json(), { flows: [], next: 9 });
@@ -81,7 +81,7 @@ test('flows are asked for in pages', async (t) => {
   ]);
 });
 
-test('what gossip knows is shown', async (t) => {
+test('the API returns the endpoints, their digests and the gossip members', async (t) => {
   const { api } = makeApi();
   const json = async (path: string) => await (await api.request(path)).json();
   t.same(await json('/endpoints?network=web&service=s&node=n'), {
@@ -92,7 +92,7 @@ test('what gossip knows is shown', async (t) => {
   t.same(await json('/gossip/members'), { members: [{ name: 'host1' }] });
 });
 
-/** The whole local API, with what it is not asked left out. */
+/** Creates the whole local API over a stub agent that provides only diagnostics. */
 function localApiOf(insight: Diagnostics | undefined) {
   const agent = { insight: () => insight, hasStarted: async () => true };
   return localApi(agent as unknown as Parameters<typeof localApi>[0]);
@@ -124,7 +124,7 @@ for (const [path, status, message] of [
   ['/endpoints?node=', 400, 'Invalid node: expected a name or an id, received ""'],
   ['/names/lookup', 400, 'Invalid name: expected a name or an id, received nothing'],
   ['/names/lookup?name=a&type=any', 400, /^Invalid type: .*received "any"$/],
-  ['/capture/none/end', 404, 'Cannot end the capture none: it does not run'],
+  ['/capture/none/end', 404, 'Cannot end the capture none: it is not running'],
 ] as const) {
   test(`${path} is refused`, async (t) => {
     const method = path.endsWith('/end') ? 'POST' : 'GET';
@@ -134,7 +134,7 @@ for (const [path, status, message] of [
   });
 }
 
-test('a host in no cluster has nothing to show', async (t) => {
+test('diagnostics routes return 503 on a host outside any cluster', async (t) => {
   for (const path of [
     '/weft/flows',
     '/weft/capture?id=a&network=web',

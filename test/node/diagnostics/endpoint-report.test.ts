@@ -11,13 +11,13 @@ const entryArbitrary = fc.record({
   key: fc.string({ minLength: 1, maxLength: 6 }),
   value: fc.jsonValue({ maxDepth: 2 }),
 });
-/** As gossip has them: one for each node and key. */
+/** Generator of endpoint table entries, with at most one entry per node and key. */
 const entriesArbitrary = fc.uniqueArray(entryArbitrary, {
   selector: ({ node, key }) => JSON.stringify([node, key]),
   maxLength: 12,
 }) as fc.Arbitrary<VisibleEntry[]>;
 
-test('equal content has the same digest in any order, also when it came over the wire', (t) => {
+test('equal entries have the same digest in any order and after a JSON round trip', (t) => {
   fc.assert(
     fc.property(entriesArbitrary, fc.infiniteStream(fc.nat()), (entries, numbers) => {
       const shuffled = entries
@@ -31,7 +31,7 @@ test('equal content has the same digest in any order, also when it came over the
   t.end();
 });
 
-test('any change gives another digest', (t) => {
+test('any change to the entries changes the digest', (t) => {
   fc.assert(
     fc.property(entriesArbitrary, entryArbitrary, fc.nat(), (entries, other, at) => {
       const one = other as VisibleEntry;
@@ -62,7 +62,7 @@ test('any change gives another digest', (t) => {
   t.end();
 });
 
-test('what belongs to a node, a key or a value cannot be moved to the next of them', (t) => {
+test("moving characters between an entry's node, key and value changes the digest", (t) => {
   const entries: VisibleEntry[] = [
     { node: 'a', key: 'bc', value: 1 },
     { node: 'ab', key: 'c', value: 1 },
@@ -110,7 +110,7 @@ const NAMES = {
   tasks: [{ id: 'task-10.0.1.10', name: 'server.1' }],
 };
 
-test('endpoints are listed under names where they are known', (t) => {
+test('endpoints are listed by name where names are known, and by id otherwise', (t) => {
   const shown = endpointReports(ENTRIES, NAMES, {}).map((report) =>
     [report.network, report.address, report.node, report.service, report.task].join(' '),
   );
@@ -122,7 +122,7 @@ test('endpoints are listed under names where they are known', (t) => {
   t.end();
 });
 
-test('endpoints can be chosen by network, service and node', (t) => {
+test('endpoints can be filtered by network, service and node', (t) => {
   const addresses = (request: object) =>
     endpointReports(ENTRIES, NAMES, request).map(({ address }) => address);
   t.same(addresses({ network: 'web' }), ['10.0.1.9', '10.0.1.10']);
@@ -137,7 +137,7 @@ test('endpoints can be chosen by network, service and node', (t) => {
   t.end();
 });
 
-test('digests are by network, and one is about everything', (t) => {
+test('the digest report has one row per network and one row for the whole table', (t) => {
   const lines = digestReports(ENTRIES, NAMES.networks);
   t.same(
     lines.map(({ network, endpoints }) => [network, endpoints]),
@@ -154,7 +154,7 @@ test('digests are by network, and one is about everything', (t) => {
   t.end();
 });
 
-test('members have the names of their hosts where these are known, and their tags', (t) => {
+test('member reports show known host names and tags without control characters', (t) => {
   const member = { port: 7946, state: 'alive', incarnation: 3 } as const;
   const versions = Uint8Array.of(1, 5, 2, 2, 5, 5);
   const meta = encodeTags(new Map([['version', '0.1.0']]));

@@ -111,7 +111,7 @@ const DB_FLOW = flow({
   newDestination: 0x0a00_0105,
 });
 
-/** A table with `flows` in its first slots. */
+/** Creates a flow table with `flows` in its first slots. */
 function tableOf(flows: readonly (FlowRecord | undefined)[], capacity = 262_144): FlowSource {
   return { capacity, read: (slot) => flows[slot] };
 }
@@ -129,7 +129,7 @@ function pageOf(request: Partial<FlowRequest>, table = TABLE) {
   return flowPage(table, NAMES, { limit: FLOWS_PER_PAGE, cursor: 0, ...request }, NOW_MS);
 }
 
-test('flows are shown once each, under the names that people use', (t) => {
+test('each flow is listed once, with network, service and task names', (t) => {
   t.same(pageOf({}).flows.slice(0, 3), [
     {
       way: 'vip',
@@ -178,7 +178,7 @@ test('flows are shown once each, under the names that people use', (t) => {
   t.end();
 });
 
-test('flows of the host are shown by what it called', (t) => {
+test('flows from the host show the VIP or task to which the host connected', (t) => {
   const backend = { outScope: WEB, newDestination: parseIp('10.0.1.5'), newDestinationPort: 80 };
   const common = { scope: 0, source: parseIp('10.255.0.2'), sourcePort: 7, ...backend };
   const toVip = flow({ ...common, destination: parseIp('10.0.1.2'), destinationPort: 80 });
@@ -191,7 +191,7 @@ test('flows of the host are shown by what it called', (t) => {
   t.end();
 });
 
-test('flows of IPv6 have the same names', (t) => {
+test('IPv6 flows get the same service and task names as IPv4 flows', (t) => {
   const backend = { outScope: WEB, newDestination: parseIp('fd00:1::6'), newDestinationPort: 80 };
   const source = parseIp('2001:db8::1');
   const inside = flow({ source, destination: parseIp('fd00:1::2'), ...backend });
@@ -207,7 +207,7 @@ test('flows of IPv6 have the same names', (t) => {
   t.end();
 });
 
-test('what has no name is shown by its number', (t) => {
+test('unknown protocols and networks are shown by number', (t) => {
   const strange = flow({ protocol: 132, scope: 9, outScope: 9, newDestination: 1 });
   const { flows } = pageOf({}, tableOf([strange]));
   t.match(flows[0], { protocol: '132', network: '9', service: undefined, taskId: undefined });
@@ -215,25 +215,29 @@ test('what has no name is shown by its number', (t) => {
 });
 
 for (const [name, request, clients] of [
-  ['all', {}, ['10.0.1.5', '198.51.100.1', '198.51.100.2', '10.0.1.9']],
+  [
+    'of the whole node when there is no filter',
+    {},
+    ['10.0.1.5', '198.51.100.1', '198.51.100.2', '10.0.1.9'],
+  ],
   ['of a network', { network: 'web' }, ['10.0.1.5', '198.51.100.1', '198.51.100.2']],
   ['of the network with the same addresses', { network: 'net-db' }, ['10.0.1.9']],
   ['of the ingress network', { network: 'ingress' }, ['198.51.100.1']],
   ['of a task', { task: 'web.1' }, ['10.0.1.5', '198.51.100.1', '198.51.100.2']],
-  ['of a task elsewhere', { task: 'task-b' }, ['10.0.1.5']],
+  ['of a task on another node', { task: 'task-b' }, ['10.0.1.5']],
   ['of a task of an unknown network', { task: 'task-e' }, []],
   ['of a service', { service: 'web' }, ['10.0.1.5', '198.51.100.1', '198.51.100.2']],
   ['of another service', { service: 'svc-d' }, ['10.0.1.9']],
   ['of a service on a network', { service: 'web', network: 'db' }, []],
 ] as const) {
-  test(`flows ${name}`, (t) => {
+  test(`lists the flows ${name}`, (t) => {
     const shown = pageOf(request).flows.map(({ client }) => client.replace(/:\d+$/, ''));
     t.same(shown, clients);
     t.end();
   });
 }
 
-test('an unknown name is refused with those that there are', (t) => {
+test('an unknown name in a filter is rejected with a list of the known names', (t) => {
   for (const [request, message] of [
     [{ network: 'x' }, 'Cannot find "x" among the networks: expected ingress, web or db'],
     [{ service: 'x' }, 'Cannot find "x" among the services: expected web or db'],
@@ -244,7 +248,7 @@ test('an unknown name is refused with those that there are', (t) => {
   t.end();
 });
 
-test('pages together show every flow once, whatever their size', (t) => {
+test('paging returns every flow exactly once for any page size', (t) => {
   const flows = Array.from({ length: 3_000 }, (_, slot) =>
     slot % 3 === 0 ? undefined : flow({ source: slot }),
   );
@@ -262,8 +266,8 @@ test('pages together show every flow once, whatever their size', (t) => {
       one === undefined ? [] : [`${formatIp(one.source)}:0`],
     );
     t.strictSame(seen, expected);
-    t.ok(pages >= 4, 'one page looks at a part of the table only');
+    t.ok(pages >= 4, 'one page scans only part of the table');
   }
-  t.same(pageOf({ cursor: 1e9 }), { flows: [] }, 'behind the end');
+  t.same(pageOf({ cursor: 1e9 }), { flows: [] }, 'a cursor past the end returns no flows');
   t.end();
 });

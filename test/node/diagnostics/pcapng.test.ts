@@ -9,10 +9,13 @@ import { PcapngWriter } from '../../../src/node/diagnostics/pcapng.ts';
 import { ethernetFrame } from '../../dataplane/frames.ts';
 import { readPcapng } from '../../support/pcapng-reader.ts';
 
-/** In the year 2026; its high word and its low word both have their top bits set in some runs. */
+/** Timestamp in 2026, in microseconds. It needs both the high and the low 32-bit word. */
 const TIME_US = 1_790_000_000_123_456;
 
-/** Whether `program` can be run here: Wireshark's tools are asked when they are there. */
+/**
+ * Checks whether `program` is installed. The tests use Wireshark's tools only if they are
+ * available.
+ */
 function isInstalled(program: string): boolean {
   try {
     execFileSync(program, ['--version'], { stdio: 'ignore' });
@@ -36,7 +39,7 @@ function sample(): Uint8Array {
   return writer.take();
 }
 
-test('what is written is read back', (t) => {
+test('a written pcapng file reads back with the same interfaces and packets', (t) => {
   const { application, interfaces, packets } = readPcapng(sample());
   t.equal(application, 'weft 1.2.3');
   t.same(interfaces, [
@@ -71,7 +74,7 @@ test('what is written is read back', (t) => {
   t.end();
 });
 
-test('any packets are read back, whenever they are taken', (t) => {
+test("arbitrary packets read back unchanged, however often the writer's buffer is taken", (t) => {
   const packet = fc.record({
     interfaceId: fc.nat(2),
     timeUs: fc.maxSafeNat(),
@@ -123,7 +126,9 @@ test('any packets are read back, whenever they are taken', (t) => {
   t.end();
 });
 
-test('Wireshark reads it', { skip: !isInstalled('tshark') && 'tshark is not installed' }, (t) => {
+test("Wireshark's tshark reads the written pcapng file", {
+  skip: !isInstalled('tshark') && 'tshark is not installed',
+}, (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'weft-pcapng-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const file = join(folder, 'sample.pcapng');
