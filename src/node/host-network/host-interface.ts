@@ -26,47 +26,45 @@ import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
 import { HostRoutes } from './host-routes.ts';
 import { GSO_BYTES_MAX, openPortTap } from './port-tap.ts';
 
-/** The host's own interface into the mesh. */
+/** Name of the host interface, which connects the host to the overlay. */
 export const HOST_DEVICE = 'weft0';
 
-/** What {@link HostInterface} works with. */
 export interface HostInterfaceDeps {
   readonly dataPlane: DataPlane;
   readonly opener: TapOpener;
   readonly log: Log;
   readonly nextPortId: () => number;
-  /** Names what listens on ports of this host. */
+  /** Finds the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
 }
 
-/** How the host port is set up. */
 export interface HostInterfaceOptions {
   /** This node's address on the ingress network. */
   readonly address: string;
-  /** The ingress network, whose addresses are routed into the mesh. */
+  /** Subnet of the ingress network, which the host routes into the host interface. */
   readonly subnet: string;
-  /** The same of IPv6. */
+  /** This node's IPv6 address on the ingress network, and that network's IPv6 subnet. */
   readonly ipv6?: { readonly address: string; readonly subnet: string };
   readonly mtuBytes: number;
   /** MTU of interfaces on encrypted networks. */
   readonly encryptedMtuBytes: number;
   /** UDP port of VXLAN. */
   readonly tunnelPort: number;
-  /** Where this host's programs ask for names; absent: nowhere. */
+  /** Address of the DNS stub for this host's programs. Absent if there is no stub. */
   readonly stub?: { readonly host: string; readonly port: number };
-  /** Where the ruleset for `nft` is written. */
+  /** Path to which the ruleset for `nft` is written. */
   readonly rulesetFile: string;
 }
 
-/** An attachment of the host's interface to the data plane. */
+/** Attachment of the host interface to the data plane. */
 interface Attachment {
-  /** Its id among the ports of the data plane. */
+  /** Switch port id of the host interface. */
   readonly id: number;
-  /** Descriptors of the interface. */
+  /** File descriptors of the host interface's TAP queues. */
   readonly fds: readonly number[];
 }
 
-/** `weft0`, the published ports that lead into it, and the networks that the host reaches by it. */
+/** Host interface `weft0`, with the published ports and the overlay routes that use it. */
 export class HostInterface {
   readonly #deps: HostInterfaceDeps;
   readonly #options: HostInterfaceOptions;
@@ -74,10 +72,10 @@ export class HostInterface {
   readonly #rules: PortRules;
   readonly #dockerUser = new DockerUserChain(HOST_DEVICE);
   readonly #routes: HostRoutes;
-  /** Replaced when the interface is. */
+  /** Current attachment to the data plane. Replaced when the interface is recreated. */
   #attachment: Attachment;
   #isSetUp = false;
-  /** The last change or comparison of the interface and its routes; the next one waits for it. */
+  /** Tail of the queue that serializes changes and comparisons of the interface and its routes. */
   #tail: Promise<unknown> = Promise.resolve();
 
   private constructor(
@@ -107,9 +105,9 @@ export class HostInterface {
   }
 
   /**
-   * Opens `weft0` and serves it.
+   * Opens `weft0` and attaches it to the data plane.
    *
-   * @throws {Error} if the device is refused
+   * @throws {Error} if the device cannot be opened
    */
   static async open(
     deps: HostInterfaceDeps,
@@ -118,35 +116,36 @@ export class HostInterface {
     const ipv6 = (await canHaveIpv6(options.mtuBytes)) ? options.ipv6 : undefined;
     if (ipv6 !== options.ipv6) {
       const fields = { device: HOST_DEVICE, mtuBytes: options.mtuBytes };
-      deps.log.warn(fields, 'this host has no IPv6, or too small an MTU: it serves by IPv4 alone');
+      deps.log.warn(fields, 'this host has no IPv6, or too small an MTU: using IPv4 only');
     }
     const { ipv6: _refused, ...rest } = options;
     const possible = { ...rest, ...(ipv6 && { ipv6 }) };
     return new HostInterface(deps, possible, await attach(deps, possible));
   }
 
-  /** Its id among the ports of the data plane. */
+  /** Switch port id of the host interface. */
   get portId(): number {
     return this.#attachment.id;
   }
 
-  /** The parts of this host's state that published ports and networks need, once they are set up. */
+  /** Returns the parts of the host's network state that the reconciler must watch after setup. */
   parts(): readonly HostPart[] {
     return hostParts({
       device: HOST_DEVICE,
       routes: this.#routes,
       table: this.#table,
       dockerUser: this.#dockerUser,
-      renew: () => this.#renew(),
+      recreate: () => this.#recreate(),
       exclusively: (step) => this.#exclusively(step),
     });
   }
 
   /**
-   * Routes the ingress network, and what stands for ports of tasks, into `weft0`, and lets the host forward. Does nothing the second time.
+   * Routes the ingress network and the internal VIPs of host-mode ports into `weft0`, and enables
+   * IP forwarding. Later calls do nothing.
    *
-   * @returns whether this was the first time
-   * @throws {Error} if an address, a route or a setting is refused
+   * @returns true if this call did the setup
+   * @throws {Error} if the kernel rejects an address, a route or a setting
    */
   async setUp(): Promise<boolean> {
     return await this.#exclusively(async () => {
@@ -174,12 +173,13 @@ export class HostInterface {
     await this.#table.enableForwarding(await this.#dockerUser.letThrough());
   }
 
-  /** Makes the interface anew: somebody has deleted, renamed or moved it. */
-  async #renew(): Promise<void> {
+  /** Recreates the host interface after another program deleted, renamed or moved it. */
+  async #recreate(): Promise<void> {
     const { dataPlane, opener } = this.#deps;
     const { id, fds } = this.#attachment;
     await dataPlane.apply([{ kind: 'removePort', id }]);
-    // Under another name the old interface would keep its addresses and routes, which are the new one's, too.
+    // Release the old TAP. A renamed interface would otherwise keep the addresses and routes that
+    // the new interface needs.
     for (const fd of fds) releaseTap(fd);
     opener.discard(fds);
     this.#attachment = { id, fds: [] };
@@ -189,49 +189,50 @@ export class HostInterface {
 
   #exclusively<Result>(step: () => Promise<Result>): Promise<Result> {
     const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // its caller gets the error, the next one is not held up
+    this.#tail = done.catch(() => {}); // A failed step must not block the next step.
     return done;
   }
 
   /**
-   * Lets what the host forwards through Docker's firewall, which the engine may have made just now.
+   * Allows forwarded overlay traffic through Docker's firewall, which the engine may have just
+   * created.
    *
-   * @throws {CommandError} if a rule is refused
+   * @throws {CommandError} if a rule is rejected
    */
   async passEngine(): Promise<void> {
     await this.#dockerUser.letThrough();
   }
 
   /**
-   * Makes the host answer for the gateways of `networks` and reach those whose hosts do, after
-   * {@link HostInterface.setUp}.
+   * Assigns the gateway addresses of `networks` to the host, and adds routes to the host-reachable
+   * networks. Requires {@link HostInterface.setUp} first.
    *
-   * @throws {Error} if `ip` cannot say what there is; single refusals are logged
+   * @throws {Error} if the routing state cannot be read. Rejected commands are only logged.
    */
   async reach(networks: readonly NetworkAssignment[]): Promise<void> {
     await this.#exclusively(() => this.#routes.follow(networks));
   }
 
-  /** Addresses of gateways that are this host's: a name server may listen there. */
+  /** Gateway addresses that this host holds, on which the DNS server can listen. */
   get gateways(): readonly string[] {
     return this.#routes.gateways;
   }
 
-  /** Networks that the host has other uses for the addresses of. */
+  /** Networks whose subnets overlap the host's own addresses or routes. */
   get networkConflicts(): readonly NetworkConflict[] {
     return this.#routes.conflicts;
   }
 
-  /** Published ports that something else holds on this host. */
+  /** Published ports that another process or task already uses on this host. */
   get conflicts(): readonly PortConflict[] {
     return this.#rules.conflicts;
   }
 
   /**
-   * Publishes exactly the ports of `services` and `taskPorts`, except those that a process of this host
-   * holds, and those of services that a task of this host has.
+   * Publishes exactly the ports of `services` and `taskPorts`. Skips ports that a local process
+   * uses. Also skips ingress ports that a local task publishes in host mode.
    *
-   * @throws {Error} if `nft` refuses; nothing changes then
+   * @throws {Error} if `nft` rejects the ruleset. The old rules then stay in place.
    */
   async publish(
     services: readonly ServiceAssignment[],
@@ -252,18 +253,21 @@ export class HostInterface {
     return { protocol, publishedPort, targetPort, ...vips };
   }
 
-  /** Removes the rules, the routes and the device. */
+  /** Removes the firewall rules, the routes and the host interface. */
   async remove(): Promise<void> {
     await this.#table.remove();
     await this.#dockerUser.remove();
     await this.#routes.remove();
-    // A packet thread that has died serves no port; all else is closed just the same.
+    // Removing the switch port fails if a packet thread has died. Continue the cleanup anyway.
     await this.#deps.dataPlane.apply([{ kind: 'removePort', id: this.portId }]).catch(() => {});
     this.#deps.opener.discard(this.#attachment.fds);
     await new IpCommand().batch(undefined, [`link delete ${HOST_DEVICE}`]);
   }
 
-  /** Lets go of the device, which no packet thread serves any more. All else stays for the next agent. */
+  /**
+   * Closes the TAP's descriptors once no packet thread uses them. The interface, routes and rules
+   * stay for the next agent.
+   */
   close(): void {
     closeTap(this.#attachment.fds);
   }
@@ -275,7 +279,7 @@ function ingressPorts({ ingressVip, ingressVip6, ports }: ServiceAssignment): Pu
   return ports.map((port) => ({ ...port, ...vips }));
 }
 
-/** Opens the host's interface, or makes it, and gives it to the data plane. */
+/** Opens or creates the host interface and adds it to the data plane. */
 async function attach(deps: HostInterfaceDeps, options: HostInterfaceOptions): Promise<Attachment> {
   const address = parseIpv4(options.address);
   const own6 = options.ipv6 && { address6: parseIpv6(options.ipv6.address) };

@@ -6,27 +6,32 @@ import { nameOf, type PortConflict, type PortHolders } from '../tables/task-port
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';
 import type { HostRoutes } from './host-routes.ts';
 
-/** State that {@link hostParts} compares and restores. */
+/** Host network state that {@link hostParts} compares and restores. */
 export interface HostNetworkState {
-  /** Name of the host's interface into the mesh. */
+  /** Name of the host interface. */
   readonly device: string;
   readonly routes: HostRoutes;
   readonly table: PublishedPortTable;
   readonly dockerUser: DockerUserChain;
-  /** Makes the interface anew and sets it up. */
-  readonly renew: () => Promise<void>;
-  /** Does a step while nothing else changes the interface and its routes. */
+  /** Recreates and configures the host interface. */
+  readonly recreate: () => Promise<void>;
+  /** Runs a step while no other step changes the host interface or its routes. */
   readonly exclusively: <Result>(step: () => Promise<Result>) => Promise<Result>;
 }
 
-/** Interval between comparisons by netlink without an event, in milliseconds. */
+/**
+ * Interval between periodic netlink comparisons of next hops and nftables rules, in milliseconds.
+ */
 const INTERVAL_MS = 4_000;
-/** The same for all addresses and routes, whose changes cause events. */
+/**
+ * Interval between periodic comparisons of all addresses and routes. The interval is long because
+ * the kernel reports these changes as events.
+ */
 const ROUTES_INTERVAL_MS = 30_000;
-/** Interval between reads of kernel settings, which cause no event. */
+/** Interval between reads of kernel settings, whose changes cause no event. */
 const SETTINGS_INTERVAL_MS = 1_000;
 
-/** Kinds of differences by the object that the command of `ip` is about. */
+/** Kinds of differences, keyed by the object word of the `ip` command that repairs them. */
 const KINDS: Readonly<Record<string, HostDifferenceKind>> = {
   link: 'interface',
   addr: 'address',
@@ -35,11 +40,32 @@ const KINDS: Readonly<Record<string, HostDifferenceKind>> = {
   neigh: 'neighbour',
 };
 
-/** Makes the parts of the host's state that published ports and networks need, in the order of repairs. */
+export interface PortRulesDeps {
+  readonly log: Log;
+  readonly table: Pick<PublishedPortTable, 'replace'>;
+  /** Finds the processes that listen on ports of this host. */
+  readonly portHolders: PortHolders;
+}
+
+/** Desired published ports of this host. */
+export interface WantedPorts {
+  /** Ingress-mode ports, which every node publishes. */
+  readonly ingress: readonly PublishedPort[];
+  /** Host-mode ports, each with the name of the local task that receives its traffic. */
+  readonly ofTasks: readonly { readonly port: PublishedPort; readonly taskName: string }[];
+  /** Gateway addresses that this host holds. */
+  readonly gateways: readonly string[];
+}
+
+/**
+ * Returns the parts of the host's network state that published ports and networks need, in repair
+ * order.
+ */
 export function hostParts(state: HostNetworkState): readonly HostPart[] {
   const { table, dockerUser } = state;
   return [
-    // First: the kernel refuses the IPv6 addresses of an interface whose IPv6 is off.
+    // Repair the settings first: the kernel rejects IPv6 addresses on an interface with IPv6
+    // disabled.
     {
       name: 'forwarding',
       subsystem: 'route',
@@ -72,7 +98,7 @@ export function hostParts(state: HostNetworkState): readonly HostPart[] {
   ];
 }
 
-function interfacePart({ device, routes, renew, exclusively }: HostNetworkState): HostPart {
+function interfacePart({ device, routes, recreate, exclusively }: HostNetworkState): HostPart {
   return {
     name: device,
     subsystem: 'route',
@@ -80,7 +106,8 @@ function interfacePart({ device, routes, renew, exclusively }: HostNetworkState)
     differences: () =>
       exclusively(async (): Promise<readonly HostDifference[]> => {
         const first = await routes.differences();
-        // The kernel's tables are read one after the other: a change in between looks like another one.
+        // Confirm any difference with a second read. The kernel's tables are read one by one, so a
+        // concurrent change can produce a false difference.
         const { isInterfaceMissing, commands } =
           first.commands.length === 0 ? first : await routes.differences();
         if (isInterfaceMissing) return [{ what: 'interface', detail: `${device} is missing` }];
@@ -92,7 +119,7 @@ function interfacePart({ device, routes, renew, exclusively }: HostNetworkState)
     restore: () =>
       exclusively(async () => {
         const { isInterfaceMissing } = await routes.differences();
-        if (isInterfaceMissing) await renew();
+        if (isInterfaceMissing) await recreate();
         else if (!(await routes.restore())) {
           throw new Error(`Cannot restore all addresses and routes of ${device}: see the log`);
         }
@@ -101,8 +128,8 @@ function interfacePart({ device, routes, renew, exclusively }: HostNetworkState)
 }
 
 /**
- * Looks at next hops alone, whose removal causes no event. If one is missing, other things may be, too: an
- * interface that is set down loses its routes and its next hops.
+ * Returns the part that checks only the next hops, whose removal causes no kernel event. A missing
+ * next hop triggers a full comparison, because an interface that goes down also loses its routes.
  */
 function nextHopsPart(state: HostNetworkState): HostPart {
   const { device, routes, exclusively } = state;
@@ -118,61 +145,44 @@ function nextHopsPart(state: HostNetworkState): HostPart {
   };
 }
 
-/** Dependencies of {@link PortRules}. */
-export interface PortRulesDeps {
-  readonly log: Log;
-  readonly table: Pick<PublishedPortTable, 'replace'>;
-  /** Names what listens on ports of this host. */
-  readonly portHolders: PortHolders;
-}
-
-/** The ports that this host is to publish. */
-export interface WantedPorts {
-  /** Ports of services, which every node publishes. */
-  readonly ingress: readonly PublishedPort[];
-  /** Ports of this host that lead to one of its tasks, with the name of the task. */
-  readonly ofTasks: readonly { readonly port: PublishedPort; readonly taskName: string }[];
-  /** Addresses of gateways that this host has. */
-  readonly gateways: readonly string[];
-}
-
 /**
- * The kernel's rules for published ports, without the ports that something else holds. A change that
- * concerns no port costs neither a read of the host's sockets nor a run of `nft`.
+ * nftables rules for the published ports, excluding ports that are already in use. An update that
+ * changes no port neither reads the host's sockets nor runs `nft`.
  */
 export class PortRules {
   readonly #deps: PortRulesDeps;
   #conflicts: readonly PortConflict[] = [];
-  /** Ports of the last successful change, as JSON. */
+  /** Ports and gateways of the last successful update, as JSON. */
   #applied: string | undefined;
-  /** The last change asked for; the next one waits for it, so that the latest wins. */
+  /** Tail of the queue that serializes updates, so that the latest update wins. */
   #applying: Promise<void> = Promise.resolve();
 
   constructor(deps: PortRulesDeps) {
     this.#deps = deps;
   }
 
-  /** Published ports that something else holds on this host. */
+  /** Published ports that another process or task already uses on this host. */
   get conflicts(): readonly PortConflict[] {
     return this.#conflicts;
   }
 
   /**
-   * Publishes exactly the ports of `wanted`, except those that a process of this host holds, and those of
-   * services that a task of this host has.
+   * Publishes exactly the ports of `wanted`. Skips ports that a local process uses. Also skips
+   * ingress ports that a local task publishes in host mode.
    *
-   * @throws {Error} if `nft` refuses; nothing changes then
+   * @throws {Error} if `nft` rejects the ruleset. The old rules then stay in place.
    */
   apply(wanted: WantedPorts): Promise<void> {
     const done = this.#applying.then(() => this.#apply(wanted));
-    this.#applying = done.catch(() => {}); // its caller gets the error, the next one is not held up
+    this.#applying = done.catch(() => {}); // A failed update must not block the next update.
     return done;
   }
 
   async #apply({ ingress, ofTasks, gateways }: WantedPorts): Promise<void> {
     const wanted = [...ingress, ...ofTasks.map(({ port }) => port)];
     const key = JSON.stringify([wanted, gateways]);
-    // A conflict may be over, although nothing else differs.
+    // Recheck while conflicts exist: a port may have become free although the desired ports are
+    // unchanged.
     if (key === this.#applied && this.#conflicts.length === 0) return;
     const tasks = new Map(ofTasks.map(({ port, taskName }) => [nameOf(port), taskName]));
     const held = await this.#deps.portHolders(wanted.map(nameOf));
@@ -180,14 +190,17 @@ export class PortRules {
       const task = index < ingress.length ? tasks.get(nameOf(port)) : undefined;
       return task === undefined ? held.get(nameOf(port)) : `task ${task}`;
     });
-    this.#noteConflicts(wanted, holders);
+    this.#recordConflicts(wanted, holders);
     const free = wanted.filter((_, index) => holders[index] === undefined);
-    this.#applied = undefined; // until the change has succeeded
+    this.#applied = undefined; // Stays undefined if the update fails.
     await this.#deps.table.replace(free, gateways);
     this.#applied = key;
   }
 
-  #noteConflicts(wanted: readonly PublishedPort[], holders: readonly (string | undefined)[]): void {
+  #recordConflicts(
+    wanted: readonly PublishedPort[],
+    holders: readonly (string | undefined)[],
+  ): void {
     const known = new Set(this.#conflicts.map(({ protocol, port }) => `${protocol}/${port}`));
     this.#conflicts = wanted.flatMap(({ protocol, publishedPort: port }, index) => {
       const holder = holders[index];

@@ -1,7 +1,7 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
 import type { KernelSubsystem } from '../../io/linux/kernel-changes.ts';
 
-/** Kinds of differences, as the metric `weft_host_repairs_total` names them. */
+/** Kinds of differences, as they appear in the metric `weft_host_repairs_total`. */
 export type HostDifferenceKind =
   | 'interface'
   | 'address'
@@ -13,73 +13,85 @@ export type HostDifferenceKind =
   | 'docker-user'
   | 'socket';
 
-/** One thing on this host that is not as weft needs it. */
+/** Difference between the host's observed network state and the state that weft needs. */
 export interface HostDifference {
   readonly what: HostDifferenceKind;
-  /** For people: what is missing, or has changed. */
+  /** Human-readable description of the missing or changed item. */
   readonly detail: string;
 }
 
-/** A part of the host's state that weft needs, and can compare and restore. */
+/** Part of the host's network state that weft needs, with functions to compare and restore it. */
 export interface HostPart {
   readonly name: string;
-  /** Interval between comparisons without an event, in milliseconds. */
+  /** Interval between periodic comparisons, in milliseconds. */
   readonly intervalMs: number;
-  /** Source of the events that start a comparison at once. */
+  /** Kernel subsystem whose events trigger a comparison before the interval elapses. */
   readonly subsystem?: KernelSubsystem;
-  /** Starts no process. */
+  /** Compares the observed state with the desired state, without starting a child process. */
   readonly differences: () => Promise<readonly HostDifference[]>;
-  /** @throws {Error} if something is refused */
+  /**
+   * Restores the desired state.
+   *
+   * @throws {Error} if the kernel rejects a change
+   */
   readonly restore: () => Promise<void>;
 }
 
-/** A repair that has failed and is tried again. */
+/** Failed repair that the reconciler keeps retrying. */
 export interface FailedRepair {
   readonly part: string;
   readonly error: string;
   readonly attempts: number;
 }
 
-/** Dependencies of a {@link HostReconciler}. */
 export interface HostReconcilerDeps {
   readonly clock: Clock;
   readonly log: Log;
-  /** Returns the subsystems that have changed since the last call. */
+  /** Returns the kernel subsystems that have changed since the last call. */
   readonly takeChanges: () => Iterable<KernelSubsystem>;
 }
 
-/** Interval between looks at the kernel's events. */
-const LOOK_MS = 1_000;
-/** Longest pause after a repair that failed. */
-const PAUSE_MS_MAX = 60_000;
+/** Interval between polls of the kernel's events. */
+const POLL_INTERVAL_MS = 1_000;
+/** Maximum delay before retrying a failed repair. */
+const RETRY_DELAY_MS_MAX = 60_000;
 /** Maximum number of log lines for one comparison. */
 const LINES_MAX = 20;
-/** A difference that has not come back for so long counts as new. */
+/**
+ * Timeout after which a difference that has not recurred is forgotten, and is logged as new again.
+ */
 const FORGET_MS = 600_000;
-/** Maximum number of differences that are remembered. */
+/** Maximum number of differences to remember for rate-limiting the log. */
 const DIFFERENCES_MAX = 4_096;
-/** A comparison may take this share of a processor: on a host with very many routes it costs more. */
+/**
+ * Maximum fraction of time to spend on comparing one part. Comparisons are slow on hosts with very
+ * many routes.
+ */
 const COST_RATIO = 0.02;
-/** Longest break after an expensive comparison. */
-const BREAK_MS_MAX = 1_500;
+/** Maximum delay that follows a slow comparison. */
+const THROTTLE_MS_MAX = 1_500;
 
 interface Watched {
   readonly part: HostPart;
   dueMs: number;
-  /** Not before: a repair has failed, or the last comparison was expensive. */
+  /** Earliest time of the next comparison, after a failed repair or a slow comparison. */
   pausedUntilMs: number;
   failure: FailedRepair | undefined;
 }
 
 /**
- * Compares the state that weft needs on this host with the kernel, and restores what differs. Other
- * programs flush rules, reset settings and delete interfaces.
+ * Reconciler that compares the kernel's network state with the state that weft needs, and repairs
+ * differences. Repairs are needed because other programs flush rules, reset settings and delete
+ * interfaces.
  */
 export class HostReconciler {
   readonly #deps: HostReconcilerDeps;
   readonly #watched = new Map<HostPart, Watched>();
   readonly #repairs = new Map<HostDifferenceKind, number>();
-  /** Recent differences, and the number of times that each was seen. BOUNDED by {@link DIFFERENCES_MAX}. */
+  /**
+   * Recent differences, each with the number of its occurrences. BOUNDED by
+   * {@link DIFFERENCES_MAX}.
+   */
   readonly #seen = new Map<string, { times: number; lastMs: number }>();
   #timer: NodeJS.Timeout | undefined;
   #checking: Promise<void> | undefined;
@@ -88,20 +100,20 @@ export class HostReconciler {
     this.#deps = deps;
   }
 
-  /** Repairs since the start of the agent, by kind. */
+  /** Number of repairs since the agent started, by kind. */
   get repairs(): ReadonlyMap<HostDifferenceKind, number> {
     return this.#repairs;
   }
 
-  /** Repairs that have failed and are tried again. */
+  /** Failed repairs that the reconciler keeps retrying. */
   get failures(): readonly FailedRepair[] {
     return Array.from(this.#watched.values(), ({ failure }) => failure ?? []).flat();
   }
 
   /**
-   * Watches a part from now on.
+   * Starts watching a part of the host's state.
    *
-   * @returns a function that ends this, after a comparison under way
+   * @returns a function that stops watching the part and waits for any comparison in progress
    */
   add(part: HostPart): () => Promise<void> {
     const dueMs = this.#deps.clock.nowMs() + part.intervalMs;
@@ -112,12 +124,12 @@ export class HostReconciler {
     };
   }
 
-  /** Compares regularly until {@link HostReconciler.close}. */
+  /** Starts periodic comparisons, which run until {@link HostReconciler.close}. */
   start(): void {
-    this.#timer = setInterval(() => void this.check(), LOOK_MS);
+    this.#timer = setInterval(() => void this.check(), POLL_INTERVAL_MS);
   }
 
-  /** Ends comparing, after the comparison under way. */
+  /** Stops the comparisons and waits for any comparison in progress. */
   async close(): Promise<void> {
     clearInterval(this.#timer);
     this.#watched.clear();
@@ -153,7 +165,7 @@ export class HostReconciler {
       const differences = await part.differences();
       const endMs = clock.nowMs();
       watched.dueMs = endMs + part.intervalMs;
-      watched.pausedUntilMs = endMs + Math.min(BREAK_MS_MAX, (endMs - startMs) / COST_RATIO);
+      watched.pausedUntilMs = endMs + Math.min(THROTTLE_MS_MAX, (endMs - startMs) / COST_RATIO);
       if (differences.length > 0) {
         this.#report(differences, endMs);
         await part.restore();
@@ -170,7 +182,7 @@ export class HostReconciler {
     const { clock, log } = this.#deps;
     const { part, failure } = watched;
     const attempts = (failure?.attempts ?? 0) + 1;
-    const pauseMs = Math.min(PAUSE_MS_MAX, LOOK_MS * 2 ** (attempts - 1));
+    const pauseMs = Math.min(RETRY_DELAY_MS_MAX, POLL_INTERVAL_MS * 2 ** (attempts - 1));
     watched.failure = { part: part.name, error: String(error), attempts };
     watched.dueMs = 0;
     watched.pausedUntilMs = clock.nowMs() + pauseMs;
@@ -182,7 +194,10 @@ export class HostReconciler {
     this.#repairs.set(what, (this.#repairs.get(what) ?? 0) + 1);
   }
 
-  /** Logs one line for each difference; for one that comes back again and again, ever more rarely. */
+  /**
+   * Logs one line per difference. Logs a recurring difference only on its 1st, 2nd, 4th, 8th…
+   * occurrence.
+   */
   #report(differences: readonly HostDifference[], nowMs: number): void {
     for (const [key, { lastMs }] of this.#seen) {
       if (nowMs - lastMs > FORGET_MS) this.#seen.delete(key);
@@ -203,7 +218,7 @@ export class HostReconciler {
   }
 }
 
-/** A repair can be without effect, as when the kernel lacks something. */
+/** Throws if a repair left any of the differences in place, as when the kernel lacks a feature. */
 async function requireRestored(
   part: HostPart,
   differences: readonly HostDifference[],

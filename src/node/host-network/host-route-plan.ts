@@ -17,82 +17,106 @@ import {
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { HOST_PORT_SUBNET } from '../tables/task-port-address.ts';
 
-/** Table of the routes for answers to tasks on networks that the host does not reach. */
-const ANSWER_TABLE = 4789;
-/** Priority of its rules: before those of the kernel's tables, which begin at 32,766. */
-const ANSWER_PRIORITY = 4789;
+/** Routing table for the gateways' replies to tasks on networks that are not host-reachable. */
+const REPLY_TABLE = 4789;
 /**
- * Table of the networks that the host reaches. Its rule is for packets of this host alone: what the host
- * forwards finds no route into a network, also while nftables has no rules.
+ * Priority of the reply table's rules. They precede the kernel's rules for the main and default
+ * tables, which start at 32,766.
+ */
+const REPLY_PRIORITY = 4789;
+/**
+ * Routing table for host-reachable networks. Its rule matches only locally generated packets.
+ * Forwarded packets therefore find no route into a network, even while the nftables rules are
+ * missing.
  */
 const REACH_TABLE = 4790;
-/** Priority of that rule: directly before the main table, and after an administrator's own rules. */
+/**
+ * Priority of the rule for host-reachable networks: directly before the main table, and after an
+ * administrator's rules.
+ */
 const REACH_PRIORITY = 32_765;
-/** Behind what the kernel and network managers give their routes: of two with one prefix, theirs counts. */
+/**
+ * Metric of weft's routes. It exceeds the metrics of the kernel and of network managers, so their
+ * routes win for equal prefixes.
+ */
 const ROUTE_METRIC = 4789;
-/** A default route may be given as two halves: what is as wide as that is no claim on a network. */
-const EVERYTHING_PREFIX_MAX = 1;
+/**
+ * Maximum prefix length that counts as a default route, which may be split into two /1 routes.
+ * Default routes never conflict with a network.
+ */
+const DEFAULT_ROUTE_PREFIX_MAX = 1;
 
 /**
- * The next hop of all that the host routes into the mesh: nobody's addresses, whose MAC is the gateway's. With
- * it the host needs one neighbour for all tasks. The IPv4 one stands for port 0, which no service has.
+ * Next hops for all routes into the overlay: unassigned addresses that resolve to the gateway's
+ * MAC. The host thus needs only one neighbor entry for all tasks. The IPv4 next hop is the internal
+ * VIP of port 0, which no service publishes.
  */
 export const NEXT_HOP: Ip = parseCidr(HOST_PORT_SUBNET).address;
 export const NEXT_HOP6: Ip = linkLocalOf(GATEWAY_MAC).toIp();
 
-/** The interface by which the host reaches networks. */
+/** Settings of the host interface, through which the host reaches overlay networks. */
 export interface InterfaceSettings {
   readonly device: string;
-  /** Its own address on the ingress network, by which the host's packets leave. */
+  /**
+   * Host's address on the ingress network, and the source address of the host's packets into the
+   * overlay.
+   */
   readonly address: Ip;
-  /** The ingress network. */
+  /** Subnet of the ingress network. */
   readonly subnet: IpCidr;
-  /** The same of IPv6; absent on a host without it. */
+  /**
+   * Host's IPv6 address on the ingress network, and that network's IPv6 subnet. Absent on a host
+   * without IPv6.
+   */
   readonly ipv6?: { readonly address: Ip; readonly subnet: IpCidr };
-  /** MTU of it, and of interfaces on encrypted networks. */
+  /** MTU of the host interface. `encryptedMtuBytes` is the MTU on encrypted networks. */
   readonly mtuBytes: number;
   readonly encryptedMtuBytes: number;
 }
 
-/** A network whose addresses the host has another use for. */
+/** Network whose subnet overlaps one of the host's own addresses or routes. */
 export interface NetworkConflict {
   readonly network: string;
   readonly subnet: string;
-  /** What has them already: `eth0` or `10.0.0.0/8 via 192.168.1.1`. */
+  /** Conflicting interface or route, such as `eth0` or `10.0.0.0/8 via 192.168.1.1`. */
   readonly holder: string;
-  /** Whether tasks of this host can ask for names all the same. */
+  /** True if this host's tasks can still use the network's DNS despite the conflict. */
   readonly hasNames: boolean;
 }
 
-/** The addresses, routes and rules that the host needs for networks, on one interface. */
+/** Desired gateway addresses, routes and routing rules of the host interface. */
 export interface WantedRoutes {
   readonly gateways: ReadonlySet<Ip>;
-  /** Routes, keyed by their text. */
+  /** Routes, keyed by their text in `ip route` syntax. */
   readonly routes: ReadonlyMap<string, RouteState>;
-  /** Rules, keyed by their text. */
+  /** Routing rules, keyed by their address family and their text in `ip rule` syntax. */
   readonly rules: ReadonlyMap<string, RoutingRule>;
 }
 
-/** Commands for `ip -batch`, by family: removals before additions. */
+/** Commands for `ip -batch`, per address family. Removals precede additions. */
 export interface HostRouteCommands {
   readonly commands: readonly string[];
   readonly commands6: readonly string[];
 }
 
-/** How the host comes to what it is to have. */
+/** Desired routing state of the host, with the commands that produce it. */
 export interface HostRoutePlan extends HostRouteCommands {
   readonly wanted: WantedRoutes;
   readonly conflicts: readonly NetworkConflict[];
-  /** Addresses of gateways that are the host's when all is done. */
+  /** Gateway addresses that the host holds after the commands have run. */
   readonly gateways: readonly Ip[];
 }
 
 /**
- * What is to be done so that the host answers for the gateways of `networks` and reaches those whose hosts do.
- * What the host has of its own stays: a network that meets an interface's addresses gets nothing, and one that
- * meets another route gets no route.
+ * Plans the commands that assign the gateway addresses of `networks` and add routes to the
+ * host-reachable networks.
  *
- * @param state - What there is: what is missing of that is added, and what an earlier agent left is removed.
+ * The host's own configuration takes precedence. A network that overlaps another interface's subnet
+ * gets no gateway address and no route. A network that overlaps another route gets only a route for
+ * the gateway's replies.
+ *
+ * @param state - Observed routing state. The plan adds missing entries and removes a previous
+ *   agent's leftovers.
  */
 export function planHostRoutes(
   networks: readonly NetworkAssignment[],
@@ -105,7 +129,7 @@ export function planHostRoutes(
   const rules = new Map<string, RoutingRule>();
   const addRule = (rule: RoutingRule) => rules.set(ruleTextOf(rule), rule);
   for (const network of networks) {
-    for (const { subnet, gateway } of sidesOf(network, host)) {
+    for (const { subnet, gateway } of subnetsOf(network, host)) {
       const holder = holderOf(subnet, host.device, state);
       if (holder !== undefined) {
         const text = formatIpCidr(subnet);
@@ -113,9 +137,9 @@ export function planHostRoutes(
         if (!holder.hasNames) continue;
       }
       gateways.add(gateway);
-      if (network.ingress) continue; // routed for published ports anyway
+      if (network.ingress) continue; // The ingress network is already routed for published ports.
       const isReached = network.hostReach === true && holder === undefined;
-      addRule(isReached ? reachRule(familyOf(gateway)) : answerRule(gateway));
+      addRule(isReached ? reachRule(familyOf(gateway)) : replyRule(gateway));
       const route = routeTo(subnet, host, { isReached, encrypted: network.encrypted === true });
       routes.set(textOf(route), route);
     }
@@ -129,7 +153,10 @@ export function planHostRoutes(
   };
 }
 
-/** Plans the commands that turn `state` into what the host needs for networks. */
+/**
+ * Plans the commands that turn the observed routing `state` into the desired addresses, routes and
+ * rules.
+ */
 export function planDifferences(
   wanted: WantedRoutes,
   host: InterfaceSettings,
@@ -138,7 +165,7 @@ export function planDifferences(
   return byFamily(commandsFor(wanted, host, state));
 }
 
-/** Takes away what was made for networks and does not go with the interface. */
+/** Plans the removal of weft's routing rules, which outlive the host interface. */
 export function planRemoval({ rules }: RoutingState): HostRouteCommands {
   return byFamily(rules.filter(isOwnRule).map((rule) => ruleCommand('del', rule)));
 }
@@ -148,7 +175,7 @@ function byFamily(commands: readonly Command[]): HostRouteCommands {
   return { commands: v4.map(({ line }) => line), commands6: v6.map(({ line }) => line) };
 }
 
-function sidesOf(
+function subnetsOf(
   { subnet, gateway, subnet6, gateway6 }: NetworkAssignment,
   { ipv6 }: InterfaceSettings,
 ): readonly { readonly subnet: IpCidr; readonly gateway: Ip }[] {
@@ -157,7 +184,10 @@ function sidesOf(
   return [side, { subnet: parseIpv6Cidr(subnet6), gateway: parseIpv6(gateway6) }];
 }
 
-/** What of the host's own has addresses of `subnet`; the widest claim first. */
+/**
+ * Finds the host's own interface or route that overlaps `subnet`. Checks interfaces first, because
+ * their conflict also prevents DNS.
+ */
 function holderOf(
   subnet: IpCidr,
   device: string,
@@ -169,7 +199,7 @@ function holderOf(
     (one) =>
       one.table === MAIN_TABLE &&
       one.device !== device &&
-      one.subnet.prefix > EVERYTHING_PREFIX_MAX &&
+      one.subnet.prefix > DEFAULT_ROUTE_PREFIX_MAX &&
       ipCidrsOverlap(one.subnet, subnet),
   );
   if (route === undefined) return undefined;
@@ -188,7 +218,7 @@ function routeTo(
   const isSmaller = how.encrypted && encryptedMtuBytes < mtuBytes;
   return {
     subnet,
-    table: how.isReached ? REACH_TABLE : ANSWER_TABLE,
+    table: how.isReached ? REACH_TABLE : REPLY_TABLE,
     device,
     via: ipv6 ? NEXT_HOP6 : NEXT_HOP,
     ...(how.isReached && source !== undefined ? { source } : {}),
@@ -197,7 +227,7 @@ function routeTo(
   };
 }
 
-/** A command and the family that it is about. */
+/** Command line for `ip`, with its address family. */
 interface Command {
   readonly family: 4 | 6;
   readonly line: string;
@@ -239,7 +269,7 @@ function commandsFor(
   return [...removals, ...additions];
 }
 
-/** Values of `all` whose keys `others` lacks. */
+/** Returns the values of `all` whose keys are not in `others`. */
 function missing<Value>(
   all: ReadonlyMap<string, Value>,
   others: ReadonlyMap<string, Value>,
@@ -249,7 +279,10 @@ function missing<Value>(
     .map(([, value]) => value);
 }
 
-/** Nothing leaves by it that was not bound to it: it is deprecated, and an IPv4 one of the link's scope. */
+/**
+ * Formats a gateway address for `ip addr`. The address is deprecated and, for IPv4, link-scoped.
+ * Only sockets bound to the address then use it as their source.
+ */
 function addressText(ip: Ip): string {
   const kind = isIpv6(ip) ? 'nodad' : 'scope link';
   return `${formatIp(ip)}/${isIpv6(ip) ? 128 : 32} ${kind} preferred_lft 0`;
@@ -259,7 +292,7 @@ function routeCommand(verb: 'del' | 'replace', route: RouteState): Command {
   return { family: familyOf(route.subnet.address), line: `route ${verb} ${textOf(route)}` };
 }
 
-/** As `ip route` takes it; the same text for the same route. */
+/** Formats a route in `ip route` syntax. Equal routes yield equal text. */
 function textOf({ subnet, table, device, via, source, metric, mtuBytes }: RouteState): string {
   return [
     formatIpCidr(subnet),
@@ -276,8 +309,8 @@ function ruleCommand(verb: 'add' | 'del', rule: RoutingRule): Command {
   return { family: rule.family, line: `rule ${verb} ${ruleTextOf(rule).slice(2)}` };
 }
 
-function answerRule(gateway: Ip): RoutingRule {
-  const place = { table: ANSWER_TABLE, priority: ANSWER_PRIORITY };
+function replyRule(gateway: Ip): RoutingRule {
+  const place = { table: REPLY_TABLE, priority: REPLY_PRIORITY };
   return { family: familyOf(gateway), from: gateway, ...place };
 }
 
@@ -285,7 +318,7 @@ function reachRule(family: 4 | 6): RoutingRule {
   return { family, input: 'lo', table: REACH_TABLE, priority: REACH_PRIORITY };
 }
 
-/** The family, and the rule as `ip rule` takes it. */
+/** Formats a rule as its address family, followed by the rule in `ip rule` syntax. */
 function ruleTextOf({ family, from, input, table, priority }: RoutingRule): string {
   return [
     `${family}`,
@@ -296,8 +329,8 @@ function ruleTextOf({ family, from, input, table, priority }: RoutingRule): stri
 }
 
 function isOwnRule({ table, priority }: RoutingRule): boolean {
-  const isAnswer = table === ANSWER_TABLE && priority === ANSWER_PRIORITY;
-  return isAnswer || (table === REACH_TABLE && priority === REACH_PRIORITY);
+  const isReply = table === REPLY_TABLE && priority === REPLY_PRIORITY;
+  return isReply || (table === REACH_TABLE && priority === REACH_PRIORITY);
 }
 
 function familyOf(ip: Ip): 4 | 6 {

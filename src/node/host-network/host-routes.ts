@@ -26,30 +26,29 @@ import {
   type WantedRoutes,
 } from './host-route-plan.ts';
 
-/** What {@link HostRoutes} works with. */
 export interface HostRoutesDeps {
   readonly log: Log;
-  /** Runs `ip`. */
+  /** Runs the `ip` command. */
   readonly run?: RunCommand;
 }
 
-/** Differences between the host's interface and its desired state. */
+/** Differences between the host interface's observed and desired state. */
 export interface RouteDifferences {
   readonly isInterfaceMissing: boolean;
-  /** Commands for `ip` that remove the differences, one for each. */
+  /** Commands for `ip` that repair the differences, one command per difference. */
   readonly commands: readonly string[];
 }
 
 /**
- * The host's interface into the mesh with its addresses and routes, and what the host has for networks:
- * gateways' addresses, which names are asked for at, and ways to the networks that hosts reach. All of it stays
- * in the kernel when the agent ends.
+ * Addresses, routes and routing rules of the host interface. These include the gateway addresses,
+ * which serve DNS, and the routes to host-reachable networks. All of this state stays in the kernel
+ * when the agent exits.
  */
 export class HostRoutes {
   readonly #log: Log;
   readonly #ip: IpCommand;
   readonly #host: InterfaceSettings;
-  /** Networks of the last change, if that change was complete. */
+  /** Networks of the last update. Undefined if that update had failures or conflicts. */
   #done: readonly NetworkAssignment[] | undefined;
   #wanted: WantedRoutes = { gateways: new Set(), routes: new Map(), rules: new Map() };
   #conflicts: readonly NetworkConflict[] = [];
@@ -61,26 +60,26 @@ export class HostRoutes {
     this.#host = host;
   }
 
-  /** Networks that the host has other uses for the addresses of. */
+  /** Networks whose subnets overlap the host's own addresses or routes. */
   get conflicts(): readonly NetworkConflict[] {
     return this.#conflicts;
   }
 
-  /** Addresses of gateways that this host answers for. */
+  /** Gateway addresses that this host holds. */
   get gateways(): readonly string[] {
     return this.#gateways;
   }
 
   /**
-   * Makes addresses and routes those of `networks`. Looks again each time where there are conflicts. The
-   * interface must be up; one call at a time.
+   * Updates the addresses and routes to match `networks`. While conflicts exist, every call checks
+   * them again. The interface must be up, and calls must not overlap.
    *
-   * @throws {SyscallError} if the kernel does not say what there is; single refusals are logged
+   * @throws {SyscallError} if the routing state cannot be read. Rejected commands are only logged.
    */
   async follow(networks: readonly NetworkAssignment[]): Promise<void> {
     if (isDeepStrictEqual(networks, this.#done)) return;
     const plan = planHostRoutes(networks, this.#host, await readRoutingState());
-    this.#noteConflicts(plan.conflicts);
+    this.#recordConflicts(plan.conflicts);
     this.#gateways = plan.gateways.map(formatIp);
     this.#wanted = plan.wanted;
     const isDone = await this.#apply(plan);
@@ -88,16 +87,20 @@ export class HostRoutes {
   }
 
   /**
-   * Compares the interface, its addresses and its routes with what they are to be. Starts no process.
+   * Compares the host interface, its addresses and its routes with the desired state, without
+   * starting a child process.
    *
-   * @throws {SyscallError} if the kernel does not say what there is
+   * @throws {SyscallError} if the routing state cannot be read
    */
   async differences(): Promise<RouteDifferences> {
     const { commands, commands6, isInterfaceMissing } = await this.#compare();
     return { isInterfaceMissing, commands: [...commands, ...commands6] };
   }
 
-  /** Lists commands for next hops that are missing: the kernel reports no event that concerns them alone. */
+  /**
+   * Returns the commands that restore missing next hops. The kernel reports no event when only a
+   * next hop is removed.
+   */
   async missingNextHops(): Promise<readonly string[]> {
     const neighbours = await readNeighbours(this.#host.device);
     if (neighbours === undefined) return [];
@@ -106,15 +109,15 @@ export class HostRoutes {
   }
 
   /**
-   * Removes the differences, once the interface exists.
+   * Repairs the differences from the desired state. The host interface must exist.
    *
-   * @returns whether the kernel has taken everything; refusals are logged
+   * @returns true if the kernel accepted every command. Rejected commands are logged.
    */
   async restore(): Promise<boolean> {
     return await this.#apply(await this.#compare());
   }
 
-  /** Removes what does not go with the interface. */
+  /** Removes weft's routing rules, which would outlive the host interface. */
   async remove(): Promise<void> {
     this.#wanted = { gateways: new Set(), routes: new Map(), rules: new Map() };
     await this.#apply(planRemoval(await readRoutingState(this.#host.device)));
@@ -132,7 +135,7 @@ export class HostRoutes {
     };
   }
 
-  /** Runs all commands; a refusal keeps nothing else back. */
+  /** Runs all commands, even if the kernel rejects some. Returns true if all commands succeeded. */
   async #apply({ commands, commands6 }: HostRouteCommands): Promise<boolean> {
     const refused = [
       ...(commands.length > 0 ? await this.#ip.batchAll(commands, 4) : []),
@@ -144,62 +147,63 @@ export class HostRoutes {
     return refused.length === 0;
   }
 
-  #noteConflicts(conflicts: readonly NetworkConflict[]): void {
+  #recordConflicts(conflicts: readonly NetworkConflict[]): void {
     const known = new Set(this.#conflicts.map((one) => JSON.stringify(one)));
     this.#conflicts = conflicts;
     for (const conflict of conflicts) {
       if (known.has(JSON.stringify(conflict))) continue;
-      this.#log.warn({ ...conflict }, 'this host has another use for addresses of a network');
+      this.#log.warn({ ...conflict }, 'network overlaps an address or route of this host');
     }
   }
 }
 
 /**
- * Plans the commands that set up the interface itself: its state, its addresses, the routes of the ingress
- * network and of ports that lead to tasks, and its next hops.
+ * Plans the commands that configure the host interface itself. They cover its link state, addresses
+ * and next hops, and the routes for the ingress network and host-mode ports.
  *
- * @param state - Of an interface that exists.
+ * @param state - Observed routing state. The interface must exist.
  */
-export function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteCommands {
+function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteCommands {
   const { device, address, ipv6, mtuBytes } = host;
   const link = state.links.find((one) => one.device === device);
   const lines: string[] = [];
   if (link?.mtuBytes !== mtuBytes) lines.push(`link set dev ${device} mtu ${mtuBytes}`);
   if (link?.isUp !== true) lines.push(`link set dev ${device} up`);
   const ownRoutes = [
-    { subnet: host.subnet, source: address, how: 'proto kernel scope link' },
-    { subnet: parseCidr(HOST_PORT_SUBNET), source: address, how: '' },
+    { subnet: host.subnet, source: address, extraArgs: 'proto kernel scope link' },
+    { subnet: parseCidr(HOST_PORT_SUBNET), source: address, extraArgs: '' },
   ];
-  const commands = planSide(host, state, { address, prefix: host.subnet.prefix, ownRoutes });
+  const commands = planFamily(host, state, { address, prefix: host.subnet.prefix, ownRoutes });
   if (ipv6 === undefined) return { commands: [...lines, ...commands], commands6: [] };
   const via = `via ${formatIp(NEXT_HOP6)}`;
-  const ownRoutes6 = [{ subnet: ipv6.subnet, source: ipv6.address, how: via }];
-  const side6 = { address: ipv6.address, prefix: 128, ownRoutes: ownRoutes6 };
-  const commands6 = [...planSide(host, state, side6)];
-  // IPv6 has no route_localnet. An answer to a client on ::1 comes in by this interface, where the
-  // kernel looks for ::1 on this very interface: it has to be there, too, after that of loopback.
+  const ownRoutes6 = [{ subnet: ipv6.subnet, source: ipv6.address, extraArgs: via }];
+  const family6 = { address: ipv6.address, prefix: 128, ownRoutes: ownRoutes6 };
+  const commands6 = [...planFamily(host, state, family6)];
+  // IPv6 has no route_localnet. A reply to a client on ::1 arrives on this interface, and the
+  // kernel looks up ::1 on the incoming interface. So this interface needs its own local route for
+  // ::1, ranked after the loopback route.
   if (!state.loopbacks6.includes(device)) {
     commands6.push(`route replace local ::1/128 dev ${device} table local metric 1024`);
   }
   return { commands: [...lines, ...commands], commands6 };
 }
 
-/** Addresses and routes of the interface in one family. */
-interface InterfaceSide {
+/** Addresses and routes of the host interface in one address family. */
+interface FamilySettings {
   readonly address: Ip;
   readonly prefix: number;
   readonly ownRoutes: readonly {
     readonly subnet: IpCidr;
     readonly source: Ip;
-    /** Further words of the command. */
-    readonly how: string;
+    /** Extra arguments for the `ip route` command. */
+    readonly extraArgs: string;
   }[];
 }
 
-function planSide(
+function planFamily(
   { device }: InterfaceSettings,
   state: RoutingState,
-  { address, prefix, ownRoutes }: InterfaceSide,
+  { address, prefix, ownRoutes }: FamilySettings,
 ): readonly string[] {
   const lines: string[] = [];
   if (!state.addresses.some((one) => one.device === device && one.address === address)) {
@@ -211,12 +215,12 @@ function planSide(
   const hasHop = state.neighbours.some(
     (one) => one.device === device && one.address === hop && one.mac === mac,
   );
-  // Without neighbours to be found: of a packet that the host forwards the kernel would ask from a
-  // link-local address, and has none here.
+  // The next hop needs a permanent neighbor entry. For forwarded packets, the kernel solicits
+  // neighbors from a link-local address, which this interface lacks.
   if (!hasHop) {
     lines.push(`neigh replace ${formatIp(hop)} lladdr ${mac} dev ${device} nud permanent`);
   }
-  for (const { subnet, source, how } of ownRoutes) {
+  for (const { subnet, source, extraArgs } of ownRoutes) {
     const text = formatIpCidr(subnet);
     const isThere = state.routes.some(
       (one) =>
@@ -226,7 +230,7 @@ function planSide(
         formatIpCidr(one.subnet) === text,
     );
     if (isThere) continue;
-    const words = ['route replace', text, `dev ${device}`, how, `src ${formatIp(source)}`];
+    const words = ['route replace', text, `dev ${device}`, extraArgs, `src ${formatIp(source)}`];
     lines.push(words.filter((word) => word !== '').join(' '));
   }
   return lines;

@@ -18,40 +18,53 @@ import {
 import type { HostReconciler } from './host-reconciler.ts';
 import type { NetworkConflict } from './host-route-plan.ts';
 
-/** What {@link PortPublisher} work with. */
 export interface PortPublisherDeps extends HostInterfaceDeps {
   readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
-  /** Watches what published ports need of this host. */
+  /** Reconciler that watches the host state on which published ports depend. */
   readonly reconciler: Pick<HostReconciler, 'add'>;
-  /** Does a step when those before it are done, and says what has failed. */
+  /** Queues a step behind the node's earlier steps, and reports the step's failure. */
   readonly inTurn: (what: string, step: () => Promise<void>) => void;
   readonly failed: StepFailed;
-  /** Aborted when the node is closed: ports stay as they are from then on. */
+  /** Aborted when the node is closed. Published ports do not change after that. */
   readonly signal: AbortSignal;
 }
 
-/** How the host's own port is set up; the manager says the rest. */
+/** Options of the host interface, without the addresses that the manager assigns. */
 export type PortPublisherOptions = Omit<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
 
-/** How often a published port that something else held is tried again, and a network's addresses. */
-const RETRY_MS = 10_000;
-const WHAT = 'published ports';
+/** Interval between retries after a port conflict, a subnet conflict or a failed update. */
+const RETRY_INTERVAL_MS = 10_000;
+const STEP_NAME = 'published ports';
+
+/** Allocator of the ports that this host publishes for its tasks in host mode. */
+export interface HostPorts {
+  /**
+   * Allocates the host-mode ports that a task requests. Idempotent.
+   *
+   * @param kept - Ports that the previous agent allocated to the task.
+   * @throws {Error} if one of the ports is in use. The task then gets none of its ports.
+   */
+  claim(task: TaskAssignment, kept: readonly PortAssignment[]): Promise<readonly PortAssignment[]>;
+  release(taskId: string): Promise<void>;
+}
 
 /**
- * The ports of this host that lead to services and to tasks: the host's own port into the mesh, who has which
- * of the host's ports, and what is in their way. Tasks and their networks do not depend on them.
+ * Publisher of this host's ingress-mode and host-mode ports. Owns the host interface, allocates
+ * host-mode ports and tracks conflicts. Tasks and their networks keep working if publishing fails.
  */
 export class PortPublisher implements HostPorts {
   readonly #deps: PortPublisherDeps;
   readonly #options: PortPublisherOptions;
   readonly #taskPorts: TaskPorts;
-  /** Undefined until a manager has said this node's address on the ingress network. */
-  #hostPort: HostInterface | undefined;
+  /**
+   * Host interface. Undefined until a manager assigns this node's address on the ingress network.
+   */
+  #hostInterface: HostInterface | undefined;
   readonly #retrying: NodeJS.Timeout;
-  /** The last change has failed: it is tried again. */
+  /** True if the last update failed and must be retried. */
   #hasFailed = false;
-  /** Functions that end the watch over parts of the host. */
+  /** Functions that stop the reconciler from watching the parts of the host's state. */
   #watches: readonly (() => Promise<void>)[] = [];
 
   constructor(deps: PortPublisherDeps, options: PortPublisherOptions) {
@@ -64,144 +77,171 @@ export class PortPublisher implements HostPorts {
       portRange: dynamicPortRange,
       published: () => known.services.flatMap(({ ports }) => ports),
     });
-    this.#retrying = setInterval(() => this.#retry(), RETRY_MS);
+    this.#retrying = setInterval(() => this.#retry(), RETRY_INTERVAL_MS);
     signal.addEventListener('abort', () => clearInterval(this.#retrying), { once: true });
   }
 
-  /** Ports of this host that lead to one of its tasks. */
+  /** Ports that this host publishes in host mode. */
   get ofTasks(): readonly TaskPort[] {
     return this.#taskPorts.all;
   }
 
-  /** Ports that are asked for, and that something else has. */
+  /** Requested ports that another process or task already uses. */
   get conflicts(): readonly PortConflict[] {
-    return [...(this.#hostPort?.conflicts ?? []), ...this.#taskPorts.refused];
+    return [...(this.#hostInterface?.conflicts ?? []), ...this.#taskPorts.refused];
   }
 
-  /** Networks that this host has other uses for the addresses of. */
+  /** Networks whose subnets overlap the host's own addresses or routes. */
   get networkConflicts(): readonly NetworkConflict[] {
-    return this.#hostPort?.networkConflicts ?? [];
+    return this.#hostInterface?.networkConflicts ?? [];
   }
 
-  /** Id of the host's own port among the ports of the data plane. */
+  /** Switch port id of the host interface. */
   get hostPortId(): number | undefined {
-    return this.#hostPort?.portId;
+    return this.#hostInterface?.portId;
   }
 
-  /** Opens the host's own port and sets up its routes: tasks need no more than that of this host. */
+  /**
+   * Opens the host interface and sets up its routes. Tasks need nothing else from the host before
+   * they start.
+   */
   async prepare(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
     try {
       await this.#setUp();
-      await this.#hostPort?.reach(assignments.networks);
+      await this.#hostInterface?.reach(assignments.networks);
     } catch (error) {
       this.#hasFailed = true;
-      this.#deps.failed(error, WHAT);
+      this.#deps.failed(error, STEP_NAME);
     }
   }
 
-  /** Opens the host's own port, once there is to be one, and makes what is assigned lead there. */
+  /**
+   * Publishes the assigned ports. Opens the host interface first, once this node has an ingress
+   * address.
+   */
   async publish(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
     try {
       await this.#bringUp(assignments);
     } catch (error) {
       this.#hasFailed = true;
-      this.#deps.failed(error, WHAT);
+      this.#deps.failed(error, STEP_NAME);
     }
   }
 
   async #bringUp(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
     await this.#setUp();
-    await this.#lead(assignments);
+    await this.#routeAndPublish(assignments);
     this.#hasFailed = false;
   }
 
-  /** Sets the host's own port up, and watches over it from then on. */
+  /** Sets up the host interface and registers its parts with the reconciler. */
   async #setUp(): Promise<void> {
     const { reconciler, signal } = this.#deps;
-    const isFirst = await this.#hostPort?.setUp();
+    const isFirst = await this.#hostInterface?.setUp();
     if (isFirst !== true || signal.aborted) return;
-    this.#watches = this.#hostPort?.parts().map((part) => reconciler.add(part)) ?? [];
+    this.#watches = this.#hostInterface?.parts().map((part) => reconciler.add(part)) ?? [];
   }
 
-  /** Leaves the host's state as it is from now on, once a repair under way is done. */
+  /** Stops repairing the host's state, and waits for any repair in progress. */
   async endWatch(): Promise<void> {
     await Promise.all(this.#watches.map((end) => end()));
     this.#watches = [];
   }
 
-  /** Opens the host's own port, once there is to be one. Nothing leads there yet, but what an earlier agent made. */
+  /**
+   * Opens the host interface once this node has an ingress address. Adds no routes or rules, but
+   * those of a previous agent still apply.
+   */
   async open(assignments: AssignmentSet): Promise<void> {
     const { networks, ingressAddress: address, ingressAddress6 } = assignments;
     const ingress = networks.find((network) => network.ingress);
-    if (this.#hostPort !== undefined || ingress === undefined || address === '') return;
+    if (this.#hostInterface !== undefined || ingress === undefined || address === '') return;
     const { subnet } = ingress;
     const place = { address, subnet, ...ipv6Ingress(ingress, ingressAddress6) };
     try {
-      this.#hostPort = await HostInterface.open(this.#deps, { ...this.#options, ...place });
+      this.#hostInterface = await HostInterface.open(this.#deps, { ...this.#options, ...place });
     } catch (error) {
-      this.#deps.failed(error, WHAT);
+      this.#deps.failed(error, STEP_NAME);
     }
   }
 
-  /** See {@link HostPorts.claim}. The tasks of an earlier agent are led to by what it left, until all is complete. */
+  /**
+   * Implements {@link HostPorts.claim}. Until load balancing starts, the previous agent's rules
+   * keep forwarding to restored tasks.
+   */
   async claim(
     task: TaskAssignment,
     kept: readonly PortAssignment[],
   ): Promise<readonly PortAssignment[]> {
     const ports = await this.#taskPorts.claim(task, kept);
-    if (ports.length > 0 && this.#deps.tables.isBalancing) await this.#leadToTasks();
+    if (ports.length > 0 && this.#deps.tables.isBalancing) await this.#publishTaskPorts();
     return ports;
   }
 
-  /** See {@link HostPorts.release}. */
+  /** Implements {@link HostPorts.release}. */
   async release(taskId: string): Promise<void> {
     const { signal, failed } = this.#deps;
     if (!this.#taskPorts.release(taskId) || signal.aborted) return;
-    await this.#leadToTasks().catch((error: unknown) => failed(error, WHAT));
+    await this.#publishTaskPorts().catch((error: unknown) => failed(error, STEP_NAME));
   }
 
-  /** The engine has made its firewall, which lets nothing of this through. */
+  /**
+   * Allows overlay traffic through the firewall that the engine has just created, which would
+   * otherwise block it.
+   */
   async passEngine(): Promise<void> {
-    await this.#hostPort
+    await this.#hostInterface
       ?.passEngine()
       .catch((error: unknown) => this.#deps.failed(error, 'firewall of the engine'));
   }
 
-  /** Takes everything away: this host is in no cluster any more. */
+  /**
+   * Removes the host interface with its routes and rules. Called when this host leaves its cluster.
+   */
   async remove(): Promise<void> {
     await this.endWatch();
-    await this.#hostPort?.remove();
-    this.#hostPort = undefined;
+    await this.#hostInterface?.remove();
+    this.#hostInterface = undefined;
   }
 
-  /** Lets go of the host's own port, which no packet thread serves any more. All else stays for the next agent. */
+  /**
+   * Closes the host interface's descriptors once no packet thread uses them. The interface, routes
+   * and rules stay for the next agent.
+   */
   close(): void {
-    this.#hostPort?.close();
+    this.#hostInterface?.close();
   }
 
   #retry(): void {
     const hasConflicts = this.conflicts.length + this.networkConflicts.length > 0;
     if (!hasConflicts && !this.#hasFailed) return;
-    this.#deps.inTurn(WHAT, async () => {
-      await this.#taskPorts.lookAgain();
+    this.#deps.inTurn(STEP_NAME, async () => {
+      await this.#taskPorts.recheckRefused();
       await this.#bringUp(this.#deps.known);
     });
   }
 
-  async #lead({ networks, services }: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
-    await this.#hostPort?.reach(networks);
-    await this.#hostPort?.publish(services, this.#taskPorts.all);
+  async #routeAndPublish({
+    networks,
+    services,
+  }: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
+    await this.#hostInterface?.reach(networks);
+    await this.#hostInterface?.publish(services, this.#taskPorts.all);
   }
 
-  /** @throws {Error} if this host cannot publish ports */
-  async #leadToTasks(): Promise<void> {
-    if (this.#hostPort === undefined) {
+  /**
+   * Updates the forwarding tables and the nftables rules for the host-mode ports.
+   *
+   * @throws {Error} if this host cannot publish ports
+   */
+  async #publishTaskPorts(): Promise<void> {
+    if (this.#hostInterface === undefined) {
       throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
     await this.#deps.tables.define();
-    await this.#hostPort.publish(this.#deps.known.services, this.#taskPorts.all);
+    await this.#hostInterface.publish(this.#deps.known.services, this.#taskPorts.all);
   }
 }
 
@@ -211,16 +251,4 @@ function ipv6Ingress(
 ): Pick<HostInterfaceOptions, 'ipv6'> {
   if (subnet6 === undefined || address === undefined) return {};
   return { ipv6: { address, subnet: subnet6 } };
-}
-
-/** Makes ports of this host lead to its tasks. */
-export interface HostPorts {
-  /**
-   * Gives a task the ports that it asks for. Repeatable.
-   *
-   * @param kept - What an earlier agent gave it.
-   * @throws {Error} if something else has one of them; the task has none then
-   */
-  claim(task: TaskAssignment, kept: readonly PortAssignment[]): Promise<readonly PortAssignment[]>;
-  release(taskId: string): Promise<void>;
 }

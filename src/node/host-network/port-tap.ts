@@ -2,7 +2,6 @@ import type { Log } from '../../core/capabilities.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { OpenedTap, TapOpener } from '../../io/linux/tap-opener.ts';
 
-/** What {@link openPortTap} works with. */
 export interface PortTapDeps {
   readonly dataPlane: DataPlane;
   readonly opener: TapOpener;
@@ -10,11 +9,11 @@ export interface PortTapDeps {
 }
 
 /**
- * Opens the TAP of a port, with a queue for each packet thread. One that an agent with a single packet thread
- * has made keeps its single queue until its task ends.
+ * Opens the TAP of a switch port, with one queue per packet thread. A TAP created by an agent with
+ * one packet thread keeps its single queue until its task exits.
  *
  * @param keptAs - See {@link TapOpener.open}.
- * @returns its descriptors are for `addPort`
+ * @returns the opened TAP, whose descriptors the caller passes to `addPort`
  * @throws {Error} if the namespace or the device cannot be opened
  */
 export async function openPortTap(
@@ -32,7 +31,7 @@ export async function openPortTap(
 }
 
 /**
- * Largest superframe that a task's interface hands over, in bytes: with the headers of its segments
- * it still fits one 64 KiB datagram.
+ * Maximum size of a GSO frame from a task's interface, in bytes. The frame and its segments'
+ * headers still fit in one 64 KiB datagram.
  */
 export const GSO_BYTES_MAX = 60_000;

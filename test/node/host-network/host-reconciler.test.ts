@@ -8,7 +8,7 @@ import {
 
 const ROUTE: HostDifference = { what: 'route', detail: 'ip route replace 10.0.0.0/24 dev weft0' };
 
-/** A reconciler with one part, a clock that stands still, and what was done and logged. */
+/** Creates a reconciler with one fake part and a manual clock, and records its actions and logs. */
 function world() {
   const host = {
     nowMs: 0,
@@ -16,7 +16,7 @@ function world() {
     subsystem: 'route' as KernelSubsystem,
     differences: [] as HostDifference[],
     error: undefined as Error | undefined,
-    /** Differences that a repair leaves. */
+    /** Differences that remain after a repair. */
     left: [] as HostDifference[],
     comparisons: 0,
     repairs: 0,
@@ -53,7 +53,7 @@ function world() {
   return { host, reconciler, end, after };
 }
 
-test('a part is compared when it is due, and at once when the kernel reports a change', async (t) => {
+test('a host part is compared at its interval, and immediately after a kernel event', async (t) => {
   const { host, after, end } = world();
   await after(1_000);
   t.equal(host.comparisons, 0);
@@ -68,7 +68,7 @@ test('a part is compared when it is due, and at once when the kernel reports a c
   t.equal(host.comparisons, 2);
 });
 
-test('an event of nftables starts no comparison of routes', async (t) => {
+test('an nftables event does not trigger a comparison of routes', async (t) => {
   const { host, after } = world();
   host.isChanged = true;
   host.subsystem = 'nftables';
@@ -93,7 +93,7 @@ test('a difference is logged, repaired and counted', async (t) => {
   t.same(reconciler.failures, []);
 });
 
-test('a difference that comes back each time is repaired each time, and logged ever more rarely', async (t) => {
+test('a recurring difference is repaired every time but logged with exponential backoff', async (t) => {
   const { host, after } = world();
   host.isChanged = true;
   for (let times = 1; times <= 100; times++) {
@@ -105,10 +105,10 @@ test('a difference that comes back each time is repaired each time, and logged e
   t.same(logged, [1, 2, 4, 8, 16, 32, 64]);
   host.differences = [ROUTE];
   await after(3_600_000);
-  t.equal(host.warnings.length, 8, 'after an hour it is news');
+  t.equal(host.warnings.length, 8, 'the difference is logged as new after an hour');
 });
 
-test('a repair that fails is tried again after growing pauses, and reported', async (t) => {
+test('a failed repair is reported and retried with exponential backoff', async (t) => {
   const { host, reconciler, after } = world();
   host.isChanged = true;
   host.differences = [ROUTE];

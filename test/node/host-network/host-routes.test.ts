@@ -1,4 +1,5 @@
-// What a host gets for networks: gateways' addresses, routes and rules, beside what it has of its own.
+// Tests of the gateway addresses, routes and rules that a host gets for networks, alongside its own
+// configuration.
 import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { parseCidr, parseIpv4 } from '../../../src/core/address.ts';
@@ -49,7 +50,7 @@ function dual(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssi
   return network(index, { subnet6: `fd00:${index}::/64`, gateway6: `fd00:${index}::1`, ...more });
 }
 
-test('planHostRoutes() routes what hosts reach, and answers for the rest', (t) => {
+test('planHostRoutes() adds routes for host-reachable networks, and only reply routes for the others', (t) => {
   const networks = [dual(1, { encrypted: true }), network(2, { hostReach: false })];
   const ingress = network(255, { ingress: true, subnet: '10.255.0.0/16', gateway: '10.255.0.1' });
   const { wanted: _, ...plan } = planHostRoutes([...networks, ingress], HOST, NOTHING);
@@ -81,7 +82,10 @@ test('planHostRoutes() routes what hosts reach, and answers for the rest', (t) =
   t.end();
 });
 
-/** A namespace with `weft0`, and what is logged about it. */
+/**
+ * Creates a network namespace with `weft0`, and returns helpers that inspect its routes and the
+ * log.
+ */
 async function newHost(t: Test, before: readonly string[] = []) {
   const netns = `weft-t${randomBytes(3).toString('hex')}`;
   await createNetns(netns);
@@ -138,7 +142,7 @@ async function newHost(t: Test, before: readonly string[] = []) {
   return { newRoutes, sees, way, show, warnings, errors, batches: () => commands };
 }
 
-test('HostRoutes follows networks, over a new agent, and leaves nothing', async (t) => {
+test('HostRoutes tracks the networks across an agent restart and leaves nothing behind', async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
   const networks = [dual(1), dual(2, { hostReach: false, encrypted: true })];
@@ -163,8 +167,12 @@ test('HostRoutes follows networks, over a new agent, and leaves nothing', async 
   );
   t.equal(await host.way('10.0.1.7'), 'dev weft0 src 10.255.0.2');
   t.equal(await host.way('fd00:1::7'), 'dev weft0 src fdaa::2');
-  t.match(await host.way('10.0.2.7'), 'dev eth0', 'what hosts do not reach goes where it went');
-  t.equal(await host.way('10.0.2.7', 'from', '10.0.2.1'), 'dev weft0', 'but not an answer');
+  t.match(await host.way('10.0.2.7'), 'dev eth0', 'other networks keep the default route');
+  t.equal(
+    await host.way('10.0.2.7', 'from', '10.0.2.1'),
+    'dev weft0',
+    'replies from the gateway use weft0',
+  );
   t.equal(await host.way('10.255.0.7'), 'dev weft0 src 10.255.0.2');
   t.equal(await host.way('240.87.0.7'), 'dev weft0 src 10.255.0.2');
   t.same(routes.gateways, ['10.0.1.1', 'fd00:1::1', '10.0.2.1', 'fd00:2::1']);
@@ -172,7 +180,7 @@ test('HostRoutes follows networks, over a new agent, and leaves nothing', async 
   const before = host.batches();
   await routes.follow(networks);
   await host.newRoutes().follow(networks);
-  t.equal(host.batches(), before, 'nothing is done twice');
+  t.equal(host.batches(), before, 'unchanged networks cause no commands');
   t.same(await host.sees(), all);
 
   await routes.follow([dual(1, { hostReach: false })]);
@@ -184,11 +192,11 @@ test('HostRoutes follows networks, over a new agent, and leaves nothing', async 
 
   await routes.follow([dual(2, { hostReach: false })]);
   await routes.remove();
-  t.notMatch((await host.sees()).join(), 'lookup', 'the rest goes with the device');
+  t.notMatch((await host.sees()).join(), 'lookup', 'no routing rule remains');
   t.same([host.warnings, host.errors], [[], []]);
 });
 
-test('HostRoutes takes nothing from the host', async (t) => {
+test("HostRoutes leaves the host's conflicting addresses and routes in place", async (t) => {
   const host = await newHost(t, [
     'addr add 10.0.1.200/24 dev eth0',
     'route add 10.0.2.0/23 via 192.168.5.3',
@@ -208,12 +216,16 @@ test('HostRoutes takes nothing from the host', async (t) => {
   await routes.follow(networks);
   await routes.follow(networks);
   t.same(routes.conflicts, conflicts);
-  t.same(host.warnings, conflicts, 'each is said once');
+  t.same(host.warnings, conflicts, 'each conflict is logged once');
   t.match(await host.way('10.0.1.7'), 'dev eth0');
-  t.match(await host.way('10.0.1.1'), 'dev eth0', 'its router, perhaps');
+  t.match(
+    await host.way('10.0.1.1'),
+    'dev eth0',
+    'the gateway address may belong to a router on eth0',
+  );
   t.match(await host.way('10.0.3.7'), 'dev eth0');
   t.equal(await host.way('10.0.3.7', 'from', '10.0.3.1'), 'dev weft0');
-  t.match(await host.way('10.0.4.7'), 'dev weft0', 'half of a default route is no claim');
+  t.match(await host.way('10.0.4.7'), 'dev weft0', 'a /1 route is not a conflict');
   t.same(routes.gateways, ['10.0.3.1', '10.0.4.1']);
 
   await host.show('route', 'del', '10.0.2.0/23');
@@ -225,26 +237,26 @@ test('HostRoutes takes nothing from the host', async (t) => {
   t.same(host.errors, []);
 });
 
-test('HostRoutes: what is refused keeps nothing else back', async (t) => {
+test('HostRoutes runs the remaining commands when the kernel rejects one', async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
-  await host.show('route', 'del', '240.86.0.0/15'); // without the next hop’s link no route is taken
+  await host.show('route', 'del', '240.86.0.0/15'); // Without this route, the next hop is unreachable.
   await routes.follow([dual(1)]);
   t.notMatch((await host.sees()).join('\n'), '10.0.1.0/24');
   t.match((await host.sees()).join('\n'), 'fd00:1::/64');
   t.match(host.errors, [{ command: /^route replace 10\.0\.1\.0\/24/ }]);
   await host.show('route', 'add', '240.86.0.0/15', 'dev', 'weft0');
   await routes.follow([dual(1)]);
-  t.match((await host.sees()).join('\n'), '10.0.1.0/24', 'it is tried again');
+  t.match((await host.sees()).join('\n'), '10.0.1.0/24', 'the rejected route is retried');
 });
 
-test('HostRoutes restores what somebody has changed, and nothing else', async (t) => {
+test('HostRoutes repairs external changes to its own state and touches nothing else', async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
   await routes.follow([dual(1), dual(2, { hostReach: false })]);
   await routes.restore();
-  // weft0 has no link-local address; this stand-in does. The kernel's own routes to single IPv6 addresses in
-  // the main table mean nothing.
+  // Ignore link-local entries: this veth stand-in has a link-local address, but the real weft0 has
+  // none. Also ignore the kernel's own routes to single IPv6 addresses in the main table.
   const show = async (...words: string[]) =>
     (await host.show(...words))
       .split('\n')
@@ -280,7 +292,7 @@ test('HostRoutes restores what somebody has changed, and nothing else', async (t
     t.same((await routes.differences()).commands, [], `nothing is left of "${change}"`);
     t.same(await state(), before);
   }
-  t.equal((await show('route', 'show', '10.77.0.0/16')).length, 1, "the administrator's route");
+  t.equal((await show('route', 'show', '10.77.0.0/16')).length, 1, 'an unrelated route stays');
   await host.show('neigh', 'del', '240.86.0.0', 'dev', 'weft0');
   t.match(await routes.missingNextHops(), [/^neigh replace 240\.86\.0\.0 /]);
   await routes.restore();
@@ -291,7 +303,7 @@ test('HostRoutes restores what somebody has changed, and nothing else', async (t
   t.same(host.errors, []);
 });
 
-test('what the host forwards finds no way into a network that the host reaches', async (t) => {
+test('packets that the host forwards have no route into a host-reachable network', async (t) => {
   const host = await newHost(t);
   await host.newRoutes().follow([dual(1)]);
   await runCommand(['sysctl', '-qw', 'net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1']);

@@ -10,7 +10,10 @@ function port(publishedPort: number, vip = VIP): PublishedPort {
   return { protocol: 'tcp', publishedPort, targetPort: 80, vip };
 }
 
-/** Rules whose reads of the host's sockets and changes of the kernel's table are counted. */
+/**
+ * Creates port rules that count their reads of the host's sockets and their updates of the nftables
+ * table.
+ */
 function countedRules() {
   const holders = new Map<PortName, string>();
   const counts = { reads: 0, changes: 0 };
@@ -38,7 +41,7 @@ function countedRules() {
   return { rules, holders, kernel, apply };
 }
 
-test('a change reads the sockets of the host once, or not at all if no port differs', async (t) => {
+test("a port update reads the host's sockets once, or not at all if no port changed", async (t) => {
   const { apply } = countedRules();
   const many = Array.from({ length: 1_000 }, (_, index) => port(10_000 + index));
   t.match(await apply(many), { reads: 1, changes: 1 });
@@ -46,7 +49,7 @@ test('a change reads the sockets of the host once, or not at all if no port diff
   t.match(await apply([...many, port(80)]), { reads: 1, changes: 1 });
 });
 
-test('a port that something else holds is published once it is free', async (t) => {
+test('a port that another process or task uses is published once it is free', async (t) => {
   const { rules, holders, apply } = countedRules();
   holders.set('tcp/80', 'nginx (pid 5)');
   t.match(await apply([port(80), port(81), port(82)], [port(81, '240.86.0.81')]), {
@@ -61,7 +64,7 @@ test('a port that something else holds is published once it is free', async (t) 
   t.same(rules.conflicts, []);
 });
 
-test('a change that the kernel refuses is tried again by the next one', async (t) => {
+test('the update after a rejected ruleset rewrites the rules', async (t) => {
   const { kernel, apply } = countedRules();
   await apply([port(80)]);
   kernel.error = new Error('refused');
