@@ -2,17 +2,17 @@ import { access, readFile } from 'node:fs/promises';
 import { parseResolvConf, type ResolvConf } from '../../dns/resolv-conf.ts';
 import { RESOLV_CONF_PATHS } from '../../io/dns/host-resolvers.ts';
 
-/** How the programs of this host find names. */
+/** Name resolution setup of this host's programs. */
 export interface HostResolver {
-  /** The servers of its resolv.conf. */
+  /** Name servers in the host's resolv.conf. */
   readonly nameservers: readonly string[];
-  /** What there is on this host that knows servers, or asks them for others. */
+  /** Software installed on this host that configures name servers or forwards DNS queries. */
   readonly has: readonly HostResolverKind[];
 }
 
-/** What finds names for a host. */
+/** Software that takes part in a host's name resolution. */
 export type HostResolverKind = 'systemd-resolved' | 'NetworkManager' | 'dnsmasq' | 'docker';
-/** The trace of each. */
+/** Path whose existence reveals each kind of resolver software. */
 const TRACES: Readonly<Record<HostResolverKind, string>> = {
   'systemd-resolved': RESOLV_CONF_PATHS.behindStub,
   NetworkManager: '/run/NetworkManager',
@@ -20,7 +20,7 @@ const TRACES: Readonly<Record<HostResolverKind, string>> = {
   docker: '/var/run/docker.sock',
 };
 
-/** Looks at this host. */
+/** Detects this host's name servers and resolver software. */
 export async function hostResolver(): Promise<HostResolver> {
   const kinds = Object.keys(TRACES) as HostResolverKind[];
   const has = await Promise.all(kinds.map((kind) => exists(TRACES[kind])));
@@ -30,7 +30,7 @@ export async function hostResolver(): Promise<HostResolver> {
   };
 }
 
-/** The host's resolv.conf; empty if it has none. */
+/** Reads the host's resolv.conf. Returns an empty configuration if the file is unreadable. */
 export async function readHostResolvConf(): Promise<ResolvConf> {
   return parseResolvConf(await readFile(RESOLV_CONF_PATHS.host, 'utf8').catch(() => ''));
 }

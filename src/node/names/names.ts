@@ -11,45 +11,54 @@ import type {
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
 import { ZoneBuilder } from './zone-builder.ts';
 
-/** The port of DNS (RFC 1035, section 4.2). */
+/** DNS port (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
-/** Changes that come one after the other are told together, once in so long. */
-const TELL_EVERY_MS = 50;
+/**
+ * Minimum interval between zone updates caused by endpoint changes. Changes within the interval are
+ * batched.
+ */
+const UPDATE_INTERVAL_MS = 50;
 
-/** What {@link Names} works with. */
 export interface NamesDeps {
   readonly clock: Clock;
   readonly log: Log;
-  /** What the nodes announce. */
+  /** Index of the endpoints and VTEPs that the nodes announce. */
   readonly view: EndpointIndex;
-  /** Runs a task at a time of the clock. @returns what takes it back */
+  /**
+   * Schedules a task for a time on the monotonic clock.
+   *
+   * @returns a function that cancels the task
+   */
   readonly schedule: (atMs: number, task: () => void) => () => void;
 }
 
-/** Where names are asked for, and of whom others. */
+/** Stub address and upstream resolvers of a node's DNS server. */
 export interface NamesOptions {
-  /** Where this host's own programs ask; absent: nowhere. */
+  /** Address of the DNS stub for this host's programs. Absent if there is no stub. */
   readonly stub?: { readonly host: string; readonly port: number };
-  /** Who is asked for all other names; none: those that the host asks. */
+  /**
+   * Upstream resolvers for all names outside weft. If the list is empty, the host's resolvers are
+   * used.
+   */
   readonly upstreams: readonly { readonly host: string; readonly port: number }[];
 }
 
-/** An address where names are asked for. */
+/** Address on which the DNS server listens, with its state. */
 export type NameListen = DnsListenState & {
-  /** The network that asks there; absent: the host. */
+  /** Name of the network that the address serves. Absent for the host's stub address. */
   readonly network?: string;
 };
 
-/** What a manager says that names follow from. */
+/** Assignments from which the DNS names are derived. */
 export interface NamesSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
 }
 
 /**
- * The names of a node: keeps its DNS server by what the manager says and the nodes announce, and listens at
- * the gateways of all networks, and where the host's own programs ask. Zones are computed from the node's first
- * endpoint or query on.
+ * DNS service of a node. Keeps the DNS server's zones in sync with the assignments and the
+ * announced endpoints. Listens on every network's gateway and on the host's stub address. Zones are
+ * computed lazily, from the node's first endpoint or query.
  */
 export class Names {
   readonly #deps: NamesDeps;
@@ -57,15 +66,18 @@ export class Names {
   readonly #server: DnsServer;
   #sources: NamesSources = { networks: [], services: [] };
   #zones: ZoneBuilder | undefined;
-  /** What the server was told of who is on several networks, by the text of the address. */
-  #askers = new Map<string, readonly string[]>();
-  /** Inputs of the last change of the server's addresses. */
+  /**
+   * Network ids last sent to the DNS server for each client on several networks, keyed by the
+   * client's address.
+   */
+  #clients = new Map<string, readonly string[]>();
+  /** Inputs from which the DNS server's listening addresses were last computed. */
   #listensFor:
     | { readonly networks: NamesSources['networks']; readonly hasIpv6: boolean }
     | undefined;
   #listens = '';
-  #toldMs = Number.NEGATIVE_INFINITY;
-  #takeBack: (() => void) | undefined;
+  #updatedMs = Number.NEGATIVE_INFINITY;
+  #cancelUpdate: (() => void) | undefined;
   #isClosed = false;
 
   constructor(deps: NamesDeps, options: NamesOptions) {
@@ -76,7 +88,7 @@ export class Names {
     this.#server = DnsServer.start({ log: deps.log, forward, beforeStart: () => this.zones() });
   }
 
-  /** Returns the zones. The first call computes them, and passes them to the server. */
+  /** Returns the zones. The first call computes the zones and passes them to the DNS server. */
   zones(): ZoneBuilder {
     if (this.#zones === undefined) {
       this.#zones = new ZoneBuilder(this.#deps.view);
@@ -86,10 +98,11 @@ export class Names {
   }
 
   /**
-   * Takes what the manager says now. Where a server of the host has an address already, the others are served.
+   * Updates the zones and listening addresses from new assignments. If another process holds one
+   * address, the server still listens on the other addresses.
    *
-   * @param hasIpv6 - Whether interfaces into the networks can have IPv6.
-   * @throws {RangeError} if a gateway is no address
+   * @param hasIpv6 - True if the interfaces on the networks can use IPv6.
+   * @throws {RangeError} if a gateway is not a valid address
    */
   define(sources: NamesSources, hasIpv6: boolean): void {
     if (this.#isClosed) return;
@@ -99,28 +112,34 @@ export class Names {
     this.#prepareForTasks();
   }
 
-  /** What the nodes announce has changed: it is told soon. */
+  /** Schedules a zone update after the announced endpoints change. */
   viewChanged(): void {
-    if (this.#isClosed || this.#takeBack !== undefined) return;
+    if (this.#isClosed || this.#cancelUpdate !== undefined) return;
     if (this.#zones === undefined && !this.#hasEndpoint()) return;
-    this.#takeBack = this.#deps.schedule(this.#toldMs + TELL_EVERY_MS, () => {
-      this.#tell(this.zones());
+    this.#cancelUpdate = this.#deps.schedule(this.#updatedMs + UPDATE_INTERVAL_MS, () => {
+      this.#updateServer(this.zones());
       this.#prepareForTasks();
     });
   }
 
-  /** Whether a socket of this host is one where names are asked for: who asks there is not out for a published port. */
+  /**
+   * Checks whether a listening socket belongs to this node's DNS server. Such a socket does not
+   * conflict with a published port.
+   */
   isOwn({ address, port }: Pick<Listener, 'address' | 'port'>): boolean {
     const own = parseIp(address);
     return this.#server.listening().some((one) => one.port === port && one.address === own);
   }
 
-  /** Sets Docker's embedded DNS server of a container, which is asked for names that weft does not know. */
+  /**
+   * Registers a container's embedded DNS server, which receives the container's queries for names
+   * that weft does not know.
+   */
   setEngineResolver(address: Ip, resolver: EngineResolver | undefined): void {
     this.#server.setEngineResolver(address, resolver);
   }
 
-  /** How it stands with each address. */
+  /** Returns the state of each listening address. */
   listening(): readonly NameListen[] {
     return this.#server.listening().map((state) => {
       const networkId = state.scope.kind === 'host' ? undefined : state.scope.networkId;
@@ -129,15 +148,15 @@ export class Names {
     });
   }
 
-  /** What the server counts. */
+  /** Returns the DNS server's counters. */
   counters(): ReturnType<DnsServer['counters']> {
     return this.#server.counters();
   }
 
-  /** Falls silent. */
+  /** Stops the DNS server. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    this.#takeBack?.();
+    this.#cancelUpdate?.();
     await this.#server.close();
   }
 
@@ -147,21 +166,21 @@ export class Names {
     } catch (error) {
       this.#deps.log.error({ error: String(error) }, 'cannot update the DNS zones');
     }
-    this.#tell(zones);
+    this.#updateServer(zones);
   }
 
-  #tell(zones: ZoneBuilder): void {
-    this.#takeBack?.();
-    this.#takeBack = undefined;
-    this.#toldMs = this.#deps.clock.nowMs();
+  #updateServer(zones: ZoneBuilder): void {
+    this.#cancelUpdate?.();
+    this.#cancelUpdate = undefined;
+    this.#updatedMs = this.#deps.clock.nowMs();
     const { networks, removed, nodes } = zones.changes();
     for (const network of networks) this.#server.setNetwork(network);
     for (const id of removed) this.#server.removeNetwork(id);
     if (nodes !== undefined) this.#server.setNodes(nodes);
-    this.#tellAskers();
+    this.#updateClients();
   }
 
-  /** Starts the server's thread once this node has an endpoint, which may send queries. */
+  /** Starts the DNS server's thread once this node has an endpoint that could send queries. */
   #prepareForTasks(): void {
     if (this.#hasEndpoint()) this.#server.prepare();
   }
@@ -171,17 +190,19 @@ export class Names {
     return first !== undefined;
   }
 
-  /** Whoever is on several networks may ask on one for the names of all. */
-  #tellAskers(): void {
-    const askers = askersOf(this.#deps.view);
-    for (const text of this.#askers.keys()) {
-      if (!askers.has(text)) this.#server.setVisible(parseIp(text), []);
+  /**
+   * Lets each client on several networks resolve the names of all its networks through any of them.
+   */
+  #updateClients(): void {
+    const clients = multihomedClientsOf(this.#deps.view);
+    for (const text of this.#clients.keys()) {
+      if (!clients.has(text)) this.#server.setVisible(parseIp(text), []);
     }
-    for (const [text, networkIds] of askers) {
-      if (this.#askers.get(text)?.join() === networkIds.join()) continue;
+    for (const [text, networkIds] of clients) {
+      if (this.#clients.get(text)?.join() === networkIds.join()) continue;
       this.#server.setVisible(parseIp(text), networkIds);
     }
-    this.#askers = askers;
+    this.#clients = clients;
   }
 
   #listen(networks: NamesSources['networks'], hasIpv6: boolean): void {
@@ -199,24 +220,27 @@ export class Names {
         : [{ address: parseIp(stub.host), port: stub.port, scope: { kind: 'host' } }];
     const listens = [...gateways, ...own];
     const text = JSON.stringify(listens);
-    if (text === this.#listens) return; // what is taken is tried again without a word
+    if (text === this.#listens) return; // The server retries busy addresses by itself.
     this.#listens = text;
     this.#server.listen(listens);
   }
 }
 
-/** The networks of this node's endpoints that are on several, by the text of each of their addresses. */
-function askersOf(view: EndpointIndex): Map<string, readonly string[]> {
+/**
+ * Returns the network ids of each local task or container on several networks, keyed by each of its
+ * addresses.
+ */
+function multihomedClientsOf(view: EndpointIndex): Map<string, readonly string[]> {
   const byOwner = Map.groupBy(view.own(), ({ taskId }) => taskId);
-  const askers = new Map<string, readonly string[]>();
+  const clients = new Map<string, readonly string[]>();
   for (const records of byOwner.values()) {
     if (records.length < 2) continue;
     const sorted = records.toSorted((a, b) => Number(b.primary) - Number(a.primary));
     const networkIds = sorted.map(({ networkId }) => networkId);
     for (const { address, address6 } of records) {
-      askers.set(formatIp(address), networkIds);
-      if (address6 !== undefined) askers.set(formatIp(address6), networkIds);
+      clients.set(formatIp(address), networkIds);
+      if (address6 !== undefined) clients.set(formatIp(address6), networkIds);
     }
   }
-  return askers;
+  return clients;
 }

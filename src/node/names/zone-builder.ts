@@ -10,55 +10,55 @@ import { hasWeight } from '../tables/announcements.ts';
 import { eligibleBackends } from '../tables/eligible-backends.ts';
 import type { Announced, EndpointIndex } from '../tables/endpoint-index.ts';
 
-/** What the manager says that names follow from. */
+/** Assignments from which the DNS zones are derived. */
 export interface ZoneSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
 }
 
-/** What is different of all that has a name. */
+/** Changes to the DNS zones since the previous update. */
 export interface ZoneChanges {
-  /** New ones and changed ones. What is the same in them as before is the same object. */
+  /** New and changed networks. Unchanged services and endpoints keep their object identity. */
   readonly networks: readonly ZoneNetwork[];
-  /** Ids of networks that are gone. */
+  /** Ids of the removed networks. */
   readonly removed: readonly string[];
-  /** All of them, if one is different. */
+  /** Complete list of nodes. Present only if any node changed. */
   readonly nodes?: readonly ZoneNode[];
 }
 
-/** A service on one network, as the manager says it. */
+/** Service on one network, as assigned and without its endpoints. */
 type ServiceFrame = Omit<ZoneService, 'endpoints'>;
 
-/** What the manager says of a network, read. */
+/** Parsed assignment of a network and its services. */
 interface NetworkFrame {
   readonly identity: Omit<ZoneNetwork, 'services' | 'endpoints'>;
-  /** Nothing on it has a name: the mesh's own network. */
+  /** True for the ingress network, on which nothing has a DNS name. */
   readonly isNameless: boolean;
-  /** By id. */
+  /** Services on the network, keyed by id. */
   readonly services: ReadonlyMap<string, ServiceFrame>;
 }
 
-/** What was told of a network, in pieces: by id of their service. */
-interface Told {
+/** Zone of a network as last emitted, with its records grouped by service id. */
+interface EmittedZone {
   identity: NetworkFrame['identity'];
   readonly services: Map<string, ZoneService>;
-  /** Endpoints whose service has no name here, and those that are behind none. */
+  /** Endpoints that belong to no service, or whose service has no name on this network. */
   readonly loose: Map<string, readonly ZoneEndpoint[]>;
 }
 
 /**
- * All that has a name, and where it leads: it follows from what the manager says and from what the nodes
- * announce, by the rules of the mesh. Looks at nothing else than what has changed. Where no manager and no
- * other node answers, it is what was known last.
+ * Builder of the DNS zones from the assignments and the announced endpoints. Uses the load
+ * balancer's rules to select eligible backends, and recomputes only the changed parts. Keeps the
+ * last known zones while no manager or peer is reachable.
  *
- * BOUNDED by its view and by what the manager assigns.
+ * BOUNDED by the endpoint index and the assignments.
  */
 export class ZoneBuilder {
   readonly #view: EndpointIndex;
   #frames: ReadonlyMap<string, NetworkFrame> = new Map();
-  /** By network id. */
-  readonly #told = new Map<string, Told>();
-  /** Ids of services to look at, by network id. */
+  /** Zones as last emitted, keyed by network id. */
+  readonly #emitted = new Map<string, EmittedZone>();
+  /** Ids of the services to recompute, keyed by network id. */
   #touched = new Map<string, Set<string>>();
   #hostsTouched = true;
   #nodes = '';
@@ -76,9 +76,9 @@ export class ZoneBuilder {
   }
 
   /**
-   * Takes what the manager says now.
+   * Applies new assignments.
    *
-   * @throws {RangeError} if an address or a subnet is none; all is as it was then
+   * @throws {RangeError} if an address or subnet is invalid. The zones then stay unchanged.
    */
   define(sources: ZoneSources): void {
     const before = this.#frames;
@@ -89,7 +89,7 @@ export class ZoneBuilder {
     }
   }
 
-  /** What has become different since the last call. */
+  /** Returns the zone changes since the last call. */
   changes(): ZoneChanges {
     const touched = this.#touched;
     this.#touched = new Map();
@@ -98,7 +98,7 @@ export class ZoneBuilder {
     for (const [id, services] of touched) {
       const frame = this.#frames.get(id);
       if (frame === undefined) {
-        if (this.#told.delete(id)) removed.push(id);
+        if (this.#emitted.delete(id)) removed.push(id);
       } else if (this.#update(id, frame, services)) {
         networks.push(this.#networkOf(id, frame));
       }
@@ -107,13 +107,13 @@ export class ZoneBuilder {
     return { networks, removed, ...(nodes === undefined ? {} : { nodes }) };
   }
 
-  /** All networks, as they were told last. */
+  /** Yields the zones of all networks, as of the last call to `changes`. */
   *networks(): Generator<ZoneNetwork> {
     for (const [id, frame] of this.#frames)
-      if (this.#told.has(id)) yield this.#networkOf(id, frame);
+      if (this.#emitted.has(id)) yield this.#networkOf(id, frame);
   }
 
-  /** All nodes that have names now. */
+  /** Returns all nodes that currently have a DNS name. */
   nodes(): readonly ZoneNode[] {
     return zoneNodes(this.#view);
   }
@@ -123,7 +123,7 @@ export class ZoneBuilder {
     this.#touched.set(networkId, services.add(serviceId));
   }
 
-  /** Touches what the manager says differently. */
+  /** Marks a network's services for recomputation where the old and new assignments differ. */
   #compare(id: string, before: NetworkFrame | undefined, after: NetworkFrame | undefined): void {
     const isSame = isEqual(before?.identity, after?.identity);
     const services = new Set([
@@ -139,48 +139,59 @@ export class ZoneBuilder {
     for (const service of this.#view.servicesOn(id)) this.#touch(id, service);
   }
 
-  /** @returns whether the network is not as it was told */
+  /**
+   * Recomputes the given services of a network.
+   *
+   * @returns true if the network's zone changed
+   */
   #update(id: string, frame: NetworkFrame, services: ReadonlySet<string>): boolean {
-    const known = this.#told.get(id);
-    const told: Told = known ?? { identity: frame.identity, services: new Map(), loose: new Map() };
-    this.#told.set(id, told);
-    let isChanged = known === undefined || !isEqual(told.identity, frame.identity);
-    told.identity = frame.identity;
+    const known = this.#emitted.get(id);
+    const zone: EmittedZone = known ?? {
+      identity: frame.identity,
+      services: new Map(),
+      loose: new Map(),
+    };
+    this.#emitted.set(id, zone);
+    let isChanged = known === undefined || !isEqual(zone.identity, frame.identity);
+    zone.identity = frame.identity;
     for (const serviceId of services) {
       const service = frame.services.get(serviceId);
       const endpoints = frame.isNameless ? [] : this.#endpoints(id, serviceId);
       const isChangedNow =
         service === undefined
-          ? put(told.loose, serviceId, endpoints.length === 0 ? undefined : endpoints)
-          : put(told.loose, serviceId, undefined);
+          ? put(zone.loose, serviceId, endpoints.length === 0 ? undefined : endpoints)
+          : put(zone.loose, serviceId, undefined);
       const named = service === undefined ? undefined : { ...service, endpoints };
-      isChanged = put(told.services, serviceId, named) || isChangedNow || isChanged;
+      isChanged = put(zone.services, serviceId, named) || isChangedNow || isChanged;
     }
     return isChanged;
   }
 
-  /** Those of a service that have an address of their own and can be reached, by address. */
+  /**
+   * Returns a service's reachable endpoints, sorted by address. Skips an endpoint if another
+   * endpoint holds its address.
+   */
   #endpoints(networkId: string, serviceId: string): ZoneEndpoint[] {
     const all: Announced[] = [];
     for (const one of this.#view.at(networkId, serviceId)) {
       if (this.#view.holderOf(networkId, one.record.address) === one) all.push(one);
     }
-    // What is behind no service stands for itself.
-    const takes =
+    // An endpoint without a service has no sibling backends, so its eligibility is judged alone.
+    const isEligible =
       serviceId === '' ? (one: Announced) => eligibleBackends([one])(one) : eligibleBackends(all);
     return all
       .sort((a, b) => a.record.address - b.record.address)
       .map((one) => {
         const { names = [], address, address6 } = one.record;
         const addresses: Ip[] = address6 === undefined ? [address] : [address, address6];
-        return { names, addresses, serves: hasWeight(one.record) && takes(one) };
+        return { names, addresses, serves: hasWeight(one.record) && isEligible(one) };
       });
   }
 
   #networkOf(id: string, { identity }: NetworkFrame): ZoneNetwork {
-    const told = this.#told.get(id);
-    const services = [...(told?.services ?? [])].sort(([a], [b]) => (a < b ? -1 : 1));
-    const loose = [...(told?.loose ?? [])].sort(([a], [b]) => (a < b ? -1 : 1));
+    const zone = this.#emitted.get(id);
+    const services = [...(zone?.services ?? [])].sort(([a], [b]) => (a < b ? -1 : 1));
+    const loose = [...(zone?.loose ?? [])].sort(([a], [b]) => (a < b ? -1 : 1));
     return {
       ...identity,
       services: services.map(([, service]) => service),
@@ -199,7 +210,7 @@ export class ZoneBuilder {
   }
 }
 
-/** The nodes by their host names, at the addresses where other nodes reach them: those of the underlay. */
+/** Returns the nodes' host names with their underlay addresses. */
 function zoneNodes(view: EndpointIndex): ZoneNode[] {
   const known = new Map<string, { hostname: string; addresses: Set<Ip> }>();
   for (const { hostname, address } of view.hosts()) {
@@ -207,7 +218,7 @@ function zoneNodes(view: EndpointIndex): ZoneNode[] {
     const key = hostname.toLowerCase();
     const node = known.get(key) ?? { hostname: key, addresses: new Set() };
     known.set(key, node);
-    node.addresses.add(address); // two hosts may have one name
+    node.addresses.add(address); // Two hosts may share a name.
   }
   return [...known.values()]
     .sort((a, b) => (a.hostname < b.hostname ? -1 : 1))
@@ -249,7 +260,12 @@ function serviceFrame(service: ServiceAssignment, networkId: string): ServiceFra
   };
 }
 
-/** Puts a value, or takes it out, and keeps the object that was there if it is the same. @returns whether not */
+/**
+ * Sets a map entry, or deletes the entry if `value` is undefined. Keeps the existing object if it
+ * equals `value`.
+ *
+ * @returns true if the map changed
+ */
 function put<Value>(map: Map<string, Value>, key: string, value: Value | undefined): boolean {
   if (isEqual(map.get(key), value)) return false;
   if (value === undefined) map.delete(key);
@@ -257,7 +273,10 @@ function put<Value>(map: Map<string, Value>, key: string, value: Value | undefin
   return true;
 }
 
-/** All is made by the code above, field by field: what is equal has one text. */
+/**
+ * Compares two values by their JSON. This is safe because this file always builds objects with the
+ * same field order.
+ */
 function isEqual(a: unknown, b: unknown): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
 }

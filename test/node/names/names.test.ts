@@ -1,4 +1,4 @@
-// The first computation of a node's zones, with a real DNS server on loopback addresses.
+// Tests of the lazy computation of a node's zones, with a real DNS server on loopback addresses.
 import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
@@ -25,10 +25,10 @@ const SERVICE = {
   ports: [],
 };
 const ADDRESS = '127.83.0.5';
-/** Timeout of a query, which includes the start of the DNS thread. */
+/** Timeout of a query, including the start of the DNS thread. */
 const QUERY_TIMEOUT_MS = 30_000;
 
-/** Makes the names of the node `self`, and announces a task on `node`. */
+/** Creates the DNS service of the node `self`, and announces a task on `node`. */
 function namesWithTaskOn(t: Test, node: string): Names {
   const view = new EndpointIndex('self');
   const deps = { clock: SYSTEM_CLOCK, log: SILENT_LOG, view, schedule: systemSchedule };
@@ -48,7 +48,7 @@ function namesWithTaskOn(t: Test, node: string): Names {
   return names;
 }
 
-/** Asks at the host's address, whose port needs no root. */
+/** Resolves a name through the host's stub address, whose port needs no root privileges. */
 async function resolve(names: Names, name: string): Promise<string[]> {
   const stub = names.listening().find(({ scope }) => scope.kind === 'host');
   const resolver = new Resolver({ timeout: QUERY_TIMEOUT_MS });
@@ -56,7 +56,7 @@ async function resolve(names: Names, name: string): Promise<string[]> {
   return await resolver.resolve4(`${name}.blue.weft`);
 }
 
-test('a node without endpoints computes its zones for the first query', async (t) => {
+test('a node without endpoints computes its zones on the first DNS query', async (t) => {
   const definitions = t.capture(ZoneBuilder.prototype, 'define', ZoneBuilder.prototype.define);
   const names = namesWithTaskOn(t, 'other');
   t.equal(definitions().length, 0);
@@ -71,7 +71,7 @@ test('the first endpoint of a node starts the DNS thread', async (t) => {
   t.same(await resolve(names, 'tasks.web'), [ADDRESS]);
 });
 
-test('a look-up gets the zones before any query', async (t) => {
+test('zones() computes the zones even before the first DNS query', async (t) => {
   const networks = [...namesWithTaskOn(t, 'other').zones().networks()];
   t.match(networks, [{ name: 'blue', services: [{ name: 'web', endpoints: [{ serves: true }] }] }]);
 });

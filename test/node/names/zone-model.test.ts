@@ -1,4 +1,5 @@
-// Zones that follow changes one by one against zones that are made anew, from everything, for each.
+// Model test that compares incrementally updated zones with zones rebuilt from scratch after each
+// change.
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
@@ -10,7 +11,7 @@ import type {
 } from '../../../src/manager/protocol/session-protocol.ts';
 import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
-import { GossipModel, type GossipStep, gossipSteps, tellView } from '../gossip-steps.ts';
+import { applyStep, GossipModel, type GossipStep, gossipSteps } from '../gossip-steps.ts';
 import { type SlowSources, slowNodes, slowZones } from '../slow/zones.ts';
 
 const SELF = 'b';
@@ -92,24 +93,28 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 5, arbitrary: fc.record({ kind: fc.constant('define'), networks, services }) },
 );
 
-/** All that was told; no node suspects itself. */
+/** Builds the input for the reference implementation. A node never suspects itself. */
 function slowSources(gossip: GossipModel, defined: Sources): SlowSources {
   const suspects = new Set([...gossip.suspects].filter((one) => one !== SELF));
   return { ...defined, entries: gossip.visible(), self: SELF, suspects };
 }
 
-/** What a DNS server has been told. */
+/** Zones as a DNS server holds them after applying all changes. */
 class Applied {
   readonly networks = new Map<string, ZoneNetwork>();
   nodes: readonly ZoneNode[] = [];
 
-  /** Checks, too, that what is the same is not made anew. @returns how much was told */
+  /**
+   * Applies zone changes, and asserts that unchanged services keep their object identity.
+   *
+   * @returns the number of changed or removed networks
+   */
   take({ networks: changed, removed, nodes }: ReturnType<ZoneBuilder['changes']>): number {
     for (const network of changed) {
       const before = this.networks.get(network.id);
       for (const service of network.services) {
         const old = before?.services.find((one) => JSON.stringify(one) === JSON.stringify(service));
-        if (old !== undefined) equal(service, old); // the very same object
+        if (old !== undefined) equal(service, old); // This compares identity, not contents.
       }
       this.networks.set(network.id, network);
     }
@@ -119,7 +124,7 @@ class Applied {
   }
 }
 
-test('after each change the zones are those of a rebuild, and what is the same stays the same object', (t) => {
+test('incrementally updated zones equal a full rebuild and reuse unchanged objects', (t) => {
   let changes = 0;
   const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
   fc.assert(
@@ -134,7 +139,7 @@ test('after each change the zones are those of a rebuild, and what is the same s
           defined = one;
           zones.define(one);
         } else {
-          tellView(view, one, gossip.keysOf(one.node));
+          applyStep(view, one, gossip.keysOf(one.node));
           gossip.take(one);
         }
         if (!isLooked && index < taken.length - 1) continue;
@@ -149,7 +154,7 @@ test('after each change the zones are those of a rebuild, and what is the same s
     }),
     { numRuns: 1_000 },
   );
-  t.ok(changes > 1_000, 'there was something to compare');
+  t.ok(changes > 1_000, 'the generated steps produced enough changes');
   t.end();
 });
 
@@ -162,7 +167,7 @@ const blue: NetworkAssignment = {
   ingress: false,
 };
 
-test('an address that is none changes nothing', (t) => {
+test('an invalid subnet is rejected and leaves the zones unchanged', (t) => {
   const zones = new ZoneBuilder(new EndpointIndex(SELF));
   zones.define({ networks: [blue], services: [] });
   t.equal(zones.changes().networks.length, 1);
