@@ -3,7 +3,7 @@ import type { Json } from '../../src/core/store.ts';
 import { VTEP_KEY } from '../../src/node/tables/announcements.ts';
 import type { EndpointIndex, VisibleEntry } from '../../src/node/tables/endpoint-index.ts';
 
-/** What gossip says next of a node. */
+/** Single change that gossip reports about a node. */
 export type GossipStep =
   | {
       readonly kind: 'set';
@@ -14,17 +14,20 @@ export type GossipStep =
   | { readonly kind: 'drop'; readonly node: string }
   | { readonly kind: 'suspect'; readonly node: string; readonly isSuspect: boolean };
 
-/** What steps are made of. */
+/** Generators for the parts of a gossip step. */
 export interface GossipArbitraries {
   readonly node: fc.Arbitrary<string>;
   readonly vtep: fc.Arbitrary<Json>;
   readonly endpoint: fc.Arbitrary<Json>;
-  /** What is neither. */
+  /** Generator of values that are neither a valid VTEP nor a valid endpoint. */
   readonly garbage: fc.Arbitrary<Json>;
   readonly endpointKeys: readonly string[];
 }
 
-/** Steps of gossip; of each 15 some 8 announce, 4 take back, 1 forgets a node and 2 are about suspicion. */
+/**
+ * Generates random gossip steps. On average, 15 steps contain 8 announcements, 4 deletions, 1
+ * dropped node and 2 changes of suspicion.
+ */
 export function gossipSteps(arbitraries: GossipArbitraries): fc.Arbitrary<GossipStep> {
   const { node, vtep, endpoint, garbage, endpointKeys } = arbitraries;
   const entries = fc
@@ -53,7 +56,10 @@ export function gossipSteps(arbitraries: GossipArbitraries): fc.Arbitrary<Gossip
   );
 }
 
-/** All that gossip has said, for a slow oracle. */
+/**
+ * Simple model of everything that gossip has reported, as input for the slow reference
+ * implementations.
+ */
 export class GossipModel {
   readonly #entries = new Map<string, Map<string, Json>>();
   readonly suspects: Set<string> = new Set();
@@ -71,12 +77,15 @@ export class GossipModel {
     }
   }
 
-  /** Which of a node's keys are known already. */
+  /** Returns the keys of a node's current entries. */
   keysOf(node: string): ReadonlySet<string> {
     return new Set(this.#entries.get(node)?.keys());
   }
 
-  /** All entries, in the order of node and key: what several nodes claim is the last one's. */
+  /**
+   * Returns all entries, sorted by node and key. If several nodes claim one address, the last entry
+   * wins.
+   */
   visible(): VisibleEntry[] {
     const all = [...this.#entries].flatMap(([node, known]) =>
       Array.from(known, ([key, value]): VisibleEntry => ({ node, key, value })),
@@ -87,19 +96,19 @@ export class GossipModel {
 }
 
 /**
- * Tells the view of a step as gossip does.
+ * Applies a step to an endpoint index, as gossip would.
  *
- * @param known - Keys of the node before the step.
+ * @param known - Keys of the node's entries before the step.
  */
-export function tellView(view: EndpointIndex, step: GossipStep, known: ReadonlySet<string>): void {
+export function applyStep(view: EndpointIndex, step: GossipStep, known: ReadonlySet<string>): void {
   const { node } = step;
   if (step.kind === 'drop') view.drop(node);
   else if (step.kind === 'suspect') view.suspect(node, step.isSuspect);
   else if (step.kind === 'remove') {
     view.change({ node, added: [], changed: [], removed: step.keys });
   } else {
-    const told = Object.entries(step.entries).map(([key, value]) => ({ key, value }));
-    const { changed = [], added = [] } = Object.groupBy(told, ({ key }) =>
+    const entries = Object.entries(step.entries).map(([key, value]) => ({ key, value }));
+    const { changed = [], added = [] } = Object.groupBy(entries, ({ key }) =>
       known.has(key) ? 'changed' : 'added',
     );
     view.change({ node, added, changed, removed: [] });

@@ -12,20 +12,20 @@ import { formatIp, type Ip, type Ipv6, parseIp, parseIpv6 } from '../../core/ip.
 import type { PortRange } from '../../core/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
 
-/** Key of the entry by which a node announces its VTEP. */
+/** Key of the endpoint table entry in which a node announces its VTEP. */
 export const VTEP_KEY = 'vtep';
 
 /** A node's VXLAN tunnel endpoint. */
 export interface VtepRecord {
   readonly address: Ip;
   readonly port: number;
-  /** Name of the node's machine, for people. */
+  /** Host name of the node, for display. */
   readonly hostname?: string;
 }
 
 /**
- * A backend's way: `warm` is reachable but gets no flows yet, `active` gets new flows, `draining` keeps
- * those it has.
+ * State of a backend. A `warm` backend is reachable but gets no flows yet. An `active` backend gets
+ * new flows. A `draining` backend only keeps its open flows.
  */
 export type EndpointState = 'warm' | 'active' | 'draining';
 
@@ -33,43 +33,52 @@ export type EndpointState = 'warm' | 'active' | 'draining';
 export interface EndpointRecord {
   readonly networkId: string;
   readonly address: Ipv4;
-  /** On a dual-stack network. */
+  /** IPv6 address of the endpoint. Present only on a dual-stack network. */
   readonly address6?: Ipv6;
   readonly mac: Mac;
   readonly serviceId: string;
   readonly taskId: string;
   readonly state: EndpointState;
-  /** Whether this is the task's first network: the one that its published ports are served on. */
+  /**
+   * True if this is the task's first network, which carries the traffic of the task's published
+   * ports.
+   */
   readonly primary: boolean;
-  /** Of a draining one: it takes new flows as long as no task of its service is active. */
+  /** True if this draining endpoint still gets new flows while its service has no active task. */
   readonly reserve?: true;
   /**
-   * What it is called besides its service: a task's name, a container's name and aliases. BOUNDED to
-   * {@link ENDPOINT_NAMES_MAX}.
+   * DNS names of the endpoint besides the service name: a task's name, or a container's name and
+   * aliases. BOUNDED to {@link ENDPOINT_NAMES_MAX}.
    */
   readonly names?: readonly string[];
-  /** Its share of its service's new flows, in proportion to the others'; 1 if absent, and with 0 it gets none. */
+  /**
+   * Relative share of the service's new flows. Defaults to 1. An endpoint with weight 0 gets no new
+   * flows.
+   */
   readonly weight?: number;
   /**
-   * TCP ports on which it does not listen, of those that its service publishes; absent if there are none.
-   * Agents of before per-port readiness ignore the field, and send such flows to it as well. BOUNDED to
-   * {@link CLOSED_RANGES_MAX}.
+   * Published TCP ports of the service on which the endpoint does not listen. Absent if there are
+   * none. Agents without per-port readiness ignore this field and still send flows to these ports.
+   * BOUNDED to {@link CLOSED_RANGES_MAX}.
    */
   readonly closedPorts?: readonly PortRange[];
 }
 
-/** Names of one endpoint; what there are more is not announced. */
+/** Maximum number of names per endpoint. Further names are not announced. */
 export const ENDPOINT_NAMES_MAX = 16;
-/** Maximum number of announced ranges of closed ports; further ports count as open. */
+/** Maximum number of announced ranges of closed ports. Further ports count as open. */
 export const CLOSED_RANGES_MAX = 64;
-/** Largest weight of an endpoint. */
+/** Maximum weight of an endpoint. */
 export const ENDPOINT_WEIGHT_MAX = 65_535;
 
-/** An IPv6 address in its longest form, with an embedded IPv4 one. */
+/** Maximum length of an IP address as text: an IPv6 address with an embedded IPv4 address. */
 const ADDRESS_CHARS_MAX = 45;
 const addressText = z.string().max(ADDRESS_CHARS_MAX);
 
-/** RFC 1123; it is shown on terminals, so nothing else passes. */
+/**
+ * Pattern of host names (RFC 1123). Other characters are rejected because the names are printed on
+ * terminals.
+ */
 const HOSTNAME = /^[A-Za-z0-9._-]{1,253}$/;
 const portSchema = z.int().min(1).max(65_535);
 const vtepSchema = z.object({
@@ -80,14 +89,15 @@ const vtepSchema = z.object({
 const endpointSchema = z.object({
   networkId: z.string(),
   address: addressText,
-  address6: addressText.exactOptional(), // announced by no node of before IPv6
+  address6: addressText.exactOptional(), // Agents without IPv6 support omit this field.
   mac: z.string(),
   serviceId: z.string(),
   taskId: z.string(),
   state: z.enum(['warm', 'active', 'draining']),
   primary: z.boolean(),
   reserve: z.literal(true).exactOptional(),
-  // What a later version may say otherwise must not hide the endpoint.
+  // Ignore invalid values in these fields: a later version may change them, which must not hide the
+  // endpoint.
   names: z.array(z.string().regex(HOSTNAME)).max(ENDPOINT_NAMES_MAX).optional().catch(undefined),
   weight: z.int().min(0).max(ENDPOINT_WEIGHT_MAX).optional().catch(undefined),
   closedPorts: z
@@ -97,17 +107,27 @@ const endpointSchema = z.object({
     .catch(undefined),
 });
 
-/** Whether an endpoint can get new flows at all, whatever becomes of the others of its service. */
+/**
+ * Checks whether an endpoint's weight allows new flows. An endpoint with weight 0 gets none, even
+ * as a last resort.
+ */
 export function hasWeight({ weight }: EndpointRecord): boolean {
   return weight !== 0;
 }
 
-/** The key of an endpoint's entry in its node's table. @param address - The IPv4 one. */
+/**
+ * Returns the key of an endpoint's entry in the endpoint table.
+ *
+ * @param address - IPv4 address of the endpoint.
+ */
 export function endpointKey(networkId: string, address: string): string {
   return `endpoint/${networkId}/${address}`;
 }
 
-/** Reads another node's announcement; `undefined` if it is not one: it came over the network. */
+/**
+ * Parses a peer's VTEP announcement, which is untrusted input. Returns undefined if the value is
+ * invalid.
+ */
 export function readVtepRecord(value: Json): VtepRecord | undefined {
   const parsed = vtepSchema.safeParse(value);
   if (!parsed.success) return undefined;
@@ -119,7 +139,7 @@ export function readVtepRecord(value: Json): VtepRecord | undefined {
   }));
 }
 
-/** Reads another node's announcement; `undefined` if it is not one. */
+/** Parses a peer's endpoint announcement. Returns undefined if the value is invalid. */
 export function readEndpointRecord(value: Json): EndpointRecord | undefined {
   const parsed = endpointSchema.safeParse(value);
   if (!parsed.success) return undefined;
@@ -135,12 +155,12 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
   }));
 }
 
-/** What announces a VTEP: {@link readVtepRecord} reads it. */
+/** Serializes a VTEP for announcement. The inverse of {@link readVtepRecord}. */
 export function writeVtepRecord({ address, port, hostname }: VtepRecord): Json {
   return { address: formatIp(address), port, ...(hostname === undefined ? {} : { hostname }) };
 }
 
-/** What announces an endpoint: {@link readEndpointRecord} reads it. */
+/** Serializes an endpoint for announcement. The inverse of {@link readEndpointRecord}. */
 export function writeEndpointRecord(record: EndpointRecord): Json {
   const { networkId, address, address6, mac, serviceId, taskId, state, primary, reserve } = record;
   const { names, weight, closedPorts = [] } = record;
@@ -162,17 +182,23 @@ export function writeEndpointRecord(record: EndpointRecord): Json {
   };
 }
 
-/** One that is no name would keep all others from being read. */
+/**
+ * Drops invalid and excess names, because a single invalid name would make peers discard the whole
+ * list.
+ */
 function usable(names: readonly string[]): string[] {
   return names.filter((name) => HOSTNAME.test(name)).slice(0, ENDPOINT_NAMES_MAX);
 }
 
-/** The text of an endpoint, equal for equal ones. */
+/** Returns an endpoint's canonical text. Equal endpoints yield equal text. */
 export function endpointText(record: EndpointRecord): string {
   return JSON.stringify(writeEndpointRecord(record));
 }
 
-/** A node that claimed the gateway's MAC for an endpoint would speak for all that come by other nodes. */
+/**
+ * Parses an endpoint's MAC and rejects addresses that no interface may have. An endpoint with the
+ * gateway's MAC could impersonate all traffic that other nodes route.
+ */
 function interfaceMac(text: string): Mac {
   const mac = parseMac(text);
   if (!isInterfaceMac(mac)) throw new RangeError(`Cannot use ${text} as the MAC of an endpoint`);

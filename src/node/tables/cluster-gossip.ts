@@ -22,64 +22,87 @@ import { type EndpointRecord, endpointText, VTEP_KEY, writeVtepRecord } from './
 import { EndpointCache } from './endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
 
-/** What {@link ClusterGossip} works with. */
 export interface ClusterGossipDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** Something that {@link ClusterGossip.view} shows has changed. */
+  /** Called when {@link ClusterGossip.view} changes. */
   readonly onChanged: () => void;
-  /** Resolves when this node balances by all that {@link ClusterGossip.view} shows now. */
+  /** Waits until this node's forwarding tables reflect the current {@link ClusterGossip.view}. */
   readonly applied: () => Promise<void>;
-  /** Another node has another address. */
+  /** Called when a peer's address may have changed. */
   readonly onMoved: () => void;
-  /** Gossip has declared another node dead. */
+  /** Called when gossip declares a peer dead. */
   readonly onFailed: (nodeId: string) => void;
-  /** Another node announces a recovered cluster: see {@link SIDE_KEY}. Undefined: it does so no more. */
+  /**
+   * Called when a peer announces a recovered cluster (see {@link SIDE_KEY}). `announced` is
+   * undefined once the peer withdraws the announcement.
+   */
   readonly onSide: (nodeId: string, announced: Json | undefined) => void;
 }
 
-/** Who this node is among the others, and how it speaks to them. */
+/** Identity and gossip settings of this node. */
 export interface ClusterGossipOptions {
   readonly identity: Identity;
   readonly settings: GossipSettings;
-  /** This machine's, for the people of the other nodes. */
+  /** Host name and agent version of this host, which operators see on other nodes. */
   readonly description: Pick<NodeDescription, 'hostname' | 'agentVersion'>;
-  /** Where the last view is kept for the next agent: on a tmpfs. */
+  /** Path of the file on a tmpfs that caches the announced endpoints for the next agent. */
   readonly memoryFile: string;
 }
 
 /** An endpoint as a node announces it. */
 export interface AnnouncedEndpoint {
-  /** Id of the node that has it. */
+  /** Id of the node that announces the endpoint. */
   readonly node: string;
   readonly key: string;
   readonly record: EndpointRecord;
-  /** Equal for equal endpoints, on every node and whenever they were announced. */
+  /**
+   * Canonical text of the endpoint. Equal endpoints have equal text, regardless of node or
+   * announcement time.
+   */
   readonly text: string;
-  /** Whether gossip has not told of its node yet, and the last agent is believed. */
+  /**
+   * True if the endpoint comes from the previous agent's cache, because gossip has not yet reported
+   * its node.
+   */
   readonly isRemembered: boolean;
 }
 
-/** The other nodes, what they announce, and what this node announces to them. */
+/**
+ * Histogram buckets for apply latency, in seconds. They range from a single change to a change
+ * queued behind the initial table load.
+ */
+const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
+
+/**
+ * Gossip of one node: tracks the peers and their announcements, and publishes this node's
+ * announcements.
+ */
 export class ClusterGossip {
-  /** What all live nodes announce. */
+  /** Index of the endpoints and VTEPs that all live nodes announce. */
   readonly view: EndpointIndex;
-  /** From when gossip tells of a change of another node until the data plane has it. */
+  /**
+   * Latency from receiving a peer's change through gossip until the data plane has applied the
+   * change.
+   */
   readonly applyTimes: ApplyTimes;
   readonly #deps: ClusterGossipDeps;
   readonly #identity: Identity;
   readonly #memoryFile: string;
   readonly #gossip: Gossip;
   readonly #transport: GossipTransport;
-  readonly #remembered: EndpointCache;
-  /** Seeds to join by once it starts; undefined from then on. */
-  #early: string[] | undefined = [];
-  /** The last list of seeds that gossip got. */
+  readonly #cache: EndpointCache;
+  /** Seeds to join when gossip starts. Undefined once gossip has started. */
+  #pendingSeeds: string[] | undefined = [];
+  /** Last list of seeds passed to the gossip transport, joined by commas. */
   #seeds = '';
-  /** Whether what was announced goes out at the end of this turn of the event loop. */
-  #isTelling = false;
-  /** Confirmations that start at the end of this turn of the event loop, keyed by the nodes in question. */
+  /** True if a broadcast of new announcements is scheduled for the end of this event loop turn. */
+  #isBroadcastScheduled = false;
+  /**
+   * Confirmation requests that start at the end of this event loop turn. The key lists the nodes
+   * whose announcements need confirmation.
+   */
   readonly #confirmations = new Map<string, Promise<readonly string[]>>();
   #closed = false;
 
@@ -112,26 +135,28 @@ export class ClusterGossip {
     );
     this.#transport = new GossipTransport(
       { clock, log, gossip: this.#gossip },
-      { onEvent: (event) => this.#hear(event) },
+      { onEvent: (event) => this.#handleEvent(event) },
     );
     const { nodeId, advertiseAddress, dataPathPort } = identity;
     this.view = new EndpointIndex(nodeId);
     this.applyTimes = new ApplyTimes(() => clock.nowMs());
-    this.#remembered = new EndpointCache(this.view, nodeId, memoryFile, () => deps.onChanged());
-    // Not announced as a change: who made this object cannot be told of it yet.
+    this.#cache = new EndpointCache(this.view, nodeId, memoryFile, () => deps.onChanged());
+    // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
     const vtep = { address: parseIp(advertiseAddress), port: dataPathPort, hostname };
     this.#set(VTEP_KEY, writeVtepRecord(vtep));
   }
 
-  /** Recalls what the last agent of this host knew; gossip itself is silent until {@link start}. */
+  /**
+   * Loads the endpoints that the previous agent cached. Gossip sends nothing until {@link start}.
+   */
   async recall(): Promise<void> {
-    await this.#remembered.load();
+    await this.#cache.load();
   }
 
   /**
-   * What it seals and opens by, the first one being what it seals by.
+   * Sets the gossip keys. The first key encrypts, and all keys decrypt.
    *
-   * @param options - `seal`: nothing is sent in plaintext; `strict`: nothing is taken in plaintext.
+   * @param options - With `seal`, no plaintext is sent. With `strict`, no plaintext is accepted.
    */
   setKeys(
     keys: readonly Uint8Array[],
@@ -140,28 +165,32 @@ export class ClusterGossip {
     this.#gossip.setKeys(keys, options);
   }
 
-  /** Begins to speak; nothing happens if it has. @throws {Error} if the gossip port is taken */
+  /**
+   * Starts gossip. Does nothing if gossip has already started.
+   *
+   * @throws {Error} if the gossip port is in use
+   */
   async start(): Promise<void> {
     if (this.isStarted || this.#closed) return;
     await this.#transport.start();
-    const seeds = this.#early ?? [];
-    this.#early = undefined;
+    const seeds = this.#pendingSeeds ?? [];
+    this.#pendingSeeds = undefined;
     this.join(seeds);
   }
 
-  /** Whether it speaks: not before {@link start}. */
+  /** True once {@link start} has succeeded. */
   get isStarted(): boolean {
-    return this.#early === undefined;
+    return this.#pendingSeeds === undefined;
   }
 
   /**
-   * Looks for the other nodes, as soon as it speaks.
+   * Joins the cluster through seed members. Defers the join until gossip has started.
    *
-   * @param seeds - `host:port` of members; this node's own address among them does no harm.
+   * @param seeds - Members as `host:port`. The list may include this node's own address.
    */
   join(seeds: readonly string[]): void {
-    if (this.#early !== undefined) {
-      this.#early = [...seeds]; // the newest are the ones to try
+    if (this.#pendingSeeds !== undefined) {
+      this.#pendingSeeds = [...seeds]; // Only the latest list of seeds matters.
       return;
     }
     if (seeds.join() === this.#seeds) return;
@@ -169,7 +198,9 @@ export class ClusterGossip {
     this.#transport.join(this.#addressesOf(seeds));
   }
 
-  /** Looks for the other nodes at further addresses, also at those that did not answer before. */
+  /**
+   * Tries to reach peers at additional addresses, including addresses that did not respond before.
+   */
   seek(seeds: readonly string[]): void {
     if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
     else this.join(seeds);
@@ -182,49 +213,53 @@ export class ClusterGossip {
     });
   }
 
-  /** Puts an entry into this node's own record, or takes it out (`undefined`). */
+  /**
+   * Sets one of this node's entries in the endpoint table, or deletes the entry if `value` is
+   * undefined.
+   */
   announce(key: string, value: Json | undefined): void {
     if (this.#closed) return;
     this.#set(key, value);
-    this.#tellSoon();
+    this.#scheduleBroadcast();
     this.#deps.onChanged();
   }
 
   /**
-   * Resolves when all other live nodes balance by what this node and `nodes` announce, or have had a few
-   * seconds for it. Calls in one turn of the event loop share a question, as tasks often stop together.
+   * Waits until all live peers have applied the announcements of this node and of `nodes`, for a
+   * few seconds at most. Calls in the same event loop turn share one request, because tasks often
+   * stop together.
    *
-   * @returns names of those that have not said so
+   * @returns the gossip names of the peers that did not confirm
    */
   async settled(nodes: readonly string[]): Promise<readonly string[]> {
     const key = nodes.join();
-    const confirmation = this.#confirmations.get(key) ?? this.#askSoon(key, nodes);
+    const confirmation = this.#confirmations.get(key) ?? this.#requestConfirmation(key, nodes);
     this.#confirmations.set(key, confirmation);
     return await confirmation;
   }
 
-  async #askSoon(key: string, nodes: readonly string[]): Promise<readonly string[]> {
+  async #requestConfirmation(key: string, nodes: readonly string[]): Promise<readonly string[]> {
     await endOfTurn();
     this.#confirmations.delete(key);
     if (!this.isStarted || this.#closed) return [];
     return await this.#transport.askConfirmation(nodes);
   }
 
-  /** All announced endpoints that can be read, this node's included, in no particular order. */
+  /** Yields all valid announced endpoints, including this node's, in no particular order. */
   *entries(): Generator<AnnouncedEndpoint> {
     for (const { by, key, record } of this.view.announced()) {
       const { node } = by;
-      const isRemembered = this.#remembered.isBelieved(node);
+      const isRemembered = this.#cache.isCached(node);
       yield { node, key, record, text: endpointText(record), isRemembered };
     }
   }
 
-  /** What gossip shows of all live nodes, this one included. */
+  /** Returns the endpoint table entries of all live nodes, including this node. */
   visible(): readonly VisibleEntry[] {
     return [...this.#gossip.table.visible()];
   }
 
-  /** All known members, this node first. */
+  /** Returns all known members, with this node first. */
   members(): readonly MemberView[] {
     return this.#gossip.members();
   }
@@ -234,47 +269,50 @@ export class ClusterGossip {
     return this.members().find(({ name, state }) => name === nodeId && state === 'alive')?.address;
   }
 
-  /** Lifeguard's awareness: 0 if this node keeps up with the protocol. */
+  /** Lifeguard's local health score. 0 means that this node keeps up with the protocol. */
   get healthScore(): number {
     return this.#gossip.localHealth;
   }
 
-  /** Messages dropped and streams failed, by reason. */
+  /** Returns the numbers of dropped messages and failed streams, by reason. */
   faults(): Record<string, number> {
     return this.#transport.counters();
   }
 
-  /** How the endpoint tables compare with those of other nodes. */
+  /** Returns the anti-entropy statistics of the endpoint table. */
   syncStats(): SyncStats {
     return this.#gossip.syncStats();
   }
 
-  /** Tells the others that this node is gone for good, and forgets them. */
+  /** Announces that this node leaves permanently, stops gossip and deletes the endpoint cache. */
   async leave(): Promise<void> {
     if (this.isStarted) await this.#transport.leave();
     await this.close();
     await removeFile(this.#memoryFile);
   }
 
-  /** Falls silent: to the others it looks like a crash, until the next agent starts. */
+  /**
+   * Stops gossip without announcing a leave. To peers, this looks like a crash until the next agent
+   * starts.
+   */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
     await this.#transport.close();
-    await this.#remembered.close();
+    await this.#cache.close();
   }
 
-  /** What is announced together goes out together. */
-  #tellSoon(): void {
-    if (this.#isTelling || !this.isStarted) return;
-    this.#isTelling = true;
+  /** Schedules one broadcast for all announcements made in this event loop turn. */
+  #scheduleBroadcast(): void {
+    if (this.#isBroadcastScheduled || !this.isStarted) return;
+    this.#isBroadcastScheduled = true;
     setImmediate(() => {
-      this.#isTelling = false;
+      this.#isBroadcastScheduled = false;
       if (!this.#closed) this.#transport.announce();
     });
   }
 
-  #hear(event: GossipEvent): void {
+  #handleEvent(event: GossipEvent): void {
     const { log, onChanged, onFailed, onMoved, onSide } = this.#deps;
     switch (event.kind) {
       case 'member': {
@@ -282,14 +320,14 @@ export class ClusterGossip {
         log.info({ node: name, address, change: event.change }, 'member changed');
         if (event.change === 'failed') onFailed(name);
         if (state === 'dead' || state === 'left') onSide(name, undefined);
-        this.#remembered.setMember(name, state);
+        this.#cache.setMember(name, state);
         if (event.change === 'updated' || event.change === 'returned') onMoved();
         break;
       }
       case 'endpoints':
-        if (event.node !== this.#identity.nodeId) this.applyTimes.heard();
-        this.#remembered.change(event);
-        if (event.node !== this.#identity.nodeId) this.#hearSide(event);
+        if (event.node !== this.#identity.nodeId) this.applyTimes.received();
+        this.#cache.change(event);
+        if (event.node !== this.#identity.nodeId) this.#handleRecoveryEntry(event);
         break;
       case 'conflict': {
         const { member, claimed } = event;
@@ -305,18 +343,18 @@ export class ClusterGossip {
     onChanged();
   }
 
-  #hearSide({ node, added, changed, removed }: EndpointChange): void {
+  #handleRecoveryEntry({ node, added, changed, removed }: EndpointChange): void {
     const entry = [...added, ...changed].find(({ key }) => key === SIDE_KEY);
     if (entry !== undefined) this.#deps.onSide(node, entry.value);
     else if (removed.includes(SIDE_KEY)) this.#deps.onSide(node, undefined);
   }
 
-  async #confirm(asked: { readonly to: PeerAddress; readonly id: number }): Promise<void> {
+  async #confirm(request: { readonly to: PeerAddress; readonly id: number }): Promise<void> {
     try {
       await this.#deps.applied();
-      if (!this.#closed) this.#transport.confirm(asked);
+      if (!this.#closed) this.#transport.confirm(request);
     } catch (error) {
-      this.#deps.log.warn({ error: String(error) }, 'a change is not confirmed');
+      this.#deps.log.warn({ error: String(error) }, 'cannot confirm a change');
     }
   }
 
@@ -330,37 +368,42 @@ export class ClusterGossip {
   }
 }
 
-/** From what a change takes by itself to what one takes behind a first fill, in seconds. */
-const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
-
-/** How long changes take from when this node hears of them until its data plane has them. */
+/**
+ * Histogram of the time from receiving a change through gossip until the data plane has applied the
+ * change.
+ */
 export class ApplyTimes {
   readonly #nowMs: () => number;
   readonly #seconds = new Histogram(BOUNDS);
-  /** When what is on its way was heard. BOUNDED: taken whenever changes are applied. */
-  #heardMs: number[] = [];
+  /**
+   * Arrival times of the changes not yet applied. BOUNDED: emptied whenever changes are applied.
+   */
+  #receivedMs: number[] = [];
 
-  /** @param nowMs - A clock that never goes back, in milliseconds. */
+  /** @param nowMs - Monotonic clock, in milliseconds. */
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs;
   }
 
-  /** All changes that have been applied, in seconds. */
+  /** Latencies of all applied changes, in seconds. */
   get seconds(): HistogramCounts {
     return this.#seconds;
   }
 
-  /** A change is heard of. */
-  heard(): void {
-    this.#heardMs.push(this.#nowMs());
+  /** Records the arrival of a change. */
+  received(): void {
+    this.#receivedMs.push(this.#nowMs());
   }
 
-  /** Applies what was heard until now. What fails is not counted. */
+  /**
+   * Runs `apply` and records the latency of each change received before the call. Records nothing
+   * if `apply` fails.
+   */
   async during(apply: () => Promise<void>): Promise<void> {
-    const heardMs = this.#heardMs;
-    this.#heardMs = [];
+    const receivedMs = this.#receivedMs;
+    this.#receivedMs = [];
     await apply();
     const nowMs = this.#nowMs();
-    for (const sinceMs of heardMs) this.#seconds.observe((nowMs - sinceMs) / 1000);
+    for (const sinceMs of receivedMs) this.#seconds.observe((nowMs - sinceMs) / 1000);
   }
 }

@@ -24,34 +24,41 @@ import {
 type SetEndpoint = Extract<DataPlaneCommand, { kind: 'setEndpoint' }>;
 type SetVtep = Extract<DataPlaneCommand, { kind: 'setVtep' }>;
 
-/** Gives each of the VTEPs of other nodes the slot where it is counted. */
+/** Function that assigns a traffic counter slot to each peer's VTEP. */
 export type PlaceVteps = (
   vteps: readonly PlacedVtep[],
 ) => readonly (PlacedVtep & { readonly slot: number })[];
 
 /**
- * What the data plane's tables should hold, ports apart: it follows from what the manager says and what the
- * nodes announce. Tells the commands that lead there, and looks at nothing else than what has changed.
+ * Desired state of the forwarding tables, excluding switch ports, derived from the assignments and
+ * the announced endpoints. Produces the data plane commands that reach this state, and recomputes
+ * only the changed parts.
  *
- * BOUNDED by its view and by what the manager assigns.
+ * BOUNDED by the endpoint index and the assignments.
  */
 export class DesiredTables {
   readonly #view: EndpointIndex;
   readonly #place: PlaceVteps;
   readonly #reader = new DefinitionReader();
   #definitions: TableDefinitions = NO_DEFINITIONS;
-  /** Keys of each service's VIPs. */
+  /** Keys of each service's VIPs, keyed by service id. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
-  /** What has to be looked at because the definitions have changed. */
+  /**
+   * True if the network definitions changed. This flag and the next two sets mark the pending
+   * recomputations.
+   */
   #networksChanged = false;
   readonly #changedVnis = new Set<number>();
   readonly #changedVips = new Set<string>();
-  /** What the tables hold when all that was told has been done. */
+  /**
+   * Networks in the forwarding tables once all emitted commands are applied. The next three maps
+   * hold the other tables.
+   */
   #networks: ReadonlyMap<number, SetNetwork> = new Map();
   #vteps: ReadonlyMap<Ip, SetVtep> = new Map();
-  /** By VNI and address. */
+  /** Remote endpoints in the forwarding tables, keyed by VNI and then by address. */
   readonly #endpoints = new Map<number, Map<Ipv4, SetEndpoint>>();
-  /** By key of their VIPs. */
+  /** Services in the forwarding tables, keyed by VIP key. */
   readonly #services = new Map<string, MeshService>();
 
   constructor(view: EndpointIndex, place: PlaceVteps) {
@@ -60,9 +67,9 @@ export class DesiredTables {
   }
 
   /**
-   * Takes what the manager says now.
+   * Applies new assignments.
    *
-   * @throws {RangeError} if an address or VNI is none; all is as it was then
+   * @throws {RangeError} if an address or VNI is invalid. The desired state then stays unchanged.
    */
   define(sources: TableSources): void {
     const before = this.#definitions;
@@ -77,8 +84,8 @@ export class DesiredTables {
   }
 
   /**
-   * The commands that turn the tables from what was told before into what they should hold: removals of what
-   * is on a network before the network, and additions the other way round.
+   * Returns the commands that update the forwarding tables from the last emitted state to the
+   * desired state. A network is added before its contents, and removed after them.
    */
   changes(): DataPlaneCommand[] {
     const touched = this.#view.takeTouched();
@@ -118,17 +125,20 @@ export class DesiredTables {
       if (!after.has(vni)) changes.remove({ kind: 'removeNetwork', vni });
     }
     for (const [vni, set] of after) {
-      // A network is a few short fields, and there are few of them.
+      // Comparing JSON is cheap here, because networks are few and small.
       if (JSON.stringify(before.get(vni)) !== JSON.stringify(set)) changes.set(set);
     }
   }
 
-  /** All of them: they change seldom, and which is counted where depends on all. */
+  /**
+   * Recomputes all VTEPs. VTEPs rarely change, and each VTEP's counter slot depends on the whole
+   * set.
+   */
   #changeVteps(changes: Changes): void {
     const before = this.#vteps;
     const after = new Map<Ip, SetVtep>();
     const placed = [...this.#place([...this.#view.vteps()])];
-    // Every node must know the same port, should two nodes claim one address.
+    // Sort by node id, so that every node picks the same port if two nodes claim one address.
     placed.sort((a, b) => (a.node < b.node ? -1 : 1));
     for (const { address, port, slot } of placed) {
       after.set(address, { kind: 'setVtep', address, port, slot });
@@ -211,7 +221,10 @@ export class DesiredTables {
   }
 }
 
-/** Commands of one step, in the order in which they were found: networks, what is on them, services. */
+/**
+ * Commands of one update, collected in dependency order: networks, then their contents, then
+ * services.
+ */
 class Changes {
   readonly #removals: DataPlaneCommand[] = [];
   readonly #additions: DataPlaneCommand[] = [];
@@ -247,17 +260,17 @@ function isSameEndpoint(a: SetEndpoint, b: SetEndpoint): boolean {
   return a.mac === b.mac && a.vtep === b.vtep && a.address6 === b.address6;
 }
 
-/** An endpoint with its address in the family of a VIP. */
+/** Candidate backend: an endpoint and its address in the VIP's address family. */
 interface Candidate {
   readonly announced: Announced;
   readonly address: Ip;
 }
 
 /**
- * What is behind a VIP.
+ * Computes the backends of a VIP.
  *
- * @param announced - The endpoints of its service.
- * @param networks - Those that backends may be on, by id.
+ * @param announced - Endpoints of the VIP's service.
+ * @param networks - Networks on which backends may be, keyed by id.
  */
 export function meshService(
   { scope, vip, gateway, networkId, taskId }: VipDefinition,
@@ -270,12 +283,13 @@ export function meshService(
     const isBehind = networkId === undefined ? record.primary : record.networkId === networkId;
     const address = addressLike(vip, record);
     if (!isBehind || address === undefined || !isReachable(one.by)) continue;
-    // A port of this host leads to a task of this host: no other node speaks for it.
+    // A host-mode port forwards only to its local task. Ignore peers that announce the same task
+    // id.
     if (taskId !== undefined && !(record.taskId === taskId && one.by.isSelf)) continue;
     candidates.push({ announced: one, address });
   }
-  const takesFlows = eligibleBackends(candidates.map(({ announced }) => announced));
-  // Every node must build the same Maglev table: same backends, same order.
+  const isEligible = eligibleBackends(candidates.map(({ announced }) => announced));
+  // Every node must build the same Maglev table, so the backends need a deterministic order.
   const backends = candidates.sort(inOrder).flatMap((candidate): MeshBackend[] => {
     const {
       taskId: id,
@@ -286,7 +300,7 @@ export function meshService(
     } = candidate.announced.record;
     const network = networks.get(on);
     if (network === undefined || state === 'warm') return [];
-    const meshState = takesFlows(candidate.announced) ? 'active' : 'draining';
+    const meshState = isEligible(candidate.announced) ? 'active' : 'draining';
     const closed = closedPorts === undefined ? {} : { closedPorts };
     const address = candidate.address;
     return [{ id, address, scope: network.vni, weight, state: meshState, ...closed }];
@@ -294,8 +308,8 @@ export function meshService(
   return { scope, vip, gateway, backends };
 }
 
-/** Whether two services with the same VIP are the same in all else. */
-export function isSameService(a: MeshService, b: MeshService): boolean {
+/** Checks whether two services with the same VIP have the same gateway and backends. */
+function isSameService(a: MeshService, b: MeshService): boolean {
   return (
     a.gateway === b.gateway &&
     a.backends.length === b.backends.length &&
@@ -322,7 +336,9 @@ function inOrder(a: Candidate, b: Candidate): number {
   return isAfter(a.announced, b.announced) ? 1 : -1;
 }
 
-/** The address of an endpoint that is of the family of `ip`, if it has one. */
+/**
+ * Returns an endpoint's address in the same family as `ip`, or undefined if the endpoint has none.
+ */
 function addressLike(ip: Ip, { address, address6 }: EndpointRecord): Ip | undefined {
   return isIpv6(ip) ? address6 : address;
 }

@@ -2,18 +2,21 @@ import { hasWeight } from './announcements.ts';
 import type { Announced } from './endpoint-index.ts';
 
 /**
- * Which of a service's endpoints take new flows: those that may be relied on, or what comes closest to it.
- * The mesh balances over these, and names lead to them. One without weight is nobody's last resort: it counts
- * for none, and whoever asks looks at weights as well.
+ * Returns a predicate that selects the endpoints of a service that may get new flows. Load
+ * balancing and DNS both use this predicate.
  *
- * @param candidates - All that can be reached.
+ * Prefers active endpoints on nodes that are not suspect, then any active endpoints, then draining
+ * reserves. Endpoints with weight 0 do not influence this choice, and the caller must exclude them
+ * separately.
+ *
+ * @param candidates - All reachable endpoints of the service.
  */
 export function eligibleBackends(
   candidates: readonly Announced[],
 ): (candidate: Announced) => boolean {
   const able = candidates.filter(({ record }) => hasWeight(record));
   if (able.some(isTrusted)) return isTrusted;
-  // When all are suspect it is rather this node that is cut off: then they are as good as ever.
+  // If all active backends are suspect, this node is probably the isolated one. Keep using them.
   return able.some(isActive) ? isActive : isReserve;
 }
 

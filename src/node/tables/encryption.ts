@@ -14,28 +14,32 @@ import {
   type SecureEffect,
 } from '../../noise/secure-effects.ts';
 
-/** What {@link Encryption} works with. */
 export interface EncryptionDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** Runs `task` once at `atMs` of the monotonic clock; the result takes it back. */
+  /**
+   * Runs `task` once at `atMs` on the monotonic clock. Returns a function that cancels the task.
+   */
   readonly schedule: (atMs: number, task: () => void) => () => void;
-  /** Hands commands to the data plane, in order. */
+  /** Sends commands to the data plane, in order. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
 }
 
-/** Who this node is to the others. */
+/** Identity of this node in encryption handshakes. */
 export interface EncryptionOptions {
-  /** X25519, 32 bytes. */
+  /** Private X25519 key of this node, 32 bytes long. */
   readonly privateKey: Uint8Array;
-  /** Nodes of different clusters do not understand each other. */
+  /** Id of the cluster. Handshakes between nodes of different clusters fail. */
   readonly clusterId: string;
-  /** Wall-clock milliseconds that this node's handshakes are later than, in all its lives. */
+  /**
+   * Lower bound for this node's handshake timestamps, in wall-clock milliseconds. Keeps the
+   * timestamps increasing across agent restarts.
+   */
   readonly generation: number;
 }
 
-/** Another node, as the manager vouches for it. */
+/** Peer with the public key and address that the manager assigned. */
 export interface EncryptedPeer {
   readonly nodeId: string;
   readonly publicKey: Uint8Array;
@@ -43,9 +47,12 @@ export interface EncryptedPeer {
   readonly port: number;
 }
 
-/** The other nodes that the manager vouches for. Their keys come from it alone. */
+/**
+ * Returns the peers listed in the assignments. The manager is the only source of the peers' public
+ * keys.
+ */
 export function encryptedPeers({ nodeId, nodes }: AssignmentSet): EncryptedPeer[] {
-  // Assignments that an earlier version stored have no nodes.
+  // Assignments that an earlier version saved have no `nodes` field.
   const others = (nodes ?? []).filter(({ id }) => id !== nodeId);
   return others.map(({ id, publicKey, address, dataPathPort }) => ({
     nodeId: id,
@@ -55,11 +62,16 @@ export function encryptedPeers({ nodeId, nodes }: AssignmentSet): EncryptedPeer[
   }));
 }
 
-/** Where the handshakes of encrypted networks happen: joins the state machine, the clock and the data plane. */
+/**
+ * Handshake driver for encrypted networks. Connects the handshake state machine to the clock and
+ * the data plane.
+ */
 export class Encryption {
   readonly #deps: EncryptionDeps;
   readonly #channels: SecureChannels;
-  /** By node id. BOUNDED by the nodes of the cluster, as is the other map. */
+  /**
+   * VTEP addresses, keyed by node id. This map and its inverse are BOUNDED by the cluster's nodes.
+   */
   readonly #vteps = new Map<string, Ip>();
   readonly #nodeIds = new Map<Ip, string>();
   readonly #drops = new Map<HandshakeDrop, number>(HANDSHAKE_DROPS.map((reason) => [reason, 0]));
@@ -81,7 +93,10 @@ export class Encryption {
     });
   }
 
-  /** The whole set of nodes that sessions may be had with; the sessions of all others end at once. */
+  /**
+   * Replaces the set of peers that may have encrypted sessions. Immediately closes the sessions of
+   * all other nodes.
+   */
   setPeers(peers: readonly EncryptedPeer[]): void {
     const effects = this.#channels.setPeers(
       peers.map(({ nodeId, publicKey, vtep, port }) => ({
@@ -90,7 +105,7 @@ export class Encryption {
         endpoint: { address: vtep, port },
       })),
     );
-    this.#perform(effects); // Removals still need the addresses of those that were removed.
+    this.#perform(effects); // Must run while the maps still hold the removed peers.
     this.#vteps.clear();
     this.#nodeIds.clear();
     for (const { nodeId, vtep } of peers) {
@@ -99,7 +114,7 @@ export class Encryption {
     }
   }
 
-  /** Something that the packet thread says. */
+  /** Handles an encryption event from a packet thread. */
   receive(event: SecureEvent): void {
     const channels = this.#channels;
     switch (event.kind) {
@@ -113,7 +128,7 @@ export class Encryption {
         return;
       case 'sessionConfirmed': {
         const { localIndex } = event;
-        this.#apply([{ kind: 'confirmSession', localIndex }]); // on all packet threads
+        this.#apply([{ kind: 'confirmSession', localIndex }]); // Informs all packet threads.
         this.#perform(channels.confirmed(localIndex));
         return;
       }
@@ -126,17 +141,17 @@ export class Encryption {
     }
   }
 
-  /** One entry per node that the manager vouches for. */
+  /** Returns the status of the encrypted channel to each peer in the assignments. */
   status(): SecureChannelStatus[] {
     return this.#channels.status();
   }
 
-  /** Handshake messages that were not acted upon, by reason. */
+  /** Returns the number of dropped handshake messages, by reason. */
   drops(): Record<HandshakeDrop, number> {
     return Object.fromEntries(this.#drops) as Record<HandshakeDrop, number>;
   }
 
-  /** Falls silent. Sessions end with the data plane. */
+  /** Stops handshakes and timers. Existing sessions last until the data plane closes. */
   close(): void {
     this.#closed = true;
     this.#cancelTick();
@@ -183,7 +198,7 @@ export class Encryption {
         const vtep = this.#vtepOf(effect.peerId);
         this.#deps.log.info(
           { node: effect.peerId, vtep: formatIp(vtep), address: formatIp(effect.to.address) },
-          'a node is heard from another address',
+          'a node sends from a new address',
         );
         return [{ kind: 'movePeer', vtep, address: effect.to.address, port: effect.to.port }];
       }

@@ -5,87 +5,16 @@ import type { MemberState } from '../../gossip/member.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
 import type { EndpointIndex, VisibleEntry } from './endpoint-index.ts';
 
-/** How long what an earlier agent knew is believed before gossip has told of a node. */
-const BELIEVED_MS = 15_000;
+/** Timeout after which cached endpoints expire if gossip has not reported their node. */
+const EXPIRY_MS = 15_000;
 
-/**
- * Keeps a view of what the nodes announce, and what the other ones announced when this host's agent was last
- * alive. A new agent starts from that: until gossip has told of a node anew, its endpoints are where they
- * were, and flows to them go on.
- */
-export class EndpointCache {
-  readonly #view: EndpointIndex;
-  readonly #self: string;
-  readonly #log: EndpointLog;
-  readonly #onExpired: () => void;
-  /** Nodes that are believed to be as the last agent knew them. */
-  readonly #believed = new Set<string>();
-  #expiry: NodeJS.Timeout | undefined;
-
-  /**
-   * @param self - Id of this node.
-   * @param path - On a tmpfs: after a boot nothing of it is true any more.
-   * @param onExpired - Told when what was remembered is no longer believed, and gone from the view.
-   */
-  constructor(view: EndpointIndex, self: string, path: string, onExpired: () => void) {
-    this.#view = view;
-    this.#self = self;
-    this.#log = new EndpointLog(path, () => view.others());
-    this.#onExpired = onExpired;
-  }
-
-  /** Reads what was remembered, before gossip tells anything. A file that cannot be read is as good as none. */
-  async load(): Promise<void> {
-    for (const [node, entries] of await this.#log.read()) {
-      if (entries.size === 0 || node === this.#self) continue;
-      this.#believed.add(node);
-      const added = Array.from(entries, ([key, value]) => ({ key, value }));
-      this.#view.change({ node, added, changed: [], removed: [] });
-    }
-    if (this.#believed.size === 0) return;
-    this.#expiry = setTimeout(() => {
-      for (const node of this.#believed) this.#forget(node);
-      this.#onExpired();
-    }, BELIEVED_MS);
-  }
-
-  /** Whether what the view shows of a node is what the last agent knew. */
-  isBelieved(node: string): boolean {
-    return this.#believed.has(node);
-  }
-
-  /** Takes what gossip tells of a node's entries, this one included. */
-  change(change: EndpointChange): void {
-    this.#forget(change.node);
-    this.#view.change(change);
-    if (change.node !== this.#self) this.#log.note(change);
-  }
-
-  /** Takes what gossip tells of a member. */
-  setMember(node: string, state: MemberState): void {
-    if (state === 'dead' || state === 'left') this.#forget(node);
-    this.#view.suspect(node, state === 'suspect');
-  }
-
-  /** Writes what is not written yet. */
-  async close(): Promise<void> {
-    clearTimeout(this.#expiry);
-    await this.#log.close();
-  }
-
-  #forget(node: string): void {
-    if (!this.#believed.delete(node)) return;
-    this.#view.drop(node);
-    this.#log.forget(node);
-  }
-}
-
-/** Changes are gathered for so long before they are written. */
+/** Delay for batching changes before they are written to the file. */
 const WRITE_DELAY_MS = 250;
-/** Changes that a file may hold, in characters, before it is written anew: at least so many. */
+
+/** Minimum size of the appended changes, in characters, before the file is compacted. */
 const CHANGES_CHARS_MIN = 1_048_576;
 
-/** One line: an entry; that a node has taken one out; or, without key, that nothing of the node holds. */
+/** Schema of one line of the file: an entry, a deleted entry, or (without `key`) a deleted node. */
 const lineSchema = z.union([
   z.strictObject({
     node: z.string(),
@@ -94,34 +23,123 @@ const lineSchema = z.union([
   }),
   z.strictObject({ node: z.string(), key: z.string().optional(), isGone: z.literal(true) }),
 ]);
+
 type Line = z.infer<typeof lineSchema>;
 
 /**
- * A file of what other nodes announce: all entries as they were when it was begun, then each change. So a
- * change costs what it changes, and whoever is killed leaves at least what was known a moment before.
- *
- * BOUNDED to about twice the entries: then the file is begun anew.
+ * Cache of the peers' announcements that survives an agent restart. Passes gossip's changes to the
+ * endpoint index and saves them to a file. A new agent uses a peer's cached endpoints until gossip
+ * reports that peer, so open flows continue.
  */
-export class EndpointLog {
+export class EndpointCache {
+  readonly #view: EndpointIndex;
+  readonly #self: string;
+  readonly #log: EndpointLog;
+  readonly #onExpired: () => void;
+  /** Nodes whose entries in the index still come from the previous agent's cache. */
+  readonly #cachedNodes = new Set<string>();
+  #expiry: NodeJS.Timeout | undefined;
+
+  /**
+   * @param self - Id of this node.
+   * @param path - Path of the cache file. Must be on a tmpfs, because the contents are stale after
+   *   a reboot.
+   * @param onExpired - Called after the cached entries have expired and been removed from the
+   *   index.
+   */
+  constructor(view: EndpointIndex, self: string, path: string, onExpired: () => void) {
+    this.#view = view;
+    this.#self = self;
+    this.#log = new EndpointLog(path, () => view.others());
+    this.#onExpired = onExpired;
+  }
+
+  /**
+   * Loads the cached entries into the index. Call this method before gossip starts. An unreadable
+   * file counts as empty.
+   */
+  async load(): Promise<void> {
+    for (const [node, entries] of await this.#log.read()) {
+      if (entries.size === 0 || node === this.#self) continue;
+      this.#cachedNodes.add(node);
+      const added = Array.from(entries, ([key, value]) => ({ key, value }));
+      this.#view.change({ node, added, changed: [], removed: [] });
+    }
+    if (this.#cachedNodes.size === 0) return;
+    this.#expiry = setTimeout(() => {
+      for (const node of this.#cachedNodes) this.#forget(node);
+      this.#onExpired();
+    }, EXPIRY_MS);
+  }
+
+  /** Checks whether a node's entries in the index still come from the previous agent's cache. */
+  isCached(node: string): boolean {
+    return this.#cachedNodes.has(node);
+  }
+
+  /**
+   * Applies a change that gossip reports for any node, including this node. Discards that node's
+   * cached entries first.
+   */
+  change(change: EndpointChange): void {
+    this.#forget(change.node);
+    this.#view.change(change);
+    if (change.node !== this.#self) this.#log.append(change);
+  }
+
+  /** Applies a member's new gossip state to the index and the cache. */
+  setMember(node: string, state: MemberState): void {
+    if (state === 'dead' || state === 'left') this.#forget(node);
+    this.#view.suspect(node, state === 'suspect');
+  }
+
+  /** Flushes pending changes to the cache file. */
+  async close(): Promise<void> {
+    clearTimeout(this.#expiry);
+    await this.#log.close();
+  }
+
+  #forget(node: string): void {
+    if (!this.#cachedNodes.delete(node)) return;
+    this.#view.drop(node);
+    this.#log.forget(node);
+  }
+}
+
+/**
+ * Log file of the peers' announcements: a snapshot of all entries, followed by each later change. A
+ * write costs only the size of the change. A killed agent loses only its most recent changes.
+ *
+ * BOUNDED to about twice the size of the entries. At that size, a new snapshot replaces the file.
+ */
+class EndpointLog {
   readonly #path: string;
   readonly #snapshot: () => Iterable<VisibleEntry>;
   #pending: Line[] = [];
   #timer: NodeJS.Timeout | undefined;
   #writing: Promise<void> = Promise.resolve();
-  /** Of the entries that the file began with, and of the changes behind them; undefined: to be begun. */
+  /**
+   * Size of the file's snapshot, in characters. Undefined if the next write must start a new
+   * snapshot.
+   */
   #snapshotChars: number | undefined;
   #changesChars = 0;
 
   /**
-   * @param path - On a tmpfs: after a boot nothing of it is true any more.
-   * @param snapshot - All entries now. May change while it is gone through, if {@link note} is told how.
+   * @param path - Path of the file. Must be on a tmpfs, because the contents are stale after a
+   *   reboot.
+   * @param snapshot - Returns all current entries. They may change during iteration, provided that
+   *   {@link append} receives each change.
    */
   constructor(path: string, snapshot: () => Iterable<VisibleEntry>) {
     this.#path = path;
     this.#snapshot = snapshot;
   }
 
-  /** What the last agent knew, by node. A file that cannot be read is as good as none. */
+  /**
+   * Reads the entries that the previous agent saved, grouped by node. An unreadable file counts as
+   * empty.
+   */
   async read(): Promise<Map<string, Map<string, Json>>> {
     const nodes = new Map<string, Map<string, Json>>();
     try {
@@ -139,19 +157,19 @@ export class EndpointLog {
     return nodes;
   }
 
-  /** Notes what has changed of a node's entries. */
-  note({ node, added, changed, removed }: EndpointChange): void {
+  /** Queues a change to a node's entries for writing. */
+  append({ node, added, changed, removed }: EndpointChange): void {
     for (const { key, value } of added) this.#add({ node, key, value });
     for (const { key, value } of changed) this.#add({ node, key, value });
     for (const key of removed) this.#add({ node, key, isGone: true });
   }
 
-  /** Notes that nothing is known of a node. */
+  /** Queues the deletion of all of a node's entries for writing. */
   forget(node: string): void {
     this.#add({ node, isGone: true });
   }
 
-  /** Writes what is not written yet. */
+  /** Flushes pending changes to the file. */
   async close(): Promise<void> {
     this.#flush();
     await this.#writing;
@@ -176,7 +194,7 @@ export class EndpointLog {
     const isFull =
       snapshotChars !== undefined &&
       this.#changesChars > Math.max(snapshotChars, CHANGES_CHARS_MIN);
-    this.#snapshotChars = undefined; // a file of which a write fails is begun anew
+    this.#snapshotChars = undefined; // A failed write then forces a new snapshot.
     try {
       if (snapshotChars === undefined || isFull) {
         this.#snapshotChars = await replaceLines(this.#path, this.#entryLines());
@@ -187,7 +205,7 @@ export class EndpointLog {
         this.#snapshotChars = snapshotChars;
       }
     } catch {
-      // It is a help to the next agent, no more. The next change tries again.
+      // The cache is only an optimization for the next agent. The next change retries the write.
     }
   }
 

@@ -1,16 +1,18 @@
 import { sha256 } from '../../io/system.ts';
 import type { VisibleEntry } from './endpoint-index.ts';
 
-/** Digits of a digest. */
+/** Number of hexadecimal digits in a digest. */
 const DIGEST_DIGITS = 16;
 
 /**
- * What two nodes compare to see whether they know the same: the sum modulo 2^64 of the first 64 bits
- * of each entry's SHA-256, so that the order of entries does not matter. An entry is its node, its
- * key, and its value as JSON text, which keeps the order of fields that its node gave them.
+ * Computes a digest with which two nodes can compare their endpoint tables.
  *
- * @param entries - At most one for each node and key, as gossip has them.
- * @returns 16 hexadecimal digits; zeros for no entries
+ * The digest is the sum, modulo 2^64, of the first 64 bits of each entry's SHA-256. The order of
+ * entries therefore does not matter. Each hash covers the entry's node, key and JSON value, with
+ * the fields in the announcing node's order.
+ *
+ * @param entries - At most one entry per node and key, as in the endpoint table.
+ * @returns 16 hexadecimal digits, all zero if there are no entries
  */
 export function endpointDigest(entries: Iterable<VisibleEntry>): string {
   const encoder = new TextEncoder();

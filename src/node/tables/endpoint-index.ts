@@ -11,81 +11,92 @@ import {
   writeVtepRecord,
 } from './announcements.ts';
 
-/** One entry of the gossip tables as it is visible now. */
+/** Currently visible entry of the endpoint table. */
 export interface VisibleEntry {
   readonly node: string;
   readonly key: string;
   readonly value: Json;
 }
 
-/** A VTEP and the id of the node that has it. */
+/** VTEP, with the id of the node that owns it. */
 export type PlacedVtep = VtepRecord & { readonly node: string };
 
-/** An endpoint and where it is; without a VTEP it is this node's own. */
+/**
+ * Endpoint, with the VTEP through which it is reached. This node's own endpoints have no `vtep`.
+ */
 export interface PlacedEndpoint {
   readonly record: EndpointRecord;
   readonly vtep?: VtepRecord;
-  /** Whether its node does not answer just now: not dead yet, but no good address for a new flow. */
+  /**
+   * True if gossip suspects the endpoint's node. The node is not yet dead, but new flows should
+   * avoid it.
+   */
   readonly suspect?: boolean;
 }
 
-/** What one node announces. */
+/** Node that announces endpoints. */
 export interface Announcer {
   readonly node: string;
   readonly isSelf: boolean;
-  /** Without one its endpoints cannot be reached. */
+  /** VTEP of the node. A peer's endpoints are unreachable until the peer announces its VTEP. */
   readonly vtep: VtepRecord | undefined;
-  /** Whether it does not answer just now. Never so of this node. */
+  /** True if gossip suspects the node. Always false for this node. */
   readonly isSuspect: boolean;
 }
 
-/** One endpoint and who announces it. Replaced when what it says changes; its announcer is not. */
+/**
+ * Endpoint, with the node that announces it. A changed endpoint gets a new object, whereas the
+ * announcer object is updated in place.
+ */
 export interface Announced {
   readonly by: Announcer;
   readonly key: string;
   readonly record: EndpointRecord;
 }
 
-/** What has changed in an {@link EndpointIndex} since somebody looked last. */
+/** Changes in an {@link EndpointIndex} since the last call to `takeTouched`. */
 export interface Touched {
-  /** Addresses by network id. */
+  /** Addresses whose endpoints changed, keyed by network id. */
   readonly addresses: ReadonlyMap<string, ReadonlySet<Ipv4>>;
-  /** Ids of services of which an endpoint, or how it is reached, is different. */
+  /** Ids of the services for which an endpoint or its reachability changed. */
   readonly services: ReadonlySet<string>;
-  /** Whether a VTEP of another node is. */
+  /** True if a peer's VTEP changed. */
   readonly vteps: boolean;
 }
 
-/** Is told at once what changes, by network and service: how an endpoint is reached, too. */
+/** Listener that is called synchronously whenever an endpoint or its reachability changes. */
 export interface EndpointFollower {
   readonly touched: (networkId: string, serviceId: string) => void;
-  /** The host name or the address of a node is different, of this one as of others. */
+  /** Called when the host name or address of any node changes, including this node. */
   readonly hostsTouched: () => void;
 }
 
 interface Owner extends Announcer {
   vtep: VtepRecord | undefined;
   isSuspect: boolean;
-  /** By key. BOUNDED by what gossip takes of one node. */
+  /** Endpoints of the node, keyed by entry key. BOUNDED by gossip's limit on entries per node. */
   readonly endpoints: Map<string, Announced>;
 }
 
 /**
- * What the nodes announce, read once, with indexes by node, network and service. A change costs what it
- * changes, however much is known.
+ * Parsed copy of the endpoint table, indexed by node, network and service. The cost of an update
+ * depends only on the size of the change, not of the table.
  *
- * BOUNDED by gossip's tables, which it mirrors.
+ * BOUNDED by the endpoint table, which this index mirrors.
  */
 export class EndpointIndex {
   readonly #self: string;
   readonly #owners = new Map<string, Owner>();
   readonly #suspects = new Set<string>();
-  /** By network id and address: as a rule one announces an address, and then there is no list. */
+  /**
+   * Endpoints, keyed by network id and then by address. The value is a list only if several
+   * endpoints claim the address.
+   */
   readonly #byNetwork = new Map<string, Map<Ipv4, Announced | readonly Announced[]>>();
   readonly #byService = new Map<string, Set<Announced>>();
-  /** By network id and service id. */
+  /** Endpoints, keyed by network id and then by service id. */
   readonly #byPlace = new Map<string, Map<string, Set<Announced>>>();
-  /** BOUNDED by the parts of a node that follow it. */
+  /** Registered listeners. BOUNDED by the node's components that listen to the index. */
   readonly #followers: EndpointFollower[] = [];
   #addresses = new Map<string, Set<Ipv4>>();
   #services = new Set<string>();
@@ -97,12 +108,12 @@ export class EndpointIndex {
     this.#self = self;
   }
 
-  /** Another number after each change of the other nodes' VTEPs. */
+  /** Counter that increases with each change to a peer's VTEP. */
   get vtepsVersion(): number {
     return this.#vtepsVersion;
   }
 
-  /** Takes what has become different of one node's entries. What cannot be read is not there. */
+  /** Applies a change to one node's entries. Treats an invalid entry as absent. */
   change({ node, added, changed, removed }: EndpointChange): void {
     const owner = this.#owners.get(node) ?? this.#newOwner(node);
     for (const { key, value } of added) this.#put(owner, key, value);
@@ -112,14 +123,14 @@ export class EndpointIndex {
     else this.#owners.set(node, owner);
   }
 
-  /** Forgets all that a node has announced. */
+  /** Removes all entries that a node has announced. */
   drop(node: string): void {
     const owner = this.#owners.get(node);
     if (owner === undefined) return;
     this.change({ node, added: [], changed: [], removed: [VTEP_KEY, ...owner.endpoints.keys()] });
   }
 
-  /** Says whether a node does not answer just now. */
+  /** Marks a peer as suspect, or clears the mark. */
   suspect(node: string, isSuspect: boolean): void {
     if (node === this.#self || isSuspect === this.#suspects.has(node)) return;
     if (isSuspect) this.#suspects.add(node);
@@ -129,16 +140,16 @@ export class EndpointIndex {
     owner.isSuspect = isSuspect;
     for (const { record } of owner.endpoints.values()) {
       this.#services.add(record.serviceId);
-      this.#tell(record.networkId, record.serviceId);
+      this.#notify(record.networkId, record.serviceId);
     }
   }
 
-  /** Tells `follower` of each change from now on, beside {@link takeTouched}. */
+  /** Registers a listener for all future changes, independently of {@link takeTouched}. */
   follow(follower: EndpointFollower): void {
     this.#followers.push(follower);
   }
 
-  /** What has changed since the last call. */
+  /** Returns the changes since the last call, and resets them. */
   takeTouched(): Touched {
     const touched = {
       addresses: this.#addresses,
@@ -151,20 +162,20 @@ export class EndpointIndex {
     return touched;
   }
 
-  /** VTEPs of the other nodes, in the order in which they became known. */
+  /** Yields the peers' VTEPs, in the order in which the peers became known. */
   *vteps(): Generator<PlacedVtep> {
     for (const { node, isSelf, vtep } of this.#owners.values()) {
       if (!isSelf && vtep !== undefined) yield { node, ...vtep };
     }
   }
 
-  /** VTEPs of all nodes, this one's among them. */
+  /** Yields the VTEPs of all nodes, including this node. */
   *hosts(): Generator<PlacedVtep> {
     for (const { node, vtep } of this.#owners.values())
       if (vtep !== undefined) yield { node, ...vtep };
   }
 
-  /** The endpoints that can be reached: this node's, and those of nodes with a VTEP. */
+  /** Yields the reachable endpoints: this node's own, and those of peers that announce a VTEP. */
   *endpoints(): Generator<PlacedEndpoint> {
     for (const { isSelf, vtep, isSuspect, endpoints } of this.#owners.values()) {
       if (!isSelf && vtep === undefined) continue;
@@ -174,17 +185,17 @@ export class EndpointIndex {
     }
   }
 
-  /** This node's own endpoints. */
+  /** Yields this node's own endpoints. */
   *own(): Generator<EndpointRecord> {
     for (const { record } of this.#owners.get(this.#self)?.endpoints.values() ?? []) yield record;
   }
 
-  /** All endpoints that can be read, whether they can be reached or not. */
+  /** Yields all valid endpoints, including unreachable endpoints. */
   *announced(): Generator<Announced> {
     for (const { endpoints } of this.#owners.values()) yield* endpoints.values();
   }
 
-  /** What the other nodes announce, as far as it can be read, as entries. */
+  /** Yields the peers' valid announcements as endpoint table entries. */
   *others(): Generator<VisibleEntry> {
     for (const { node, isSelf, vtep, endpoints } of this.#owners.values()) {
       if (isSelf) continue;
@@ -196,45 +207,52 @@ export class EndpointIndex {
   }
 
   /**
-   * The other node's endpoint that has an address. Of several that can be reached it is the one that
-   * {@link isAfter} all others: the same on every node. None if this node has the address itself.
+   * Returns the peer's endpoint that holds an address, or undefined if this node or no node holds
+   * it. Among several reachable claimants, the last in {@link isAfter} order wins, so all nodes
+   * agree.
    */
   remoteAt(networkId: string, address: Ipv4): Announced | undefined {
     const holder = this.holderOf(networkId, address);
     return holder?.by.isSelf === true ? undefined : holder;
   }
 
-  /** The endpoint that has an address: this node's own, or else the one of {@link remoteAt}. */
+  /**
+   * Returns the endpoint that holds an address: this node's own endpoint, or otherwise the result
+   * of {@link remoteAt}.
+   */
   holderOf(networkId: string, address: Ipv4): Announced | undefined {
     let found: Announced | undefined;
     for (const announced of listOf(this.#byNetwork.get(networkId)?.get(address))) {
       if (!isReachable(announced.by)) continue;
-      if (found === undefined || hasRatherThan(announced, found)) found = announced;
+      if (found === undefined || takesPrecedence(announced, found)) found = announced;
     }
     return found;
   }
 
-  /** Addresses that are announced on a network. */
+  /** Returns the addresses announced on a network. */
   addressesOf(networkId: string): Iterable<Ipv4> {
     return this.#byNetwork.get(networkId)?.keys() ?? [];
   }
 
-  /** Ids of the services that have endpoints on a network. */
+  /** Returns the ids of the services that have endpoints on a network. */
   servicesOn(networkId: string): Iterable<string> {
     return this.#byPlace.get(networkId)?.keys() ?? [];
   }
 
-  /** The endpoints of a service on a network, in no particular order. Those behind none have the id ''. */
+  /**
+   * Returns a service's endpoints on a network, in no particular order. The service id '' selects
+   * endpoints without a service.
+   */
   at(networkId: string, serviceId: string): Iterable<Announced> {
     return this.#byPlace.get(networkId)?.get(serviceId) ?? [];
   }
 
-  /** All endpoints of a service, in no particular order. */
+  /** Returns all endpoints of a service, in no particular order. */
   ofService(serviceId: string): Iterable<Announced> {
     return this.#byService.get(serviceId) ?? [];
   }
 
-  /** How many endpoints each service has that can be reached, by service id and state. */
+  /** Yields the number of reachable endpoints per service and state. */
   *counts(): Generator<{ serviceId: string; state: EndpointRecord['state']; count: number }> {
     for (const [serviceId, endpoints] of this.#byService) {
       const states = new Map<EndpointRecord['state'], number>();
@@ -328,29 +346,29 @@ export class EndpointIndex {
     this.#addresses.set(networkId, addresses);
     addresses.add(address);
     this.#services.add(serviceId);
-    this.#tell(networkId, serviceId);
-    // Whose an address is may be different for all that claim it.
+    this.#notify(networkId, serviceId);
+    // The address may now have a different holder, so notify the services of all its claimants.
     for (const other of listOf(this.#byNetwork.get(networkId)?.get(address))) {
-      if (other.record.serviceId !== serviceId) this.#tell(networkId, other.record.serviceId);
+      if (other.record.serviceId !== serviceId) this.#notify(networkId, other.record.serviceId);
     }
   }
 
-  #tell(networkId: string, serviceId: string): void {
+  #notify(networkId: string, serviceId: string): void {
     for (const { touched } of this.#followers) touched(networkId, serviceId);
   }
 }
 
-/** Whether `a` has an address that `b` claims, too. */
-function hasRatherThan(a: Announced, b: Announced): boolean {
+/** Checks whether endpoint `a` wins over endpoint `b` when both claim the same address. */
+function takesPrecedence(a: Announced, b: Announced): boolean {
   return a.by.isSelf === b.by.isSelf ? isAfter(a, b) : a.by.isSelf;
 }
 
-/** Whether frames can be sent to what `announcer` announces. */
+/** Checks whether this node can send frames to the endpoints of `announcer`. */
 export function isReachable({ isSelf, vtep }: Announcer): boolean {
   return isSelf || vtep !== undefined;
 }
 
-/** An order of all that is announced that every node agrees on: by node, then by key. */
+/** Checks whether `a` sorts after `b`, by node and then by key. All nodes agree on this order. */
 export function isAfter(a: Announced, b: Announced): boolean {
   return a.by.node === b.by.node ? a.key > b.key : a.by.node > b.by.node;
 }

@@ -11,15 +11,13 @@ import type { Identity } from '../files/identity.ts';
 import type { GossipKeyFile } from '../files/node-files.ts';
 import { ClusterGossip, type ClusterGossipDeps } from './cluster-gossip.ts';
 
-/** What {@link NodeGossip} works with. */
 export interface NodeGossipDeps extends ClusterGossipDeps {
   readonly log: Log;
-  /** Told that the manager is to hear of other keys. */
+  /** Called when this node's gossip keys change, so that the node reports them to the manager. */
   readonly keysChanged: () => void;
   readonly failed: StepFailed;
 }
 
-/** How it is set up. */
 export interface NodeGossipOptions {
   readonly identity: Identity;
   readonly description: NodeDescription;
@@ -29,19 +27,29 @@ export interface NodeGossipOptions {
   readonly runDir: string;
   /** True if no interface has the advertised address. The node then does not gossip. */
   readonly isAddressMissing: boolean;
-  /** By which this node gossips until it is started anew. */
+  /** Gossip settings, which stay fixed until the node restarts. */
   readonly settings: GossipSettings;
 }
 
-/** How a node gossips: with whom, by which settings, and by which keys. */
+export interface GossipKeysDeps {
+  readonly file: GossipKeyFile;
+  readonly log: Log;
+  /** Installs keys in gossip. The first key encrypts. */
+  readonly apply: (
+    keys: readonly Uint8Array[],
+    options: { readonly seal: boolean; readonly strict: boolean },
+  ) => void;
+}
+
+/** Gossip of a node, together with its settings and encryption keys. */
 export class NodeGossip {
   readonly peers: ClusterGossip;
-  /** The keys that this node gossips by. */
+  /** Keys with which this node encrypts and decrypts gossip. */
   readonly keys: GossipKeys;
   readonly #deps: NodeGossipDeps;
   readonly #settings: GossipSettings;
   readonly #isAddressMissing: boolean;
-  /** Whether it has been said that the settings are not the manager's. */
+  /** True once the warning about settings that differ from the manager's has been logged. */
   #hasWarned = false;
 
   constructor(deps: NodeGossipDeps, options: NodeGossipOptions) {
@@ -58,17 +66,21 @@ export class NodeGossip {
     });
   }
 
-  /** Recalls what the last agent of this host knew; gossip itself is silent until {@link start}. */
+  /**
+   * Loads the endpoints and keys that the previous agent saved. Gossip sends nothing until
+   * {@link start}.
+   */
   async recall(): Promise<void> {
     await this.peers.recall();
     await this.keys.recall();
   }
 
   /**
-   * Starts to gossip. In a cluster that encrypts, a node without keys waits for those that the manager tells it. A node
-   * without its address does not gossip: it starts anew once there is an address.
+   * Starts gossip. In a cluster with gossip encryption, a node without keys first waits for the
+   * manager's keys. A node whose advertised address is missing does not gossip, and restarts once
+   * it has an address.
    *
-   * @throws {Error} if the port is taken
+   * @throws {Error} if the gossip port is in use
    */
   async start(): Promise<void> {
     if (this.#isAddressMissing) return;
@@ -79,21 +91,24 @@ export class NodeGossip {
     }
   }
 
-  /** Takes the keys that a manager told. Tasks and networks do not depend on them. */
-  async takeKeys(told: GossipKeysAssignment | undefined): Promise<void> {
-    if (told === undefined) return;
+  /**
+   * Applies the gossip keys from a manager. Never rejects, because tasks and networks do not depend
+   * on the keys.
+   */
+  async takeKeys(assigned: GossipKeysAssignment | undefined): Promise<void> {
+    if (assigned === undefined) return;
     try {
-      if (await this.keys.take(told)) this.#deps.keysChanged();
+      if (await this.keys.take(assigned)) this.#deps.keysChanged();
       if (this.keys.count > 0 && !this.#isAddressMissing) await this.peers.start();
     } catch (error) {
       this.#deps.failed(error, 'gossip keys');
     }
   }
 
-  /** Says once if gossip was started by other settings than the manager's. */
-  compareSettings(told: GossipSettings | undefined): void {
+  /** Logs one warning if gossip runs with settings that differ from the manager's. */
+  compareSettings(assigned: GossipSettings | undefined): void {
     const { encryption: _, ...used } = this.#settings;
-    const { encryption: __, ...wanted } = told ?? this.#settings;
+    const { encryption: __, ...wanted } = assigned ?? this.#settings;
     if (this.#hasWarned || JSON.stringify(wanted) === JSON.stringify(used)) return;
     this.#hasWarned = true;
     const fields = { told: wanted, used };
@@ -101,18 +116,10 @@ export class NodeGossip {
   }
 }
 
-/** What {@link GossipKeys} works with. */
-export interface GossipKeysDeps {
-  readonly file: GossipKeyFile;
-  readonly log: Log;
-  /** Makes gossip use these keys, the one to seal by first. */
-  readonly apply: (
-    keys: readonly Uint8Array[],
-    options: { readonly seal: boolean; readonly strict: boolean },
-  ) => void;
-}
-
-/** The keys that this node gossips by: from its file, and then as the manager tells them. */
+/**
+ * Gossip keyring of this node. Loads the keys from a file at startup, and then follows the
+ * manager's assignments.
+ */
 export class GossipKeys {
   readonly #deps: GossipKeysDeps;
   #held: GossipKeysAssignment | undefined;
@@ -122,22 +129,26 @@ export class GossipKeys {
     this.#deps = deps;
   }
 
-  /** How many there are. */
+  /** Number of gossip keys. */
   get count(): number {
     return this.#held?.keys.length ?? 0;
   }
 
-  /** Whether nothing but what is sealed may be said. */
+  /** True if gossip accepts only encrypted messages. */
   get isStrict(): boolean {
     return this.#held?.mode === 'strict';
   }
 
-  /** What the manager is told: ids, and no keys. */
+  /** Keyring state to report to the manager. Contains key ids, never the keys themselves. */
   get report(): GossipKeysReport {
     return this.#report;
   }
 
-  /** Takes up the keys of the last agent. @throws {Error} if their file is damaged */
+  /**
+   * Loads and installs the keys that the previous agent saved.
+   *
+   * @throws {Error} if the key file is damaged
+   */
   async recall(): Promise<void> {
     const kept = await this.#deps.file.read();
     if (kept === undefined) return;
@@ -146,19 +157,19 @@ export class GossipKeys {
   }
 
   /**
-   * Takes up what the manager says, if it is anything new. It is confirmed once it is on disk, so
-   * that what others rely on survives this process. A disk that takes nothing does not keep it from
-   * being used.
+   * Installs the keys that the manager assigned, if they changed. Saves the keys before confirming
+   * them, so that keys on which peers rely survive a restart. If saving fails, the keys are still
+   * used and confirmed.
    *
-   * @returns whether it was new
+   * @returns true if the assignment changed
    */
-  async take(told: GossipKeysAssignment): Promise<boolean> {
-    if (JSON.stringify(told) === JSON.stringify(this.#held)) return false;
-    this.#use(told);
-    await this.#deps.file.keep(told).catch((error: unknown) => {
-      this.#deps.log.error({ error: String(error) }, 'gossip keys cannot be kept on disk');
+  async take(assigned: GossipKeysAssignment): Promise<boolean> {
+    if (JSON.stringify(assigned) === JSON.stringify(this.#held)) return false;
+    this.#use(assigned);
+    await this.#deps.file.keep(assigned).catch((error: unknown) => {
+      this.#deps.log.error({ error: String(error) }, 'cannot save the gossip keys');
     });
-    this.#confirm(told);
+    this.#confirm(assigned);
     const { mode, ids: keyIds } = this.#report;
     this.#deps.log.info({ mode, keyIds }, 'gossip keys changed');
     return true;

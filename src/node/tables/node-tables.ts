@@ -8,30 +8,44 @@ import type { PeerSlots } from './peer-slots.ts';
 import type { TaskPort } from './task-ports.ts';
 import type { UnderlayTransport } from './underlay.ts';
 
-/** What {@link NodeTables} work with. */
 export interface NodeTablesDeps {
   readonly log: Log;
   readonly tunnels: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
   readonly peers: Pick<ClusterGossip, 'view' | 'applyTimes'>;
   readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
-  /** Ports of this host that lead to one of its tasks. */
+  /** Returns the ports that this host publishes in host mode. */
   readonly taskPorts: () => readonly TaskPort[];
 }
 
-/** What is balanced before it is known which tasks run here. */
+/** Empty load-balancing input, used until the node knows which tasks run locally. */
 const NOTHING = { services: [], taskPorts: [] };
 
 /**
- * What the packet threads of a node go by: keeps it as the managers and the nodes say, and follows the paths
- * to the nodes in it.
+ * Maximum cost of one batch, where one endpoint costs 1. A packet thread forwards nothing while it
+ * applies a batch.
+ */
+const BATCH_COST_MAX = 1_000;
+
+/**
+ * Cost of a service, excluding its backends: a scan of the flow table, and a Maglev rebuild at the
+ * next flow.
+ */
+const SERVICE_COST = 200;
+
+/** Subset of the data plane that accepts forwarding table changes. */
+type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
+
+/**
+ * Forwarding tables of a node. Keeps the packet threads in sync with the assignments and the
+ * announced endpoints. Also passes the peers' VTEPs to the path monitor.
  */
 export class NodeTables {
-  /** Where each other node is counted. */
+  /** Slots of the peers' traffic counters. */
   readonly slots: PeerSlots;
   readonly #deps: NodeTablesDeps;
   readonly #desired: DesiredTables;
   readonly #sync: TableSync;
-  /** Which VTEPs the paths lead to. */
+  /** Version of the VTEP set that the path monitor last received. */
   #followedVteps = 0;
   #isBalancing = false;
 
@@ -44,14 +58,15 @@ export class NodeTables {
     this.#sync = new TableSync(dataPlane, log, () => this.#desired.changes());
   }
 
-  /** Whether services are balanced. */
+  /** True once load balancing of services has started. */
   get isBalancing(): boolean {
     return this.#isBalancing;
   }
 
   /**
-   * Services are balanced from now on: all tasks of an earlier agent have been taken over. A table without them
-   * would end the flows of tasks that never stopped. Resolves when the packet threads do so.
+   * Starts load balancing, and resolves once the packet threads have applied it. Call this method
+   * only after restoring all of the previous agent's tasks. A table without these tasks would break
+   * their open flows.
    */
   async balance(): Promise<void> {
     this.#isBalancing = true;
@@ -59,9 +74,10 @@ export class NodeTables {
   }
 
   /**
-   * Resolves when the packet threads go by what the managers say now, and by which ports lead to tasks.
+   * Updates the forwarding tables from the current assignments and host-mode ports. Resolves once
+   * the packet threads have applied the update.
    *
-   * @throws {RangeError} if an address or VNI that the manager said is none
+   * @throws {RangeError} if an assigned address or VNI is invalid
    */
   async define(): Promise<void> {
     const { networks, services } = this.#deps.known;
@@ -70,7 +86,10 @@ export class NodeTables {
     await this.apply();
   }
 
-  /** Passes the nodes' announcements on to the packet threads, for a caller that does not depend on their effect. */
+  /**
+   * Sends the latest announcements to the packet threads. May resolve before the changes take
+   * effect.
+   */
   follow(): Promise<void> {
     const { view, applyTimes } = this.#deps.peers;
     if (this.#followedVteps !== view.vtepsVersion) return this.apply();
@@ -78,8 +97,8 @@ export class NodeTables {
   }
 
   /**
-   * Resolves when the packet threads go by what the nodes announce now. A path is probed as soon as they know
-   * its VTEP.
+   * Updates the forwarding tables from the current announcements, and waits until the packet
+   * threads have applied them. Then starts probing the paths to new VTEPs.
    */
   async apply(): Promise<void> {
     const { tunnels, peers } = this.#deps;
@@ -91,31 +110,29 @@ export class NodeTables {
   }
 }
 
-/** What one batch may cost a packet thread, which forwards nothing meanwhile, in endpoints. */
-const BATCH_COST_MAX = 1_000;
-/** Cost of a service apart from its backends: a scan of the flow table, and a Maglev table at the next flow. */
-const SERVICE_COST = 200;
-
-/** The part of the data plane that takes changes of tables. */
-type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
-
 /**
- * Keeps the data plane's tables as they are desired. Changes that come while others are applied are
- * gathered into one step, and a step of many changes is made in batches between which packets are served.
+ * Synchronizer that keeps the forwarding tables in the desired state. Coalesces changes that arrive
+ * during an update into one further update. Splits a large update into batches, between which
+ * packets are forwarded.
  */
 export class TableSync {
   readonly #dataPlane: SyncedPlane;
   readonly #log: Log;
   readonly #changes: () => readonly DataPlaneCommand[];
-  /** The newest run, which may have ended. */
+  /** Latest update run, which may already have finished. */
   #run: Promise<void> = Promise.resolve();
-  /** Whether that run looks once more at what is wanted before it ends. */
+  /**
+   * True while a run is in progress and will still check for further changes before it finishes.
+   */
   #isRunning = false;
-  #isWanted = false;
-  /** Cost of the commands that have gone out since the packet threads last answered. */
-  #unansweredCost = 0;
+  #isRerunNeeded = false;
+  /** Cost of the commands sent since the packet threads last acknowledged an update. */
+  #unacknowledgedCost = 0;
 
-  /** @param changes - What has become different since its last call, in the order to apply it. */
+  /**
+   * @param changes - Returns the commands for the changes since its last call, in the order to
+   *   apply them.
+   */
   constructor(dataPlane: SyncedPlane, log: Log, changes: () => readonly DataPlaneCommand[]) {
     this.#dataPlane = dataPlane;
     this.#log = log;
@@ -123,52 +140,53 @@ export class TableSync {
   }
 
   /**
-   * Resolves when the tables are as they were desired at this moment, or newer. What the data plane refuses
-   * is logged and left out: one entry must not keep all others from it.
+   * Waits until the forwarding tables match the current desired state, or a newer state. Logs and
+   * skips commands that the data plane rejects, so one bad entry cannot block the others.
    */
   async sync(): Promise<void> {
-    if (this.#isRunning) this.#isWanted = true;
-    else this.#run = this.#applyWanted(this.#changes());
+    if (this.#isRunning) this.#isRerunNeeded = true;
+    else this.#run = this.#applyUntilCurrent(this.#changes());
     await this.#run;
   }
 
   /**
-   * Resolves when the packet threads have got the changes, maybe before the changes are in effect. Changes that
-   * together cost less than one batch need no answer.
+   * Sends the changes to the packet threads, and may resolve before they take effect. Waits for an
+   * acknowledgment only if the unacknowledged changes cost more than one batch.
    */
   async send(): Promise<void> {
     if (this.#isRunning) return await this.sync();
     const changes = this.#changes();
-    const cost = changes.reduce((sum, change) => sum + costOf(change), this.#unansweredCost);
+    const cost = changes.reduce((sum, change) => sum + costOf(change), this.#unacknowledgedCost);
     if (cost > BATCH_COST_MAX) {
-      this.#run = this.#applyWanted(changes);
+      this.#run = this.#applyUntilCurrent(changes);
       await this.#run;
     } else if (changes.length > 0) {
-      this.#unansweredCost = cost;
+      this.#unacknowledgedCost = cost;
       this.#dataPlane.notify(changes);
     }
   }
 
-  async #applyWanted(first: readonly DataPlaneCommand[]): Promise<void> {
+  async #applyUntilCurrent(first: readonly DataPlaneCommand[]): Promise<void> {
     this.#isRunning = true;
     try {
       await this.#applyChanges(first);
-      while (this.#isWanted) {
-        this.#isWanted = false;
+      while (this.#isRerunNeeded) {
+        this.#isRerunNeeded = false;
         await this.#applyChanges(this.#changes());
       }
     } finally {
-      // In the same turn as the last look: who calls later would else wait for a run that is over.
+      // Clear the flag in the same tick as the last check. A later caller would otherwise wait for
+      // a finished run.
       this.#isRunning = false;
     }
   }
 
   async #applyChanges(changes: readonly DataPlaneCommand[]): Promise<void> {
-    if (changes.length === 0 && this.#unansweredCost === 0) return;
-    this.#unansweredCost = 0;
-    const isCut = this.#dataPlane.isServing && changes.length > 0;
-    for (const batch of isCut ? batches(changes) : [changes]) {
-      // To set and to remove twice does no harm.
+    if (changes.length === 0 && this.#unacknowledgedCost === 0) return;
+    this.#unacknowledgedCost = 0;
+    const isBatched = this.#dataPlane.isServing && changes.length > 0;
+    for (const batch of isBatched ? batches(changes) : [changes]) {
+      // Retrying a failed batch command by command is safe, because the commands are idempotent.
       await this.#dataPlane.apply(batch).catch(() => this.#applyEach(batch));
     }
     this.#log.debug({ changes: changes.length }, 'tables changed');
@@ -184,7 +202,10 @@ export class TableSync {
   }
 }
 
-/** Cuts `changes` so that no batch costs too much, unless a single change does. */
+/**
+ * Splits `changes` into batches within the cost limit. A single change above the limit gets its own
+ * batch.
+ */
 export function* batches(
   changes: readonly DataPlaneCommand[],
 ): Generator<readonly DataPlaneCommand[]> {

@@ -4,25 +4,29 @@ import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
 import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
 import type { RoundTrips } from '../../vxlan/path-quality.ts';
 
-/** Peers are probed in turns: so many at once at most, and turns are so far apart at least. */
+/** Maximum number of peers probed per turn. `TURN_MS` is the minimum interval between turns. */
 const PEERS_PER_TURN = 4;
 const TURN_MS = 10;
-/** Interval between confirmations of idle paths, all of them together. An idle path is settled and carries nothing. */
+/**
+ * Interval between probes of idle paths, shared by all idle paths. A path is idle if its MTU is
+ * settled and it carries no traffic.
+ */
 const IDLE_INTERVAL_MS = 3_750;
 
-/** What {@link PathMonitor} works with. */
 export interface PathMonitorDeps {
   readonly clock: Clock;
   readonly random: Random;
-  /** Runs a task once at a time of the clock's `nowMs`; returns what takes it back. */
+  /**
+   * Runs a task once at `atMs` on the monotonic clock. Returns a function that cancels the task.
+   */
   readonly schedule: (atMs: number, task: () => void) => () => void;
-  /** Hands commands to the packet thread. */
+  /** Sends commands to the packet threads. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => void;
-  /** Returns the number of datagrams that were sent to a VTEP, without probes. */
+  /** Returns the number of datagrams sent to a VTEP, excluding probes. */
   readonly sentDatagrams: (address: Ip) => number;
 }
 
-/** Where another node takes VXLAN. */
+/** Address and UDP port on which a peer receives VXLAN. */
 export interface Vtep {
   /** Id of the node. */
   readonly node: string;
@@ -30,36 +34,39 @@ export interface Vtep {
   readonly port: number;
 }
 
-/** What is known of the path to one VTEP. */
+/** State, MTU and quality of the path to one VTEP. */
 export interface PathReport extends Vtep {
   readonly state: PathState;
-  /** The largest outer packet that is sent there. */
+  /** Maximum size of an outer packet on this path, in bytes. */
   readonly mtuBytes: number;
-  /** Undefined while no probe was answered. */
+  /** Round-trip times of the probes. Undefined until the first probe reply. */
   readonly roundTrips: RoundTrips | undefined;
-  /** Share of probes that were lost lately; undefined before the first one's fate is known. */
+  /**
+   * Fraction of recent probes that were lost. Undefined until the first probe is answered or times
+   * out.
+   */
   readonly lossRatio: number | undefined;
 }
 
 interface Path {
   readonly vtep: Vtep;
   readonly prober: PathMtu;
-  /** What the packet thread was told. */
-  toldMtuBytes: number;
-  /** Number of datagrams sent before the last probe. */
+  /** Path MTU last sent to the packet threads. */
+  appliedMtuBytes: number;
+  /** Number of datagrams sent to the VTEP before the last probe. */
   sentDatagrams: number;
 }
 
 /**
- * Probes the paths to all other nodes, and tells the packet thread how large a packet each carries.
- * Idle paths take turns, so their cost does not grow with their number.
+ * Monitor that probes the paths to all peers and sends each path's MTU to the packet threads. Idle
+ * paths share one probe interval, so their cost does not grow with their number.
  */
 export class PathMonitor {
   readonly #deps: PathMonitorDeps;
   readonly #options: PathMtuOptions;
-  /** By the text of the address. BOUNDED by the members that gossip reports. */
+  /** Paths, keyed by the VTEP's address as text. BOUNDED by the members that gossip reports. */
   #paths: ReadonlyMap<string, Path> = new Map();
-  /** The next turn: when, and how to take it back. */
+  /** Time of the next probing turn. `#cancel` cancels that turn's timer. */
   #nextTurnMs = Number.POSITIVE_INFINITY;
   #cancel: (() => void) | undefined;
   #lastTurnMs = Number.NEGATIVE_INFINITY;
@@ -71,7 +78,7 @@ export class PathMonitor {
     this.#options = options;
   }
 
-  /** Probes these VTEPs from now on, and no others. The packet thread must know them already. */
+  /** Replaces the set of VTEPs to probe. The packet threads must already know these VTEPs. */
   follow(vteps: readonly Vtep[]): void {
     if (this.#isClosed) return;
     const paths = vteps.map((vtep): [string, Path] => {
@@ -84,10 +91,10 @@ export class PathMonitor {
     const added = [...this.#paths.values()];
     const commands = added.flatMap((path) => this.#changedMtu(path));
     if (commands.length > 0) this.#deps.apply(commands);
-    this.#plan();
+    this.#scheduleTurn();
   }
 
-  /** Takes what the packet thread says about a path. */
+  /** Handles a probe reply or a packet-too-big event from a packet thread. */
   hear(event: PathEvent): void {
     if (this.#isClosed) return;
     const nowMs = this.#deps.clock.nowMs();
@@ -97,12 +104,13 @@ export class PathMonitor {
     else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
     const commands = this.#changedMtu(path);
     if (commands.length > 0) this.#deps.apply(commands);
-    // The timer for the timeout of an answered attempt would wake the thread for nothing.
-    if (this.#isIdle(path)) this.#plan();
+    // Reschedule an idle path. The timeout timer of its answered probe would otherwise wake the
+    // thread needlessly.
+    if (this.#isIdle(path)) this.#scheduleTurn();
     else this.#wakeBy(path.prober.dueMs);
   }
 
-  /** All paths, in the order of {@link PathMonitor.follow}. */
+  /** Returns a report for each path, in the order passed to {@link PathMonitor.follow}. */
   reports(): readonly PathReport[] {
     return [...this.#paths.values()].map(({ vtep, prober }) => ({
       ...vtep,
@@ -121,7 +129,7 @@ export class PathMonitor {
   #newPath(vtep: Vtep): Path {
     const { clock, random } = this.#deps;
     const prober = new PathMtu(random, this.#options, clock.nowMs());
-    return { vtep, prober, toldMtuBytes: 0, sentDatagrams: 0 };
+    return { vtep, prober, appliedMtuBytes: 0, sentDatagrams: 0 };
   }
 
   #isIdle({ vtep, prober, sentDatagrams }: Path): boolean {
@@ -134,7 +142,7 @@ export class PathMonitor {
     return dueMs < this.#nextIdleMs && this.#isIdle(path) ? this.#nextIdleMs : dueMs;
   }
 
-  /** Does what is due, for those first that wait the longest. */
+  /** Runs one probing turn, starting with the paths that are most overdue. */
   #turn(): void {
     const nowMs = this.#deps.clock.nowMs();
     this.#lastTurnMs = nowMs;
@@ -153,25 +161,26 @@ export class PathMonitor {
       const probes = path.prober
         .tick(nowMs)
         .map((probe) => ({ kind: 'probe', to, ...probe }) as const);
-      // Now and then it is told what it knows: it forgets a VTEP that leaves and comes back at once.
-      return probes.length > 0 ? [this.#tellMtu(path), ...probes] : this.#changedMtu(path);
+      // Resend the MTU with every probe. A packet thread forgets the MTU of a VTEP that leaves and
+      // returns immediately.
+      return probes.length > 0 ? [this.#mtuCommand(path), ...probes] : this.#changedMtu(path);
     });
     if (commands.length > 0) this.#deps.apply(commands);
-    this.#plan();
+    this.#scheduleTurn();
   }
 
   #changedMtu(path: Path): DataPlaneCommand[] {
-    return path.toldMtuBytes === path.prober.mtuBytes ? [] : [this.#tellMtu(path)];
+    return path.appliedMtuBytes === path.prober.mtuBytes ? [] : [this.#mtuCommand(path)];
   }
 
-  #tellMtu(path: Path): DataPlaneCommand {
+  #mtuCommand(path: Path): DataPlaneCommand {
     const { mtuBytes } = path.prober;
-    path.toldMtuBytes = mtuBytes;
+    path.appliedMtuBytes = mtuBytes;
     return { kind: 'setPathMtu', address: path.vtep.address, mtuBytes };
   }
 
-  /** Plans the next turn for the first path that is due. */
-  #plan(): void {
+  /** Schedules the next probing turn for the earliest due path. */
+  #scheduleTurn(): void {
     this.#cancel?.();
     this.#nextTurnMs = Number.POSITIVE_INFINITY;
     let firstMs = Number.POSITIVE_INFINITY;

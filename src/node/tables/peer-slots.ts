@@ -2,27 +2,30 @@ import type { Ip } from '../../core/ip.ts';
 import { PEER_SLOTS, type PeerCounters, SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 
 /**
- * Which peer is counted in which slot of the {@link PeerCounters}. A peer that has gone keeps its slot, and
- * its counters, until another one needs it.
+ * Allocator of the peers' slots in {@link PeerCounters}. A departed peer keeps its slot and
+ * counters until another peer needs the slot.
  */
 export class PeerSlots {
   readonly #counters: PeerCounters;
-  /** By address, the one that was missed first before the others. BOUNDED by the slots. */
+  /**
+   * Slots, keyed by VTEP address. The peer absent for the longest time comes first. BOUNDED by the
+   * slots.
+   */
   readonly #slots = new Map<Ip, number>();
 
   constructor(counters: PeerCounters) {
     this.#counters = counters;
   }
 
-  /** Where the peer at `address` is counted. */
+  /** Returns the counter slot of the peer at `address`, or the shared slot if the peer has none. */
   slotOf(address: Ip): number {
     return this.#slots.get(address) ?? SLOT_OF_OTHERS;
   }
 
   /**
-   * Gives each of `peers` a slot of its own, as far as there are slots.
+   * Gives each peer its own slot, as long as slots are available.
    *
-   * @param peers - All that there are now.
+   * @param peers - All current peers.
    */
   place<Peer extends { readonly address: Ip }>(
     peers: readonly Peer[],
@@ -30,12 +33,12 @@ export class PeerSlots {
     for (const { address } of peers) this.#refresh(address);
     const present = new Set(peers.map(({ address }) => address));
     for (const { address } of peers) {
-      if (!this.#slots.has(address)) this.#give(address, present);
+      if (!this.#slots.has(address)) this.#allocate(address, present);
     }
     return peers.map((peer) => ({ ...peer, slot: this.slotOf(peer.address) }));
   }
 
-  /** Moves a peer that is there behind those that are not. */
+  /** Moves a present peer to the end of the eviction order, behind the absent peers. */
   #refresh(address: Ip): void {
     const slot = this.#slots.get(address);
     if (slot === undefined) return;
@@ -43,7 +46,7 @@ export class PeerSlots {
     this.#slots.set(address, slot);
   }
 
-  #give(address: Ip, present: ReadonlySet<Ip>): void {
+  #allocate(address: Ip, present: ReadonlySet<Ip>): void {
     const next = this.#slots.size + SLOT_OF_OTHERS + 1;
     if (next < PEER_SLOTS) {
       this.#slots.set(address, next);

@@ -11,60 +11,72 @@ import { toVni } from '../../vxlan/header.ts';
 import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
 import type { TaskPort } from './task-ports.ts';
 
-/** What the manager says that tables follow from. */
+/** Assignments and host-mode ports from which the forwarding tables are derived. */
 export interface TableSources {
   readonly networks: readonly NetworkAssignment[];
-  /** Those that are to be balanced. */
+  /** Services to load-balance. */
   readonly services: readonly ServiceAssignment[];
-  /** Ports of this host that lead to one task each. */
+  /** Ports that this host publishes in host mode. */
   readonly taskPorts: readonly TaskPort[];
 }
 
-/** How a network is made. */
+/** Data plane command that creates or updates a network. */
 export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;
 
 /**
- * A service's address in one scope and family: a dual-stack service has two in each scope. Or the address
- * that stands for a port of this host.
+ * VIP of a service in one scope and address family, or the internal VIP of a host-mode port. A
+ * dual-stack service has two VIPs per scope.
  */
 export interface VipDefinition {
-  /** Tells it from all others. */
+  /** Unique key of the VIP, made of its scope and address. */
   readonly key: string;
   readonly serviceId: string;
   readonly scope: number;
   readonly vip: Ip;
   readonly gateway: Ip;
-  /** The network whose endpoints may be behind it; absent: it is each task's first attachment. */
+  /**
+   * Network whose endpoints can be backends of the VIP. If absent, each task's first attachment is
+   * used.
+   */
   readonly networkId?: string;
-  /** The one task that may be behind it; absent: all of the service. */
+  /**
+   * Id of the only task that can be the VIP's backend. If absent, all of the service's tasks can.
+   */
   readonly taskId?: string;
 }
 
-/** What the manager has said, read once. */
+/** Networks and VIPs, parsed from the assignments. */
 export interface TableDefinitions {
-  /** By id, in the order in which they are to be made. */
+  /** Networks, keyed by id, in creation order. */
   readonly networks: ReadonlyMap<string, SetNetwork>;
-  /** By key. */
+  /** VIPs, keyed by {@link VipDefinition.key}. */
   readonly vips: ReadonlyMap<string, VipDefinition>;
 }
 
-/** Nothing at all. */
+/** Empty set of definitions. */
 export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
 
-/** Networks as the manager has assigned them, and the definitions that follow from these networks. */
+/** Assigned networks, with the definitions derived from them. */
 interface ReadNetworks {
   readonly assigned: readonly NetworkAssignment[];
   readonly byId: ReadonlyMap<string, NetworkAssignment>;
   readonly commands: ReadonlyMap<string, SetNetwork>;
-  /** VIPs of the services on these networks. */
+  /** Cache of each service's VIPs on these networks. */
   readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
 }
 
-/** A reader of assignments. Unchanged assignments keep their identity, and so do their definitions. */
+/**
+ * Parser that turns assignments into table definitions. Returns the same definition objects for as
+ * long as the assignment objects stay the same.
+ */
 export class DefinitionReader {
   #networks: ReadNetworks = readNetworks([]);
 
-  /** Reads the definitions. @throws {RangeError} if an address or VNI is none */
+  /**
+   * Parses assignments into table definitions.
+   *
+   * @throws {RangeError} if an address or VNI is invalid
+   */
   read({ networks, services, taskPorts }: TableSources): TableDefinitions {
     if (networks !== this.#networks.assigned) this.#networks = readNetworks(networks);
     const vips = new Map<string, VipDefinition>();

@@ -3,23 +3,32 @@ import { ipBits, ipOfBits, parseIpv6Cidr } from '../../core/cidr.ts';
 import { formatIp, type Ipv6 } from '../../core/ip.ts';
 import type { PortAssignment } from '../../manager/protocol/session-protocol.ts';
 
-/** What names a port of this host. */
+/** Protocol and number that identify a port of this host. */
 export type TaskPortName = Pick<PortAssignment, 'protocol' | 'publishedPort'>;
 
 /**
- * Addresses that stand for the ports of this host which lead to one task, one for each: half of them
- * for TCP and half for UDP. They are reserved (RFC 1112, section 4: class E), routed to no one, and seen
- * by nobody but this host's kernel and its agent.
+ * Subnet of the internal VIPs for host-mode ports, with one address per port number. The lower half
+ * is for TCP, and the upper half is for UDP. The range is reserved (class E, RFC 1112, section 4)
+ * and never routed. Only this host's kernel and agent see these addresses.
  */
 export const HOST_PORT_SUBNET = '240.86.0.0/15';
 
-/** In the host part of an IPv6 address: what networks give out counts up from 0, and is never so high. */
+/**
+ * Host bits that mark the internal IPv6 VIP of a host-mode port. IPAM allocates upward from 0 and
+ * never reaches this range.
+ */
 const HOST_PORT_BITS6 = 0xffffn << 48n;
 const PORT_BITS = 16;
-/** The longest prefix that leaves room for {@link HOST_PORT_BITS6}; the ingress network has just that. */
+/**
+ * Maximum prefix length that leaves room for {@link HOST_PORT_BITS6}. The ingress network has
+ * exactly this length.
+ */
 const PREFIX6_MAX = 64;
 
-/** The address behind a port of this host, whichever task has the port: it is the port's VIP. */
+/**
+ * Returns the internal IPv4 VIP of a host-mode port. The VIP does not depend on the task that holds
+ * the port.
+ */
 export function taskPortAddress({ protocol, publishedPort }: TaskPortName): Ipv4 {
   const { address } = parseCidr(HOST_PORT_SUBNET);
   const half = protocol === 'tcp' ? 0 : 2 ** PORT_BITS;
@@ -27,10 +36,11 @@ export function taskPortAddress({ protocol, publishedPort }: TaskPortName): Ipv4
 }
 
 /**
- * The same of IPv6, on the ingress network, which is routed to the agent.
+ * Returns the internal IPv6 VIP of a host-mode port. The VIP is on the ingress network, which the
+ * host routes to the agent.
  *
- * @param subnet6 - The ingress network's.
- * @returns undefined if that is too small, as no cluster's is
+ * @param subnet6 - IPv6 subnet of the ingress network.
+ * @returns undefined if the subnet is too small, which never happens in a real cluster
  */
 export function taskPortAddress6(
   { protocol, publishedPort }: TaskPortName,
@@ -43,7 +53,10 @@ export function taskPortAddress6(
   return ipOfBits(bits, address);
 }
 
-/** Both addresses behind a port of this host, as texts, IPv4 first; `subnet6` absent: that one alone. */
+/**
+ * Returns the internal VIPs of a host-mode port as text, IPv4 first. Returns only the IPv4 VIP if
+ * `subnet6` is undefined.
+ */
 export function taskPortVips(name: TaskPortName, subnet6: string | undefined): readonly string[] {
   const address6 = subnet6 === undefined ? undefined : taskPortAddress6(name, subnet6);
   const address = formatIp(taskPortAddress(name));

@@ -2,93 +2,106 @@ import type { PortName } from '../../core/service-spec.ts';
 import type { PortAssignment, TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskPortName } from './task-port-address.ts';
 
-/** A port of this host that leads to one of its tasks (publish mode `host`). */
+/** Port that this host publishes in host mode for one of its tasks. */
 export interface TaskPort extends PortAssignment {
   readonly taskId: string;
   readonly taskName: string;
   readonly serviceId: string;
-  /** Whether the task can be reached by IPv6 as well. */
+  /** True if the task is also reachable over IPv6. */
   readonly hasIpv6: boolean;
 }
 
-/** A published port that this host cannot serve. */
+/** Published port that this host cannot serve, because the port is already in use. */
 export interface PortConflict {
   readonly protocol: 'tcp' | 'udp';
   readonly port: number;
-  /** What has it already, for instance `nginx (pid 123)`. */
+  /** Process or task that uses the port, such as `nginx (pid 123)`. */
   readonly holder: string;
 }
 
-/** Names what listens on the given ports of this host; free ports are not in the result. */
+/**
+ * Function that names the processes listening on the given ports of this host. The result omits
+ * free ports.
+ */
 export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<PortName, string>>;
 
-/** Listeners of this host at one time. */
+/** Snapshot of this host's listening ports. */
 interface HostView {
-  /** Holders of the ports that a task asks for by number. */
+  /** Processes that hold the ports which a task requests by number. */
   readonly holders: ReadonlyMap<PortName, string>;
-  /** Listening ports by protocol, for ports that the node chooses. */
+  /** Listening ports by protocol, for allocating a dynamic port. */
   readonly listening: ReadonlyMap<string, ReadonlySet<number>>;
   readonly range: { readonly first: number; readonly last: number };
 }
 
-/** What {@link TaskPorts} works with. */
 export interface TaskPortsDeps {
-  /** Names what listens on ports of this host; free ones are not in the result. */
+  /**
+   * Names the processes that listen on the given ports of this host. The result omits free ports.
+   */
   readonly portHolders: PortHolders;
-  /** Ports of this host that something listens on. */
+  /** Returns the ports of this host that have a listener. */
   readonly listeningPorts: (protocol: 'tcp' | 'udp') => Promise<ReadonlySet<number>>;
-  /** Where ports are taken from that a service does not choose. */
+  /** Returns the range from which to allocate a port when the service specifies no port number. */
   readonly portRange: () => Promise<{ readonly first: number; readonly last: number }>;
-  /** Ports published in `ingress` mode, which are every node's. */
+  /** Returns the ingress-mode ports, which are reserved on every node. */
   readonly published: () => readonly PortAssignment[];
 }
 
 /**
- * Which ports of this host lead to which of its tasks. It says so and chooses; that packets follow is the
- * business of {@link HostInterface} and of the tables.
+ * Allocator of this host's host-mode ports. Only records which task holds which port.
+ * {@link HostInterface} and the forwarding tables deliver the packets.
  */
 export class TaskPorts {
   readonly #deps: TaskPortsDeps;
-  /** By name. BOUNDED by the ports of this node's tasks. */
+  /** Allocated ports, keyed by port name. BOUNDED by the ports of this node's tasks. */
   readonly #ports = new Map<PortName, TaskPort>();
-  /** Ports that a task was refused. BOUNDED: each is looked at again, and forgotten once it is free. */
+  /**
+   * Ports that tasks were refused. BOUNDED: each port is rechecked, and removed once it is free.
+   */
   readonly #refused = new Map<PortName, PortConflict>();
-  /** Where to look for the next port that nobody chose: one that was used lately comes last. */
+  /**
+   * Offset at which the search for the next dynamic port starts, so recently used ports are reused
+   * last.
+   */
   #next = 0;
 
   constructor(deps: TaskPortsDeps) {
     this.#deps = deps;
   }
 
-  /** All of them. */
+  /** All allocated host-mode ports. */
   get all(): readonly TaskPort[] {
     return [...this.#ports.values()];
   }
 
-  /** Ports that tasks were refused because something else has them. */
+  /** Ports that tasks were refused because another process uses them. */
   get refused(): readonly PortConflict[] {
     return [...this.#refused.values()];
   }
 
   /**
-   * Gives a task the ports that it asks for. Repeatable.
+   * Allocates the host-mode ports that a task requests. Idempotent.
    *
-   * @param kept - What an earlier agent gave it: these it has already.
-   * @throws {Error} naming the port and what has it; the task has none then
+   * @param kept - Ports that the previous agent allocated to the task. The task keeps these ports.
+   * @throws {Error} naming the busy port and its holder. The task then gets none of its ports.
    */
   async claim(
     task: TaskAssignment,
     kept: readonly PortAssignment[],
   ): Promise<readonly PortAssignment[]> {
-    const asked = (task.hostPorts ?? []).map((port, index) => {
+    const requested = (task.hostPorts ?? []).map((port, index) => {
       const before = kept[index];
-      return { port, before: before !== undefined && isAsAsked(before, port) ? before : undefined };
+      return {
+        port,
+        before: before !== undefined && matchesRequest(before, port) ? before : undefined,
+      };
     });
-    const wanted = asked.flatMap(({ port, before }) => (before === undefined ? [port] : []));
-    const host = await this.#look(wanted);
-    // No await from here on: what is free now is free when it is taken.
+    const wanted = requested.flatMap(({ port, before }) => (before === undefined ? [port] : []));
+    const host = await this.#readListeners(wanted);
+    // No await may follow, so that no concurrent claim can take a port between check and
+    // allocation.
     try {
-      return asked.map(({ port, before }) =>
+      return requested.map(({ port, before }) =>
         before === undefined ? this.#find(task, port, host) : this.#take(task, before),
       );
     } catch (error) {
@@ -97,15 +110,19 @@ export class TaskPorts {
     }
   }
 
-  /** Takes its ports from a task. @returns whether it had any */
+  /**
+   * Releases a task's ports.
+   *
+   * @returns true if the task held any port
+   */
   release(taskId: string): boolean {
     const before = this.#ports.size;
     for (const [name, port] of this.#ports) if (port.taskId === taskId) this.#ports.delete(name);
     return this.#ports.size < before;
   }
 
-  /** Looks whether what tasks were refused is free by now. */
-  async lookAgain(): Promise<void> {
+  /** Rechecks the ports that tasks were refused, and forgets those that are now free. */
+  async recheckRefused(): Promise<void> {
     if (this.#refused.size === 0) return;
     const holders = await this.#deps.portHolders([...this.#refused.keys()]);
     for (const [name, { protocol, port }] of this.#refused) {
@@ -115,38 +132,38 @@ export class TaskPorts {
     }
   }
 
-  /** Reads what listens on this host, once for all of `ports`. */
-  async #look(ports: readonly PortAssignment[]): Promise<HostView> {
+  /** Takes one snapshot of this host's listeners for all of `ports`. */
+  async #readListeners(ports: readonly PortAssignment[]): Promise<HostView> {
     const { portHolders, listeningPorts, portRange } = this.#deps;
-    const holders = await portHolders(ports.filter((port) => !isOpen(port)).map(nameOf));
+    const holders = await portHolders(ports.filter((port) => !isDynamic(port)).map(nameOf));
     const listening = new Map<string, ReadonlySet<number>>(); // BOUNDED by the protocols
-    for (const protocol of new Set(ports.filter(isOpen).map((port) => port.protocol))) {
+    for (const protocol of new Set(ports.filter(isDynamic).map((port) => port.protocol))) {
       listening.set(protocol, await listeningPorts(protocol));
     }
     return { holders, listening, range: await portRange() };
   }
 
-  #find(task: TaskAssignment, asked: PortAssignment, host: HostView): PortAssignment {
-    if (isOpen(asked)) return this.#choose(task, asked, host);
-    const taken = this.#take(task, asked);
-    const { protocol, publishedPort: port } = asked;
-    const holder = host.holders.get(nameOf(asked));
+  #find(task: TaskAssignment, requested: PortAssignment, host: HostView): PortAssignment {
+    if (isDynamic(requested)) return this.#choose(task, requested, host);
+    const taken = this.#take(task, requested);
+    const { protocol, publishedPort: port } = requested;
+    const holder = host.holders.get(nameOf(requested));
     if (holder === undefined) {
-      this.#refused.delete(nameOf(asked));
+      this.#refused.delete(nameOf(requested));
       return taken;
     }
-    this.#refused.set(nameOf(asked), { protocol, port, holder });
-    throw refusal(asked, holder);
+    this.#refused.set(nameOf(requested), { protocol, port, holder });
+    throw refusal(requested, holder);
   }
 
-  #choose(task: TaskAssignment, asked: PortAssignment, host: HostView): PortAssignment {
-    const { protocol } = asked;
+  #choose(task: TaskAssignment, requested: PortAssignment, host: HostView): PortAssignment {
+    const { protocol } = requested;
     const { first, last } = host.range;
     const published = new Set(this.#deps.published().map(nameOf));
     const count = last - first + 1;
     for (let tried = 0; tried < count; tried += 1) {
       const publishedPort = first + ((this.#next + tried) % count);
-      const port = { ...asked, publishedPort };
+      const port = { ...requested, publishedPort };
       const name = nameOf(port);
       if (host.listening.get(protocol)?.has(publishedPort) === true) continue;
       if (published.has(name) || this.#ports.has(name)) continue;
@@ -154,7 +171,7 @@ export class TaskPorts {
       return this.#take(task, port);
     }
     throw new Error(
-      `Cannot publish ${asked.targetPort}/${protocol} on this host: no port from ${first} to ${last} is free`,
+      `Cannot publish ${requested.targetPort}/${protocol} on this host: no port from ${first} to ${last} is free`,
     );
   }
 
@@ -171,11 +188,11 @@ export class TaskPorts {
   }
 }
 
-function isAsAsked(port: PortAssignment, asked: PortAssignment): boolean {
+function matchesRequest(port: PortAssignment, requested: PortAssignment): boolean {
   return (
-    port.protocol === asked.protocol &&
-    port.targetPort === asked.targetPort &&
-    (asked.publishedPort === 0 || port.publishedPort === asked.publishedPort)
+    port.protocol === requested.protocol &&
+    port.targetPort === requested.targetPort &&
+    (requested.publishedPort === 0 || port.publishedPort === requested.publishedPort)
   );
 }
 
@@ -185,12 +202,12 @@ function refusal({ protocol, publishedPort }: TaskPortName, holder: string): Err
   );
 }
 
-/** Tells whether the node chooses the number. */
-function isOpen({ publishedPort }: PortAssignment): boolean {
+/** Checks whether a port request leaves the choice of the published port number to the node. */
+function isDynamic({ publishedPort }: PortAssignment): boolean {
   return publishedPort === 0;
 }
 
-/** The name of a port of this host, such as `tcp/8080`. */
+/** Returns the name of a port of this host, such as `tcp/8080`. */
 export function nameOf({ protocol, publishedPort }: TaskPortName): PortName {
   return `${protocol}/${publishedPort}`;
 }

@@ -14,21 +14,22 @@ import { Encryption } from './encryption.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 
-/** What {@link UnderlayTransport} work with. */
 export interface UnderlayTransportDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** Has the sockets of an earlier agent, and keeps these for the next one. */
+  /**
+   * File descriptor store that supplies the previous agent's sockets and preserves them for the
+   * next agent.
+   */
   readonly keeper: FdStore;
   readonly failed: StepFailed;
-  /** Told when a packet thread has died. */
+  /** Called when a packet thread dies. */
   readonly onFailure: (error: Error) => void;
-  /** Receives the port whose interface was deleted. */
+  /** Called with the id of a switch port whose interface was deleted. */
   readonly onPortGone: (portId: number) => void;
 }
 
-/** How they are set up. */
 export interface UnderlayTransportOptions {
   readonly identity: Identity;
   /** Private key of this node's encrypted channels. */
@@ -40,18 +41,21 @@ export interface UnderlayTransportOptions {
   readonly packetThreads: number;
   /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
   readonly udpSegmentation: boolean;
-  /** Where the flow table lives. */
+  /** Path of the file that holds the flow table. */
   readonly flowFile: string;
 }
 
-/** A node's packets and their ways to other nodes: its data plane, the paths, and what is sealed on them. */
+/**
+ * Transport of a node's packets to its peers: the data plane, the path monitor and the encrypted
+ * channels.
+ */
 export class UnderlayTransport {
   readonly dataPlane: DataPlane;
-  /** Slots in which the data plane counts the other nodes. */
+  /** Slots of the peers' traffic counters in the data plane. */
   readonly slots: PeerSlots;
-  /** Paths to the other nodes' VTEPs. */
+  /** Monitor of the paths to the peers' VTEPs. */
   readonly paths: PathMonitor;
-  /** Encrypted channels to the other nodes. */
+  /** Encrypted channels to the peers. */
   readonly encryption: Encryption;
   readonly #underlayMtuBytes: number;
   readonly #ipv6: boolean;
@@ -85,10 +89,12 @@ export class UnderlayTransport {
   }
 
   /**
-   * Opens the VTEP and starts the packet threads. Packets wait in the kernel until {@link DataPlane.serve}.
+   * Opens the VTEP and starts the packet threads. Packets queue in the kernel until
+   * {@link DataPlane.serve}.
    *
-   * @param threads - If they have been made already: as many as there are to be.
-   * @throws {Error} if the port is taken, or the flow table cannot be mapped
+   * @param threads - Packet threads that were created in advance, if any. Their number must equal
+   *   `packetThreads`.
+   * @throws {Error} if the VXLAN port is in use, or the flow table cannot be mapped
    */
   static async open(
     deps: UnderlayTransportDeps,
@@ -99,9 +105,10 @@ export class UnderlayTransport {
     const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
     const advertised = parseIp(identity.advertiseAddress);
-    // A socket cannot have an address that the host lacks: the kernel chooses one then.
+    // A socket cannot use a source address that the host lacks. In that case, let the kernel
+    // choose.
     const vtepAddress = options.isAddressMissing ? anyAddress(advertised) : advertised;
-    let tunnels: UnderlayTransport | undefined;
+    let transport: UnderlayTransport | undefined;
     const dataPlane = await DataPlane.start(
       random,
       {
@@ -115,26 +122,29 @@ export class UnderlayTransport {
         sockets: underlaySockets(keeper, vtepAddress, identity.dataPathPort, packetThreads),
         onNoticeRefused: (error) =>
           deps.log.error({ error }, 'the data plane refused table entries'),
-        onPath: (event) => tunnels?.paths.hear(event),
-        onSecureEvent: (event) => tunnels?.encryption.receive(event),
+        onPath: (event) => transport?.paths.hear(event),
+        onSecureEvent: (event) => transport?.encryption.receive(event),
       },
       threads,
     );
-    tunnels = new UnderlayTransport(deps, options, dataPlane);
-    return tunnels;
+    transport = new UnderlayTransport(deps, options, dataPlane);
+    return transport;
   }
 
-  /** MTU of interfaces on networks that are not encrypted, in bytes. */
+  /** MTU of the interfaces on unencrypted networks, in bytes. */
   get innerMtuBytes(): number {
     return this.mtuBytesOn({ encrypted: false });
   }
 
-  /** MTU of interfaces on a network, in bytes: the underlay's less the tunnel's overhead. */
+  /**
+   * Returns the MTU of the interfaces on a network, in bytes: the underlay MTU minus the
+   * encapsulation overhead.
+   */
   mtuBytesOn({ encrypted = false }: Pick<NetworkAssignment, 'encrypted'>): number {
     return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
   }
 
-  /** Ends the packet threads. What arrives from now on waits in the kernel, for the next agent. */
+  /** Stops the packet threads. Later packets queue in the kernel for the next agent. */
   async close(): Promise<void> {
     this.paths.close();
     this.encryption.close();
@@ -142,7 +152,10 @@ export class UnderlayTransport {
   }
 }
 
-/** The sockets of this node's VTEP: the last agent's, in which datagrams wait, and as many new ones as it lacks. */
+/**
+ * Opens the sockets of this node's VTEP. Reuses the previous agent's sockets, which may hold queued
+ * datagrams, and creates any missing sockets.
+ */
 function underlaySockets(
   keeper: FdStore,
   vtepAddress: Ip,
@@ -157,7 +170,7 @@ function underlaySockets(
   return sockets;
 }
 
-/** The unspecified address of the family of `like`. */
+/** Returns the unspecified address (`0.0.0.0` or `::`) of the same family as `like`. */
 function anyAddress(like: Ip): Ip {
   return isIpv6(like) ? parseIpv6('::') : 0;
 }

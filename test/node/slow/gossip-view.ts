@@ -7,25 +7,25 @@ import {
 } from '../../../src/node/tables/announcements.ts';
 import type { PlacedEndpoint } from './tables.ts';
 
-/** One entry of the gossip tables as it is visible now. */
+/** Currently visible entry of the endpoint table. */
 export interface VisibleEntry {
   readonly node: string;
   readonly key: string;
   readonly value: Json;
 }
 
-/** A VTEP and the id of the node that has it. */
+/** VTEP, with the id of the node that owns it. */
 export type PlacedVtep = VtepRecord & { readonly node: string };
 
-/** VTEPs of the other nodes, as they announce them. */
+/** Returns the VTEPs that the peers announce. */
 export function vtepRecords(entries: readonly VisibleEntry[], self: string): PlacedVtep[] {
   return [...vteps(entries)].flatMap(([node, vtep]) => (node === self ? [] : [{ node, ...vtep }]));
 }
 
 /**
- * All announced endpoints, with the VTEPs of those that other nodes have.
+ * Returns all reachable endpoints. Each endpoint of a peer includes that peer's VTEP.
  *
- * @param suspects - Names of nodes that do not answer just now.
+ * @param suspects - Ids of the nodes that gossip suspects.
  */
 export function placedEndpoints(
   entries: readonly VisibleEntry[],

@@ -15,21 +15,26 @@ import type { MeshService } from '../../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../../src/routing-mesh/verdict.ts';
 import { toVni } from '../../../src/vxlan/header.ts';
 
-/** An endpoint and where it is; without a VTEP it is this node's own. */
+/**
+ * Endpoint, with the VTEP through which it is reached. This node's own endpoints have no `vtep`.
+ */
 export interface PlacedEndpoint {
   readonly record: EndpointRecord;
   readonly vtep?: VtepRecord;
-  /** Whether its node does not answer just now: not dead yet, but no good address for a new flow. */
+  /**
+   * True if gossip suspects the endpoint's node. The node is not yet dead, but new flows should
+   * avoid it.
+   */
   readonly suspect?: boolean;
 }
 
-/** What the tables follow from: the manager's definitions and what the nodes announce. */
+/** Assignments and announcements from which the forwarding tables are derived. */
 export interface TableSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
-  /** Endpoints of this node and of all nodes that are alive. */
+  /** Endpoints of this node and of all live peers. */
   readonly endpoints: readonly PlacedEndpoint[];
-  /** VTEPs of the other nodes that are alive, and where each is counted. */
+  /** VTEPs of the live peers, each with its traffic counter slot. */
   readonly vteps: readonly (VtepRecord & { readonly slot: number })[];
 }
 
@@ -38,10 +43,16 @@ type TableCommand = Extract<
   { kind: 'setNetwork' | 'setEndpoint' | 'setVtep' | 'setService' }
 >;
 
-/** Table entries by a key that says what they are about, in the order to apply them. */
+/**
+ * Forwarding table entries in the order to apply them, keyed by the object that each entry
+ * describes.
+ */
 export type DesiredTables = ReadonlyMap<string, TableCommand>;
 
-/** What the data plane's tables should hold, ports apart. */
+/**
+ * Computes the forwarding tables from scratch, excluding switch ports. This is the slow reference
+ * implementation.
+ */
 export function desiredTables(sources: TableSources): DesiredTables {
   const tables = new Map<string, TableCommand>();
   const networks = new Map(sources.networks.map((network) => [network.id, network]));
@@ -95,7 +106,7 @@ function networkCommand(network: NetworkAssignment): TableCommand & { kind: 'set
   };
 }
 
-/** A service's address in one scope and family, and the endpoints that may be behind it. */
+/** VIP of a service in one scope and address family, with its candidate backends. */
 interface Vip {
   readonly scope: number;
   readonly vip: string;
@@ -103,7 +114,7 @@ interface Vip {
   readonly placed: readonly PlacedEndpoint[];
 }
 
-/** One mesh service for each VIP: a dual-stack service has two in each scope. */
+/** Returns one load-balanced service per VIP. A dual-stack service has two VIPs per scope. */
 function meshServices(
   sources: TableSources,
   networks: ReadonlyMap<string, NetworkAssignment>,
@@ -157,35 +168,37 @@ function meshService(
     record.state === 'active' && suspect !== true;
   const address = parseIp(vip);
   const reachable = placed.filter(({ record }) => addressLike(address, record) !== undefined);
-  // When all are suspect it is rather this node that is cut off: then they are as good as ever. Who has no
-  // weight is no hope for anybody.
-  const hopes = reachable.filter(({ record }) => record.weight !== 0);
-  const someTrusted = hopes.some(isTrusted);
-  const someActive = hopes.some(({ record }) => record.state === 'active');
+  // If all active backends are suspect, this node is probably the isolated one, so they stay
+  // eligible. Endpoints with weight 0 do not influence this choice.
+  const weighted = reachable.filter(({ record }) => record.weight !== 0);
+  const someTrusted = weighted.some(isTrusted);
+  const someActive = weighted.some(({ record }) => record.state === 'active');
   const backends = reachable.flatMap((endpoint) => {
     const { networkId, taskId, state, weight = 1 } = endpoint.record;
     const network = networks.get(networkId);
     const own = addressLike(address, endpoint.record);
     if (network === undefined || own === undefined || state === 'warm') return [];
-    const takesFlows = someTrusted ? isTrusted(endpoint) : someActive && state === 'active';
-    const meshState = takesFlows ? ('active' as const) : ('draining' as const);
+    const isEligible = someTrusted ? isTrusted(endpoint) : someActive && state === 'active';
+    const meshState = isEligible ? ('active' as const) : ('draining' as const);
     return [{ id: taskId, address: own, scope: network.vni, weight, state: meshState }];
   });
-  // Every node must build the same Maglev table: same backends, same order.
+  // Every node must build the same Maglev table, so the backends need a deterministic order.
   const rank = (backend: { readonly id: string; readonly address: Ip }): string =>
     `${backend.id} ${formatIp(backend.address)}`;
   backends.sort((a, b) => (rank(a) < rank(b) ? -1 : 1));
   return { scope, vip: address, gateway: parseIp(gateway), backends };
 }
 
-/** The address of an endpoint that is of the family of `ip`, if it has one. */
+/**
+ * Returns an endpoint's address in the same family as `ip`, or undefined if the endpoint has none.
+ */
 function addressLike(ip: Ip, { address, address6 }: EndpointRecord): Ip | undefined {
   return isIpv6(ip) ? address6 : address;
 }
 
 /**
- * The commands that turn the tables `applied` into `desired`: removals of what is on a network before the
- * network, and additions the other way round.
+ * Returns the commands that turn the `applied` tables into the `desired` tables. A network is added
+ * before its contents, and removed after them.
  */
 export function tableChanges(applied: DesiredTables, desired: DesiredTables): DataPlaneCommand[] {
   const gone = [...applied].filter(([key]) => !desired.has(key)).map(([, command]) => command);

@@ -14,11 +14,11 @@ import {
 } from '../../../src/node/tables/announcements.ts';
 import type { VisibleEntry } from '../../../src/node/tables/endpoint-index.ts';
 
-/** All that names follow from. */
+/** Assignments and announcements from which the DNS zones are derived. */
 export interface SlowSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
-  /** In the order of node and key. */
+  /** Entries of the endpoint table, sorted by node and key. */
   readonly entries: readonly VisibleEntry[];
   readonly self: string;
   readonly suspects: ReadonlySet<string>;
@@ -29,7 +29,10 @@ interface Placed {
   readonly record: EndpointRecord;
 }
 
-/** Networks by id, made from everything. */
+/**
+ * Computes the zones of all networks from scratch, keyed by network id. This is the slow reference
+ * implementation.
+ */
 export function slowZones(sources: SlowSources): Map<string, ZoneNetwork> {
   const placed = holders(sources);
   return new Map(
@@ -37,7 +40,7 @@ export function slowZones(sources: SlowSources): Map<string, ZoneNetwork> {
   );
 }
 
-/** Nodes by their names, made from everything. */
+/** Computes the nodes' DNS names and addresses from scratch, sorted by name. */
 export function slowNodes({ entries }: SlowSources): ZoneNode[] {
   const vteps = entries.flatMap(({ key, value }) => {
     const vtep = key === VTEP_KEY ? readVtepRecord(value) : undefined;
@@ -52,7 +55,10 @@ export function slowNodes({ entries }: SlowSources): ZoneNode[] {
   });
 }
 
-/** What has its address, on its network: this node's own first, then the last one that can be reached. */
+/**
+ * Returns the endpoint that holds each address on each network. This node's endpoint wins, and
+ * otherwise the last reachable endpoint.
+ */
 function holders({ entries, self }: SlowSources): Placed[] {
   const reachable = new Set([self]);
   for (const { node, key, value } of entries) {
@@ -117,14 +123,14 @@ function slowEndpoints(placed: readonly Placed[], suspects: ReadonlySet<string>)
   const active = able.filter(({ record }) => record.state === 'active');
   const trusted = active.filter(({ node }) => !suspects.has(node));
   const reserve = able.filter(({ record }) => record.state === 'draining' && record.reserve);
-  const taking = [trusted, active, reserve].find((some) => some.length > 0) ?? [];
+  const eligible = [trusted, active, reserve].find((some) => some.length > 0) ?? [];
   return placed
     .map((one) => {
       const { names = [], address, address6 } = one.record;
       return {
         names,
         addresses: address6 === undefined ? [address] : [address, address6],
-        serves: taking.includes(one),
+        serves: eligible.includes(one),
       };
     })
     .sort(byAddress);

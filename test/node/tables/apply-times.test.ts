@@ -1,20 +1,20 @@
 import { test } from 'tap';
 import { ApplyTimes } from '../../../src/node/tables/cluster-gossip.ts';
 
-test('what was heard before it is applied counts once it is, from when it was heard', async (t) => {
+test('ApplyTimes measures each change from its arrival until it is applied', async (t) => {
   let nowMs = 1_000;
   const times = new ApplyTimes(() => nowMs);
-  times.heard();
+  times.received();
   nowMs += 500;
-  times.heard();
+  times.received();
   await times.during(async () => {
     nowMs += 1_000;
-    times.heard();
-    t.equal(times.seconds.count, 0, 'not before');
+    times.received();
+    t.equal(times.seconds.count, 0, 'nothing is recorded until the changes are applied');
   });
   t.same([times.seconds.count, times.seconds.sum], [2, 2.5]);
   await t.rejects(times.during(() => Promise.reject(new Error('refused'))));
-  t.equal(times.seconds.count, 2, 'what fails never was');
+  t.equal(times.seconds.count, 2, 'a failed update is not recorded');
   await times.during(async () => {});
-  t.equal(times.seconds.count, 2, 'and what was counted is not counted again');
+  t.equal(times.seconds.count, 2, 'no change is recorded twice');
 });

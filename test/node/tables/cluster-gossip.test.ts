@@ -9,7 +9,7 @@ import type { Identity } from '../../../src/node/files/identity.ts';
 import { ClusterGossip } from '../../../src/node/tables/cluster-gossip.ts';
 import { TASK } from '../../support/endpoint-value.ts';
 
-/** Peers of a node `name` at a loopback address, which have not started to gossip. */
+/** Creates the gossip of a node `name` on a loopback address, without starting it. */
 function makePeers(memoryFile: string, name: string, address: string) {
   const failed: string[] = [];
   let onChange: () => void = () => {};
@@ -42,11 +42,11 @@ function makePeers(memoryFile: string, name: string, address: string) {
       memoryFile,
     },
   );
-  /** Waits until something that the peers show is as wanted. */
-  const until = (isSo: () => boolean): Promise<void> =>
+  /** Waits until a condition holds, checking it after each change of the endpoint index. */
+  const until = (condition: () => boolean): Promise<void> =>
     new Promise((resolve) => {
       onChange = () => {
-        if (isSo()) resolve();
+        if (condition()) resolve();
       };
       onChange();
     });
@@ -59,7 +59,7 @@ function entriesOf(peers: ClusterGossip): string[] {
   ).sort();
 }
 
-test('what a node announces is shown on another one, alike, and counted when it is applied', async (t) => {
+test('announced endpoints reach a peer in canonical form, and the peer records their apply latency', async (t) => {
   const directory = t.testdir();
   const [a, b] = [
     makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2'),
@@ -87,7 +87,7 @@ test('what a node announces is shown on another one, alike, and counted when it 
   const texts = (peers: ClusterGossip): string[] =>
     Array.from(peers.entries(), ({ node, text }) => `${node} ${text}`).sort();
   t.same(texts(a.peers), texts(b.peers));
-  t.ok(texts(a.peers)[1]?.includes(TASK.mac), 'in one form');
+  t.ok(texts(a.peers)[1]?.includes(TASK.mac), 'the MAC is in canonical form');
   t.same(
     Array.from(a.peers.view.vteps(), ({ node, address, hostname }) => [node, address, hostname]),
     [['b', parseIpv4('127.0.0.3'), 'host-b']],
@@ -97,10 +97,10 @@ test('what a node announces is shown on another one, alike, and counted when it 
   t.ok(count > 0, 'changes of the other node are counted');
   a.peers.announce('endpoint/blue/10.0.1.6', undefined);
   await a.peers.applyTimes.during(async () => {});
-  t.equal(a.peers.applyTimes.seconds.count, count, 'and those of this one are not');
+  t.equal(a.peers.applyTimes.seconds.count, count, 'local changes are not counted');
 });
 
-test('tasks that stop together share a question, which covers all their changes', async (t) => {
+test('tasks that stop together share one confirmation request that covers all their changes', async (t) => {
   const directory = t.testdir();
   const a = makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2');
   const b = makePeers(join(directory, 'b.jsonl'), 'b', '127.0.0.3');
@@ -109,7 +109,7 @@ test('tasks that stop together share a question, which covers all their changes'
   a.peers.join(['127.0.0.3:47946']);
   await a.until(() => a.peers.addressOf('b') !== undefined);
   const { prototype } = GossipTransport;
-  const questions = t.capture(prototype, 'askConfirmation', prototype.askConfirmation);
+  const requests = t.capture(prototype, 'askConfirmation', prototype.askConfirmation);
   const stop = async (host: number, nodes: readonly string[] = []): Promise<number> => {
     const address = `10.0.1.${host}`;
     a.peers.announce(`endpoint/blue/${address}`, { ...TASK, address, state: 'draining' });
@@ -117,7 +117,7 @@ test('tasks that stop together share a question, which covers all their changes'
     return entriesOf(b.peers).length;
   };
   t.same(await Promise.all([stop(5), stop(6), stop(7)]), [3, 3, 3]);
-  t.same(questions.args(), [[[]]]);
+  t.same(requests.args(), [[[]]]);
   t.same(await Promise.all([stop(8), stop(9, ['b'])]), [5, 5]);
-  t.same(questions.args(), [[[]], [['b']]], 'later stops and other nodes get their own questions');
+  t.same(requests.args(), [[[]], [['b']]], 'later stops and other nodes get their own requests');
 });

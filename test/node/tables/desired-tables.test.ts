@@ -76,7 +76,7 @@ function placed(spec: EndpointSpec): PlacedEndpoint {
   return { record, vtep: spec.vtep, suspect: spec.suspect ?? false };
 }
 
-/** What tables follow from, all in one. */
+/** All inputs from which the forwarding tables are derived. */
 interface TableSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
@@ -96,14 +96,14 @@ function sources(changes: Partial<TableSources>): TableSources {
   };
 }
 
-/** Tables that are told of one set of sources after the other. */
-class Told {
+/** Test harness that feeds successive sets of inputs to {@link DesiredTables}. */
+class Harness {
   readonly #view = new EndpointIndex('self');
   readonly #tables = new DesiredTables(this.#view, (vteps) => this.#place(vteps));
   #slots: ReadonlyMap<unknown, number> = new Map();
 
-  /** The commands that lead from the sources before to these. */
-  tell({ networks, services, taskPorts, endpoints, vteps }: TableSources): DataPlaneCommand[] {
+  /** Replaces the inputs and returns the resulting commands. */
+  update({ networks, services, taskPorts, endpoints, vteps }: TableSources): DataPlaneCommand[] {
     this.#tables.define({ networks, services, taskPorts });
     for (const node of new Set(Array.from(this.#view.announced(), ({ by }) => by.node)))
       this.#view.drop(node);
@@ -118,7 +118,11 @@ class Told {
     return this.#tables.changes();
   }
 
-  /** Makes a node at `vtep` known. @returns its id */
+  /**
+   * Announces a node with the given VTEP.
+   *
+   * @returns the node's id
+   */
   #announce(vtep: VtepRecord, isSuspect = false): string {
     const node = `${formatIp(vtep.address)}${isSuspect ? ' suspect' : ''}`;
     const added = [{ key: VTEP_KEY, value: writeVtepRecord(vtep) }];
@@ -133,10 +137,10 @@ class Told {
 }
 
 function commands(changes: Partial<TableSources>): DataPlaneCommand[] {
-  return new Told().tell(sources(changes));
+  return new Harness().update(sources(changes));
 }
 
-test('an encrypted network is one to the packet thread, and others are not', (t) => {
+test('only encrypted networks are marked as encrypted for the packet threads', (t) => {
   const networks = [INGRESS, { ...BLUE, encrypted: true }];
   const set = commands({ networks }).filter((command) => command.kind === 'setNetwork');
   t.same(
@@ -149,7 +153,7 @@ test('an encrypted network is one to the packet thread, and others are not', (t)
   t.end();
 });
 
-test('networks, VTEPs, remote endpoints and services become entries, in that order', (t) => {
+test('table commands set networks, VTEPs, remote endpoints and services, in that order', (t) => {
   const endpoints = [
     placed({ address: '10.0.1.5', taskId: 'here' }),
     placed({ address: '10.0.1.6', taskId: 'there', vtep: VTEP_B }),
@@ -211,7 +215,7 @@ const DUAL_WEB: ServiceAssignment = {
   ingressVip6: 'fd00::9',
 };
 
-test('a dual-stack network has entries of both families, and a service one for each VIP', (t) => {
+test('a dual-stack network gets entries for both families, and a service gets one entry per VIP', (t) => {
   const ingress = { ...INGRESS, subnet6: 'fd00::/64', gateway6: 'fd00::1' };
   const endpoints = [
     placed({ address: '10.0.1.5', address6: 'fd00:1::5', taskId: 'here' }),
@@ -243,12 +247,12 @@ test('a dual-stack network has entries of both families, and a service one for e
       [0, '10.0.0.9', '10.0.0.1', ['10.0.1.5', '10.0.1.6', '10.0.1.7']],
       [0, 'fd00::9', 'fd00::1', ['fd00:1::5', 'fd00:1::6']],
     ],
-    'an endpoint without an IPv6 address is behind none',
+    'an IPv4-only endpoint is not a backend of an IPv6 VIP',
   );
   t.end();
 });
 
-test('an endpoint without an IPv6 address does not make those with one suspect', (t) => {
+test('an IPv6 VIP uses a suspect backend if the only trusted backend has no IPv6 address', (t) => {
   const endpoints = [
     placed({ address: '10.0.1.5', taskId: 'trusted', vtep: VTEP_C }),
     placed({
@@ -265,22 +269,22 @@ test('an endpoint without an IPv6 address does not make those with one suspect',
         ? [command.service.backends.map(({ state }) => state)]
         : [],
   );
-  t.same(states, [['draining', 'active'], ['active']], 'it is all that the IPv6 VIP has');
+  t.same(states, [['draining', 'active'], ['active']], 'the IPv6 VIP has no other backend');
   t.end();
 });
 
-test('an endpoint gets no entry', (t) => {
+test('local, conflicting and unassigned endpoints get no forwarding entry', (t) => {
   for (const [why, endpoints] of [
-    ['of its own', [placed({ address: '10.0.1.5', taskId: 'a' })]],
+    ['a local endpoint', [placed({ address: '10.0.1.5', taskId: 'a' })]],
     [
-      'from another node that claims an address of ours',
+      'a remote endpoint that claims a local address',
       [
         placed({ address: '10.0.1.5', taskId: 'b', vtep: VTEP_B }),
         placed({ address: '10.0.1.5', taskId: 'a' }),
       ],
     ],
     [
-      'on a network that is not assigned',
+      'an endpoint on an unassigned network',
       [placed({ address: '10.9.9.5', taskId: 'a', networkId: 'gone', vtep: VTEP_B })],
     ],
   ] as const) {
@@ -290,7 +294,7 @@ test('an endpoint gets no entry', (t) => {
   t.end();
 });
 
-/** The backends of the VIP in `scope`: `id/state`. */
+/** Returns the backends of the VIP in `scope`, each as `id/state`. */
 function backendsOf(scope: number, endpoints: readonly EndpointSpec[]): string[] {
   const service = commands({ endpoints: endpoints.map(placed) })
     .flatMap((command) => (command.kind === 'setService' ? [command.service] : []))
@@ -299,17 +303,21 @@ function backendsOf(scope: number, endpoints: readonly EndpointSpec[]): string[]
 }
 
 for (const [name, states, expected] of [
-  ['an active task takes flows', ['active'], 'active'],
-  ['a draining one keeps those that it has', ['draining'], 'draining'],
-  ['a warm one is not balanced to', ['warm'], ''],
+  ['an active task gets new flows', ['active'], 'active'],
+  ['a draining task keeps its open flows', ['draining'], 'draining'],
+  ['a warm task is not a backend', ['warm'], ''],
   ['a suspect node gets no new flows', ['active', 'suspect'], 'active draining'],
-  ['when all are suspect, all are as good as ever', ['suspect', 'suspect'], 'active active'],
+  ['all tasks stay eligible if all are suspect', ['suspect', 'suspect'], 'active active'],
   [
-    'a draining task does not make the suspects good',
+    'a draining task does not make suspect tasks eligible',
     ['draining', 'suspect', 'active'],
     'draining draining active',
   ],
-  ['suspects are taken rather than none', ['draining', 'suspect', 'warm'], 'draining active'],
+  [
+    'a suspect task is eligible if no other task is active',
+    ['draining', 'suspect', 'warm'],
+    'draining active',
+  ],
 ] as const) {
   test(`backends: ${name}`, (t) => {
     const endpoints = states.map((state, index) => ({
@@ -325,7 +333,7 @@ for (const [name, states, expected] of [
   });
 }
 
-test('a VIP has the tasks on its network, published ports the primary attachments', (t) => {
+test("a VIP's backends are the endpoints on its network, and an ingress VIP's are the primary endpoints", (t) => {
   const both = [
     { address: '10.0.0.5', taskId: 'a', networkId: 'ingress', primary: false },
     { address: '10.0.1.5', taskId: 'a' },
@@ -336,7 +344,7 @@ test('a VIP has the tasks on its network, published ports the primary attachment
   t.end();
 });
 
-test('a service without published ports has no ingress VIP, and none on an unknown network', (t) => {
+test('a service gets no ingress VIP without published ports, and no VIP on an unknown network', (t) => {
   const { ingressVip, ...internal } = WEB;
   t.equal(ingressVip, '10.0.0.9');
   const vips = [...WEB.vips, { networkId: 'gone', address: '10.9.9.2' }];
@@ -348,7 +356,7 @@ test('a service without published ports has no ingress VIP, and none on an unkno
   t.end();
 });
 
-test('a task without weight gets no flows, not even as the last one', (t) => {
+test('a task with weight 0 gets no new flows, even as the last task', (t) => {
   const none = { taskId: 'none', address: '10.0.1.5', weight: 0 };
   for (const [name, other, expected] of [
     ['alone', undefined, []],
@@ -361,17 +369,17 @@ test('a task without weight gets no flows, not even as the last one', (t) => {
     const endpoints = [none, ...others].map(placed);
     const sets = commands({ endpoints }).filter((command) => command.kind === 'setService');
     for (const { service } of sets) {
-      const takers = service.backends.filter(
+      const eligible = service.backends.filter(
         ({ state, weight }) => state === 'active' && weight > 0,
       );
       t.same(
-        takers.map(({ id }) => id),
+        eligible.map(({ id }) => id),
         expected,
         name,
       );
       t.ok(
         service.backends.some(({ id }) => id === 'none'),
-        'it keeps those that it has',
+        'the task stays a backend for its open flows',
       );
     }
     t.equal(sets.length, 2);
@@ -379,7 +387,7 @@ test('a task without weight gets no flows, not even as the last one', (t) => {
   t.end();
 });
 
-test('every node orders the backends alike', (t) => {
+test('every node sorts the backends in the same order', (t) => {
   const specs = ['10.0.1.7', '10.0.1.5', '10.0.1.6', '10.0.1.8'].map((address, index) => ({
     address,
     taskId: ['b', 'a', 'B', 'a'][index] ?? '',
@@ -399,7 +407,7 @@ test('a VNI out of range is refused, not truncated', (t) => {
   t.end();
 });
 
-/** One line per command, so that a difference reads as a story. */
+/** Formats commands as one line each, so that a failed comparison is easy to read. */
 function transcript(changes: readonly DataPlaneCommand[]): string[] {
   return changes.map((command) => {
     switch (command.kind) {
@@ -428,9 +436,9 @@ const REMOTE = placed({ address: '10.0.1.6', taskId: 'there', vtep: VTEP_B });
 const FULL: Partial<TableSources> = { endpoints: [REMOTE], vteps: [VTEP_B] };
 const NOTHING: Partial<TableSources> = { networks: [], services: [], vteps: [] };
 const CHANGES: readonly [string, Partial<TableSources>, Partial<TableSources>, string[]][] = [
-  ['nothing', FULL, FULL, []],
+  ['unchanged inputs', FULL, FULL, []],
   [
-    'a start',
+    'the initial load',
     NOTHING,
     FULL,
     [
@@ -443,7 +451,7 @@ const CHANGES: readonly [string, Partial<TableSources>, Partial<TableSources>, s
     ],
   ],
   [
-    'an end, in reverse',
+    'the removal of everything, in reverse order',
     FULL,
     NOTHING,
     [
@@ -474,7 +482,7 @@ const CHANGES: readonly [string, Partial<TableSources>, Partial<TableSources>, s
     ['setService 10.0.1.2 of 4097', 'setService 10.0.0.9 of 0'],
   ],
   [
-    'a network that hosts reach',
+    'a network that becomes host-reachable',
     FULL,
     { ...FULL, networks: [INGRESS, { ...BLUE, hostReach: true }] },
     ['setNetwork 4097'],
@@ -496,7 +504,7 @@ const CHANGES: readonly [string, Partial<TableSources>, Partial<TableSources>, s
     ],
   ],
   [
-    'an underlay of IPv6',
+    'an IPv6 underlay',
     NOTHING,
     {
       networks: [],
@@ -522,15 +530,15 @@ const CHANGES: readonly [string, Partial<TableSources>, Partial<TableSources>, s
 ];
 
 for (const [name, before, after, expected] of CHANGES) {
-  test(`changes() for ${name}`, (t) => {
-    const told = new Told();
-    told.tell(sources(before));
-    t.same(transcript(told.tell(sources(after))), expected);
+  test(`changes() emits the expected commands for ${name}`, (t) => {
+    const harness = new Harness();
+    harness.update(sources(before));
+    t.same(transcript(harness.update(sources(after))), expected);
     t.end();
   });
 }
 
-test('a port of this host leads to its one task, by both families', (t) => {
+test('a host-mode port forwards only to its own task, over IPv4 and IPv6', (t) => {
   const ingress = { ...INGRESS, subnet6: 'fd00::/64', gateway6: 'fd00::1' };
   const port = { protocol: 'tcp', targetPort: 80, publishedPort: 8080 } as const;
   const task = { taskId: 'here', taskName: 'web.1.here', serviceId: 'web', hasIpv6: true };
@@ -541,22 +549,24 @@ test('a port of this host leads to its one task, by both families', (t) => {
     placed({ address: '10.0.1.7', address6: 'fd00:1::7', taskId: 'here', vtep: VTEP_B }),
   ];
   const networks = [ingress, DUAL];
-  const told = new Told();
+  const harness = new Harness();
   const servicesOf = (changes: Partial<TableSources>) =>
-    told.tell(sources({ networks, services: [], endpoints, ...changes })).flatMap((command) => {
-      if (command.kind === 'removeService') return [[formatIp(command.vip), 'removed']];
-      if (command.kind !== 'setService') return [];
-      const { scope, vip, backends } = command.service;
-      t.equal(scope, 0);
-      return [[formatIp(vip), ...backends.map(({ address }) => formatIp(address))]];
-    });
+    harness
+      .update(sources({ networks, services: [], endpoints, ...changes }))
+      .flatMap((command) => {
+        if (command.kind === 'removeService') return [[formatIp(command.vip), 'removed']];
+        if (command.kind !== 'setService') return [];
+        const { scope, vip, backends } = command.service;
+        t.equal(scope, 0);
+        return [[formatIp(vip), ...backends.map(({ address }) => formatIp(address))]];
+      });
   t.same(
     servicesOf({ taskPorts: [{ ...port, ...task }] }),
     [
       ['240.86.31.144', '10.0.1.5'],
       ['fd00::ffff:0:0:1f90', 'fd00:1::5'],
     ],
-    'not to its siblings, and not to what another node says of it',
+    'sibling tasks and remote endpoints with the same task id are not backends',
   );
   t.same(
     servicesOf({ taskPorts: [{ ...port, ...task, taskId: 'sibling', hasIpv6: false }] }),
@@ -564,7 +574,7 @@ test('a port of this host leads to its one task, by both families', (t) => {
       ['fd00::ffff:0:0:1f90', 'removed'],
       ['240.86.31.144', '10.0.1.6'],
     ],
-    'another task that has the port is another backend',
+    'the backend changes when another task gets the port',
   );
   t.same(servicesOf({ taskPorts: [] }), [['240.86.31.144', 'removed']]);
   t.end();

@@ -17,7 +17,7 @@ const PORT = 4789;
 
 type Command<Kind extends SecureCommand['kind']> = Extract<SecureCommand, { kind: Kind }>;
 
-/** A node whose data plane only notes what it is told. */
+/** Node whose fake data plane only records its commands. */
 class TestNode {
   readonly peer: EncryptedPeer;
   readonly encryption: Encryption;
@@ -40,7 +40,7 @@ class TestNode {
     );
   }
 
-  /** What the data plane was told of one kind since the last time. */
+  /** Removes and returns the recorded commands of one kind. */
   take<Kind extends SecureCommand['kind']>(kind: Kind): Command<Kind>[] {
     const taken = this.commands.filter((one): one is Command<Kind> => one.kind === kind);
     this.commands = this.commands.filter((one) => one.kind !== kind);
@@ -71,7 +71,7 @@ class TestTime {
   }
 }
 
-/** Carries datagrams between the nodes until there are none. */
+/** Delivers handshake datagrams between the nodes until no datagram is pending. */
 function deliver(...nodes: readonly TestNode[]): void {
   for (let moved = true; moved; ) {
     moved = false;
@@ -96,7 +96,7 @@ function makePair(t: Test, clusterIds: readonly [string, string] = ['c', 'c']) {
   return { time, a, b };
 }
 
-test('a request of the data plane ends with a session in both data planes', (t) => {
+test('a session request from the data plane installs a session on both nodes', (t) => {
   const { time, a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -108,7 +108,10 @@ test('a request of the data plane ends with a session in both data planes', (t) 
   t.same([mine?.vtep, mine?.address, mine?.port], [b.peer.vtep, b.peer.vtep, PORT]);
   t.same(a.take('sendKeepalive'), [{ kind: 'sendKeepalive', vtep: b.peer.vtep }]);
   t.equal(mine?.replayWords.length, SESSION_LANES_MAX * REPLAY_WINDOW_WORDS);
-  t.ok(mine?.replayWords.buffer instanceof SharedArrayBuffer, 'packet threads share it');
+  t.ok(
+    mine?.replayWords.buffer instanceof SharedArrayBuffer,
+    'packet threads share the replay window',
+  );
   const localIndex = theirs!.keypair.localIndex;
   b.encryption.receive({ kind: 'sessionConfirmed', localIndex });
   t.same(b.take('confirmSession'), [{ kind: 'confirmSession', localIndex }]);
@@ -119,7 +122,7 @@ test('a request of the data plane ends with a session in both data planes', (t) 
   t.end();
 });
 
-test('handshakes are tried again on time, and nothing is planned where nothing is due', (t) => {
+test('an unanswered handshake is retried on time, and no timer runs while nothing is due', (t) => {
   const { time, a, b } = makePair(t);
   t.equal(time.pending, 0);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
@@ -134,7 +137,7 @@ test('handshakes are tried again on time, and nothing is planned where nothing i
   t.end();
 });
 
-test('a node that the manager vouches for no more loses its session, and gets no other', (t) => {
+test('a peer removed from the assignments loses its session and cannot get a new one', (t) => {
   const { time, a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -143,16 +146,16 @@ test('a node that the manager vouches for no more loses its session, and gets no
   const { localIndex } = mine!.keypair;
   t.same(a.take('removeSession'), [{ kind: 'removeSession', localIndex }]);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
-  t.same(a.take('sendDatagram'), [], 'it is not asked');
+  t.same(a.take('sendDatagram'), [], 'no handshake is sent to the removed peer');
   time.advance(6_000);
   b.encryption.receive({ kind: 'needSession', vtep: a.peer.vtep });
   deliver(a, b);
-  t.same(a.take('installSession'), [], 'and is not answered');
+  t.same(a.take('installSession'), [], 'a handshake from the removed peer is ignored');
   t.equal(a.encryption.drops()['unknown-peer'], 1);
   t.end();
 });
 
-test('nodes of different clusters do not understand each other', (t) => {
+test('handshakes between nodes of different clusters fail', (t) => {
   const { a, b } = makePair(t, ['c', 'd']);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -161,7 +164,7 @@ test('nodes of different clusters do not understand each other', (t) => {
   t.end();
 });
 
-test('a node that moves is followed', (t) => {
+test('an encrypted session follows a peer to its new address', (t) => {
   const { a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -172,7 +175,7 @@ test('a node that moves is followed', (t) => {
   t.end();
 });
 
-test('a session that carries data is renewed', (t) => {
+test('an encrypted session that carries data is rekeyed', (t) => {
   const { time, a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -186,7 +189,7 @@ test('a session that carries data is renewed', (t) => {
   t.end();
 });
 
-test('keys come from the assignments, this node’s own left out', (t) => {
+test("encryptedPeers() returns the assigned nodes' keys, except this node's own", (t) => {
   const key = Buffer.alloc(32, 7).toString('base64');
   const nodes = [
     { id: 'me', publicKey: key, address: '192.0.2.1', dataPathPort: 4790 },
@@ -197,6 +200,10 @@ test('keys come from the assignments, this node’s own left out', (t) => {
     { nodeId: 'you', publicKey: Buffer.alloc(32, 7), vtep: 0xc000_0202, port: 4790 },
     { nodeId: 'six', publicKey: Buffer.alloc(32, 7), vtep: 'fd00::6', port: 4790 },
   ]);
-  t.same(encryptedPeers({ nodeId: 'me' } as unknown as AssignmentSet), [], 'from before');
+  t.same(
+    encryptedPeers({ nodeId: 'me' } as unknown as AssignmentSet),
+    [],
+    'assignments saved by an earlier version have no nodes',
+  );
   t.end();
 });

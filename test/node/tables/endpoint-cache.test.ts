@@ -8,7 +8,7 @@ import { TASK } from '../../support/endpoint-value.ts';
 
 const KEY = 'endpoint/blue/10.0.1.5';
 
-/** A VTEP, unless something else is told. */
+/** Creates an endpoint table entry, which is a VTEP by default. */
 function entry(
   node: string,
   key = 'vtep',
@@ -17,25 +17,25 @@ function entry(
   return { node, key, value };
 }
 
-/** A memory over a file, as the agent of node `self` has it. */
-function makeMemory(t: Test, path: string) {
+/** Creates the endpoint cache of the node `self`, backed by the file at `path`. */
+function makeCache(t: Test, path: string) {
   let expired = 0;
   const view = new EndpointIndex('self');
-  const memory = new EndpointCache(view, 'self', path, () => {
+  const cache = new EndpointCache(view, 'self', path, () => {
     expired += 1;
   });
-  t.teardown(() => memory.close());
-  const tell = (...entries: readonly VisibleEntry[]): void => {
+  t.teardown(() => cache.close());
+  const report = (...entries: readonly VisibleEntry[]): void => {
     for (const { node, key, value } of entries) {
-      memory.change({ node, added: [{ key, value }], changed: [], removed: [] });
+      cache.change({ node, added: [{ key, value }], changed: [], removed: [] });
     }
   };
   const forget = (node: string, ...removed: readonly string[]): void =>
-    memory.change({ node, added: [], changed: [], removed });
-  return { memory, view, tell, forget, shown: () => [...view.others()], expired: () => expired };
+    cache.change({ node, added: [], changed: [], removed });
+  return { cache, view, report, forget, shown: () => [...view.others()], expired: () => expired };
 }
 
-/** Timers stand still until the test moves them. */
+/** Replaces `setTimeout` with a mock that only the test advances. */
 function stopClock(t: Test): void {
   mock.timers.enable({ apis: ['setTimeout'] });
   t.teardown(() => mock.timers.reset());
@@ -48,23 +48,23 @@ async function fileWith(t: Test, lines: readonly unknown[]): Promise<string> {
   return path;
 }
 
-/** What the next agent would start from. */
+/** Returns the entries that the next agent would load from the file. */
 async function nextShows(t: Test, path: string): Promise<VisibleEntry[]> {
-  const next = makeMemory(t, path);
-  await next.memory.load();
+  const next = makeCache(t, path);
+  await next.cache.load();
   return next.shown();
 }
 
-for (const [name, told, gone, expected] of [
-  ['all', [], undefined, [entry('b'), entry('b', KEY, TASK), entry('c')]],
+for (const [name, reported, gone, expected] of [
+  ['all cached peers are loaded', [], undefined, [entry('b'), entry('b', KEY, TASK), entry('c')]],
   [
-    'this node speaks for itself',
+    'entries of this node are never cached',
     [entry('self')],
     undefined,
     [entry('b'), entry('b', KEY, TASK), entry('c')],
   ],
   [
-    'a node that tells anything is believed alone',
+    'any report of a node replaces its cached entries',
     [entry('b')],
     undefined,
     [entry('c'), entry('b')],
@@ -72,106 +72,111 @@ for (const [name, told, gone, expected] of [
   ['a node that has failed is forgotten', [], ['b', 'dead'], [entry('c')]],
   ['a node that has left is forgotten', [], ['b', 'left'], [entry('c')]],
   [
-    'a node that does not answer is believed',
+    'a suspect node keeps its cached entries',
     [],
     ['b', 'suspect'],
     [entry('b'), entry('b', KEY, TASK), entry('c')],
   ],
-  ['nothing more', [entry('b'), entry('c')], undefined, [entry('b'), entry('c')]],
+  [
+    'nothing stays cached once all nodes are reported',
+    [entry('b'), entry('c')],
+    undefined,
+    [entry('b'), entry('c')],
+  ],
 ] as const) {
-  test(`what gossip does not tell yet is completed from memory: ${name}`, async (t) => {
+  test(`the endpoint cache fills in nodes that gossip has not reported: ${name}`, async (t) => {
     stopClock(t);
     const path = await fileWith(t, [entry('self'), entry('b'), entry('b', KEY, TASK), entry('c')]);
-    const { memory, tell, shown } = makeMemory(t, path);
-    t.same(shown(), [], 'nothing is remembered before load()');
-    await memory.load();
-    tell(...told);
-    if (gone !== undefined) memory.setMember(gone[0], gone[1]);
+    const { cache, report, shown } = makeCache(t, path);
+    t.same(shown(), [], 'the index is empty before load()');
+    await cache.load();
+    report(...reported);
+    if (gone !== undefined) cache.setMember(gone[0], gone[1]);
     t.same(shown(), expected);
     const nodes = new Set(expected.map(({ node }) => node));
-    const isTold = (node: string): boolean => told.some((one) => one.node === node);
+    const isReported = (node: string): boolean => reported.some((one) => one.node === node);
     for (const node of ['b', 'c', 'self']) {
-      t.equal(memory.isBelieved(node), nodes.has(node) && !isTold(node), node);
+      t.equal(cache.isCached(node), nodes.has(node) && !isReported(node), node);
     }
   });
 }
 
-test('what a node no longer tells is not remembered again', async (t) => {
+test('a cached entry does not return after its node deletes the entry', async (t) => {
   stopClock(t);
-  const { memory, tell, forget, shown } = makeMemory(t, await fileWith(t, [entry('b')]));
-  await memory.load();
-  tell(entry('b'));
+  const { cache, report, forget, shown } = makeCache(t, await fileWith(t, [entry('b')]));
+  await cache.load();
+  report(entry('b'));
   forget('b', 'vtep');
   t.same(shown(), []);
 });
 
-test('a memory that was told twice tells the tables what changed, once', async (t) => {
+test('gossip that repeats the cached entries marks their service as changed once', async (t) => {
   stopClock(t);
-  const { memory, view, tell } = makeMemory(
+  const { cache, view, report } = makeCache(
     t,
     await fileWith(t, [entry('b'), entry('b', KEY, TASK)]),
   );
-  await memory.load();
+  await cache.load();
   t.same([...view.takeTouched().services], ['web']);
-  tell(entry('b'), entry('b', KEY, TASK));
+  report(entry('b'), entry('b', KEY, TASK));
   t.same([...view.takeTouched().services], ['web']);
   t.same([...view.takeTouched().services], []);
 });
 
-test('memory is believed for 15 seconds', async (t) => {
+test('cached endpoints expire after 15 seconds', async (t) => {
   stopClock(t);
-  const { memory, shown, expired } = makeMemory(t, await fileWith(t, [entry('b')]));
-  await memory.load();
+  const { cache, shown, expired } = makeCache(t, await fileWith(t, [entry('b')]));
+  await cache.load();
   mock.timers.tick(14_999);
   t.same([shown(), expired()], [[entry('b')], 0]);
   mock.timers.tick(1);
   t.same([shown(), expired()], [[], 1]);
 });
 
-test('what was told in time outlives the memory', async (t) => {
+test('entries that gossip reports in time survive the expiry of the cache', async (t) => {
   stopClock(t);
-  const { memory, tell, shown } = makeMemory(t, await fileWith(t, [entry('b'), entry('c')]));
-  await memory.load();
-  tell(entry('c'));
+  const { cache, report, shown } = makeCache(t, await fileWith(t, [entry('b'), entry('c')]));
+  await cache.load();
+  report(entry('c'));
   mock.timers.tick(15_000);
   t.same(shown(), [entry('c')]);
 });
 
-test('a closed memory never expires', async (t) => {
+test('a closed endpoint cache never expires its entries', async (t) => {
   stopClock(t);
-  const { memory, expired } = makeMemory(t, await fileWith(t, [entry('b')]));
-  await memory.load();
-  await memory.close();
+  const { cache, expired } = makeCache(t, await fileWith(t, [entry('b')]));
+  await cache.load();
+  await cache.close();
   mock.timers.tick(60_000);
   t.equal(expired(), 0);
 });
 
 for (const [name, lines] of [
-  ['no JSON', ['{"node":']],
-  ['no entries', [{ node: 'b' }]],
-  ['nothing', []],
+  ['invalid JSON', ['{"node":']],
+  ['a line that is not an entry', [{ node: 'b' }]],
+  ['no lines', []],
   ['an entry without value', [entry('a'), { node: 'b', key: 'vtep' }]],
   ['an entry without node', [{ key: 'vtep', value: 1 }]],
-  ['an entry of more than there is', [entry('a'), { ...entry('b'), isGone: true }]],
+  ['an entry with an extra field', [entry('a'), { ...entry('b'), isGone: true }]],
   ['an empty line', [entry('a'), '']],
 ] as const) {
-  test(`a file with ${name} is as good as none`, async (t) => {
+  test(`a cache file with ${name} counts as empty`, async (t) => {
     stopClock(t);
-    const { memory, shown, expired } = makeMemory(t, await fileWith(t, lines));
-    await memory.load();
+    const { cache, shown, expired } = makeCache(t, await fileWith(t, lines));
+    await cache.load();
     t.same(shown(), []);
     mock.timers.tick(60_000);
     t.equal(expired(), 0, 'and nothing expires');
   });
 }
 
-test('no file is no memory', async (t) => {
-  const { memory, shown } = makeMemory(t, join(t.testdir(), 'endpoints.jsonl'));
-  await memory.load();
+test('a missing cache file counts as empty', async (t) => {
+  const { cache, shown } = makeCache(t, join(t.testdir(), 'endpoints.jsonl'));
+  await cache.load();
   t.same(shown(), []);
 });
 
-test('a file whose writer was killed holds all but the line that was cut', async (t) => {
+test('a truncated cache file yields all its complete lines', async (t) => {
   stopClock(t);
   const lines = [entry('b'), entry('b', KEY, TASK), { node: 'c', key: 'vtep', isGone: true }];
   const path = await fileWith(t, lines);
@@ -184,38 +189,38 @@ test('a file whose writer was killed holds all but the line that was cut', async
   }
 });
 
-test('changes are gathered, and the last one is what the next agent reads', async (t) => {
+test('cache writes are batched, and the next agent reads the latest state', async (t) => {
   stopClock(t);
   const path = join(t.testdir(), 'run', 'endpoints.jsonl');
-  const { memory, tell, forget } = makeMemory(t, path);
-  tell(entry('b'));
-  tell(entry('b'), entry('c'));
+  const { cache, report, forget } = makeCache(t, path);
+  report(entry('b'));
+  report(entry('b'), entry('c'));
   mock.timers.tick(249);
   await t.rejects(readFile(path), { code: 'ENOENT' }, 'not written at once');
   mock.timers.tick(1);
   forget('b', 'vtep');
   const moved = entry('c', 'vtep', { address: '192.0.2.3', port: 4790 });
-  tell(moved, entry('self'));
-  await memory.close();
+  report(moved, entry('self'));
+  await cache.close();
   t.same(await nextShows(t, path), [moved]);
 });
 
-test('each change adds to the file what it changes, and no more', async (t) => {
+test('each change appends only the changed entries to the cache file', async (t) => {
   stopClock(t);
   const path = join(t.testdir(), 'endpoints.jsonl');
-  const { memory, tell, forget } = makeMemory(t, path);
+  const { cache, report, forget } = makeCache(t, path);
   const lines = async (): Promise<unknown[]> => {
     mock.timers.tick(250);
-    await memory.close();
+    await cache.close();
     return (await readFile(path, 'utf8'))
       .trim()
       .split('\n')
       .map((line) => JSON.parse(line));
   };
-  tell(entry('b'), entry('b', KEY, TASK));
+  report(entry('b'), entry('b', KEY, TASK));
   const begun = [entry('b'), entry('b', KEY, TASK)];
   t.same(await lines(), begun);
-  tell(entry('b', KEY, { ...TASK, state: 'draining' }));
+  report(entry('b', KEY, { ...TASK, state: 'draining' }));
   const drained = [...begun, entry('b', KEY, { ...TASK, state: 'draining' })];
   t.same(await lines(), drained);
   forget('b', KEY);
@@ -224,51 +229,51 @@ test('each change adds to the file what it changes, and no more', async (t) => {
   t.same(await readdir(dirname(path)), ['endpoints.jsonl']);
 });
 
-test('a file that has grown is begun anew', async (t) => {
+test('a cache file that has grown too large is compacted', async (t) => {
   stopClock(t);
   const path = join(t.testdir(), 'endpoints.jsonl');
-  const { memory, tell } = makeMemory(t, path);
+  const { cache, report } = makeCache(t, path);
   const long = (taskId: string): VisibleEntry =>
     entry('b', KEY, { ...TASK, taskId: taskId.repeat(300_000) });
-  tell(entry('b'));
-  await memory.close();
+  report(entry('b'));
+  await cache.close();
   let largest = 0;
   for (const letter of ['p', 'q', 'r', 's', 't', 'u', 'v', 'w']) {
-    tell(long(letter));
-    await memory.close();
+    report(long(letter));
+    await cache.close();
     largest = Math.max(largest, (await readFile(path)).length);
   }
   t.ok(largest > 1_000_000 && largest < 2_000_000, `${largest} bytes`);
   t.same(await nextShows(t, path), [entry('b'), long('w')]);
 });
 
-test('what the last agent left is replaced, cut lines included', async (t) => {
+test("the first write replaces the previous agent's cache file, including a truncated line", async (t) => {
   stopClock(t);
   const path = await fileWith(t, [entry('b'), entry('c')]);
   await appendFile(path, '{"node":"d');
-  const { memory, tell } = makeMemory(t, path);
-  await memory.load();
-  tell(entry('c'), entry('e'));
-  await memory.close();
+  const { cache, report } = makeCache(t, path);
+  await cache.load();
+  report(entry('c'), entry('e'));
+  await cache.close();
   t.same(await nextShows(t, path), [entry('b'), entry('c'), entry('e')]);
 });
 
-test('a memory that cannot be written does no harm, and is written when it can be', async (t) => {
+test('a failed cache write is harmless, and a later change rewrites the file', async (t) => {
   const directory = t.testdir({ file: '' });
   const blocked = join(directory, 'file', 'endpoints.jsonl');
-  const { memory, tell } = makeMemory(t, blocked);
-  tell(entry('b'));
-  await memory.close();
+  const { cache, report } = makeCache(t, blocked);
+  report(entry('b'));
+  await cache.close();
   await t.rejects(readFile(blocked), { code: 'ENOTDIR' });
   const path = join(directory, 'endpoints.jsonl');
-  const other = makeMemory(t, path);
-  other.tell(entry('b'));
-  await other.memory.close();
+  const other = makeCache(t, path);
+  other.report(entry('b'));
+  await other.cache.close();
   await rm(path);
-  other.tell(entry('c'));
-  await other.memory.close();
-  await t.rejects(readFile(path), { code: 'ENOENT' }, 'a change has nothing to be added to');
-  other.tell(entry('d'));
-  await other.memory.close();
+  other.report(entry('c'));
+  await other.cache.close();
+  await t.rejects(readFile(path), { code: 'ENOENT' }, 'an append does not recreate the file');
+  other.report(entry('d'));
+  await other.cache.close();
   t.same(await nextShows(t, path), [entry('b'), entry('c'), entry('d')]);
 });

@@ -30,7 +30,7 @@ function task(node: string, changes: Readonly<Record<string, Json>> = {}): Visib
   return { node, key: KEY, value: { ...TASK, ...changes } };
 }
 
-/** A view that was told of `entries` one after the other. */
+/** Creates an endpoint index and applies `entries` to it one by one. */
 function viewOf(
   entries: readonly VisibleEntry[],
   self: string,
@@ -56,7 +56,7 @@ function placedEndpoints(
   return [...viewOf(entries, self, suspects).endpoints()];
 }
 
-test('vteps() gives the other nodes in the order they are known', (t) => {
+test('vteps() yields the peers in the order in which they became known', (t) => {
   const entries = [vtep('b', '192.0.2.2'), vtep('self', '192.0.2.1'), vtep('c', '192.0.2.3', 4790)];
   t.same(vtepRecords(entries, 'self'), [
     { node: 'b', address: parseIpv4('192.0.2.2'), port: 4789 },
@@ -65,7 +65,7 @@ test('vteps() gives the other nodes in the order they are known', (t) => {
   t.end();
 });
 
-test('a VTEP tells the name of its machine, if that is one', (t) => {
+test('a VTEP announcement keeps its host name only if the name is valid', (t) => {
   const named = (hostname: Json): Json => ({ address: '192.0.2.2', port: 4789, hostname });
   for (const [given, shown] of [
     ['host2.example', 'host2.example'],
@@ -75,7 +75,7 @@ test('a VTEP tells the name of its machine, if that is one', (t) => {
     [7, undefined],
   ] as const) {
     const [record] = vtepRecords([{ node: 'b', key: VTEP_KEY, value: named(given) }], 'self');
-    t.equal(record?.port, 4789, 'the rest counts, whatever the name is');
+    t.equal(record?.port, 4789, 'an invalid host name does not invalidate the VTEP');
     t.equal(record?.hostname, shown, JSON.stringify(given));
   }
   t.end();
@@ -84,29 +84,29 @@ test('a VTEP tells the name of its machine, if that is one', (t) => {
 const RECORD = { ...TASK, address: parseIpv4('10.0.1.5'), mac: parseMac('02:42:0a:00:01:05') };
 const VTEP_B = { address: parseIpv4('192.0.2.2'), port: 4789 };
 const VTEP_V6 = { address: parseIpv6('fd00:f::2'), port: 4789 };
-const NOBODY: ReadonlySet<string> = new Set();
+const NO_SUSPECTS: ReadonlySet<string> = new Set();
 
 for (const [name, entries, suspects, expected] of [
   [
-    'an own task is at no VTEP',
+    'a local task has no VTEP',
     [task('self'), vtep('self', '192.0.2.1')],
-    NOBODY,
+    NO_SUSPECTS,
     [{ record: RECORD }],
   ],
   [
-    'another node’s task is behind its VTEP, told before or after it',
+    'a remote task gets its node’s VTEP, even if the VTEP is announced later',
     [task('b'), vtep('b', '192.0.2.2')],
-    NOBODY,
+    NO_SUSPECTS,
     [{ record: RECORD, vtep: VTEP_B, suspect: false }],
   ],
   [
-    'an underlay and a task of IPv6, in whatever form they are told',
+    'IPv6 addresses of a VTEP and a task are canonicalized',
     [task('b', { address6: 'FD00:1:0::5' }), vtep('b', 'fd00:f:0::2')],
-    NOBODY,
+    NO_SUSPECTS,
     [{ record: { ...RECORD, address6: parseIpv6('fd00:1::5') }, vtep: VTEP_V6, suspect: false }],
   ],
   [
-    'a node that does not answer is a suspect',
+    'a task on a suspect node is marked as suspect',
     [vtep('b', '192.0.2.2'), task('b')],
     new Set(['b']),
     [{ record: RECORD, vtep: VTEP_B, suspect: true }],
@@ -120,10 +120,15 @@ for (const [name, entries, suspects, expected] of [
   [
     'a task of a node without VTEP cannot be reached',
     [task('c'), vtep('b', '192.0.2.2')],
-    NOBODY,
+    NO_SUSPECTS,
     [],
   ],
-  ['what cannot be read is skipped', [vtep('b', '192.0.2.2'), task('b', { mac: 'x' })], NOBODY, []],
+  [
+    'an invalid entry is skipped',
+    [vtep('b', '192.0.2.2'), task('b', { mac: 'x' })],
+    NO_SUSPECTS,
+    [],
+  ],
 ] as const) {
   test(`endpoints(): ${name}`, (t) => {
     t.strictSame(placedEndpoints(entries, 'self', suspects), expected);
@@ -131,7 +136,7 @@ for (const [name, entries, suspects, expected] of [
   });
 }
 
-test('announcements that are none are refused whole', (t) => {
+test('invalid VTEP and endpoint announcements are rejected entirely', (t) => {
   for (const value of [
     null,
     7,
@@ -168,7 +173,7 @@ test('announcements that are none are refused whole', (t) => {
   t.end();
 });
 
-test('what is read from an announcement is written so that it reads the same', (t) => {
+test('announcements survive a round trip through writing and reading', (t) => {
   const record = fc.record(
     {
       networkId: fc.string(),
@@ -216,7 +221,7 @@ test('what is read from an announcement is written so that it reads the same', (
   t.end();
 });
 
-test('endpoints are counted by service and state, if they can be reached', (t) => {
+test('reachable endpoints are counted by service and state', (t) => {
   const view = viewOf(
     [
       vtep('b', '192.0.2.2'),
@@ -235,7 +240,7 @@ test('endpoints are counted by service and state, if they can be reached', (t) =
   t.same(
     Array.from(view.announced(), ({ by, key }) => `${by.node} ${key}`),
     [`b ${KEY}`, 'b another', 'b a third', `self ${KEY}`, `c ${KEY}`],
-    'all are announced, whether they can be reached or not',
+    'announced() includes unreachable endpoints',
   );
   t.end();
 });
@@ -244,13 +249,13 @@ function isUndefinedOr<Value>(value: Value | undefined, is: (value: Value) => bo
   return value === undefined || is(value);
 }
 
-/** Whether an address is in the one form of its kind. */
+/** Checks whether an address is in its canonical form. */
 function isCanonical(address: Ip): boolean {
   return parseIp(formatIp(address)) === address;
 }
 
-test('no JSON from the network makes the view throw', (t) => {
-  // Half of the values are near misses: a good record with one field replaced.
+test('the endpoint index never throws on arbitrary JSON from the network', (t) => {
+  // Half of the values are near misses: valid records with one field replaced.
   const nearMiss = fc
     .tuple(
       fc.constantFrom(...Object.keys(TASK), 'address6', 'port'),

@@ -8,9 +8,11 @@ import { GossipKeys } from '../../../src/node/tables/node-gossip.ts';
 
 const KEY_A = { id: 'aaaaaaaaaa', key: Buffer.alloc(16, 1).toString('base64') };
 const KEY_B = { id: 'bbbbbbbbbb', key: Buffer.alloc(32, 2).toString('base64') };
-const TOLD: GossipKeysAssignment = { mode: 'strict', keys: [KEY_B, KEY_A] };
+const ASSIGNED: GossipKeysAssignment = { mode: 'strict', keys: [KEY_B, KEY_A] };
 
-/** Keys in a file, and what gossip was made to use. */
+/**
+ * Creates a keyring backed by the file at `path`, and records the keys that it installs in gossip.
+ */
 function make(path: string, log: Log = SILENT_LOG) {
   const applied: (readonly [string, boolean, boolean])[] = [];
   const file = new GossipKeyFile(path);
@@ -25,13 +27,13 @@ function make(path: string, log: Log = SILENT_LOG) {
   return { keys, file, applied };
 }
 
-test('keys are used, kept for the next agent, and only their owner may read them', async (t) => {
+test('gossip keys are installed and saved for the next agent in a file with mode 0600', async (t) => {
   const path = join(t.testdir(), 'state', 'gossip-keys.json');
   const { keys, applied } = make(path);
   await keys.recall();
   t.same([keys.count, keys.isStrict, keys.report], [0, false, { mode: 'accept', ids: [] }]);
-  t.equal(await keys.take(TOLD), true);
-  t.equal(await keys.take(structuredClone(TOLD)), false, 'nothing new');
+  t.equal(await keys.take(ASSIGNED), true);
+  t.equal(await keys.take(structuredClone(ASSIGNED)), false, 'nothing new');
   t.same(applied, [[`${KEY_B.key},${KEY_A.key}`, true, true]]);
   t.same(keys.report, { mode: 'strict', ids: [KEY_B.id, KEY_A.id] });
   t.equal((await stat(path)).mode & 0o777, 0o600);
@@ -44,7 +46,7 @@ test('keys are used, kept for the next agent, and only their owner may read them
   t.same(await readdir(join(path, '..')), []);
 });
 
-test('each mode seals and refuses what it should', async (t) => {
+test('each gossip key mode sets the matching encryption and strictness flags', async (t) => {
   const { keys, applied } = make(join(t.testdir(), 'keys.json'));
   for (const mode of ['accept', 'seal', 'strict'] as const) {
     await keys.take({ mode, keys: [KEY_A] });
@@ -56,7 +58,7 @@ test('each mode seals and refuses what it should', async (t) => {
   ]);
 });
 
-test('a disk that takes nothing keeps no key from being used, and no log from being without it', async (t) => {
+test('gossip keys are used even if saving fails, and never appear in the log', async (t) => {
   const lines: string[] = [];
   const note = (fields: object, message: string): void => {
     lines.push(JSON.stringify([fields, message]));
@@ -65,18 +67,18 @@ test('a disk that takes nothing keeps no key from being used, and no log from be
   const path = join(t.testdir(), 'keys.json');
   await mkdir(`${path}.new`);
   const { keys, applied } = make(path, log);
-  t.equal(await keys.take(TOLD), true);
+  t.equal(await keys.take(ASSIGNED), true);
   t.equal(applied.length, 1);
   t.same(keys.report.ids, [KEY_B.id, KEY_A.id]);
-  t.match(lines[0], /gossip keys cannot be kept on disk/);
-  for (const { key } of TOLD.keys) t.notOk(lines.join().includes(key));
+  t.match(lines[0], /cannot save the gossip keys/);
+  for (const { key } of ASSIGNED.keys) t.notOk(lines.join().includes(key));
 });
 
-test('a damaged file is refused with what is wrong and what to do, and without its keys', async (t) => {
+test('a damaged key file is rejected with the cause and a remedy, without revealing keys', async (t) => {
   const path = join(t.testdir(), 'gossip-keys.json');
   const { keys } = make(path);
   for (const [value, field] of [
-    [{ ...TOLD, mode: 'open' }, 'mode'],
+    [{ ...ASSIGNED, mode: 'open' }, 'mode'],
     [{ mode: 'strict' }, 'keys'],
     [{ mode: 'strict', keys: [{ ...KEY_A, key: '?' }] }, 'keys.0.key'],
     [{ mode: 'strict', keys: [KEY_B, { ...KEY_A, key: 'AAAA' }] }, 'keys.1.key'],
@@ -88,5 +90,5 @@ test('a damaged file is refused with what is wrong and what to do, and without i
     t.match(refusal, /; remove it \(rm .*\) and start the agent: a manager sends the keys again$/);
     t.notOk(refusal.includes(KEY_A.key));
   }
-  t.ok(await readFile(path, 'utf8'), 'it is left as it is');
+  t.ok(await readFile(path, 'utf8'), 'the damaged file is left in place');
 });

@@ -13,18 +13,21 @@ interface Task {
   readonly run: () => void;
 }
 
-/** A monitor in virtual time, whose probes come back if their size fits `carries`. */
+/**
+ * Path monitor in virtual time. A probe gets a reply if its size fits the path's entry in
+ * `carries`.
+ */
 class World {
   readonly monitor: PathMonitor;
   nowMs = 1_000;
-  /** What passes to each VTEP; nothing is answered by those that are not in it. */
+  /** Actual path MTU of each VTEP. A VTEP without an entry never replies. */
   readonly carries = new Map<Ip, number>();
-  /** What the packet thread was told, last. */
+  /** Path MTUs last sent to the packet thread, keyed by VTEP address. */
   readonly mtus = new Map<string, number>();
   readonly probes: { readonly atMs: number; readonly to: string; readonly bytes: number }[] = [];
-  /** VTEPs to which datagrams are sent all the time. */
+  /** VTEPs that receive continuous traffic. */
   readonly busy = new Set<Ip>();
-  /** Number of timers and answers that have woken the monitor. */
+  /** Number of timers and probe replies that have woken the monitor. */
   wakeUps = 0;
   #tasks: Task[] = [];
 
@@ -50,7 +53,7 @@ class World {
     );
   }
 
-  /** Timers that are set. */
+  /** Number of pending timers. */
   get timers(): number {
     return this.#tasks.length;
   }
@@ -89,7 +92,7 @@ class World {
         this.monitor.hear({ ...reply, rttUs: RTT_MS * 1000 }),
       );
     } else {
-      throw new Error(`Nobody asked for ${command.kind}`);
+      throw new Error(`Unexpected command ${command.kind}`);
     }
   }
 }
@@ -98,12 +101,12 @@ function vtep(last: number): Vtep {
   return { node: `node${last}`, address: parseIpv4(`192.0.2.${last}`), port: 4789 };
 }
 
-test('PathMonitor tells the packet thread what each path carries', (t) => {
+test("PathMonitor sends each path's MTU to the packet thread", (t) => {
   const world = new World();
   const [wide, narrow, mute] = [vtep(1), vtep(2), vtep(3)] as const;
   world.carries.set(wide.address, 1500).set(narrow.address, 1400);
   world.monitor.follow([wide, narrow, mute]);
-  t.same([...world.mtus.values()], [1500, 1500, 1500], 'the link is believed at first');
+  t.same([...world.mtus.values()], [1500, 1500, 1500], 'the link MTU is assumed at first');
   world.run(60_000);
   t.same(
     world.monitor.reports().map(({ state, mtuBytes, lossRatio }) => [state, mtuBytes, lossRatio]),
@@ -124,16 +127,16 @@ test('PathMonitor tells the packet thread what each path carries', (t) => {
   t.end();
 });
 
-test('PathMonitor follows who comes, leaves and returns', (t) => {
+test('PathMonitor tracks peers that join, leave and return', (t) => {
   const world = new World();
   world.carries.set(vtep(1).address, 1400);
   world.monitor.follow([vtep(1)]);
   world.run(60_000);
   world.monitor.follow([vtep(1), vtep(2)]);
-  t.equal(world.monitor.reports()[0]?.mtuBytes, 1400, 'what was found stays');
+  t.equal(world.monitor.reports()[0]?.mtuBytes, 1400, 'a known path keeps its MTU');
   world.monitor.follow([{ ...vtep(1), port: 4790 }]);
-  t.equal(world.monitor.reports()[0]?.state, 'unanswered', 'at another port it is another VTEP');
-  t.equal(world.mtus.get('192.0.2.1'), 1500, 'of which nothing is known');
+  t.equal(world.monitor.reports()[0]?.state, 'unanswered', 'a different port counts as a new VTEP');
+  t.equal(world.mtus.get('192.0.2.1'), 1500, 'the new VTEP starts with the link MTU');
   world.monitor.follow([]);
   world.probes.length = 0;
   world.run(60_000);
@@ -142,7 +145,7 @@ test('PathMonitor follows who comes, leaves and returns', (t) => {
   t.end();
 });
 
-test('PathMonitor shrinks a path at once when the kernel says how far', (t) => {
+test("PathMonitor lowers a path's MTU immediately when the kernel reports a limit", (t) => {
   const world = new World();
   world.carries.set(vtep(1).address, 1500);
   world.monitor.follow([vtep(1)]);
@@ -150,11 +153,11 @@ test('PathMonitor shrinks a path at once when the kernel says how far', (t) => {
   world.monitor.hear({ kind: 'pathTooBig', to: vtep(1).address, limitBytes: 1380 });
   t.equal(world.mtus.get('192.0.2.1'), 1380);
   world.monitor.hear({ kind: 'pathTooBig', to: parseIpv6('fd00::9'), limitBytes: 1380 });
-  t.equal(world.monitor.reports().length, 1, 'of strangers nothing is kept');
+  t.equal(world.monitor.reports().length, 1, 'events for unknown VTEPs are ignored');
   t.end();
 });
 
-test('a thousand peers are probed in turns', (t) => {
+test('probes to a thousand peers are rate-limited', (t) => {
   const world = new World();
   const vteps = Array.from({ length: 1000 }, (_, index) => ({
     node: `node${index}`,
@@ -175,7 +178,7 @@ test('a thousand peers are probed in turns', (t) => {
   t.end();
 });
 
-test('a closed PathMonitor is silent', (t) => {
+test('a closed PathMonitor sends no probes and keeps no timers', (t) => {
   const world = new World();
   world.monitor.follow([vtep(1)]);
   world.monitor.close();
@@ -187,7 +190,7 @@ test('a closed PathMonitor is silent', (t) => {
   t.end();
 });
 
-/** Makes a world in which the paths to `count` peers are confirmed. */
+/** Creates a simulation in which the paths to `count` peers are already confirmed. */
 function settledWorld(count: number): World {
   const world = new World();
   const vteps = Array.from({ length: count }, (_, index) => vtep(index + 1));
@@ -199,7 +202,7 @@ function settledWorld(count: number): World {
   return world;
 }
 
-test('idle paths cost the same whatever their number, and each has its turn', (t) => {
+test('probing idle paths costs the same for any number of peers, and covers every path', (t) => {
   for (const count of [2, 59, 200]) {
     const world = settledWorld(count);
     world.run(900_000);
@@ -209,7 +212,7 @@ test('idle paths cost the same whatever their number, and each has its turn', (t
   t.end();
 });
 
-test('a path that carries traffic does not wait for the idle ones', (t) => {
+test('a path that carries traffic is probed without waiting for idle paths', (t) => {
   const world = settledWorld(200);
   const { address } = vtep(150);
   world.carries.set(address, 1400);
@@ -223,7 +226,7 @@ test('a path that carries traffic does not wait for the idle ones', (t) => {
   t.end();
 });
 
-test('an idle path that breaks shows its loss', (t) => {
+test('an idle path that breaks is reported as lossy', (t) => {
   const world = settledWorld(59);
   world.carries.delete(vtep(1).address);
   world.run(240_000);
@@ -235,7 +238,7 @@ test('an idle path that breaks shows its loss', (t) => {
   t.end();
 });
 
-test('a host that replaces another at the same address gets a path of its own', (t) => {
+test('a node that replaces another node at the same address gets fresh path statistics', (t) => {
   const world = settledWorld(1);
   world.carries.clear();
   world.run(30_000);

@@ -8,13 +8,13 @@ function peersAt(...addresses: readonly string[]) {
   return addresses.map((address) => ({ address: parseIp(address) }));
 }
 
-/** Addresses and their slots, as `192.0.2.1=1`. */
+/** Allocates slots for the given addresses and returns them in the form `192.0.2.1=1`. */
 function placed(slots: PeerSlots, ...addresses: readonly string[]): string[] {
   const peers = slots.place(peersAt(...addresses));
   return peers.map(({ address, slot }) => `${formatIp(address)}=${slot}`);
 }
 
-test('each peer keeps a slot of its own, also while it is away', (t) => {
+test('each peer keeps its own counter slot, even while it is absent', (t) => {
   const counters = new PeerCounters();
   const slots = new PeerSlots(counters);
   t.same(placed(slots, '192.0.2.1', 'fd00::2'), ['192.0.2.1=1', 'fd00::2=2']);
@@ -22,29 +22,37 @@ test('each peer keeps a slot of its own, also while it is away', (t) => {
   t.same(placed(slots, 'fd00::2', '192.0.2.3'), ['fd00::2=2', '192.0.2.3=3']);
   t.same(placed(slots, '192.0.2.1'), ['192.0.2.1=1']);
   t.equal(counters.read(1)['datagrams-in'], 7);
-  t.equal(slots.slotOf(parseIp('192.0.2.9')), SLOT_OF_OTHERS, 'a stranger has none');
+  t.equal(
+    slots.slotOf(parseIp('192.0.2.9')),
+    SLOT_OF_OTHERS,
+    'an unknown peer gets the shared slot',
+  );
   t.end();
 });
 
-test('when all slots are taken, the peer that went first makes room', (t) => {
+test('when all counter slots are taken, the peer that left first is evicted', (t) => {
   const counters = new PeerCounters();
   const slots = new PeerSlots(counters);
   const all = Array.from({ length: PEER_SLOTS - 1 }, (_, index) => formatIp(0x0a00_0000 + index));
   t.equal(new Set(placed(slots, ...all)).size, PEER_SLOTS - 1);
   t.same(placed(slots, ...all, '192.0.2.1').at(-1), `192.0.2.1=${SLOT_OF_OTHERS}`, 'none is free');
   const [first = '', second = '', ...rest] = all;
-  placed(slots, first, ...rest); // the second one goes
-  placed(slots, ...rest); // then the first one
+  placed(slots, first, ...rest); // The second peer leaves.
+  placed(slots, ...rest); // Then the first peer leaves.
   for (const slot of [1, 2]) counters.add(slot, 0, 7);
   t.same(placed(slots, ...rest, '192.0.2.1').at(-1), '192.0.2.1=2');
-  t.equal(counters.read(2)['datagrams-in'], 0, 'it starts at zero');
+  t.equal(counters.read(2)['datagrams-in'], 0, 'a reused slot starts at zero');
   t.equal(counters.read(1)['datagrams-in'], 7);
   t.equal(slots.slotOf(parseIp(second)), SLOT_OF_OTHERS);
-  t.same(placed(slots, ...rest, '192.0.2.1', first).at(-1), `${first}=1`, 'back in its own');
+  t.same(
+    placed(slots, ...rest, '192.0.2.1', first).at(-1),
+    `${first}=1`,
+    'a returning peer gets its old slot',
+  );
   t.end();
 });
 
-test('peerReports() names the peers that are counted apart', (t) => {
+test('peerReports() lists the peers that have their own counter slot', (t) => {
   const counters = new PeerCounters();
   for (const index of [0, 1, 2, 3, 4, 5]) counters.add(2, index, 10 + index);
   const peer = { port: 4789 };

@@ -1,5 +1,5 @@
-// Nodes that die and return, from gossip's packets to the data plane's tables, against tables that are made
-// anew from what gossip shows.
+// Simulation of nodes that die and return, from gossip packets through to the forwarding tables.
+// Compares the tables with a full rebuild from the endpoint table.
 import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { test } from 'tap';
@@ -20,9 +20,9 @@ const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const SELF = 'n0';
 const OTHERS = ['n1', 'n2', 'n3'];
 const LIVES = 12;
-/** Of virtual time, after which the data plane must have caught up. */
+/** Interval of virtual time after which the data plane must have caught up. */
 const STEP_MS = 50;
-/** From too short to be missed to long forgotten by the members. */
+/** Downtimes, from too short to be detected to long enough for the members to forget the node. */
 const AWAY_MS = [500, 5_000, 20_000, 30_000, 60_000];
 const MANAGER = {
   networks: [
@@ -40,7 +40,7 @@ const MANAGER = {
   ],
 };
 
-/** A data plane that holds what it is told, a moment later. */
+/** Fake data plane that stores its commands after a short asynchronous delay. */
 class Plane {
   readonly isServing = true;
   readonly #held = new Map<string, string>();
@@ -80,20 +80,23 @@ function keyOf(command: DataPlaneCommand): string {
   }
 }
 
-/** What a node announces in one of its lives: mostly the same as before. */
+/**
+ * Announces a node's VTEP and task after a start. Most restarts announce the same entries as
+ * before.
+ */
 function announce(sim: GossipSim, name: string, life: number): void {
   const { table } = sim.get(name).gossip;
   const host = Number(name.slice(1));
   const set = (key: string, value: Json): void => void table.setLocal(key, value);
   set('vtep', { address: `192.0.2.${host}`, port: life % 5 === 4 ? 4790 : 4789 });
   if (life % 7 === 6) return;
-  if (life % 3 === 2) sim.run(300); // the task is taken over after gossip has begun
+  if (life % 3 === 2) sim.run(300); // The task is restored after gossip has started.
   const taskId = life % 4 === 3 ? `${name}-${life}` : name;
   set(`endpoint/blue/10.0.1.${host}`, { ...TASK, address: `10.0.1.${host}`, taskId });
   sim.announce(name);
 }
 
-/** The tables of `SELF`, made anew. */
+/** Rebuilds the expected forwarding tables of `SELF` from scratch. */
 function expected(sim: GossipSim): string[] {
   const { gossip } = sim.get(SELF);
   const visible = [...gossip.table.visible()];
@@ -107,18 +110,18 @@ function expected(sim: GossipSim): string[] {
   return Array.from(tables.values(), (command) => JSON.stringify(command)).sort();
 }
 
-test('the data plane goes by what gossip shows, however nodes die and return', async (t) => {
+test('the forwarding tables match the endpoint table while nodes die and return', async (t) => {
   const plane = new Plane();
   const view = new EndpointIndex(SELF);
   const desired = new DesiredTables(view, (vteps) => vteps.map((vtep) => ({ ...vtep, slot: 0 })));
   const sync = new TableSync(plane, SILENT_LOG, () => desired.changes());
   const file = join(t.testdir(), 'endpoints.jsonl');
-  const remembered = new EndpointCache(view, SELF, file, () => {});
-  t.teardown(() => remembered.close());
+  const cache = new EndpointCache(view, SELF, file, () => {});
+  t.teardown(() => cache.close());
   const returned: string[] = [];
-  const hear = (event: GossipEvent): void => {
-    if (event.kind === 'member') remembered.setMember(event.member.name, event.member.state);
-    else if (event.kind === 'endpoints') remembered.change(event);
+  const handle = (event: GossipEvent): void => {
+    if (event.kind === 'member') cache.setMember(event.member.name, event.member.state);
+    else if (event.kind === 'endpoints') cache.change(event);
     else return;
     if (event.kind === 'member' && event.change === 'returned') returned.push(event.member.name);
     void sync.sync();
@@ -127,7 +130,7 @@ test('the data plane goes by what gossip shows, however nodes die and return', a
     seed: SEED,
     loss: 0.05,
     compression: false,
-    onEvent: ({ name }, event) => name === SELF && hear(event),
+    onEvent: ({ name }, event) => name === SELF && handle(event),
   });
   desired.define({ ...MANAGER, taskPorts: [] });
   await sync.sync();

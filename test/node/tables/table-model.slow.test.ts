@@ -1,4 +1,5 @@
-// Tables that follow changes one by one against tables that are made anew, from everything, for each.
+// Model test that compares incrementally updated forwarding tables with tables rebuilt from scratch
+// after each change.
 import { deepEqual } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
@@ -8,7 +9,7 @@ import type { ServiceAssignment } from '../../../src/manager/protocol/session-pr
 import { DesiredTables } from '../../../src/node/tables/desired-tables.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import type { TableSources } from '../../../src/node/tables/table-definitions.ts';
-import { GossipModel, type GossipStep, gossipSteps, tellView } from '../gossip-steps.ts';
+import { applyStep, GossipModel, type GossipStep, gossipSteps } from '../gossip-steps.ts';
 import { placedEndpoints, vtepRecords } from '../slow/gossip-view.ts';
 import { desiredTables, type DesiredTables as SlowTables, tableChanges } from '../slow/tables.ts';
 
@@ -97,19 +98,19 @@ const services = fc
       ),
     ),
   );
-/** Lists that a change of assignments leaves as they are. */
+/** Generator that picks the assignment lists which a step leaves unchanged. */
 const kept = fc.subarray<keyof Definition>(['networks', 'services']);
 const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 15, arbitrary: gossipSteps({ node, vtep, endpoint, garbage, endpointKeys }) },
   { weight: 5, arbitrary: fc.record({ kind: fc.constant('define'), networks, services, kept }) },
 );
 
-/** The slot of a VTEP: any number will do that follows from its address. */
+/** Gives each VTEP a counter slot. Any number derived from the address is good enough here. */
 function placed<Vtep extends { readonly address: unknown }>(vteps: readonly Vtep[]) {
   return vteps.map((one) => ({ ...one, slot: String(one.address).length }));
 }
 
-/** The tables of all that was told, made anew. */
+/** Rebuilds the forwarding tables from scratch with the reference implementation. */
 function slowTables(gossip: GossipModel, defined: Definition): SlowTables {
   const visible = gossip.visible();
   return desiredTables({
@@ -119,7 +120,7 @@ function slowTables(gossip: GossipModel, defined: Definition): SlowTables {
   });
 }
 
-/** What commands about one thing have in common, and where they stand in a step. */
+/** Returns the position that a command's kind must have within an update. */
 function rankOf({ kind }: DataPlaneCommand): number {
   const order = [
     ...['removeService', 'removeEndpoint', 'removeVtep', 'removeNetwork'],
@@ -132,7 +133,7 @@ function texts(commands: Iterable<DataPlaneCommand>): string[] {
   return Array.from(commands, (command) => JSON.stringify(command)).sort();
 }
 
-test('after each change the tables are those of a rebuild, and the commands those that it takes', (t) => {
+test('incremental table updates emit exactly the commands that a full rebuild requires', (t) => {
   let changes = 0;
   const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
   fc.assert(
@@ -150,10 +151,10 @@ test('after each change the tables are those of a rebuild, and the commands thos
           };
           tables.define({ ...defined, taskPorts: [] });
         } else {
-          tellView(view, one, gossip.keysOf(one.node));
+          applyStep(view, one, gossip.keysOf(one.node));
           gossip.take(one);
         }
-        // Changes that come while others are applied make one step.
+        // Skip some comparisons, so that several changes are coalesced into one update.
         if (!isLooked && index < taken.length - 1) continue;
         const desired = slowTables(gossip, defined);
         const commands = tables.changes();
@@ -169,6 +170,6 @@ test('after each change the tables are those of a rebuild, and the commands thos
     }),
     { numRuns: 2_000 },
   );
-  t.ok(changes > 1_000, 'there was something to compare');
+  t.ok(changes > 1_000, 'the generated steps produced enough changes');
   t.end();
 });

@@ -4,7 +4,7 @@ import { type Log, SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { batches, TableSync } from '../../../src/node/tables/node-tables.ts';
 
-/** A command that is told from others by its VNI. */
+/** Creates a command that the tests can identify by its VNI. */
 function removal(vni: number): DataPlaneCommand {
   return { kind: 'removeNetwork', vni };
 }
@@ -21,7 +21,10 @@ function service(backends: number): DataPlaneCommand {
   };
 }
 
-/** A data plane that refuses some commands, and answers when the test says so. */
+/**
+ * Fake data plane that rejects some commands, and can delay its acknowledgments until the test
+ * releases them.
+ */
 class Plane {
   readonly batches: number[][] = [];
   readonly notices: (readonly DataPlaneCommand[])[] = [];
@@ -52,14 +55,14 @@ class Plane {
   isQuick = true;
   isServing = true;
 
-  /** Lets what waits, and all that comes, be applied. */
+  /** Releases the pending batch, and acknowledges all later batches immediately. */
   answer(): void {
     this.isQuick = true;
     this.#answer?.();
   }
 }
 
-test('small changes need no answer, until a caller waits for their effect', async (t) => {
+test('small table changes need no acknowledgment until a caller waits for their effect', async (t) => {
   const plane = new Plane();
   const next = [1];
   const sync = new TableSync(plane, SILENT_LOG, () => next.splice(0).map(removal));
@@ -68,10 +71,10 @@ test('small changes need no answer, until a caller waits for their effect', asyn
   t.same([plane.notices.map(vnis), plane.batches], [[[1]], []]);
   await sync.sync();
   await sync.sync();
-  t.same(plane.batches, [[]], 'one answer confirms the earlier changes');
+  t.same(plane.batches, [[]], 'one acknowledgment confirms the earlier changes');
 });
 
-test('changes without an answer cost a packet thread one batch at most', async (t) => {
+test('unacknowledged table changes cost a packet thread at most one batch', async (t) => {
   const plane = new Plane();
   plane.isQuick = false;
   const sync = new TableSync(plane, SILENT_LOG, () => [service(100)]);
@@ -79,10 +82,14 @@ test('changes without an answer cost a packet thread one batch at most', async (
   t.same([plane.notices.length, plane.batches.length], [3, 1]);
   plane.answer();
   await Promise.all(sent);
-  t.same([plane.notices.length, plane.batches.length], [3, 2], 'the others make one step');
+  t.same(
+    [plane.notices.length, plane.batches.length],
+    [3, 2],
+    'the remaining changes form one update',
+  );
 });
 
-test('changes that come while others are applied make one step', async (t) => {
+test('table changes that arrive during an update are coalesced into one further update', async (t) => {
   const plane = new Plane();
   plane.isQuick = false;
   let next: number[] = [1];
@@ -97,11 +104,12 @@ test('changes that come while others are applied make one step', async (t) => {
   await Promise.all([first, second, third]);
   t.same(plane.batches, [[1], [2, 3]]);
   await sync.sync();
-  t.same(plane.batches, [[1], [2, 3]], 'nothing is nothing to apply');
+  t.same(plane.batches, [[1], [2, 3]], 'no batch is sent without changes');
 });
 
-// A node that returns: gossip tells of the member, then of its endpoints, in one turn of the event loop.
-test('a change is applied that comes right after a call that found none', async (t) => {
+// This happens when a node returns: gossip reports the member and then its endpoints in one event
+// loop turn.
+test('a change made right after a sync() that found no changes is applied', async (t) => {
   const plane = new Plane();
   const next: number[] = [];
   const sync = new TableSync(plane, SILENT_LOG, () => next.splice(0).map(removal));
@@ -111,7 +119,7 @@ test('a change is applied that comes right after a call that found none', async 
   t.same(plane.held, [1]);
 });
 
-test('who has called finds its change applied, however close to the end of another it came', async (t) => {
+test('sync() resolves only after its change is applied, even as another update finishes', async (t) => {
   for (let turns = 0; turns < 30; turns++) {
     const plane = new Plane();
     const next = [1];
@@ -125,7 +133,7 @@ test('who has called finds its change applied, however close to the end of anoth
   }
 });
 
-test('one entry that is refused keeps no other from the tables, and is logged', async (t) => {
+test('a rejected table entry is logged and does not block the other entries', async (t) => {
   const plane = new Plane(2, 4);
   const logged: unknown[] = [];
   const log: Log = { ...SILENT_LOG, error: (fields) => logged.push(fields) };
@@ -136,10 +144,10 @@ test('one entry that is refused keeps no other from the tables, and is logged', 
   t.same(logged, [{ refused: 2, error: 'Error: VNI 2 is refused' }]);
   next.push(6);
   await sync.sync();
-  t.same(plane.batches.at(-1), [6], 'what was refused is not tried again');
+  t.same(plane.batches.at(-1), [6], 'rejected entries are not retried');
 });
 
-test('batches are all changes in their order, and none is larger than it must be', (t) => {
+test('batches() keeps all changes in order and fills each batch up to the cost limit', (t) => {
   const change = fc.oneof(
     { weight: 20, arbitrary: fc.nat(9_999).map(removal) },
     { weight: 1, arbitrary: fc.nat(1_500).map(service) },

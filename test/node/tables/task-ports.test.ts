@@ -38,7 +38,7 @@ function taskOf(id: string, ...hostPorts: PortAssignment[]): TaskAssignment {
   return { ...TASK, id, name: `web.1.${id}`, hostPorts };
 }
 
-/** A host with four ports to choose from, on some of which something listens. */
+/** Creates a fake host with four dynamic ports. Tests can add listeners and ingress-mode ports. */
 function host() {
   const holders = new Map<PortName, string>();
   const published: PortAssignment[] = [];
@@ -54,27 +54,31 @@ function host() {
   return { ports, holders, published };
 }
 
-test('a task gets the ports that it asks for, once', async (t) => {
+test('a task gets its requested host-mode ports, another task cannot claim the port can claim them', async (t) => {
   const { ports } = host();
-  const asked = [port(8080), port(53, 5353, 'udp')];
-  t.same(await ports.claim(taskOf('t1', ...asked), []), asked);
-  t.same(await ports.claim(taskOf('t1', ...asked), asked), asked, 'repeatable');
+  const requested = [port(8080), port(53, 5353, 'udp')];
+  t.same(await ports.claim(taskOf('t1', ...requested), []), requested);
+  t.same(
+    await ports.claim(taskOf('t1', ...requested), requested),
+    requested,
+    'claim() is idempotent',
+  );
   t.match(ports.all, [
-    { ...asked[0], taskId: 't1', taskName: 'web.1.t1', serviceId: 'web', hasIpv6: false },
-    { ...asked[1] },
+    { ...requested[0], taskId: 't1', taskName: 'web.1.t1', serviceId: 'web', hasIpv6: false },
+    { ...requested[1] },
   ]);
   await t.rejects(
     ports.claim(taskOf('t2', port(81), port(8080)), []),
     { message: 'Cannot publish port 8080/tcp of this host: task web.1.t1 has it' },
-    'and no other task',
+    'another task cannot claim the port',
   );
-  t.equal(ports.all.length, 2, 'which has none of its ports then');
+  t.equal(ports.all.length, 2, 'the refused task holds none of its ports');
   t.equal(ports.release('t2'), false);
   t.equal(ports.release('t1'), true);
   t.same(ports.all, []);
 });
 
-test('what a process holds is refused, until it is free', async (t) => {
+test('a host-mode port that a process holds is refused until it is free', async (t) => {
   const { ports, holders } = host();
   holders.set('tcp/8080', 'nginx (pid 5)');
   const message = 'Cannot publish port 8080/tcp of this host: nginx (pid 5) has it';
@@ -82,21 +86,25 @@ test('what a process holds is refused, until it is free', async (t) => {
   t.same(ports.all, []);
   t.same(ports.refused, [{ protocol: 'tcp', port: 8080, holder: 'nginx (pid 5)' }]);
   holders.set('tcp/8080', 'caddy (pid 6)');
-  await ports.lookAgain();
+  await ports.recheckRefused();
   t.same(ports.refused, [{ protocol: 'tcp', port: 8080, holder: 'caddy (pid 6)' }]);
   t.same(await ports.claim(taskOf('t1', port(8080, 80, 'udp')), []), [port(8080, 80, 'udp')]);
   holders.clear();
-  await ports.lookAgain();
+  await ports.recheckRefused();
   t.same(ports.refused, []);
 });
 
-test('a port that nobody chose is one that nobody has', async (t) => {
+test('a dynamic host-mode port avoids all ports that are in use', async (t) => {
   const { ports, holders, published } = host();
   holders.set('tcp/40000', 'nginx (pid 5)');
   published.push(port(40_001));
   const open = port(0);
   t.same(await ports.claim(taskOf('t1', open), []), [port(40_002)]);
-  t.same(await ports.claim(taskOf('t1', open), [port(40_002)]), [port(40_002)], 'and it stays');
+  t.same(
+    await ports.claim(taskOf('t1', open), [port(40_002)]),
+    [port(40_002)],
+    'the task keeps its allocated port',
+  );
   t.same(await ports.claim(taskOf('t2', open), []), [port(40_003)]);
   const message = /no port from 40000 to 40003 is free/;
   await t.rejects(ports.claim(taskOf('t3', open), []), { message });
@@ -105,17 +113,21 @@ test('a port that nobody chose is one that nobody has', async (t) => {
   t.same(await ports.claim(taskOf('t4', port(0, 53, 'udp')), []), [port(40_003, 53, 'udp')]);
   ports.release('t2');
   const other = [port(40_000, 81)];
-  t.same(await ports.claim(taskOf('t2', open), other), [port(40_003)], 'not one for another port');
+  t.same(
+    await ports.claim(taskOf('t2', open), other),
+    [port(40_003)],
+    'a saved port with a different target port is not reused',
+  );
 });
 
-test('tasks that ask at the same time get different ports', async (t) => {
+test('concurrent claims get different dynamic ports', async (t) => {
   const { ports } = host();
   const ids = ['a', 'b', 'c', 'd'];
   const claimed = await Promise.all(ids.map((id) => ports.claim(taskOf(id, port(0)), [])));
   t.equal(new Set(claimed.flat().map(({ publishedPort }) => publishedPort)).size, 4);
 });
 
-test('each port has addresses of its own', (t) => {
+test('each host-mode port has unique internal IPv4 and IPv6 VIPs', (t) => {
   const name = fc.record({
     protocol: fc.constantFrom('tcp' as const, 'udp' as const),
     publishedPort: fc.integer({ min: 1, max: 65_535 }),
@@ -138,6 +150,6 @@ test('each port has addresses of its own', (t) => {
   const web = { protocol: 'tcp', publishedPort: 8080 } as const;
   t.equal(formatIp(taskPortAddress(web)), '240.86.31.144');
   t.equal(taskPortAddress6(web, subnet6), 'fd12:3456:789a:1:ffff::1f90');
-  t.equal(taskPortAddress6(web, 'fd12:3456::/96'), undefined, 'no room for it');
+  t.equal(taskPortAddress6(web, 'fd12:3456::/96'), undefined, 'a /96 subnet is too small');
   t.end();
 });
