@@ -17,36 +17,41 @@ import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 
-/** The routing tables of a task's further interfaces, in its own namespace: this and the interface's number. */
+/**
+ * Base number of the source routing tables in a task's namespace. Each additional interface uses
+ * this number plus its index.
+ */
 const SOURCE_TABLES = 4789;
 
-/** What {@link Attachments} works with. */
 export interface AttachmentsDeps {
   readonly ports: EndpointPorts;
-  /** The network with this id, as the manager assigned it. */
+  /** Returns the assigned network with this id. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
-  /** MTU of the interfaces on a network: the underlay's less the tunnel's overhead. */
+  /**
+   * Returns the MTU of the interfaces on a network: the underlay MTU minus the encapsulation
+   * overhead.
+   */
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** Resolves when no node sends the task new flows. */
+  /** Drains a task. Resolves when no node sends new flows to the task. */
   readonly drain: (task: TaskAssignment) => Promise<void>;
-  /** Told that an interface which works could not be set up anew. */
+  /** Called when reconfiguring an interface that already works fails. */
   readonly onConfigFailed: (device: string, error: unknown) => void;
-  /** The ports of this host that lead to tasks. */
+  /** Allocator of this host's host-mode ports. */
   readonly hostPorts: HostPorts;
-  /** Whether the task runs already, as after a restart of the agent. */
+  /** Checks whether a task is already running, as after an agent restart. */
   readonly isRunning: (taskId: string) => boolean;
 }
 
-/** An end that a task is to have. */
+/** Endpoint that is assigned to a task, with its owner and addresses. */
 export interface ExpectedAttachment {
   readonly owner: EndpointOwner;
   readonly assigned: AddressAssignment;
 }
 
-/** The ends of this node's tasks on their networks. */
+/** Network attachments of this node's tasks. */
 export class Attachments implements TaskNetwork {
   readonly #deps: AttachmentsDeps;
-  /** By task id. BOUNDED by the tasks of this node. */
+  /** Attached tasks, keyed by task id. BOUNDED by the tasks of this node. */
   readonly #tasks = new Map<string, TaskAssignment>();
 
   constructor(deps: AttachmentsDeps) {
@@ -54,16 +59,17 @@ export class Attachments implements TaskNetwork {
   }
 
   /**
-   * Gives a task its interfaces: `eth0` on its first network, and so on. Repeatable: TAPs that an
-   * earlier agent left in the namespace are taken over. The endpoints are announced as `warm`. Where
-   * there can be no IPv6, a task is on a dual-stack network by IPv4 alone.
+   * Creates a task's interfaces: `eth0` on its first network, and so on. Idempotent: reuses the
+   * TAPs that a previous agent left in the namespace. Announces the endpoints as `warm`, or as
+   * `active` if the task is already running. If IPv6 is unavailable, the task joins a dual-stack
+   * network with IPv4 only.
    *
-   * @param netnsPath - The task's network namespace, under /run/netns; undefined for a container, whose
-   *   engine asks for its interfaces when it starts.
-   * @param kept - The ports of this host that it had under an earlier agent.
-   * @returns those that it has now
-   * @throws {Error} if a network is unknown, an interface cannot be made, or a port is taken; nothing
-   *   stays then
+   * @param netnsPath - Network namespace of the task, under /run/netns. Undefined for a container,
+   *   whose interfaces the engine requests at startup.
+   * @param kept - Host-mode ports that the previous agent allocated to the task.
+   * @returns the task's host-mode ports
+   * @throws {Error} if a network is unknown, an interface cannot be created, or a port is in use.
+   *   Leaves nothing behind in that case.
    */
   async attach(
     task: TaskAssignment,
@@ -90,10 +96,10 @@ export class Attachments implements TaskNetwork {
   }
 
   /**
-   * The task that has an address, for whoever makes its ends: those of containers are made when their
-   * engine asks for them.
+   * Finds the local task to which an address is assigned. The network driver needs this lookup when
+   * the engine requests a container's endpoint.
    *
-   * @returns undefined if no task of this node has it
+   * @returns undefined if no task of this node has the address
    */
   ownerAt(networkId: string, address: Ipv4): ExpectedAttachment | undefined {
     const text = formatIpv4(address);
@@ -107,20 +113,24 @@ export class Attachments implements TaskNetwork {
   }
 
   /**
-   * Announces whether the task takes new flows.
+   * Announces the state of a task's endpoints, which determines whether the task gets new flows.
    *
-   * @param reserve - It does, though `draining`, while no task of its service is active.
+   * @param reserve - True if the `draining` task still gets new flows while its service has no
+   *   active task.
    */
   announceState(taskId: string, state: EndpointState, reserve = false): void {
     this.#deps.ports.announce(taskId, state, reserve);
   }
 
-  /** Resolves when no node sends the task new flows. */
+  /** Drains a task. Resolves when no node sends new flows to the task. */
   async drain(task: TaskAssignment): Promise<void> {
     if (this.#tasks.has(task.id)) await this.#deps.drain(task);
   }
 
-  /** Takes a task off its networks. Does nothing for a task that is on none. */
+  /**
+   * Detaches a task from its networks and releases its ports. Does nothing if the task is not
+   * attached.
+   */
   async detach({ id: taskId }: TaskAssignment): Promise<void> {
     if (!this.#tasks.delete(taskId)) return;
     await this.#deps.hostPorts.release(taskId);
@@ -166,35 +176,39 @@ export class Attachments implements TaskNetwork {
       ...(index === 0 ? { gateway: parseIpv4(network.gateway) } : {}),
       ...(ipv6 && { ipv6 }),
     });
-    const ways = waysOf(network, address, ipv6?.address);
+    const routes = sourceRoutesOf(network, address, ipv6?.address);
     const ready =
       index === 0
         ? configured
-        : configured.then(() => setSourceRoutes(netns, device, SOURCE_TABLES + index, ways));
-    // What is in use already need not wait: this sets what another version may have set otherwise.
+        : configured.then(() => setSourceRoutes(netns, device, SOURCE_TABLES + index, routes));
+    // An inherited interface already works, so do not wait. Reconfiguring only corrects settings
+    // from another agent version.
     if (opened.isKept) ready.catch((error: unknown) => this.#deps.onConfigFailed(device, error));
     else await ready;
   }
 }
 
-/** What is sent by an address on another than the first network, which has the default route, leaves there. */
+/**
+ * Adds source routes, so that packets from an additional network's address leave through that
+ * network. The first network has the default route.
+ */
 async function setSourceRoutes(
   netns: string,
   device: string,
   table: number,
-  ways: readonly { readonly address: Ip; readonly gateway: Ip }[],
+  routes: readonly { readonly address: Ip; readonly gateway: Ip }[],
 ): Promise<void> {
-  for (const way of ways) await setSourceRoute(netns, { device, table, ...way });
+  for (const route of routes) await setSourceRoute(netns, { device, table, ...route });
 }
 
-function waysOf(
+function sourceRoutesOf(
   { gateway, gateway6 }: NetworkAssignment,
   address: Ip,
   address6: Ip | undefined,
 ): { readonly address: Ip; readonly gateway: Ip }[] {
-  const way = { address, gateway: parseIpv4(gateway) };
-  if (address6 === undefined || gateway6 === undefined) return [way];
-  return [way, { address: address6, gateway: parseIpv6(gateway6) }];
+  const route = { address, gateway: parseIpv4(gateway) };
+  if (address6 === undefined || gateway6 === undefined) return [route];
+  return [route, { address: address6, gateway: parseIpv6(gateway6) }];
 }
 
 function ownerOf(task: TaskAssignment): EndpointOwner {
@@ -208,7 +222,9 @@ function ownerOf(task: TaskAssignment): EndpointOwner {
   };
 }
 
-/** The IPv6 side of an interface on `network`; undefined if that has none. */
+/**
+ * Returns the IPv6 settings of an interface on `network`, or undefined if the network has no IPv6.
+ */
 function ipv6Of(
   { subnet6, gateway6 }: NetworkAssignment,
   { address6 }: AddressAssignment,

@@ -3,56 +3,60 @@ import { type EndpointState, hasWeight } from '../tables/announcements.ts';
 import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 /**
- * How long a task whose service has no other that takes flows is kept back for one that is starting. As
- * long as a slow program takes; what does not come up must not keep anything from being stopped.
+ * Timeout for a service's last active task to wait for a starting replacement. Long enough for a
+ * slow program. A replacement that never starts must not block the stop forever.
  */
-const SUCCESSOR_MS_MAX = 15_000;
+const SUCCESSOR_TIMEOUT_MS = 15_000;
 
-/** A task that is to stop. */
+/** Task that is about to stop. */
 export interface LeavingTask {
   readonly id: string;
   readonly serviceId: string;
 }
 
-/** What {@link Draining} works with. */
 export interface DrainingDeps {
   readonly log: Log;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  /** Tells all nodes whether a task takes flows. */
+  /** Announces a task's endpoint state to all nodes. */
   readonly announce: (taskId: string, state: EndpointState, reserve: boolean) => void;
   /**
-   * Resolves when all live nodes, this one included, balance by what this node and `nodes` announce.
+   * Waits until all live nodes, including this node, have applied the announcements of this node
+   * and of `nodes`.
    *
-   * @returns names of those that did not say so in time
+   * @returns the names of the nodes that did not confirm in time
    */
   readonly settled: (nodes: readonly string[]) => Promise<readonly string[]>;
   readonly signal: AbortSignal;
 }
 
 /**
- * Takes flows away from a task before it is stopped. When that is done no node sends it new ones: each has
- * said so. Nodes that do not answer are not waited for longer than gossip does.
+ * Drainer of tasks that are about to stop. A drain completes when every node has confirmed that it
+ * sends the task no new flows. The wait for unresponsive nodes is limited by gossip's confirmation
+ * timeout.
  *
- * While others of its service are starting, its last one goes on: a task that is to leave is a *reserve*
- * at first, which takes flows while no task is active. All nodes have confirmed that before it looks
- * whether there is another one, so of two that are to leave at the same time at most one sees the other
- * as active (Dekker's algorithm), and goes.
+ * A service's last active task keeps serving while its replacements start. The leaving task first
+ * becomes a *reserve*, which gets flows while no task is active. It looks for another active task
+ * only after all nodes have confirmed this state. So if two tasks leave at once, at most one sees
+ * the other as active and stops (Dekker's algorithm).
  */
 export class Draining {
   readonly #deps: DrainingDeps;
-  /** Those that wait for a change of the view. BOUNDED by this node's tasks. */
+  /** Callbacks that wait for a change of the endpoint index. BOUNDED by this node's tasks. */
   readonly #waiting = new Set<() => void>();
 
   constructor(deps: DrainingDeps) {
     this.#deps = deps;
   }
 
-  /** Something in the view has changed. */
+  /** Wakes the drains that wait for a replacement task. Called when the endpoint index changes. */
   viewChanged(): void {
-    for (const look of [...this.#waiting]) look();
+    for (const wake of [...this.#waiting]) wake();
   }
 
-  /** Resolves when nodes send the task no new flows; what they have sent before may be under way. */
+  /**
+   * Drains a task. Resolves when no node sends it new flows, although earlier packets may still be
+   * in flight.
+   */
   async drain(task: LeavingTask): Promise<void> {
     const { announce, settled, log } = this.#deps;
     if (this.#others(task).some(({ state }) => state === 'warm')) {
@@ -60,7 +64,7 @@ export class Draining {
       await settled([]);
       await this.#waitForSuccessor(task);
     }
-    // Who takes over is known everywhere before it is known anywhere that this task takes no more.
+    // All nodes must know the replacement tasks before any node stops sending flows to this task.
     const successors = this.#others(task).filter(({ state }) => state === 'active');
     if (successors.length > 0) await settled([...new Set(successors.map(({ node }) => node))]);
     announce(task.id, 'draining', false);
@@ -71,25 +75,25 @@ export class Draining {
   }
 
   async #waitForSuccessor(task: LeavingTask): Promise<void> {
-    const patience = AbortSignal.any([this.#deps.signal, AbortSignal.timeout(SUCCESSOR_MS_MAX)]);
-    while (!patience.aborted) {
-      // The promise first: what changes from here on is heard.
+    const timeout = AbortSignal.any([this.#deps.signal, AbortSignal.timeout(SUCCESSOR_TIMEOUT_MS)]);
+    while (!timeout.aborted) {
+      // Register the callback before reading the index, so that no change is missed.
       const { promise: changed, resolve } = Promise.withResolvers<void>();
-      const look = (): void => resolve();
-      this.#waiting.add(look);
-      patience.addEventListener('abort', look, { once: true });
+      const wake = (): void => resolve();
+      this.#waiting.add(wake);
+      timeout.addEventListener('abort', wake, { once: true });
       const others = this.#others(task);
       const isWaitedFor =
         others.some(({ state }) => state === 'warm') &&
         others.every(({ state }) => state !== 'active');
       if (isWaitedFor) await changed;
-      this.#waiting.delete(look);
-      patience.removeEventListener('abort', look);
+      this.#waiting.delete(wake);
+      timeout.removeEventListener('abort', wake);
       if (!isWaitedFor) return;
     }
   }
 
-  /** The other tasks of its service that can take over. */
+  /** Returns the other tasks of the same service that could replace a leaving task. */
   #others({ id, serviceId }: LeavingTask): { state: EndpointState; node: string }[] {
     return [...this.#deps.view.ofService(serviceId)].flatMap(({ by, record }) => {
       const mayTakeOver = isReachable(by) && !by.isSuspect && hasWeight(record);

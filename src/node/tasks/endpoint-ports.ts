@@ -16,66 +16,77 @@ import {
   writeEndpointRecord,
 } from '../tables/announcements.ts';
 
-/** What {@link EndpointPorts} works with. */
 export interface EndpointPortsDeps {
   readonly dataPlane: DataPlane;
   readonly opener: TapOpener;
   readonly log: Log;
-  /** Puts an entry into this node's own gossip record, or takes it out (`undefined`). */
+  /**
+   * Sets one of this node's entries in the endpoint table, or deletes the entry if `value` is
+   * undefined.
+   */
   readonly announce: (key: string, value: Json | undefined) => void;
-  /** Gives each port an id that is never used again. */
+  /** Returns a new switch port id. Ids are never reused. */
   readonly nextPortId: () => number;
 }
 
-/** Whose ends on networks they are: a task, or a container that weft did not start. */
+/** Owner of endpoints: a task, or a container that weft did not start. */
 export interface EndpointOwner {
-  /** Id of the task or container, and what operators call it. */
+  /** Id and display name of the task or container. */
   readonly named: Named;
-  /** Empty if it is behind no service. */
+  /** Id of the owner's service. Empty if the owner belongs to no service. */
   readonly serviceId: string;
-  /** What else it is found by on its networks: see {@link EndpointRecord.names}. */
+  /** Additional DNS names of the owner on its networks. See {@link EndpointRecord.names}. */
   readonly names: readonly string[];
-  /** Of new flows of its service, in proportion to the others': see {@link EndpointRecord.weight}. */
+  /** Relative share of the service's new flows. See {@link EndpointRecord.weight}. */
   readonly weight?: number;
-  /** The network that published ports are served on; absent: the first one that was opened. */
+  /**
+   * Network that carries the traffic of published ports. Defaults to the network of the first
+   * opened endpoint.
+   */
   readonly primaryNetworkId?: string;
 }
 
-/** The service that an owner is part of on one of its networks, whoever made it. */
+/**
+ * Membership of a container in a service on one network, regardless of who created the container's
+ * endpoint.
+ */
 export interface Membership {
   readonly serviceId: string;
   readonly networkId: string;
   readonly weight?: number;
-  /** Of an owner that is `active` otherwise. */
+  /** State to announce while the owner itself is `active`. */
   readonly state: EndpointState;
 }
 
-/** One end of an owner on a network. */
+/** Network, addresses and TAP location of one endpoint. */
 export interface EndpointPlace {
   readonly network: NetworkAssignment;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
   readonly mac: Mac;
-  /** Where the TAP is, or is made, and what it is called there. */
+  /** Network namespace in which the TAP exists or is created. `device` is the TAP's name there. */
   readonly netnsPath: string;
   readonly device: string;
-  /** What the TAP is kept as for the next agent, if it may be moved and renamed. */
+  /**
+   * Stable name under which the TAP's descriptors are preserved for the next agent. Needed if the
+   * TAP may be moved or renamed.
+   */
   readonly keptAs?: string;
 }
 
-/** An end that is open. */
+/** Switch port of an open endpoint. */
 export interface OpenedPort {
   readonly portId: number;
-  /** Of its TAP; open as long as the end is. */
+  /** File descriptor of the endpoint's TAP. Stays open until the endpoint is closed. */
   readonly fd: number;
-  /** Whether the last agent had it open, and it stayed so. */
+  /** True if the TAP's descriptors were inherited from the previous agent. */
   readonly isKept: boolean;
-  /** Whether the device has more than one queue. */
+  /** True if the TAP has more than one queue. */
   readonly hasManyQueues: boolean;
 }
 
 interface Port extends EndpointPlace {
-  /** What it is called on its network, besides its owner's names. */
+  /** DNS names of this endpoint on its network, in addition to the owner's names. */
   names: readonly string[];
   readonly portId: number;
   readonly fds: readonly number[];
@@ -83,22 +94,32 @@ interface Port extends EndpointPlace {
 
 interface Entry {
   owner: EndpointOwner;
-  /** Undefined until it is first announced. */
+  /** Announced state of the owner's endpoints. Undefined until the first announcement. */
   state: EndpointState | undefined;
   reserve: boolean;
   /** See {@link EndpointRecord.closedPorts}. */
   closedPorts: readonly PortRange[];
-  /** Stays without ends: they come and go with its container. */
+  /**
+   * True if the entry stays without endpoints, because they come and go with the task's container.
+   */
   isExpected: boolean;
   readonly ports: Port[];
 }
 
-/** The ends of this node on networks, whoever has them: TAPs, switch ports and announcements. */
+/**
+ * Endpoints of this node's tasks and containers, with their TAPs, switch ports and announcements.
+ */
 export class EndpointPorts {
   readonly #deps: EndpointPortsDeps;
-  /** By id of the owner. BOUNDED by the tasks and containers of this node. */
+  /**
+   * Endpoints and state of each owner, keyed by owner id. BOUNDED by this node's tasks and
+   * containers.
+   */
   readonly #entries = new Map<string, Entry>();
-  /** By id of the owner, who may have no ends yet. BOUNDED by the callers: labelled containers. */
+  /**
+   * Service memberships, keyed by the id of an owner that may have no endpoints yet. BOUNDED by the
+   * discovered containers.
+   */
   readonly #memberships = new Map<string, Membership>();
 
   constructor(deps: EndpointPortsDeps) {
@@ -106,8 +127,9 @@ export class EndpointPorts {
   }
 
   /**
-   * Begins to know an owner that has no ends yet, or not all: they are announced as it is, whenever they
-   * come. It is known until all of it is closed.
+   * Registers an owner before all its endpoints exist. Endpoints that are opened later are
+   * announced with the owner's current state. The owner stays registered until {@link close} is
+   * called without a network.
    */
   expect(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id) ?? newEntry(owner);
@@ -116,10 +138,12 @@ export class EndpointPorts {
   }
 
   /**
-   * Opens the TAP of an end, or makes it, and serves it. The end is announced with the owner's next
-   * {@link announce}, or at once if the owner has been announced already.
+   * Opens or creates an endpoint's TAP and adds it to the data plane. Announces the endpoint
+   * immediately if its owner is already announced, and otherwise at the owner's next
+   * {@link announce}.
    *
-   * @throws {Error} if the namespace or the device cannot be opened, or a packet thread refuses the port
+   * @throws {Error} if the namespace or the device cannot be opened, or a packet thread rejects the
+   *   switch port
    */
   async open(owner: EndpointOwner, place: EndpointPlace): Promise<OpenedPort> {
     const { netnsPath, device, keptAs } = place;
@@ -131,11 +155,12 @@ export class EndpointPorts {
   }
 
   /**
-   * Serves an end of an earlier agent whose TAP is kept, wherever that is by now.
+   * Adds a TAP inherited from the previous agent to the data plane, whichever namespace the TAP is
+   * in now.
    *
-   * @param place - With what the TAP is kept as.
-   * @returns undefined if no such TAP is kept
-   * @throws {Error} if a packet thread refuses the port
+   * @param place - Endpoint whose `keptAs` names the preserved descriptors.
+   * @returns undefined if no descriptors were preserved under that name
+   * @throws {Error} if a packet thread rejects the switch port
    */
   async adopt(owner: EndpointOwner, place: EndpointPlace): Promise<OpenedPort | undefined> {
     const { keptAs } = place;
@@ -162,15 +187,15 @@ export class EndpointPorts {
     const entry = this.#entries.get(owner.named.id) ?? newEntry(owner);
     this.#entries.set(owner.named.id, entry);
     entry.ports.push({ ...place, names: [], portId, fds });
-    this.#tell(entry);
+    this.#publish(entry);
     return { portId, fd: fds[0] ?? -1, isKept, hasManyQueues: fds.length > 1 };
   }
 
   /**
-   * Gives the ends of one owner to another one, who is told of from then on as before or, if it had been
-   * announced, as it was. Does nothing if the first one has no ends.
+   * Transfers all endpoints of one owner to another owner. The new owner keeps its announced state,
+   * or inherits the old owner's state if it has none. Does nothing if the old owner is unknown.
    */
-  handOver(fromId: string, owner: EndpointOwner): void {
+  transfer(fromId: string, owner: EndpointOwner): void {
     const from = this.#entries.get(fromId);
     if (from === undefined || fromId === owner.named.id) return;
     this.#entries.delete(fromId);
@@ -178,20 +203,21 @@ export class EndpointPorts {
     this.#entries.set(owner.named.id, entry);
     entry.state ??= from.state;
     entry.ports.push(...from.ports);
-    this.#tell(entry);
+    this.#publish(entry);
   }
 
   /**
-   * Announces whether an owner takes new flows.
+   * Announces the state of an owner's endpoints, which determines whether the owner gets new flows.
    *
-   * @param reserve - It does, though `draining`, while nothing else of its service is active.
+   * @param reserve - True if the `draining` owner still gets new flows while its service has no
+   *   active backend.
    */
   announce(ownerId: string, state: EndpointState, reserve = false): void {
     const entry = this.#entries.get(ownerId);
     if (entry === undefined) return;
     entry.state = state;
     entry.reserve = reserve;
-    this.#tell(entry);
+    this.#publish(entry);
   }
 
   /** Announces the published TCP ports on which an owner does not listen. */
@@ -200,31 +226,40 @@ export class EndpointPorts {
     if (entry === undefined) return;
     if (JSON.stringify(entry.closedPorts) === JSON.stringify(closedPorts)) return;
     entry.closedPorts = closedPorts;
-    this.#tell(entry);
+    this.#publish(entry);
   }
 
-  /** Says what an owner's end is called on its network, besides the owner's own names. */
-  nameEnd(ownerId: string, networkId: string, address: Ipv4, names: readonly string[]): void {
+  /** Sets an endpoint's DNS names on its network, in addition to its owner's names. */
+  setEndpointNames(
+    ownerId: string,
+    networkId: string,
+    address: Ipv4,
+    names: readonly string[],
+  ): void {
     const entry = this.#entries.get(ownerId);
     const port = entry?.ports.find(
       (one) => one.network.id === networkId && one.address === address,
     );
     if (entry === undefined || port === undefined) return;
     port.names = names;
-    this.#tell(entry);
+    this.#publish(entry);
   }
 
-  /** Changes what is said of an owner besides its state. Does nothing for one that has no ends. */
+  /**
+   * Updates an owner's announced description without changing its state. Does nothing if the owner
+   * is unknown.
+   */
   describe(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id);
     if (entry === undefined || JSON.stringify(entry.owner) === JSON.stringify(owner)) return;
     entry.owner = owner;
-    this.#tell(entry);
+    this.#publish(entry);
   }
 
   /**
-   * Makes an owner part of a service on one of its networks, or of none (`undefined`), from now on and
-   * whenever it has an end there. What is described of it besides stays.
+   * Sets an owner's service membership on one network, or removes the membership if it is
+   * undefined. The membership also applies to endpoints opened later on that network. The rest of
+   * the owner's description stays unchanged.
    */
   join(ownerId: string, membership: Membership | undefined): void {
     const known = this.#memberships.get(ownerId);
@@ -232,16 +267,16 @@ export class EndpointPorts {
     if (membership === undefined) this.#memberships.delete(ownerId);
     else this.#memberships.set(ownerId, membership);
     const entry = this.#entries.get(ownerId);
-    if (entry !== undefined) this.#tell(entry);
+    if (entry !== undefined) this.#publish(entry);
   }
 
-  /** Whether an owner has an end, on a certain network if one is given. */
+  /** Checks whether an owner has an endpoint, optionally on a specific network. */
   has(ownerId: string, networkId?: string): boolean {
     const ports = this.#entries.get(ownerId)?.ports ?? [];
     return ports.some(({ network }) => networkId === undefined || network.id === networkId);
   }
 
-  /** All ends, under the names of their owners. */
+  /** Lists the switch ports of all endpoints, with the names of their owners. */
   ports(): NamedPort[] {
     return [...this.#entries.values()].flatMap(({ owner, ports }) =>
       ports.map(({ portId, network, address }) => ({
@@ -254,9 +289,10 @@ export class EndpointPorts {
   }
 
   /**
-   * Takes an owner off one of its networks, or off all of them. The TAPs themselves stay.
+   * Closes an owner's endpoints on one network, or on all networks. Does not delete the TAP
+   * devices.
    *
-   * @param address - Of the end, where it may have several on the network.
+   * @param address - Address that selects one endpoint, if the owner has several on the network.
    */
   async close(ownerId: string, networkId?: string, address?: Ipv4): Promise<void> {
     const entry = this.#entries.get(ownerId);
@@ -268,7 +304,7 @@ export class EndpointPorts {
     entry.ports.splice(0, Infinity, ...entry.ports.filter((port) => !isLeft(port)));
     const staysKnown = entry.isExpected && networkId !== undefined;
     if (entry.ports.length === 0 && !staysKnown) this.#entries.delete(ownerId);
-    else this.#tell(entry);
+    else this.#publish(entry);
     for (const { network, address: gone, portId, fds } of left) {
       this.#deps.announce(endpointKey(network.id, formatIpv4(gone)), undefined);
       await this.#deps.dataPlane.apply([{ kind: 'removePort', id: portId }]);
@@ -276,13 +312,13 @@ export class EndpointPorts {
     }
   }
 
-  /** Closes the descriptors and leaves all else to the next agent. */
+  /** Closes the TAP descriptors, and leaves the interfaces in place for the next agent. */
   letGo(): void {
     for (const { ports } of this.#entries.values()) for (const { fds } of ports) closeTap(fds);
     this.#entries.clear();
   }
 
-  #tell({ owner, state, reserve, closedPorts, ports }: Entry): void {
+  #publish({ owner, state, reserve, closedPorts, ports }: Entry): void {
     if (state === undefined) return;
     const joined = this.#memberships.get(owner.named.id);
     const primaryId = joined?.networkId ?? owner.primaryNetworkId ?? ports[0]?.network.id;

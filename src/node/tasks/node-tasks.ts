@@ -25,7 +25,6 @@ import type { EndpointPorts } from './endpoint-ports.ts';
 import { TaskFlows } from './task-flows.ts';
 import { resolverText } from './task-resolver.ts';
 
-/** What {@link NodeTasks} work with. */
 export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly clock: Clock;
   readonly log: Log;
@@ -33,9 +32,12 @@ export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly tunnels: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly hostPorts: HostPorts;
-  /** Runs tasks as containers; undefined if no engine is to be used. Whose it is closes it. */
+  /**
+   * Runtime for container tasks. Undefined if the agent uses no engine. The caller owns and closes
+   * the runtime.
+   */
   readonly docker: DockerRuntime | undefined;
-  /** Whether this node answers for names. */
+  /** True if this node serves DNS. */
   readonly servesNames: boolean;
   readonly reported: (status: TaskStatusReport) => void;
   readonly failed: StepFailed;
@@ -52,7 +54,7 @@ export interface NodeTasksOptions {
   readonly netnsPrefix: string;
 }
 
-/** The tasks of a node: what they run as, what they are told, their ends on networks, and their flows. */
+/** Tasks of a node, with their runtimes, secrets and configs, network attachments and flows. */
 export class NodeTasks {
   readonly executor: TaskExecutor;
   readonly #deps: NodeTasksDeps;
@@ -86,7 +88,10 @@ export class NodeTasks {
     });
   }
 
-  /** The content of a secret, config or credential by its id; undefined if this node was not told. */
+  /**
+   * Returns the data of a secret, config or credential, or undefined if this node has not received
+   * it.
+   */
   content(id: string): Uint8Array | undefined {
     return this.#contents.get(id);
   }
@@ -97,7 +102,10 @@ export class NodeTasks {
       .some((status) => status.taskId === taskId && status.state === 'running');
   }
 
-  /** The end that a task is to have at an address, for the engine that asks for it; undefined if none is. */
+  /**
+   * Returns the endpoint of the local task to which an address is assigned, if any. Used when the
+   * engine requests an endpoint.
+   */
   expected(networkId: string, address: string): ExpectedEndpoint | undefined {
     const expected = this.#attachments.ownerAt(networkId, parseIpv4(address));
     if (expected === undefined) return undefined;
@@ -111,23 +119,30 @@ export class NodeTasks {
     };
   }
 
-  /** What a task wrote; undefined if this node does not know the task. */
+  /** Returns a task's log output, or undefined if this node does not know the task. */
   logs(taskId: string, options: LogOptions): AsyncIterable<LogRecord> | undefined {
     const isKnown = this.executor.statuses().some((status) => status.taskId === taskId);
     return isKnown ? this.executor.logs(taskId, options) : undefined;
   }
 
-  /** Reads what tasks were told under an earlier agent. Call it first and once. */
+  /**
+   * Loads the secrets and configs that the previous agent saved. Call this method once, before all
+   * others.
+   */
   async recall(): Promise<void> {
     await this.#contents.recall();
   }
 
-  /** Takes over the tasks of an earlier agent. Networks must be known. */
+  /** Restores the previous agent's tasks. Call this method only after the networks are known. */
   async restore(): Promise<void> {
     await this.executor.restore();
   }
 
-  /** Sets the tasks of this node. @param contents - All that is new of what they are told. */
+  /**
+   * Sets the tasks of this node.
+   *
+   * @param contents - Secrets and configs that the node has not received before.
+   */
   async assign(
     tasks: readonly TaskAssignment[],
     contents: readonly ContentAssignment[],
@@ -136,17 +151,17 @@ export class NodeTasks {
     this.executor.assign(tasks);
   }
 
-  /** Something in the view has changed. */
+  /** Wakes the draining tasks. Called when the endpoint index changes. */
   viewChanged(): void {
     this.#flows.viewChanged();
   }
 
-  /** Forgets what tasks were told: this host is in no cluster any more. */
+  /** Deletes all secrets and configs. Called when this host leaves its cluster. */
   async forget(): Promise<void> {
     await this.#contents.take([], new Set());
   }
 
-  /** Lets go of all tasks, which run on. */
+  /** Stops managing the tasks, which keep running for the next agent. */
   async close(): Promise<void> {
     this.executor.close();
     await this.#processes.close();

@@ -5,46 +5,58 @@ import { pause } from '../common/pause.ts';
 import { eligibleBackends } from '../tables/eligible-backends.ts';
 import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
-/** Interval of looks at a starting task. The kernel reports no new listeners. */
-const LOOK_MS = 100;
-/** Maximum interval of looks at a task that takes flows, and still has closed ports. */
-const LOOK_MS_MAX = 5_000;
-/** Timeout of ports that other tasks of the service serve, once the task listens on one of them. */
-const REST_MS = 10_000;
-/** Time after which a task that is waited for is reported: most tasks are ready sooner. */
-const NOTICE_MS = 2_000;
-/** Timeout of a task that listens on none of the ports that are waited for. */
-const FIRST_MS = 60_000;
+/**
+ * Interval between polls of a starting task's listening ports. The kernel reports no event for a
+ * new listener.
+ */
+const POLL_INTERVAL_MS = 100;
+/** Maximum interval between polls of a ready task that still has closed ports. */
+const POLL_INTERVAL_MS_MAX = 5_000;
+/**
+ * Timeout for a task to open all ports that other tasks of its service serve. Starts when the task
+ * listens on the first of these ports.
+ */
+const REMAINING_PORTS_TIMEOUT_MS = 10_000;
+/**
+ * Delay before the closed ports of a task that is not ready are first reported. Most tasks are
+ * ready sooner.
+ */
+const REPORT_DELAY_MS = 2_000;
+/** Timeout after which a task counts as ready, even if it listens on none of its ports. */
+const READY_TIMEOUT_MS = 60_000;
 
-/** The published ports of a task, as far as it listens on them. */
+/** Readiness of a task and of its published ports. */
 export interface Readiness {
-  /** True if the task takes new flows. */
+  /** True if the task may get new flows. */
   readonly isReady: boolean;
-  /** TCP ports without a listener. */
+  /** Published TCP ports on which the task does not listen. */
   readonly closed: readonly number[];
 }
 
-/** The view of one look at a task. */
+/** Result of one poll of a starting task's ports. */
 export interface PortState {
-  /** TCP ports that clients come to. */
+  /** TCP target ports of the task's published ports. */
   readonly ports: readonly number[];
   /** TCP ports on which the task listens. */
   readonly listening: ReadonlySet<number>;
   /** Ports that other tasks of the service serve. */
   readonly served: ReadonlySet<number>;
-  /** Time since the wait began. */
+  /** Time since the readiness check started. */
   readonly waitedMs: number;
-  /** Time since the task was first seen to listen on one of the served ports; 0 if it does not. */
+  /**
+   * Time since the task started listening on any port in `served`. 0 if the task listens on none.
+   */
   readonly partlyMs: number;
 }
 
 /**
- * Decides whether a task takes flows: once it listens at all, and on the ports that other tasks of its service
- * serve. So a service answers on each port as soon as a task listens there, and a task that replaces
- * another one does not take over before it can do the same.
+ * Decides whether a task may get flows. Until a timeout expires, the task must listen on some port,
+ * and on every port that its service's other tasks serve. A new service thus responds as early as
+ * possible, and a replacement task never takes over with fewer ports.
  */
 export function isReady({ ports, listening, served, waitedMs, partlyMs }: PortState): boolean {
-  if (ports.length === 0 || waitedMs >= FIRST_MS || partlyMs >= REST_MS) return true;
+  if (ports.length === 0 || waitedMs >= READY_TIMEOUT_MS || partlyMs >= REMAINING_PORTS_TIMEOUT_MS)
+    return true;
   return listening.size > 0 && missingPorts(ports, listening, served).length === 0;
 }
 
@@ -56,7 +68,9 @@ function missingPorts(
   return ports.filter((port) => served.has(port) && !listening.has(port));
 }
 
-/** Reads from the view what {@link followReadiness} needs to know of a task and of the others of its service. */
+/**
+ * Derives the `served` and `isActive` options of {@link followReadiness} from the endpoint index.
+ */
 export function announcedOf(
   view: Pick<EndpointIndex, 'ofService'>,
   task: { readonly id: string; readonly serviceId: string },
@@ -68,7 +82,10 @@ export function announcedOf(
   return { isActive, served: () => servedPorts(view, task, ports) };
 }
 
-/** Lists those of `ports` that tasks of a service serve, except the one that is waited for. */
+/**
+ * Returns the subset of `ports` that the service's other eligible backends serve, ignoring the
+ * given task.
+ */
 export function servedPorts(
   view: Pick<EndpointIndex, 'ofService'>,
   { id, serviceId }: { readonly id: string; readonly serviceId: string },
@@ -85,24 +102,25 @@ export function servedPorts(
   );
 }
 
-/** Options of {@link followReadiness}. */
 export interface FollowOptions {
-  /** TCP ports that clients come to. */
+  /** TCP target ports of the task's published ports. */
   readonly ports: readonly number[];
-  /** Reads the ports that other tasks of the service serve now. */
+  /** Returns the ports that other tasks of the service currently serve. */
   readonly served: () => ReadonlySet<number>;
-  /** True if the task takes flows already, as after a restart of the agent. */
+  /** True if the task already gets flows, as after an agent restart. */
   readonly isActive: boolean;
-  /** Called once the task takes flows or has been waited for some time, and after each change. */
+  /**
+   * Called once the task is ready or has been starting for a while, and after each later change.
+   */
   readonly report: (readiness: Readiness) => void;
-  /** Ends the wait. */
+  /** Signal that cancels the readiness check. */
   readonly signal: AbortSignal;
 }
 
 /**
- * Follows a task until it listens on all of its ports, or has ended.
+ * Polls a task until it listens on all its ports or exits, and reports its readiness.
  *
- * @param processDirectory - Of a process of the task, in a proc file system.
+ * @param processDirectory - Directory of one of the task's processes in a proc file system.
  */
 export async function followReadiness(
   processDirectory: string,
@@ -110,9 +128,9 @@ export async function followReadiness(
 ): Promise<void> {
   const beganMs = performance.now();
   let partlySinceMs: number | undefined;
-  let lookMs = LOOK_MS;
+  let intervalMs = POLL_INTERVAL_MS;
   let reported: Readiness | undefined;
-  let isTaking = isActive;
+  let isServing = isActive;
   while (!signal.aborted) {
     const listening = ports.length === 0 ? new Set<number>() : await listeningOf(processDirectory);
     if (listening === undefined || signal.aborted) return;
@@ -128,16 +146,16 @@ export async function followReadiness(
       partlyMs: partlySinceMs === undefined ? 0 : nowMs - partlySinceMs,
     };
     const closed = ports.filter((port) => !listening.has(port));
-    isTaking ||= isReady(state);
-    const readiness = { isReady: isTaking, closed };
-    const isDue = readiness.isReady || state.waitedMs >= NOTICE_MS;
+    isServing ||= isReady(state);
+    const readiness = { isReady: isServing, closed };
+    const isDue = readiness.isReady || state.waitedMs >= REPORT_DELAY_MS;
     if (isDue && !isSame(readiness, reported)) {
       report(readiness);
       reported = readiness;
     }
     if (readiness.isReady && closed.length === 0) return;
-    if (readiness.isReady) lookMs = Math.min(LOOK_MS_MAX, lookMs * 1.5);
-    await pause(lookMs, signal);
+    if (readiness.isReady) intervalMs = Math.min(POLL_INTERVAL_MS_MAX, intervalMs * 1.5);
+    await pause(intervalMs, signal);
   }
 }
 
@@ -145,7 +163,10 @@ function isSame(a: Readiness, b: Readiness | undefined): boolean {
   return a.isReady === b?.isReady && a.closed.join() === b.closed.join();
 }
 
-/** TCP ports with a listener in the namespace of a process; undefined when there is no such process. */
+/**
+ * Returns the listening TCP ports in a process's network namespace, or undefined if the process
+ * does not exist.
+ */
 async function listeningOf(processDirectory: string): Promise<ReadonlySet<number> | undefined> {
   const texts = await Promise.all(
     ['tcp', 'tcp6'].map((file) =>

@@ -12,7 +12,6 @@ import { Draining, type DrainingDeps } from './draining.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
 import { announcedOf, followReadiness } from './readiness.ts';
 
-/** What {@link TaskFlows} work with. */
 export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly log: Log;
   readonly dataPlane: Pick<DataPlane, 'status'>;
@@ -23,21 +22,57 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   /** See {@link TaskExecutor.processDirectory}. */
   readonly processDirectory: TaskExecutor['processDirectory'];
   readonly isRunning: (taskId: string) => boolean;
-  /** Ends all waiting. */
+  /** Signal that cancels all readiness checks and drains. */
   readonly signal: AbortSignal;
 }
 
-/** What nodes had sent to a task before they confirmed that they send no more has reached it after so long. */
+/** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
-/** Questions to the packet threads that span a whole turn of each, whichever descriptor they are at. */
+/**
+ * Number of status requests that guarantee a full polling round of every packet thread, wherever in
+ * its round the thread is.
+ */
 const READ_TURNS = 3;
 
-/** When a task gets its first flows, and how the last ones are taken from it. */
+/**
+ * Interval between polls of a task's connections. The kernel reports no event when a connection
+ * closes.
+ */
+const POLL_INTERVAL_MS = 50;
+
+/**
+ * Timeout after which half-open connections no longer delay a drain. The first SYN-ACK
+ * retransmission happens after 1 s (RFC 6298, section 2). Half-open connections of clients that
+ * moved elsewhere would otherwise linger for a minute.
+ */
+const HALF_OPEN_MS = 1_000;
+
+/** Ports and time limits for {@link waitUntilUnused}. */
+export interface UnusedOptions {
+  /** TCP ports of the task to watch. With an empty list, no connection is ever seen. */
+  readonly ports: readonly number[];
+  /**
+   * Minimum time without any connection before the wait ends. Allows packets in flight to arrive.
+   */
+  readonly quietMs: number;
+  /** Maximum time to wait. */
+  readonly boundMs: number;
+  /** Signal that cancels the wait. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Controller of the tasks' traffic: admits flows when a task is ready, and drains flows before the
+ * task stops.
+ */
 export class TaskFlows {
   readonly #deps: TaskFlowsDeps;
   readonly #draining: Draining;
-  /** Ends the look at a task's ports. BOUNDED by the tasks of this node that have closed ports. */
-  readonly #following = new Map<string, AbortController>();
+  /**
+   * Controllers that cancel the readiness checks, keyed by task id. BOUNDED by this node's tasks
+   * with closed ports.
+   */
+  readonly #readinessChecks = new Map<string, AbortController>();
 
   constructor(deps: TaskFlowsDeps) {
     const { log, view, settled, signal, announceState } = deps;
@@ -45,14 +80,14 @@ export class TaskFlows {
     this.#draining = new Draining({ log, view, settled, signal, announce: announceState });
   }
 
-  /** Something in the view has changed. */
+  /** Wakes the draining tasks. Called when the endpoint index changes. */
   viewChanged(): void {
     this.#draining.viewChanged();
   }
 
   /**
-   * Gives a running task flows once it is ready, and follows on which of its published ports it listens. See
-   * {@link followReadiness}.
+   * Announces a running task as active once it is ready, and keeps announcing its closed published
+   * ports. See {@link followReadiness}.
    */
   async begin(taskId: string): Promise<void> {
     const { known, view, processDirectory, isRunning, announceState, closePorts } = this.#deps;
@@ -64,8 +99,8 @@ export class TaskFlows {
       return;
     }
     const following = new AbortController();
-    this.#following.get(taskId)?.abort();
-    this.#following.set(taskId, following);
+    this.#readinessChecks.get(taskId)?.abort();
+    this.#readinessChecks.set(taskId, following);
     await followReadiness(directory, {
       ports,
       ...announcedOf(view, task, ports),
@@ -76,19 +111,19 @@ export class TaskFlows {
       },
       signal: AbortSignal.any([this.#deps.signal, following.signal]),
     });
-    if (this.#following.get(taskId) === following) this.#following.delete(taskId);
+    if (this.#readinessChecks.get(taskId) === following) this.#readinessChecks.delete(taskId);
   }
 
   /**
-   * Takes flows away from a task that is to stop. When no node sends it new ones, clients may finish what
-   * they have begun, for half of its grace period at most: a program that ends at its stop signal would
-   * cut them off.
+   * Drains a task that is about to stop. After new flows cease, waits up to half the task's grace
+   * period for clients to finish. A program that exits on its stop signal would otherwise break
+   * their connections.
    */
   async end(task: TaskAssignment): Promise<void> {
     const { log, dataPlane, signal, processDirectory } = this.#deps;
-    this.#following.get(task.id)?.abort(); // it must not be announced as active any more
+    this.#readinessChecks.get(task.id)?.abort(); // Prevents a late `active` announcement.
     if (this.#isBalanced(task)) await this.#draining.drain(task);
-    // An answer of the packet threads shows that they have read what had come before.
+    // The responses prove that the packet threads have read all packets that arrived earlier.
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
     if (directory === undefined) return;
@@ -98,46 +133,30 @@ export class TaskFlows {
       boundMs: Math.max(IN_FLIGHT_MS, task.stopGraceMs / 2),
       signal,
     });
-    if (left > 0) log.info({ taskId: task.id, left }, 'a task is stopped in use');
+    if (left > 0)
+      log.info({ taskId: task.id, left }, 'stopping a task that still has open connections');
   }
 
-  /** Says if a VIP, a name or a host port can lead new flows to a task. A removed service has no VIP and no name. */
+  /**
+   * Checks whether a VIP, a DNS name or a host-mode port can direct new flows to a task. A removed
+   * service has no VIP and no name.
+   */
   #isBalanced({ serviceId, hostPorts = [] }: TaskAssignment): boolean {
     return hostPorts.length > 0 || this.#deps.known.service(serviceId) !== undefined;
   }
 
-  /** TCP ports of a task that clients come to by published ports. */
+  /** Returns the TCP target ports of a task's ingress-mode and host-mode published ports. */
   #publishedTargets({ serviceId, hostPorts = [] }: TaskAssignment): number[] {
     const ports = [...(this.#deps.known.service(serviceId)?.ports ?? []), ...hostPorts];
     return ports.filter(({ protocol }) => protocol === 'tcp').map(({ targetPort }) => targetPort);
   }
 }
 
-/** How often connections are looked at. The kernel tells nobody that one has ended. */
-const LOOK_MS = 50;
 /**
- * For so long connections that are half open count as well: SYN-ACKs are first repeated after 1 s (RFC 6298
- * section 2). Those of clients that have gone elsewhere would stay for a minute.
- */
-const HALF_OPEN_MS = 1_000;
-
-/** What is waited for, and how long. */
-export interface UnusedOptions {
-  /** TCP ports of the task; with none there is nothing to see. */
-  readonly ports: readonly number[];
-  /** No connection has been seen for so long: what was under way at first has come by then. */
-  readonly quietMs: number;
-  /** After so long it is waited for no longer. */
-  readonly boundMs: number;
-  /** Ends the wait. */
-  readonly signal: AbortSignal;
-}
-
-/**
- * Waits until clients have no connection any more to ports of a task.
+ * Waits until no client is connected to a task's ports.
  *
- * @param processDirectory - Of a process of the task, in a proc file system.
- * @returns how many connections were left
+ * @param processDirectory - Directory of one of the task's processes in a proc file system.
+ * @returns the number of connections still open when the wait ended
  */
 export async function waitUntilUnused(
   processDirectory: string,
@@ -153,7 +172,7 @@ export async function waitUntilUnused(
     const left = all.filter(({ isHalfOpen }) => withHalfOpen || !isHalfOpen).length;
     if (left > 0) usedMs = nowMs;
     if (nowMs - usedMs >= quietMs || nowMs - startMs >= boundMs || signal.aborted) return left;
-    await delay(LOOK_MS, undefined, { signal }).catch(() => {});
+    await delay(POLL_INTERVAL_MS, undefined, { signal }).catch(() => {});
   }
 }
 

@@ -2,33 +2,41 @@ import { WEFT_DOMAIN } from '../../dns/zone.ts';
 import type { NetworkAssignment, TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 
 /**
- * What a C library is told beside its servers. The node answers at once, or not at all: a question that is
- * lost while an agent starts again is asked anew soon, and not after the 5 s of resolv.conf(5).
+ * Resolver options for a task's resolv.conf. The node's DNS server responds immediately or not at
+ * all. A query lost during an agent restart is thus retried sooner than the 5 s default of
+ * resolv.conf(5).
  */
 const OPTIONS = ['timeout:2', 'attempts:3'];
-/** More domains, and longer lines, are not read by every C library: resolv.conf(5) of glibc before 2.26, and musl. */
+/**
+ * Maximum number of search domains, followed by their maximum total length. Larger lists exceed the
+ * limits of musl, and of glibc before 2.26 (resolv.conf(5)).
+ */
 const SEARCH_MAX = 6;
 const SEARCH_CHARS_MAX = 256;
-/** As it stands in Docker's settings for no domain at all. */
+/** Value that means "no search domain" in Docker's DNS settings. */
 const NO_DOMAIN = '.';
 
-/** What a task's resolver follows from. */
+/** Inputs from which a task's resolv.conf is derived. */
 export interface ResolverSources {
   readonly networks: readonly NetworkAssignment[];
-  /** Whether this node answers for names. */
+  /** True if this node serves DNS. */
   readonly answers: boolean;
-  /** What the host's own resolver completes short names by. */
+  /** Search domains of the host's own resolv.conf. */
   readonly hostSearch: readonly string[];
 }
 
 /**
- * The resolv.conf of a process. It asks the gateway of its first network alone, which answers for all its
- * networks: musl asks all servers at once and takes the first word it gets, glibc the next one only when one
- * is silent. A name is completed by its networks in their order, so the first network that has it wins.
+ * Builds the resolv.conf of a process task.
  *
- * A service that names servers of its own has these and no others, as `--dns` of a host's network has it.
+ * The only name server is the first network's gateway, which serves all the task's networks. More
+ * servers would not help: musl uses whichever response arrives first, and glibc fails over only
+ * after a timeout. The search list has the task's networks in order, so the first network with a
+ * matching name wins.
  *
- * @returns undefined if the host's is to stay
+ * A service that specifies its own name servers gets only those, like `--dns` on Docker's host
+ * network.
+ *
+ * @returns undefined if the task should keep the host's resolv.conf
  */
 export function resolverText(
   { attachments, dns }: Pick<TaskAssignment, 'attachments' | 'dns'>,
@@ -56,7 +64,7 @@ export function resolverText(
   ].join('\n');
 }
 
-/** By what the short names of a network are completed. */
+/** Returns the search domain that completes short names on a network. */
 export function domainOf(networkName: string): string {
   return `${networkName}.${WEFT_DOMAIN}`;
 }

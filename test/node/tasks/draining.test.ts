@@ -1,4 +1,4 @@
-// Tasks that leave, on nodes that hear of each other's announcements in any order.
+// Tests of draining tasks on nodes that receive each other's announcements in any order.
 import fc from 'fast-check';
 import { test } from 'tap';
 import { parseIpv4 } from '../../../src/core/address.ts';
@@ -34,15 +34,18 @@ const VIP = {
   gateway: APP.gateway,
 };
 
-/** Nodes with a task each, named alike, whose announcements travel as `scheduler` says. */
+/**
+ * Simulated cluster in which each node runs one task with the node's name. `scheduler` decides the
+ * delivery order of announcements.
+ */
 class World {
   readonly views = new Map<string, EndpointIndex>();
   readonly draining = new Map<string, Draining>();
   readonly stopped = new Set<string>();
-  /** What went wrong. */
+  /** Descriptions of the invariant violations found so far. */
   readonly faults: string[] = [];
   readonly #scheduler: fc.Scheduler;
-  readonly #heard = new Map<string, number>();
+  readonly #deliveredVersions = new Map<string, number>();
   readonly #deliveries = new Map<string, Promise<unknown>[]>();
   #version = 0;
 
@@ -71,12 +74,16 @@ class World {
     }
   }
 
-  /** @param atOnce - Whether all know it at once, as what was there before. */
+  /**
+   * Announces the state of a node's task to all nodes.
+   *
+   * @param atOnce - True to deliver immediately, for setting up the initial state.
+   */
   announce(node: string, state: EndpointState, reserve = false, atOnce = false): void {
     this.#version += 1;
     const version = this.#version;
     for (const name of this.views.keys()) {
-      const deliver = () => this.#hear(name, node, version, state, reserve);
+      const deliver = () => this.#deliver(name, node, version, state, reserve);
       if (atOnce || name === node) deliver();
       else {
         const delivery = this.#scheduler.schedule(Promise.resolve(), `${node} to ${name}`);
@@ -86,28 +93,34 @@ class World {
     }
   }
 
-  /** Takes a task's flows away, and stops it. */
+  /** Drains a task and then stops it. */
   async leave(name: string): Promise<void> {
     await this.draining.get(name)?.drain({ id: name, serviceId: 'web' });
     this.stopped.add(name);
     this.check();
   }
 
-  /** Every node must send new flows to somebody, and to nobody who has stopped. */
+  /** Checks that every node has an eligible backend, and that no eligible backend has stopped. */
   check(): void {
     for (const [name, view] of this.views) {
       const { backends } = meshService(VIP, view.ofService('web'), NETWORKS);
-      const takers = backends.filter(({ state }) => state === 'active').map(({ id }) => id);
-      if (takers.length === 0) this.faults.push(`${name} has nobody`);
-      const gone = takers.filter((id) => this.stopped.has(id));
+      const eligible = backends.filter(({ state }) => state === 'active').map(({ id }) => id);
+      if (eligible.length === 0) this.faults.push(`${name} has no eligible backend`);
+      const gone = eligible.filter((id) => this.stopped.has(id));
       if (gone.length > 0) this.faults.push(`${name} sends to ${gone}, which has stopped`);
     }
   }
 
-  #hear(name: string, node: string, version: number, state: EndpointState, reserve: boolean): void {
+  #deliver(
+    name: string,
+    node: string,
+    version: number,
+    state: EndpointState,
+    reserve: boolean,
+  ): void {
     const key = `${name} of ${node}`;
-    if ((this.#heard.get(key) ?? 0) > version) return;
-    this.#heard.set(key, version);
+    if ((this.#deliveredVersions.get(key) ?? 0) > version) return;
+    this.#deliveredVersions.set(key, version);
     const address = parseIpv4(`10.0.1.${10 + [...this.views.keys()].indexOf(node)}`);
     const value = writeEndpointRecord({
       networkId: 'app',
@@ -125,7 +138,7 @@ class World {
   }
 }
 
-test('whoever leaves at the same time, somebody takes flows, and nobody who has stopped', async (t) => {
+test('during concurrent drains, every node always has an eligible backend and none that has stopped', async (t) => {
   const leavers = fc.integer({ min: 1, max: 4 });
   await fc.assert(
     fc.asyncProperty(fc.scheduler(), leavers, fc.boolean(), async (scheduler, count, stays) => {
@@ -145,5 +158,5 @@ test('whoever leaves at the same time, somebody takes flows, and nobody who has 
     }),
     { numRuns: 300 },
   );
-  t.pass('in all orders');
+  t.pass('holds for all generated delivery orders');
 });

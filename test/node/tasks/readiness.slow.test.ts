@@ -40,7 +40,7 @@ async function closedPort(t: Test): Promise<number> {
   return port;
 }
 
-/** Follows the ports of this process. Reports come out of `next`, one by one. */
+/** Starts a readiness check on this process's ports. `next` returns the reports one by one. */
 function follow(
   ports: readonly number[],
   served: readonly number[] = [],
@@ -71,14 +71,14 @@ function follow(
 
 test('a task that listens on all its ports is ready, on IPv4 or IPv6', async (t) => {
   const four = await listen(t, '127.0.0.1');
-  // A host without IPv6 has nothing else to show.
+  // On a host without IPv6, fall back to the IPv4 listener.
   const six = await listen(t, '::1').catch(() => four);
   const { done, reports } = follow([portOf(six), portOf(four)]);
   await done;
   t.same(reports, [{ isReady: true, closed: [] }]);
 });
 
-test('a port without a listener holds up no other one, and is reported when it opens', async (t) => {
+test("a closed port does not delay a task's readiness, and is reported when it opens", async (t) => {
   const first = await listen(t, '127.0.0.1');
   const port = await closedPort(t);
   const { done, next } = follow([portOf(first), port]);
@@ -88,30 +88,30 @@ test('a port without a listener holds up no other one, and is reported when it o
   await done;
 });
 
-test('ports that other tasks of the service serve are waited for', async (t) => {
+test("a task is not ready until it listens on the ports that its service's other tasks serve", async (t) => {
   const first = await listen(t, '127.0.0.1');
   const port = await closedPort(t);
   const { done, next } = follow([portOf(first), port], [port]);
-  t.same(await next(), { isReady: false, closed: [port] }, 'its node says so after a while');
+  t.same(
+    await next(),
+    { isReady: false, closed: [port] },
+    'the closed port is reported after a delay',
+  );
   await listen(t, '127.0.0.1', port);
   t.same(await next(), { isReady: true, closed: [] });
   await done;
 });
 
-test('a task that takes flows goes on after a restart of the agent', async (t) => {
+test('an active task stays ready after an agent restart', async (t) => {
   const port = await closedPort(t);
   const controller = new AbortController();
   const { done, next } = follow([port], [port], { signal: controller.signal, isActive: true });
-  t.same(
-    await next(),
-    { isReady: true, closed: [port] },
-    'and others learn at once what is closed',
-  );
+  t.same(await next(), { isReady: true, closed: [port] }, 'closed ports are reported immediately');
   controller.abort();
   await done;
 });
 
-test('the look ends with its signal, and with the task', async (t) => {
+test('a readiness check stops when its signal aborts or the task exits', async (t) => {
   const controller = new AbortController();
   const { done, reports } = follow([await closedPort(t)], [1], { signal: controller.signal });
   controller.abort();
@@ -121,13 +121,13 @@ test('the look ends with its signal, and with the task', async (t) => {
   const child = spawn(process.execPath, ['--version'], { stdio: 'ignore' });
   const { pid } = child;
   await once(child, 'exit');
-  const report = () => t.fail('nothing is known of it');
+  const report = () => t.fail('an exited task must not be reported');
   const served = () => new Set<number>();
   const options = { ports: [80], served, isActive: false, report, signal: NEVER };
   await followReadiness(`/proc/${pid}`, options);
 });
 
-test('isReady() waits for what others serve, and not without end', (t) => {
+test('isReady() waits for the ports that other tasks serve, up to a timeout', (t) => {
   const state = (changes: Partial<PortState>): PortState => ({
     ports: [80, 443],
     listening: new Set(),
@@ -141,7 +141,7 @@ test('isReady() waits for what others serve, and not without end', (t) => {
   for (const [what, changes, expected] of [
     ['nothing is published', { ports: [] }, true],
     ['nothing listens yet', {}, false],
-    ['one of two ports listens, and nobody serves the other', { listening: web }, true],
+    ['one of two ports listens, and no task serves the other', { listening: web }, true],
     ['an internal port alone listens', { listening: new Set([3_000]) }, true],
     ['the same, but others serve a port', { listening: new Set([3_000]), served: web }, false],
     ['a port is missing that others serve', { listening: web, served: both }, false],
@@ -156,7 +156,7 @@ test('isReady() waits for what others serve, and not without end', (t) => {
   t.end();
 });
 
-test('servedPorts() are those on which a task listens that takes flows', (t) => {
+test('servedPorts() returns the ports on which another eligible backend listens', (t) => {
   const view = new EndpointIndex('self');
   const announce = (taskId: string, changes: Partial<EndpointRecord>) => {
     const address = parseIpv4(`10.0.1.${taskId}`);
@@ -181,7 +181,7 @@ test('servedPorts() are those on which a task listens that takes flows', (t) => 
   announce('2', { state: 'warm' });
   t.same(served(), []);
   announce('3', { state: 'draining', reserve: true, closedPorts: [[443, 443]] });
-  t.same(served(), [80, 8_080], 'the last one goes on');
+  t.same(served(), [80, 8_080], 'a draining reserve still counts');
   announce('4', { closedPorts: [[400, 8_080]] });
   t.same(served(), [80]);
   announce('5', {});

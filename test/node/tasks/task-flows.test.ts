@@ -8,7 +8,11 @@ import { shellTask } from '../../runtime/fixtures.ts';
 
 const HOST_PORT = { protocol: 'tcp', publishedPort: 80, targetPort: 80 } as const;
 
-/** Ends the flows of a task. @returns the states that the node announces, and its requests for confirmation */
+/**
+ * Runs `TaskFlows.end` for a task.
+ *
+ * @returns the announced states and the confirmation requests, in order
+ */
 async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<readonly string[]> {
   const steps: string[] = [];
   const service = { id: task.serviceId, name: task.serviceName, vips: [], ports: [] };
@@ -31,7 +35,7 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
   return steps;
 }
 
-test('a task is drained while its service or a port of its host leads to the task', async (t) => {
+test('a task is drained only if its service exists or it has a host-mode port', async (t) => {
   const drained = ['draining', 'confirmed'];
   t.same(await stepsOfEnd(shellTask('true'), true), drained);
   t.same(await stepsOfEnd(shellTask('true', { hostPorts: [HOST_PORT] }), false), drained);

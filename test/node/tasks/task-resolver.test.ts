@@ -1,4 +1,4 @@
-// What is in the resolv.conf of a task.
+// Tests of the resolv.conf that a task gets.
 import { test } from 'tap';
 import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
 import { resolverText } from '../../../src/node/tasks/task-resolver.ts';
@@ -20,7 +20,7 @@ const text = (...words: string[]): string =>
   ['# Made by weft for this task.', ...words, ''].join('\n');
 const OPTIONS = 'options timeout:2 attempts:3';
 
-test('a task asks the gateway of its first network, and is completed by all', (t) => {
+test("a task queries its first network's gateway and searches the domains of all its networks", (t) => {
   t.equal(
     resolverText(on('red', 'blue'), sources),
     text('nameserver 10.0.2.1', 'search red.weft blue.weft corp.example', OPTIONS),
@@ -33,14 +33,14 @@ test('a task asks the gateway of its first network, and is completed by all', (t
   t.end();
 });
 
-test('the host’s stays where nothing else is said', (t) => {
+test("a task keeps the host's resolv.conf if no gateway or DNS setting applies", (t) => {
   t.equal(resolverText(on(), sources), undefined, 'a task on no network');
   t.equal(resolverText(on('unknown'), sources), undefined);
   t.equal(resolverText(on('blue'), { ...sources, answers: false }), undefined);
   t.end();
 });
 
-test('what a service says wins', (t) => {
+test("a service's DNS settings override the defaults", (t) => {
   const dns = { nameservers: ['192.0.2.53', 'fd00::53'], search: [], options: [] };
   t.equal(
     resolverText({ ...on('blue'), dns }, sources),
@@ -56,7 +56,7 @@ test('what a service says wins', (t) => {
   t.equal(
     resolverText({ ...on('blue'), dns: { ...dns, search: ['.'] } }, { ...sources, answers: false }),
     text('nameserver 192.0.2.53', 'nameserver fd00::53'),
-    'a dot is no domain',
+    'a dot means no search domain',
   );
   t.equal(
     resolverText({ ...on(), dns: { nameservers: [], search: ['a.b'], options: [] } }, sources),
@@ -65,7 +65,7 @@ test('what a service says wins', (t) => {
   t.end();
 });
 
-test('no more domains than every C library reads', (t) => {
+test('the search list stays within the limits of every C library', (t) => {
   const hostSearch = Array.from({ length: 9 }, (_, index) => `d${index}.example`);
   t.match(
     resolverText(on('blue'), { ...sources, hostSearch }),
