@@ -112,8 +112,8 @@ export interface HostRoutePlan extends HostRouteCommands {
  * host-reachable networks.
  *
  * The host's own configuration takes precedence. A network that overlaps another interface's subnet
- * gets no gateway address and no route. A network that overlaps another route gets only a route for
- * the gateway's replies.
+ * gets no gateway address and no route. A network that overlaps another route keeps its gateway
+ * address, but only the gateway's replies are routed into it.
  *
  * @param state - Observed routing state. The plan adds missing entries and removes a previous
  *   agent's leftovers.
