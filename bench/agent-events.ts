@@ -1,19 +1,22 @@
 import type { LabAgent } from '../test/support/cluster.ts';
 
-/** A line of an agent's log, as far as benches read it. */
+/** Fields of an agent's log line that the benchmarks read. */
 export interface AgentEvent {
-  /** In milliseconds since the epoch. */
+  /** Time of the event, in milliseconds since the epoch. */
   readonly atMs: number;
   readonly msg: string;
-  /** Of `member changed`. */
+  /** ID of the member's node. Only `member changed` events have this field and `change`. */
   readonly node?: string;
   readonly change?: string;
-  /** Of `task`. */
+  /** ID of the task. Only `task` events have this field and `state`. */
   readonly taskId?: string;
   readonly state?: string;
 }
 
-/** What an agent has logged from `sinceMs` on, as far as its last part is still there. */
+/**
+ * Returns the events that an agent has logged since `sinceMs`. The lab keeps only the end of each
+ * log, so old events may be missing.
+ */
 export function eventsOf({ log }: LabAgent, sinceMs: number): readonly AgentEvent[] {
   return log.split('\n').flatMap((line): AgentEvent[] => {
     if (!line.startsWith('{') || !line.endsWith('}')) return [];
@@ -23,9 +26,12 @@ export function eventsOf({ log }: LabAgent, sinceMs: number): readonly AgentEven
   });
 }
 
-/** When it first logged that a member has failed; undefined if it did not. */
+/**
+ * Returns the time at which the agent first logged the node as failed since `sinceMs`, or
+ * undefined.
+ */
 export function failedMs(agent: LabAgent, nodeId: string, sinceMs: number): number | undefined {
-  const isIt = ({ msg, node, change }: AgentEvent): boolean =>
+  const isFailure = ({ msg, node, change }: AgentEvent): boolean =>
     msg === 'member changed' && change === 'failed' && node === nodeId;
-  return eventsOf(agent, sinceMs).find(isIt)?.atMs;
+  return eventsOf(agent, sinceMs).find(isFailure)?.atMs;
 }

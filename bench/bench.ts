@@ -1,5 +1,8 @@
-// `npm run bench -- AREA [FLAG…]`: measures one area beside its peers. Rows go to standard output, all
-// else to standard error; the exit code is 1 if something could not be measured.
+// Entry point of `npm run bench -- AREA [FLAG…]`, which measures one area of weft against its
+// peers. A peer is another program or a baseline.
+//
+// Result rows go to standard output, and all other messages go to standard error. The exit code is
+// 1 if a measurement failed.
 import { parseArgs } from 'node:util';
 import { benchCluster, clusterPeers, clusterRows } from './cluster.ts';
 import { benchControl, controlPeers, controlRows } from './control.ts';
@@ -15,18 +18,18 @@ import { benchTables, tablePeers, tableRows } from './tables.ts';
 const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns [FLAG…]
 
   --seconds N         length of one throughput run (3)
-  --runs N            runs of each measurement, of which rows hold the median (5)
-  --only ROW,…        these rows only
-  --peers PEER,…      beside these peers only
-  --packet-threads N  of each agent (as many as an agent chooses itself)
-  --long SECONDS      load between the two looks at the agents' memory, loss on a link, or idle period (60)
+  --runs N            runs of each measurement; rows show the median (5)
+  --only ROW,…        measure only these rows
+  --peers PEER,…      compare only with these peers
+  --packet-threads N  packet threads per agent (the agent's default)
+  --long SECONDS      length of the memory load, the packet loss, or the idle period (60)
   --nodes N           cluster: number of agents (60)
   --joins N           cluster: number of hosts that join at a time (all)
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --with-tasks        cluster: each node also runs a task of a service that does not change
-  --checkout DIR      cluster: measures the program of another checkout
-  --json              a line of JSON per row, as soon as it is there
-  --markdown          a table for a document, with the command and the machine
+  --checkout DIR      cluster: measure the program of another checkout
+  --json              print one line of JSON per row, as soon as the row is measured
+  --markdown          print a Markdown table, with the command and the machine
 `;
 
 const AREAS = {

@@ -2,11 +2,13 @@ import type { HttpClient } from '../src/io/http-client.ts';
 
 /** Overlay network of the services. */
 export const NETWORK = 'bench';
-/** Host that runs the tasks of the changing service. The other workers have no part in a change. */
+/**
+ * Host that runs the tasks of the changing service. The other workers run no task of that service.
+ */
 export const TASK_HOST = 'host2';
 const SERVICE = 'changing';
 const PORT = 8080;
-/** Program of a task. A task gets flows once it listens on its published port. */
+/** Command of each task. A task receives flows only after it listens on its published port. */
 const LISTENER = ['iperf3', '--server', '--port', `${PORT}`];
 
 /** A change of a service, and the number of tasks that run after the change. */
@@ -16,7 +18,7 @@ export interface ServiceChange {
   readonly make: (api: HttpClient) => Promise<unknown>;
 }
 
-/** Changes in the order in which they repeat. Each one starts or stops a task. */
+/** Service changes that the benchmark repeats in this order. Each change starts or stops a task. */
 export const SERVICE_CHANGES: readonly ServiceChange[] = [
   { name: 'create', tasks: 1, make: (api) => create(api, spec(1, 'first')) },
   { name: 'update', tasks: 1, make: (api) => update(api, spec(1, 'second')) },
@@ -39,7 +41,7 @@ export async function createSteadyService(api: HttpClient): Promise<void> {
   });
 }
 
-/** Counts the tasks that run. */
+/** Counts the running tasks in the cluster. */
 export async function runningTasks(api: HttpClient): Promise<number> {
   const tasks = (await api.json('GET', '/tasks')) as readonly { Status: { State: string } }[];
   return tasks.filter(({ Status }) => Status.State === 'running').length;

@@ -5,21 +5,24 @@ import { NETWORK } from './cluster-changes.ts';
 
 /** Maximum number of agents that start at a time. */
 const STARTS_MAX = 5;
-/** Pause after the last start, in which agents collect the garbage of starting. */
+/** Delay after the last agent has started, so that V8 can collect the garbage from startup. */
 const REST_MS = 15_000;
 /** Timeout of one join. */
 const JOIN_TIMEOUT_MS = 240_000;
 
-/** A node as the manager lists it. */
+/** Node in the response to `GET /nodes`. */
 interface ListedNode {
   readonly ID: string;
   readonly Status: { readonly State: string };
 }
 
-/** Starts `count` agents, and makes the first one a manager. The others have not joined yet. */
+/**
+ * Starts `count` agents and initializes a cluster on the first agent. The other agents do not join
+ * yet.
+ */
 export async function startAgents(lab: Lab, count: number, program: string): Promise<Cluster> {
   const hosts = Array.from({ length: count }, (_, index) => lab.addHost(`host${index + 1}`));
-  fixNeighbours(lab);
+  addPermanentNeighbors(lab);
   const agents = hosts.map((host) => new LabAgent(lab, host, program));
   const [manager, ...workers] = agents;
   if (manager === undefined) throw new RangeError('Cannot start a cluster of no hosts');
@@ -31,7 +34,11 @@ export async function startAgents(lab: Lab, count: number, program: string): Pro
   return { lab, agents, manager };
 }
 
-/** Sends the request of `weft join` to all workers. @returns the seconds until all nodes are ready */
+/**
+ * Sends the API request behind `weft join` to all workers, `parallel` workers at a time.
+ *
+ * @returns the seconds until all nodes are ready
+ */
 export async function joinAll({ agents, manager }: Cluster, parallel: number): Promise<number> {
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
   const body = { JoinToken: token, RemoteAddrs: [manager.host.address] };
@@ -68,7 +75,7 @@ async function onEach(
  * Gives each host permanent ARP entries. All namespaces share the kernel's limit of 1,024 dynamic entries
  * (`gc_thresh3`), which 33 hosts exceed.
  */
-function fixNeighbours(lab: Lab): void {
+function addPermanentNeighbors(lab: Lab): void {
   const mac = (index: number): string => `02:00:00:00:00:${index.toString(16).padStart(2, '0')}`;
   for (const host of lab.hosts) {
     const entries = lab.hosts.flatMap((other, index) =>

@@ -14,7 +14,7 @@ import { type BenchOptions, median, type Row, row } from './rows.ts';
 
 /** Interval between two changes of a service. */
 const CHANGE_INTERVAL_MS = 10_000;
-/** Pause after the joins, in which agents end their helper threads and collect garbage. */
+/** Delay after the joins, so that the agents can stop their helper threads and collect garbage. */
 const SETTLE_MS = 30_000;
 /** Minimum number of nodes: a manager, a worker with tasks, and a worker without. */
 const NODES_MIN = 3;
@@ -39,21 +39,24 @@ const GOALS = new Map<string, readonly [unit: string, limit: number]>([
 
 type Complain = (text: string, isFailure: boolean) => void;
 
-/** Usage during a period. The figures of workers are means over the uninvolved workers. */
+/**
+ * Resource usage during one period. Worker figures are means over the workers that run no task of
+ * the changing service.
+ */
 interface Usage {
   readonly elapsedMs: number;
-  /** CPU time divided by elapsed time. */
+  /** CPU time of a worker divided by the elapsed time. */
   readonly workerLoad: number;
   readonly managerLoad: number;
   readonly wakeUpsPerSecond: number;
 }
 
-/** Lists the names of all rows, in their order. */
+/** Lists the rows of the cluster benchmark, in output order. */
 export function clusterRows(): string[] {
   return [...GOALS.keys()];
 }
 
-/** Lists the names of the figures that the rows are compared with. */
+/** Lists the baselines that the cluster benchmark compares its rows with. */
 export function clusterPeers(): string[] {
   return [GOAL];
 }
@@ -90,7 +93,7 @@ async function* figures(
   const { manager } = cluster;
   yield ['join', await joinAll(cluster, joins)];
   if (only?.every((name) => name === 'join')) return;
-  manager.log = ''; // nodes count as not ready from here on
+  manager.log = ''; // Ignore "node is down" messages from the join phase.
   const steadyTasks = withTasks ? cluster.agents.length : 0;
   if (withTasks) await createSteadyService(manager.api);
   await delay(SETTLE_MS);
@@ -99,7 +102,7 @@ async function* figures(
   const changes: { readonly name: string; readonly busy: Usage; readonly rest: Usage }[] = [];
   while (changes.length * CHANGE_INTERVAL_MS < durationSeconds * 1_000) {
     for (const { name, tasks, make } of SERVICE_CHANGES) {
-      // The idle load falls for minutes while V8 optimises, so each change has its own baseline.
+      // The idle load falls for minutes while V8 optimizes, so each change has its own baseline.
       const half = (): Promise<void> => delay(CHANGE_INTERVAL_MS / 2);
       const busy = await usageDuring(cluster, () => Promise.all([make(manager.api), half()]));
       changes.push({ name, busy, rest: await usageDuring(cluster, half) });

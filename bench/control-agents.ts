@@ -1,6 +1,8 @@
-// Nodes without hosts: `node control-agents.ts MANAGER:PORT TOKEN COUNT`. Each has the session of a real
-// agent; its tasks take their time to start and to stop, and that is all they do. Prints a line when all
-// have joined, and ends with its standard input.
+// Runs simulated nodes: `node control-agents.ts MANAGER:PORT TOKEN COUNT`.
+//
+// Each node opens a real session to the manager. Its tasks run no program and only report their
+// states after a delay. The script prints `ready` when all nodes have joined, and exits when
+// standard input closes.
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { newCertificateRequest } from '../src/io/pki/node-key.ts';
 import { digestOfToken } from '../src/manager/objects/join-tokens.ts';
@@ -27,7 +29,7 @@ async function join(index: number): Promise<void> {
     token,
     certificateRequest: request,
     description,
-    // On the manager's link, where nobody has it.
+    // This address is in the manager's subnet, but no host uses it.
     advertiseAddress: `172.30.0.${100 + index}`,
     gossipPort: 7946,
     managerPort: 2377,
@@ -58,7 +60,7 @@ async function join(index: number): Promise<void> {
   session.start();
 }
 
-/** A simulated task says nothing. */
+/** Returns an empty log, because simulated tasks write no output. */
 async function* noLog(): AsyncGenerator<LogRecord> {
   yield* [];
 }

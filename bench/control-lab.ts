@@ -17,24 +17,27 @@ import { buildPackage } from './package.ts';
 import { DOCKER_SWARM, startSwarm } from './peers/docker-swarm.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
-/** Nodes of each side; the first is the manager. */
+/** Number of nodes in each cluster. The first node is the manager. */
 const NODES = 3;
 const REPLICAS = 6;
 const REPLICAS_SCALED = 12;
-/** A cluster is at rest when it has had nothing to do for so long. */
+/** Delay before the memory measurement, so that both clusters are idle. */
 const REST_MS = 20_000;
 
 const MEMORY_ROWS = ['node-memory', 'node-memory-manager', 'node-memory-worker'] as const;
 const SCALE_ROWS = [`create${REPLICAS}`, `scale${REPLICAS}-${REPLICAS_SCALED}`] as const;
-/** Names of the rows. */
+/** Names of the rows that {@link controlLabRows} yields. */
 export const controlLabRowNames: readonly string[] = [...MEMORY_ROWS, ...SCALE_ROWS, 'node-cut'];
 
-/** Both clusters, in one lab. */
+/** The weft cluster and the Docker Swarm, which share one lab. */
 type Sides = readonly [weft: ControlSide, swarm: ControlSide];
 
 type Measure = (sides: Sides, runs: number) => Promise<Row[]>;
 
-/** Memory comes first: it is that of clusters that have not run anything yet. */
+/**
+ * Measurements in execution order. Memory comes first, while the clusters have not run any task
+ * yet.
+ */
 const MEASURES: readonly { readonly rows: readonly string[]; readonly measure: Measure }[] = [
   { rows: MEMORY_ROWS, measure: nodeMemory },
   { rows: SCALE_ROWS, measure: createAndScale },
@@ -42,9 +45,11 @@ const MEASURES: readonly { readonly rows: readonly string[]; readonly measure: M
 ];
 
 /**
- * Three agents beside a Docker Swarm of three engines, on one underlay of network namespaces, with the
- * settings that each has by default. Services are the same on both sides, and on an overlay network; what
- * runs in a container there is a process in a network namespace here.
+ * Compares three weft agents with a Docker Swarm of three engines, both with default settings.
+ *
+ * Both clusters share one underlay of network namespaces and run the same services on an overlay
+ * network. Swarm runs each task in a container. weft runs each task as a process in a network
+ * namespace.
  */
 export async function* controlLabRows(
   { only, runs }: BenchOptions,
@@ -84,7 +89,10 @@ async function startWeft(lab: Lab): Promise<ControlSide> {
   return { name: 'weft', lab, hosts: agents.map(({ host }) => host), api: manager.api };
 }
 
-/** Of all nodes the mean, then of the manager, and of the workers the mean. */
+/**
+ * Measures the resident memory of idle nodes: the mean of all nodes, the manager, and the mean of
+ * the workers.
+ */
 async function nodeMemory(sides: Sides): Promise<Row[]> {
   await delay(REST_MS);
   const [ours, theirs] = sides.map((side) =>
@@ -102,7 +110,9 @@ function mean(values: readonly number[]): number {
   return values.reduce((sum, value) => sum + value, 0) / values.length;
 }
 
-/** Both sides by turns: create, scale, remove. */
+/**
+ * Measures the time to create a service and to scale it up, alternating between the two clusters.
+ */
 async function createAndScale(sides: Sides, runs: number): Promise<Row[]> {
   const created: [number[], number[]] = [[], []];
   const scaled: [number[], number[]] = [[], []];
@@ -131,7 +141,7 @@ async function createAndScale(sides: Sides, runs: number): Promise<Row[]> {
 async function nodeCut(sides: Sides, runs: number): Promise<Row[]> {
   const times: [number[], number[]] = [[], []];
   for (let run = 0; run < runs; run += 1) {
-    // Workers by turns; both sides at the same moment, since they wait nearly all of the time.
+    // Each run cuts off the next worker. Both clusters run concurrently, because they mostly wait.
     const victim = 1 + (run % (NODES - 1));
     const both = await Promise.all(sides.map((side) => cutNode(side, victim, `cut${run}`)));
     for (const [index, ms] of both.entries()) times[index]?.push(ms / 1_000);
@@ -139,7 +149,9 @@ async function nodeCut(sides: Sides, runs: number): Promise<Row[]> {
   return [row('node-cut', 's', times[0], DOCKER_SWARM, times[1])];
 }
 
-/** From when a node's link is down until as many tasks as before run on the others. */
+/**
+ * Takes a node's link down and measures the milliseconds until all replicas run on the other nodes.
+ */
 async function cutNode(side: ControlSide, victim: number, service: string): Promise<number> {
   const id = await createService(side, service, REPLICAS);
   await untilRunning(side, id, REPLICAS);

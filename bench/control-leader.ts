@@ -7,21 +7,22 @@ import { DOCKER_SWARM, startSwarm } from './peers/docker-swarm.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
 const MANAGERS = 3;
-/** Names of the rows. */
+/** Names of the rows that {@link controlLeaderRows} yields. */
 export const controlLeaderRowNames: readonly string[] = ['leader-cut', 'leader-cut-worst'];
-/** A client that has no answer for so long asks another manager. */
-const PATIENCE_MS = 500;
+/** Timeout of one write request. After a timeout, the client tries another manager. */
+const WRITE_TIMEOUT_MS = 500;
 const RETRY_MS = 20;
 
-/** Managers of one cluster, by their hosts. */
+/** Cluster under test, with the host and API socket of each manager. */
 interface Side {
   readonly name: string;
   readonly managers: readonly { readonly host: LabHost; readonly socket: string }[];
 }
 
 /**
- * Three managers beside those of a Docker Swarm, on one underlay: the link of the one that leads is cut, and a
- * client tries to write through the others until one of them accepts.
+ * Compares leader failover between three weft managers and three Docker Swarm managers on one
+ * underlay. Each run takes the leader's link down. A client then retries a write until another
+ * manager accepts it.
  */
 export async function* controlLeaderRows(
   { runs }: BenchOptions,
@@ -56,41 +57,43 @@ export async function* controlLeaderRows(
   }
 }
 
-/** From when the leader's link is down until another manager has accepted a write. */
+/**
+ * Takes the leader's link down and measures the milliseconds until another manager accepts a write.
+ */
 async function cutLeader(lab: Lab, { name, managers }: Side, run: number): Promise<number> {
   const leader = await leaderOf(managers.map(({ socket }) => socket));
   const victim = managers.find(({ host }) => host.name === leader);
-  if (victim === undefined) throw new Error(`${leader} is no manager of ${name}`);
+  if (victim === undefined) throw new Error(`${leader} is not a manager of ${name}`);
   const others = managers.filter((manager) => manager !== victim).map(({ socket }) => socket);
   const startMs = performance.now();
   lab.setLink(victim.host, false);
   for (let turn = 0; ; turn += 1) {
     const body = { Name: `run${run}-${turn}`, Data: 'eA==' };
     const socket = others[turn % others.length] ?? '';
-    if (await isAnswered(socket, '/configs/create', body)) break;
+    if (await isAccepted(socket, '/configs/create', body)) break;
     await delay(RETRY_MS);
   }
   const tookMs = performance.now() - startMs;
   lab.setLink(victim.host, true);
   for (let turn = 0; ; turn += 1) {
     const body = { Name: `back${run}-${turn}`, Data: 'eA==' };
-    if (await isAnswered(victim.socket, '/configs/create', body)) break;
+    if (await isAccepted(victim.socket, '/configs/create', body)) break;
     await delay(RETRY_MS);
   }
   return tookMs;
 }
 
-/** The host name of the manager that leads, once all are reachable. */
+/** Waits until all managers are reachable, and returns the leader's host name. */
 async function leaderOf(sockets: readonly string[]): Promise<string> {
   for (let turn = 0; ; turn += 1) {
     const nodes = (await client(sockets[turn % sockets.length] ?? '', 5_000)
       .json('GET', '/nodes')
       .catch(() => [])) as readonly Node[];
-    const isWhole = nodes.filter(
+    const reachable = nodes.filter(
       ({ ManagerStatus }) => ManagerStatus?.Reachability === 'reachable',
     );
     const leader = nodes.find(({ ManagerStatus }) => ManagerStatus?.Leader === true);
-    if (isWhole.length === MANAGERS && leader !== undefined) return leader.Description.Hostname;
+    if (reachable.length === MANAGERS && leader !== undefined) return leader.Description.Hostname;
     await delay(RETRY_MS);
   }
 }
@@ -100,8 +103,8 @@ interface Node {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string };
 }
 
-async function isAnswered(socket: string, path: string, body: object): Promise<boolean> {
-  return await client(socket, PATIENCE_MS)
+async function isAccepted(socket: string, path: string, body: object): Promise<boolean> {
+  return await client(socket, WRITE_TIMEOUT_MS)
     .json('POST', path, { body })
     .then(
       () => true,

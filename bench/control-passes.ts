@@ -2,16 +2,22 @@ import type { Cluster } from '../test/support/cluster.ts';
 
 const METRICS_URL = 'http://127.0.0.1:9477/metrics';
 
-/** Counts of `weft_reconcile_seconds`: passes that took at most so many seconds, rising. */
+/**
+ * Cumulative buckets of the `weft_reconcile_seconds` histogram, in ascending order of their upper
+ * bounds.
+ */
 export type PassCounts = readonly (readonly [seconds: number, passes: number])[];
 
-/** How long a manager's passes took. Both are limits of buckets: what it was lies between it and the one before. */
+/**
+ * Durations of a manager's reconcile passes. Each value is the upper bound of a histogram bucket,
+ * so the true duration may be shorter.
+ */
 export interface PassTimes {
   readonly p99Ms: number;
   readonly maxMs: number;
 }
 
-/** What the manager has counted since it started. */
+/** Reads the histogram of all reconcile passes since the manager started. */
 export async function readPassTimes({ lab, manager }: Cluster): Promise<PassCounts> {
   const { stdout } = await lab.exec(manager.host, ['curl', '-sf', METRICS_URL]);
   const buckets = stdout.matchAll(/^weft_reconcile_seconds_bucket\{le="(.+)"\} (\d+)$/gm);
@@ -21,7 +27,10 @@ export async function readPassTimes({ lab, manager }: Cluster): Promise<PassCoun
   ]);
 }
 
-/** The times of passes between two readings; 0 if there were none. */
+/**
+ * Returns the p99 and maximum duration of the reconcile passes between two histogram readings. Both
+ * values are 0 if no pass ran.
+ */
 export function passTimesBetween(before: PassCounts, after: PassCounts): PassTimes {
   const counts = after.map(
     ([seconds, passes], index) => [seconds, passes - (before[index]?.[1] ?? 0)] as const,

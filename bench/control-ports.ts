@@ -7,23 +7,25 @@ import { type BenchOptions, type Row, row } from './rows.ts';
 
 const PORTS = 1_000;
 const FIRST_PORT = 20_000;
-/** Services that one run creates. */
+/** Number of services that one run creates. */
 const CHANGES = 20;
-/** Pause between two changes: the manager sends what comes within 50 ms as one. */
+/** Delay between two changes. The manager would send changes within 50 ms as one batch. */
 const PAUSE_MS = 200;
 const NETWORK = 'bench';
 
 const beside = (ports: number): string => `change-beside-${ports}-ports`;
 
-/** Names of the rows. */
+/** Names of the rows that {@link controlPortsRows} yields. */
 export const controlPortsRowNames: readonly string[] = [beside(PORTS)];
 
-/** Names of what the rows are beside. */
+/** Names of the baselines that {@link controlPortsRows} compares with. */
 export const controlPortsPeers: readonly string[] = [beside(0)];
 
 /**
- * CPU time that an agent, which is the manager as well, needs for one more service without ports: next to a
- * service with {@link PORTS} published ports, and next to none. Both clusters are measured by turns.
+ * Measures the CPU time that a single-node cluster needs to create a service without ports.
+ *
+ * One cluster already has a service with {@link PORTS} published ports, and the baseline cluster
+ * has no published ports. The runs alternate between the two clusters.
  */
 export async function* controlPortsRows({ runs }: BenchOptions): AsyncGenerator<Row> {
   const lab = new Lab();
@@ -71,7 +73,9 @@ async function createService(
   });
 }
 
-/** @returns milliseconds of CPU time for each service */
+/**
+ * Creates {@link CHANGES} services and returns the agent's CPU time per service, in milliseconds.
+ */
 async function measure(cluster: Cluster, run: number): Promise<number> {
   const { pid } = cluster.manager;
   const beforeMs = await cpuMs(pid);
@@ -83,15 +87,18 @@ async function measure(cluster: Cluster, run: number): Promise<number> {
   return ((await cpuMs(pid)) - beforeMs) / CHANGES;
 }
 
-/** Waits until the agent has done all that the manager has told it, a service included. */
+/** Waits until the agent has applied its assignments, including the given service. */
 async function untilApplied({ manager }: Cluster, service: string): Promise<void> {
   await eventually(`${service} is applied`, async () => {
     const answer = manager.api.json('POST', '/weft/endpoints/confirm', { query: { service } });
-    return await answer.catch(() => undefined); // the agent does not know the service yet
+    return await answer.catch(() => undefined); // Fails until the agent knows the service.
   });
 }
 
-/** CPU time of a process in milliseconds, from /proc/PID/stat, whose unit is 10 ms (proc(5)). */
+/**
+ * Returns the CPU time of a process in milliseconds. The source is /proc/PID/stat, whose unit is 10
+ * ms (proc(5)).
+ */
 async function cpuMs(pid: number): Promise<number> {
   const text = await readFile(`/proc/${pid}/stat`, 'utf8');
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');

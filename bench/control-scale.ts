@@ -11,31 +11,34 @@ const AGENTS_SCRIPT = new URL('./control-agents.ts', import.meta.url).pathname;
 const NODES = 20;
 const SERVICES = 200;
 const REPLICAS = 5;
-/** A smaller cluster: what grows with its size in proportion takes a tenth there. */
+/**
+ * Number of services in the baseline cluster. A cost that grows linearly is one tenth as large in
+ * that cluster.
+ */
 const SERVICES_SMALL = 20;
 const TENTH = 'tenth';
 const TENTH_TIMES_10 = 'tenth-x10';
-/** Requests of one kind that are under way at a time. */
-const AT_ONCE = 4;
-/** How often people look. */
-const LOOK_MS = 100;
+/** Maximum number of concurrent create or update requests. */
+const CONCURRENT_REQUESTS = 4;
+/** Interval at which the client lists services and tasks. */
+const POLL_INTERVAL_MS = 100;
 const WAIT_MS = 300_000;
 const NETWORK = 'bench';
 
 const PHASES = ['create', 'roll', 'drain'] as const;
 type Phase = (typeof PHASES)[number];
 
-/** What a phase took, and what happened in it. */
+/** Measurements of one phase: create, rolling update or drain. */
 interface PhaseFigures {
   readonly seconds: number;
-  /** Of all requests. */
+  /** Latency of each API request during the phase. */
   readonly latenciesMs: readonly number[];
   readonly passes: PassTimes;
 }
 
 type Figures = Readonly<Record<Phase, PhaseFigures>>;
 
-/** A service with its version, as the API shows it. */
+/** Service in the response to `GET /services`. */
 interface ApiService {
   readonly ID: string;
   readonly Version: { readonly Index: number };
@@ -52,7 +55,7 @@ interface ApiTask {
 const name = (phase: Phase): string =>
   phase === 'drain' ? 'drain-node' : `${phase}-${SERVICES}-services`;
 
-/** Names of the rows. */
+/** Names of the rows that {@link controlScaleRows} yields. */
 export const controlScaleRowNames: readonly string[] = PHASES.flatMap((phase) => [
   name(phase),
   `${phase}-api-p99`,
@@ -60,13 +63,16 @@ export const controlScaleRowNames: readonly string[] = PHASES.flatMap((phase) =>
   `${phase}-reconcile-max`,
 ]);
 
-/** Names of what the rows are beside. */
+/** Names of the baselines that {@link controlScaleRows} compares with. */
 export const controlScalePeers: readonly string[] = [TENTH, TENTH_TIMES_10];
 
 /**
- * A manager, which is a whole agent with its store and socket, and {@link NODES} simulated nodes: services
- * of {@link REPLICAS} tasks each are made, all of them are updated, and a node is drained, while somebody
- * lists services and tasks all the time. The peer is the same with a tenth of the services.
+ * Measures one real manager, including its cluster store and API socket, with {@link NODES}
+ * simulated nodes.
+ *
+ * The benchmark creates services of {@link REPLICAS} tasks each, updates all services, and drains
+ * one node. Meanwhile a client keeps listing services and tasks. The baseline is the same run with
+ * a tenth of the services.
  */
 export async function* controlScaleRows({ only }: BenchOptions): AsyncGenerator<Row> {
   const small = await measure(SERVICES_SMALL);
@@ -113,7 +119,7 @@ async function measure(services: number): Promise<Figures> {
   }
 }
 
-/** Lets the simulated nodes join, and the manager's own node run nothing. */
+/** Drains the manager's own node so that it runs no tasks, then joins the simulated nodes. */
 async function startAgents({ lab, manager }: Cluster): Promise<void> {
   await manager.weft('node', 'update', '--availability', 'drain', manager.host.name);
   const { stdout } = await manager.weft('join-token', '-q', 'worker');
@@ -128,7 +134,7 @@ async function startAgents({ lab, manager }: Cluster): Promise<void> {
   });
 }
 
-/** An API whose answers are timed. */
+/** API client that records the latency of each request. */
 class MeasuredClient {
   readonly #api: HttpClient;
   latenciesMs: number[] = [];
@@ -171,7 +177,7 @@ async function createAll(client: MeasuredClient, services: number): Promise<void
   ]);
 }
 
-/** Changes all services; their tasks are replaced, all of a service's at a time. */
+/** Updates all services. Each update replaces all tasks of its service at once. */
 async function rollAll(client: MeasuredClient, services: number): Promise<void> {
   const all = (await client.json('GET', '/services')) as readonly ApiService[];
   const update = ({ ID, Version, Spec }: ApiService): Promise<unknown> => {
@@ -200,7 +206,10 @@ async function drainOne(client: MeasuredClient, services: number): Promise<void>
   await untilRunning(client, services * REPLICAS, ({ NodeID }) => NodeID !== node.ID);
 }
 
-/** Looks at services and tasks until exactly `count` tasks are wanted, run, and are as they should be. */
+/**
+ * Polls until exactly `count` tasks have the desired state `running`, and all of them run and
+ * satisfy `isRight`.
+ */
 async function untilRunning(
   client: MeasuredClient,
   count: number,
@@ -216,11 +225,11 @@ async function untilRunning(
     if (performance.now() > deadlineMs) {
       throw new Error(`${right.length} of ${count} tasks run after ${WAIT_MS / 1_000} s`);
     }
-    await delay(LOOK_MS);
+    await delay(POLL_INTERVAL_MS);
   }
 }
 
-/** Works on all items, {@link AT_ONCE} at a time. */
+/** Calls `work` for each item, with at most {@link CONCURRENT_REQUESTS} calls in progress. */
 async function forEach<Item>(
   items: readonly Item[],
   work: (item: Item) => Promise<unknown>,
@@ -229,10 +238,10 @@ async function forEach<Item>(
   const worker = async (): Promise<void> => {
     for (const item of left) await work(item);
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, worker));
+  await Promise.all(Array.from({ length: CONCURRENT_REQUESTS }, worker));
 }
 
-/** The value that `share` of all do not exceed. */
+/** Returns the nearest-rank quantile of the values. `share` ranges from 0 to 1. */
 function at(values: readonly number[], share: number): number {
   const sorted = values.toSorted((a, b) => a - b);
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;

@@ -7,21 +7,23 @@ import type { Lab, LabHost } from '../test/support/lab.ts';
 const WAIT_MS = 180_000;
 
 /**
- * A cluster that is managed by the Docker Engine API's swarm family. Whatever is done to one side is done
- * to the other by the same requests, on the unix socket of its manager; what is waited for is looked at
- * every 50 ms.
+ * Cluster under test, either weft or Docker Swarm, driven through the swarm endpoints of the Docker
+ * Engine API.
+ *
+ * Both kinds of cluster receive the same requests on the manager's Unix socket. The benchmark polls
+ * for results every 50 ms.
  */
 export interface ControlSide {
-  /** As in `peer` of a row. */
+  /** Name of the cluster in the `peer` field of a result row. */
   readonly name: string;
   readonly lab: Lab;
-  /** The first one is the manager; nodes are called as their hosts. */
+  /** Hosts of the cluster, the manager first. Each node has the name of its host. */
   readonly hosts: readonly LabHost[];
-  /** The manager's API. */
+  /** Client for the manager's API. */
   readonly api: HttpClient;
 }
 
-/** A task as the API shows it, as far as it matters here. */
+/** Fields of a task in the response to `GET /tasks` that the benchmark reads. */
 export interface SideTask {
   readonly ID: string;
   readonly NodeID?: string;
@@ -38,13 +40,15 @@ interface SideNode {
 /** Network that services of {@link createService} are attached to. */
 export const NETWORK = 'bench';
 
-/** Makes the overlay network of the bench. */
+/** Creates the overlay network that the benchmark's services use. */
 export async function createNetwork({ api }: ControlSide): Promise<void> {
   const body = { Name: NETWORK, Driver: 'overlay', CheckDuplicate: true };
   await api.json('POST', '/networks/create', { body });
 }
 
-/** Makes a service of `replicas` tasks that do nothing, on {@link NETWORK}. @returns its id */
+/**
+ * Creates a service of `replicas` sleeping tasks on {@link NETWORK}, and returns the service ID.
+ */
 export async function createService(
   { api }: ControlSide,
   name: string,
@@ -69,7 +73,7 @@ export async function createService(
   return ID;
 }
 
-/** Sets the replicas of a service. */
+/** Sets the number of replicas of a service. */
 export async function scaleService(
   { api }: ControlSide,
   id: string,
@@ -93,7 +97,11 @@ export async function removeService(side: ControlSide, id: string): Promise<void
   });
 }
 
-/** Waits until `count` tasks of a service run, each on one of `nodes` if given, and no other is wanted. */
+/**
+ * Waits until exactly `count` tasks of a service run and have the desired state `running`.
+ *
+ * @param nodes - IDs of the nodes whose tasks count. By default, the tasks of all nodes count.
+ */
 export async function untilRunning(
   side: ControlSide,
   id: string,
@@ -110,7 +118,7 @@ export async function untilRunning(
   });
 }
 
-/** The nodes' ids by their names. */
+/** Returns a map from host name to node ID. */
 export async function nodeIds({ api }: ControlSide): Promise<ReadonlyMap<string, string>> {
   const nodes = (await api.json('GET', '/nodes')) as readonly SideNode[];
   return new Map(nodes.map(({ ID, Description }) => [Description.Hostname, ID]));
@@ -125,12 +133,16 @@ export async function untilReady(side: ControlSide): Promise<void> {
   });
 }
 
-/** Programs that only start an engine in a lab; a host of its own has none of them. */
+/**
+ * Wrapper programs that the lab needs to start an engine. A real host does not run them, so their
+ * memory does not count.
+ */
 const STARTERS: ReadonlySet<string> = new Set(['unshare', 'docker-init', 'sleep', 'nsenter']);
 
 /**
- * Resident memory of all processes in a host's namespace, in MB of 1,000,000 bytes (proc_pid_status(5)).
- * Pages that these processes share are counted in each, as are those that they share with other hosts'.
+ * Sums the resident memory of all processes in a host's namespace, in MB of 1,000,000 bytes
+ * (proc_pid_status(5)). A shared page counts once for every process that maps it, even if other
+ * hosts share the page.
  */
 export function residentMegabytes({ lab }: ControlSide, host: LabHost): number {
   const statuses = lab.pids(host).map((pid) => readFileSync(`/proc/${pid}/status`, 'utf8'));

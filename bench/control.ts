@@ -6,7 +6,7 @@ import { DOCKER_SWARM } from './peers/docker-swarm.ts';
 import { rollingUpdatePeers, rollingUpdateRowNames, rollingUpdateRows } from './rolling-update.ts';
 import type { BenchOptions, Row } from './rows.ts';
 
-/** What managing is measured in: one entry for each way to measure it, in the order of their rows. */
+/** Control plane benchmarks, in output order. */
 const PARTS = [
   { names: controlLabRowNames, rows: controlLabRows, peers: [DOCKER_SWARM] },
   { names: controlLeaderRowNames, rows: controlLeaderRows, peers: [DOCKER_SWARM] },
@@ -15,17 +15,17 @@ const PARTS = [
   { names: controlPortsRowNames, rows: controlPortsRows, peers: controlPortsPeers },
 ];
 
-/** Names of all rows, in their order. */
+/** Lists the rows of the control plane benchmarks, in output order. */
 export function controlRows(): string[] {
   return PARTS.flatMap(({ names }) => names);
 }
 
-/** Names of all that managing is measured beside. */
+/** Lists the programs and baselines that the control plane benchmarks compare with. */
 export function controlPeers(): string[] {
   return [...new Set(PARTS.flatMap(({ peers }) => peers))];
 }
 
-/** How soon services are what they are asked to be, and what a node costs that does nothing. */
+/** Measures how fast services reach their desired state, and how much memory an idle node uses. */
 export async function* benchControl(
   options: BenchOptions,
   complain: (text: string, isFailure: boolean) => void,

@@ -12,7 +12,10 @@ import { untilReachable } from './ping.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 import { weft, weftEncrypted, weftLocal, weftPlain, weftV6, weftV6Underlay } from './weft.ts';
 
-/** A form of weft beside its peers, and how the names of its rows differ from those of the figures. */
+/**
+ * One configuration of weft and the peers to compare it with. `prefix` and `suffix` turn a figure's
+ * name into a row name.
+ */
 interface Suite {
   readonly prefix?: string;
   readonly suffix?: string;
@@ -44,15 +47,20 @@ const SUITES: readonly Suite[] = [
   },
 ];
 
-/** How much of a failed program's output is repeated; iperf3 puts its error last. */
+/**
+ * Maximum length of a failed program's output in an error message. The message keeps the end, where
+ * iperf3 prints its error.
+ */
 const MESSAGE_CHARACTERS = 500;
-/** How long a new path may take until its far end answers. */
+/** Timeout for the first ping reply on a new path. */
 const REACHABLE_SECONDS = 15;
 
 /**
- * Throughput, packet rate, round trips and CPU time of all forms of weft, each beside its peers, and the
- * memory of the agents. Sides take turns, so that a noisy machine disturbs all alike. A side that is not
- * installed, or fails, is left out, and `complain` is told.
+ * Measures throughput, packet rate, round-trip time and CPU time for each weft configuration and
+ * its peers. Also measures the memory of the agents.
+ *
+ * The runs alternate between weft and its peers, so that noise on the machine affects all of them
+ * equally. If a program is missing or fails, the benchmark skips its rows and calls `complain`.
  */
 export async function* benchDataPlane(
   options: BenchOptions,
@@ -67,7 +75,7 @@ export async function* benchDataPlane(
   }
 }
 
-/** Names of all rows, in their order. */
+/** Lists the rows of the data plane benchmark, in output order. */
 export function dataPlaneRows({ longSeconds }: Pick<BenchOptions, 'longSeconds'>): string[] {
   const figures = SUITES.flatMap((suite) =>
     suite.measurements.flatMap((measurement) => rowNames(suite, measurement)),
@@ -75,7 +83,7 @@ export function dataPlaneRows({ longSeconds }: Pick<BenchOptions, 'longSeconds'>
   return ['rss-at-rest', ...figures, ...longRows(longSeconds)];
 }
 
-/** Names of all that weft is measured beside. */
+/** Lists the programs that the data plane benchmark compares weft with. */
 export function dataPlanePeers(): string[] {
   return [...new Set(SUITES.flatMap(({ peers }) => peers.map(({ name }) => name)))];
 }
@@ -88,12 +96,18 @@ function longRows(seconds: number): string[] {
   return [`rss-after-${seconds}s`, `flows-after-${seconds}s`, `rss-rest-after-${seconds}s`];
 }
 
-/** One run of the bench. */
+/**
+ * Runner of the data plane benchmark. The runner builds each path once and reuses it for all
+ * measurements.
+ */
 class Bench {
   readonly #ground: Ground;
   readonly #options: BenchOptions;
   readonly #complain: (text: string, isFailure: boolean) => void;
-  /** Paths that were built; those that could not be are undefined. */
+  /**
+   * Path of each side that the benchmark has tried to build. The value is undefined if the build
+   * failed.
+   */
   readonly #paths = new Map<Side, Path | undefined>();
 
   constructor(
@@ -107,7 +121,7 @@ class Bench {
   }
 
   async *rows(): AsyncGenerator<Row> {
-    // First of all, while the agents have carried nothing.
+    // Measure idle memory first, before the agents have forwarded any traffic.
     yield* this.#memory(['rss-at-rest'], () => memoryAtRest(this.#ground));
     for (const suite of SUITES) {
       for (const measurement of suite.measurements) yield* this.#compare(suite, measurement);
@@ -128,7 +142,7 @@ class Bench {
     }
   }
 
-  /** Measures weft and its peers in turn, and gives a row for each figure and peer. */
+  /** Measures weft and its peers in turn, and yields a row for each figure and peer. */
   async *#compare(suite: Suite, measurement: Measurement): AsyncGenerator<Row> {
     const names = rowNames(suite, measurement);
     if (!names.some((name) => this.#isWanted(name))) return;
@@ -159,7 +173,10 @@ class Bench {
     }
   }
 
-  /** The path of a side, which is built when it is first asked for; undefined if that failed. */
+  /**
+   * Returns the path of a side, building the path on first use. Returns undefined if the build
+   * failed.
+   */
   async #path(side: Side, suite: Suite): Promise<Path | undefined> {
     if (this.#paths.has(side)) return this.#paths.get(side);
     const path = await this.#build(side, suite);
@@ -171,7 +188,7 @@ class Bench {
     const missing = missingPackages(side);
     if (missing.length > 0) {
       const command = `apt-get install ${missing.join(' ')}`;
-      this.#complain(`${side.name} is not installed, its rows are left out: ${command}`, false);
+      this.#complain(`${side.name} is not installed, so its rows are skipped: ${command}`, false);
       return undefined;
     }
     try {
@@ -180,7 +197,7 @@ class Bench {
       return path;
     } catch (error) {
       const name = `${side.name} of the rows "${prefix}…${suffix}"`;
-      this.#complain(`Cannot build ${name}, they are left out: ${describe(error)}`, true);
+      this.#complain(`Cannot build ${name}, so these rows are skipped: ${describe(error)}`, true);
       return undefined;
     }
   }
@@ -210,11 +227,11 @@ class Bench {
   }
 }
 
-/** What went wrong: what a program that failed said, or the error's own words. */
+/** Returns the end of a failed program's output, or the error's message if there is no output. */
 function describe(error: unknown): string {
   const { stderr, stdout, message } = error as Error & Readonly<Record<string, unknown>>;
-  const said = [stderr, stdout]
+  const output = [stderr, stdout]
     .map((text) => String(text ?? '').trim())
     .find((text) => text !== '');
-  return said?.slice(-MESSAGE_CHARACTERS) ?? message;
+  return output?.slice(-MESSAGE_CHARACTERS) ?? message;
 }

@@ -1,9 +1,12 @@
-// `node bench/dns-load.ts PORT SECONDS RATE`: asks the server on 127.0.0.1 for random names of the bench, RATE
-// times a second, and prints a line of JSON: how many, how many answers were right, and how long they took.
+// Generates DNS load: `node bench/dns-load.ts PORT SECONDS RATE`.
 //
-// Queries leave on their schedule, whatever comes back, and an answer's time counts from when its query was
-// due: a server that stalls is not asked less for it. The program looks at its sockets all the time, which
-// takes one processor, so that no time is that of its own waking up.
+// The script sends RATE queries per second for random benchmark names to the server on 127.0.0.1.
+// It prints one line of JSON with the number of queries, the number of correct responses, and the
+// latencies.
+//
+// The script sends queries on a fixed schedule and measures each latency from the scheduled time. A
+// stalled server therefore still receives the full load. The script busy-polls its sockets on one
+// CPU, so that latencies exclude its own wake-up time.
 import { parseIpv4 } from '../src/core/address.ts';
 import { MessageWriter } from '../src/dns/message-writer.ts';
 import { FLAG, HEADER_BYTES, MESSAGE_BYTES_MAX, TYPE, UDP_BYTES_MAX } from '../src/dns/protocol.ts';
@@ -12,11 +15,14 @@ import { openUdp, socketAddress } from '../src/io/linux/udp-socket.ts';
 import { makeRandom } from '../test/dataplane/frames.ts';
 import { allNames } from './dns-names.ts';
 
-/** Sources of the queries. */
+/** Number of UDP sockets that send queries. */
 const SOCKETS = 8;
-/** Queries that leave between two looks at the sockets, where the program was kept from its processor. */
+/**
+ * Maximum number of queries between two polls of the sockets. The limit applies when the script has
+ * fallen behind its schedule.
+ */
 const BURST_MAX = 32;
-/** How long the last answers may take. */
+/** Timeout for outstanding responses after the last query. */
 const LAST_MS = 2_000;
 const IDS = 0x1_0000;
 const OPT_BYTES = 11;
@@ -34,11 +40,14 @@ const queries = names.map(({ name }) => {
 });
 const addresses = names.map(({ address }) => Buffer.from(address.split('.').map(Number)));
 
-/** A socket, and what it has asked by the ids. */
+/**
+ * UDP socket with the scheduled time and the name index of each pending query, indexed by DNS
+ * message ID.
+ */
 interface Source {
   readonly fd: number;
   readonly dueAtMs: Float64Array;
-  readonly asked: Int32Array;
+  readonly nameIndexes: Int32Array;
   nextId: number;
 }
 
@@ -54,9 +63,9 @@ const dueMs = (index: number): number => startMs + (index * 1_000) / rate;
 for (let sent = 0, nowMs = startMs; nowMs < endMs; nowMs = performance.now()) {
   const last = Math.min(total, sent + BURST_MAX);
   for (; sent < last && dueMs(sent) <= nowMs; sent += 1) {
-    ask(sources[sent % SOCKETS]!, dueMs(sent));
+    sendQuery(sources[sent % SOCKETS]!, dueMs(sent));
   }
-  for (const source of sources) takeAll(source);
+  for (const source of sources) receiveAll(source);
   if (timesMs.length + wrong === total) break;
 }
 for (const { fd } of sources) close(fd);
@@ -69,36 +78,39 @@ function open(): Source {
   const server = parseIpv4('127.0.0.1');
   const fd = openUdp(server, 0);
   const name = socketAddress(server, port);
-  check(connect(fd, name, name.length), 'connect', `ask port ${port}`);
-  const asked = new Int32Array(IDS).fill(-1);
-  return { fd, nextId: 0, dueAtMs: new Float64Array(IDS), asked };
+  check(connect(fd, name, name.length), 'connect', `query port ${port}`);
+  const nameIndexes = new Int32Array(IDS).fill(-1);
+  return { fd, nextId: 0, dueAtMs: new Float64Array(IDS), nameIndexes };
 }
 
-function ask(source: Source, atMs: number): void {
+function sendQuery(source: Source, atMs: number): void {
   const id = source.nextId++ % IDS;
   const index = below(names.length);
   const query = queries[index]!;
   query.copy(buffer);
   buffer.writeUInt16BE(id, 0);
-  source.asked[id] = index;
+  source.nameIndexes[id] = index;
   source.dueAtMs[id] = atMs;
-  writeAt(source.fd, bufferAt, query.length); // one that does not leave is one without an answer
+  writeAt(source.fd, bufferAt, query.length); // A failed write counts as a lost query.
 }
 
-function takeAll(source: Source): void {
+function receiveAll(source: Source): void {
   for (;;) {
     const length = readAt(source.fd, bufferAt, buffer.length);
     if (length <= 0) return;
-    take(source, buffer.subarray(0, length));
+    checkResponse(source, buffer.subarray(0, length));
   }
 }
 
-/** An answer is right if it has one record of the address; where it is, all servers agree. */
-function take(source: Source, bytes: Buffer): void {
+/**
+ * Checks a response and records its latency. A correct response has exactly one answer record, with
+ * the expected address. All measured servers put that address at the same offset.
+ */
+function checkResponse(source: Source, bytes: Buffer): void {
   const nowMs = performance.now();
   const id = bytes.readUInt16BE(0);
-  const index = source.asked[id]!;
-  source.asked[id] = -1;
+  const index = source.nameIndexes[id]!;
+  source.nameIndexes[id] = -1;
   const query = queries[index];
   const questionEnd = query === undefined ? 0 : query.length - OPT_BYTES;
   const answerEnd = questionEnd + 2 + 10 + ADDRESS_BYTES;

@@ -1,23 +1,26 @@
 import { formatIpv4, parseCidr, parseIpv4 } from '../src/core/address.ts';
 import type { ZoneNetwork } from '../src/dns/zone.ts';
 
-/** What has a name where DNS is measured: a large cluster's network. */
+/** Size of the network in the DNS benchmark. The numbers represent a large cluster. */
 export const SIZE = { services: 1_000, endpointsOfEach: 10 } as const;
-/** Where the services' own addresses begin, and those of their endpoints. */
+/** First service VIP. Endpoint addresses start at {@link FIRST_ENDPOINT}. */
 const FIRST_VIP = parseIpv4('10.9.0.2');
 const FIRST_ENDPOINT = parseIpv4('10.9.64.0');
 
-/** The name that leads to service `index` by any of the servers, and the one address that it has. */
+/**
+ * Returns the DNS name and the VIP of service `index`. Every measured server resolves this name to
+ * this address.
+ */
 export function nameOf(index: number): { readonly name: string; readonly address: string } {
   return { name: `service-${index}.bench.weft`, address: formatIpv4(FIRST_VIP + index) };
 }
 
-/** All names and addresses. */
+/** Returns the DNS name and the VIP of every service in the benchmark. */
 export function allNames(): readonly ReturnType<typeof nameOf>[] {
   return Array.from({ length: SIZE.services }, (_, index) => nameOf(index));
 }
 
-/** The network with all of them. */
+/** Builds the network with all services and endpoints of the DNS benchmark. */
 export function benchNetwork(): ZoneNetwork {
   const services = Array.from({ length: SIZE.services }, (_, index) => ({
     name: `service-${index}`,

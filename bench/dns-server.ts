@@ -1,12 +1,15 @@
-// `node bench/dns-server.ts PROGRAM PORT`: the DNS server of the weft whose `weft.mjs` is PROGRAM, with the names of
-// the bench. Prints a line of JSON when it answers: what this process took before the server's thread.
+// Runs weft's DNS server with the benchmark's names: `node bench/dns-server.ts PROGRAM PORT`.
+//
+// PROGRAM is the `weft.mjs` of a built package. When the server is ready, the script prints one
+// line of JSON. That line holds the resident memory of the process before the server's thread
+// started.
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseIpv4 } from '../src/core/address.ts';
 import { collectGarbage } from '../src/io/idle-gc.ts';
 import { systemLog } from '../src/io/system.ts';
 import { benchNetwork } from './dns-names.ts';
 
-/** Until a thread that has started has given back what only its start needed. */
+/** Delay for the new DNS thread to release the memory that it needed only for startup. */
 const SETTLE_MS = 5_000;
 
 const [program = '', port] = process.argv.slice(2);
@@ -24,4 +27,4 @@ server.prepare();
 await delay(SETTLE_MS);
 collectGarbage();
 console.log(JSON.stringify({ megabytesBefore }));
-setInterval(() => {}, 60_000); // the server keeps no process alive by itself
+setInterval(() => {}, 60_000); // The server alone does not keep the process alive.

@@ -15,30 +15,33 @@ import {
 } from './peers/dns-servers.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
-/** Queries a second, and how long: what a node must answer without loss. */
+/** Queries per second that a node must serve without loss for {@link SECONDS}. */
 const RATE = 10_000;
 const SECONDS = 10;
-/** A load before, after which ours is compiled and the others have asked the system for their memory. */
+/**
+ * Duration of the warm-up load. During the warm-up, V8 compiles weft's server and the other servers
+ * allocate their memory.
+ */
 const WARM_UP_SECONDS = 3;
 const FIRST_PORT = 5_300;
-/** Changes whose times the row is of. */
+/** Number of endpoint changes that the `dns-change` row measures. */
 const CHANGES = 500;
 
 const REBUILD = 'rebuild';
 const QUERY_ROWS = ['dns-p50', 'dns-p99', 'dns-answered', 'dns-cpu', 'dns-memory'];
 const CHANGE_ROW = 'dns-change';
 
-/** Names of all rows. */
+/** Lists the rows of the DNS benchmark, in output order. */
 export function dnsRows(): string[] {
   return [...QUERY_ROWS, CHANGE_ROW];
 }
 
-/** Names of all that DNS is measured beside. */
+/** Lists the servers and baselines that the DNS benchmark compares with. */
 export function dnsPeers(): string[] {
   return [DNSMASQ, UNBOUND, REBUILD];
 }
 
-/** What a load of queries came to, as its program says. */
+/** Result that dns-load.ts prints after one run. */
 interface Outcome {
   readonly sent: number;
   readonly right: number;
@@ -47,13 +50,14 @@ interface Outcome {
 }
 
 interface Load extends Outcome {
-  /** Of the server, for each answer. */
+  /** CPU time of the server per correct response, in microseconds. */
   readonly cpuUs: number;
 }
 
 /**
- * Answers to 10,000 queries a second on loopback, for names that the server knows itself, and what a change of
- * a network with 1,000 services and 10,000 endpoints costs. Servers take turns, each under the same load.
+ * Measures how weft and other DNS servers handle 10,000 queries per second for local names on
+ * loopback. The servers take turns under the same load. Also measures the cost of one change in a
+ * network with 1,000 services and 10,000 endpoints.
  */
 export async function* benchDns(
   options: BenchOptions,
@@ -80,11 +84,11 @@ async function queryRows(
     const servers = new Map<string, DnsPeer>([['weft', await startWeft(lab, host, FIRST_PORT)]]);
     if (isPeer(DNSMASQ)) servers.set(DNSMASQ, await startDnsmasq(lab, host, FIRST_PORT + 1));
     if (isPeer(UNBOUND)) servers.set(UNBOUND, await startUnbound(lab, host, FIRST_PORT + 2));
-    for (const server of servers.values()) await ask(lab, host, server, WARM_UP_SECONDS);
+    for (const server of servers.values()) await runLoad(lab, host, server, WARM_UP_SECONDS);
     const loads = new Map<string, Load[]>([...servers.keys()].map((name) => [name, []]));
     for (let run = 0; run < runs; run += 1) {
       for (const [name, server] of servers) {
-        const load = await ask(lab, host, server, SECONDS);
+        const load = await runLoad(lab, host, server, SECONDS);
         loads.get(name)?.push(load);
         const { sent, right } = load;
         if (right < sent) complain(`${name} answered ${right} of ${sent}`, name === 'weft');
@@ -116,8 +120,8 @@ function rowsOf(
 }
 
 /**
- * Ours, in a process of its own, as npm installs it. Its memory is what its thread adds to that process: the agent's
- * other threads are there anyway.
+ * Starts weft's DNS server from the built package in a separate process. Only the memory that the
+ * DNS thread adds counts, because an agent runs its other threads anyway.
  */
 async function startWeft(lab: Lab, host: LabHost, port: number): Promise<DnsPeer> {
   let line = '';
@@ -133,7 +137,7 @@ async function startWeft(lab: Lab, host: LabHost, port: number): Promise<DnsPeer
   return dnsPeer(port, child.pid, megabytesBefore);
 }
 
-async function ask(lab: Lab, host: LabHost, server: DnsPeer, seconds: number): Promise<Load> {
+async function runLoad(lab: Lab, host: LabHost, server: DnsPeer, seconds: number): Promise<Load> {
   const script = join(import.meta.dirname, 'dns-load.ts');
   const command = [process.execPath, script, ...[server.port, seconds, RATE].map(String)];
   const beforeSeconds = server.cpuSeconds();
@@ -143,7 +147,11 @@ async function ask(lab: Lab, host: LabHost, server: DnsPeer, seconds: number): P
   return { ...outcome, cpuUs: (1e6 * cpuSeconds) / outcome.right };
 }
 
-/** One endpoint stops serving, or serves again: on both threads together, the copy between them included. */
+/**
+ * Measures the time to apply one change of an endpoint's `serves` flag, compared with a rebuild of
+ * all zones. The time covers the work of the main thread, the work of the DNS thread, and the copy
+ * between them.
+ */
 function changeRow(): Row {
   let network = benchNetwork();
   const differ = new ZoneDiffer();
@@ -162,7 +170,7 @@ function changeRow(): Row {
     const startMs = performance.now();
     for (const change of structuredClone(differ.set(network))) zones.apply(change);
     ours.push(performance.now() - startMs);
-    if (turn % 50 > 0) continue; // a rebuild takes longer by far
+    if (turn % 50 > 0) continue; // Rebuilds are slow, so measure only every 50th change.
     const rebuildMs = performance.now();
     const fresh = new Zones();
     for (const change of structuredClone(new ZoneDiffer().set(network))) fresh.apply(change);

@@ -10,23 +10,23 @@ import { type BenchOptions, type Row, row } from './rows.ts';
 const NAME = 'container-tcp1';
 const NETWORK = 'bench';
 const [SERVER, CLIENT] = ['server', 'client'];
-/** How much longer than its run iperf3 may take. */
+/** Extra time that iperf3 may take after the end of its run. */
 const GRACE_SECONDS = 20;
 
-/** Names of the rows. */
+/** Names of the rows that {@link containerTcpRows} yields. */
 export const containerTcpRowNames: readonly string[] = [NAME];
-/** What they are measured beside. */
+/** Names of the programs that {@link containerTcpRows} compares with. */
 export const containerTcpPeers: readonly string[] = [DOCKER_SWARM];
 
-/** Two containers on two hosts, and how the client reaches the server. */
+/** Engine of the client container, and address of the server container on the other host. */
 interface Pair {
   readonly client: DockerEngine;
   readonly address: string;
 }
 
 /**
- * One TCP stream between containers of two hosts, by iperf3 in both of them: on a network of weft, and on
- * an attachable overlay of a Swarm of two other engines. Both by turns.
+ * Measures one iperf3 TCP stream between containers on two hosts. The runs alternate between a weft
+ * network and an attachable Swarm overlay on two other engines.
  */
 export async function* containerTcpRows({ runs, seconds }: BenchOptions): AsyncGenerator<Row> {
   const lab = new Lab();
@@ -62,9 +62,13 @@ async function swarmPair(engines: readonly DockerEngine[]): Promise<Pair> {
   return await startPair(engines);
 }
 
-/** iperf3 in the server's container; the client's waits to be told. */
+/**
+ * Starts an iperf3 server container and an idle client container, and waits until the client can
+ * ping the server.
+ */
 async function startPair([server, client]: readonly DockerEngine[]): Promise<Pair> {
-  if (server === undefined || client === undefined) throw new Error('There are no two engines');
+  if (server === undefined || client === undefined)
+    throw new Error('Cannot start the containers: expected two engines');
   const run = (name: string): string[] => ['run', '-d', '--name', name, '--network', NETWORK];
   await server.docker([...run(SERVER), TOOLS_IMAGE, 'iperf3', '-s']);
   await client.docker([...run(CLIENT), TOOLS_IMAGE, 'sleep', 'infinity']);

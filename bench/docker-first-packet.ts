@@ -11,19 +11,22 @@ import { type BenchOptions, type Row, row } from './rows.ts';
 
 const NAME = 'run-to-first-packet';
 const DOCKER_BRIDGE = 'docker-bridge';
-/** Of either side, before what is measured: the first container of a network makes what later ones find. */
+/**
+ * Number of unmeasured runs on each network. The first container on a network creates resources
+ * that later containers reuse.
+ */
 const WARM_UP_RUNS = 1;
-/** A packet each 10 ms until one is answered. What is answered by nobody for so long has failed. */
+/** Command that pings every 10 ms until the first reply arrives. The command fails after 30 s. */
 const PING = ['ping', '-q', '-i', '0.01', '-c', '1', '-w', '30'];
 
-/** Names of the rows. */
+/** Names of the rows that {@link firstPacketRows} yields. */
 export const firstPacketRowNames: readonly string[] = [NAME];
-/** What they are measured beside. */
+/** Names of the baselines that {@link firstPacketRows} compares with. */
 export const firstPacketPeers: readonly string[] = [DOCKER_BRIDGE];
 
 /**
- * From the call of `docker run` until the container's first packet is answered, by a container of the same
- * host: on a network of weft, and on a bridge network of the same engine. Both by turns.
+ * Measures the time from `docker run` until the new container gets a ping reply from a container on
+ * the same host. The runs alternate between a weft network and a bridge network of the same engine.
  */
 export async function* firstPacketRows({ runs }: BenchOptions): AsyncGenerator<Row> {
   const lab = new Lab();
@@ -62,7 +65,10 @@ async function measure(engine: DockerEngine, runs: number): Promise<Row> {
   return row(NAME, 'ms', times.ours, DOCKER_BRIDGE, times.theirs);
 }
 
-/** The container is gone when this returns. */
+/**
+ * Runs a container and returns the milliseconds until its first ping reply. Waits until the engine
+ * has removed the container.
+ */
 async function firstPacketMs(
   engine: DockerEngine,
   network: string,

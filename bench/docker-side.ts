@@ -1,11 +1,18 @@
 import type { DockerEngine } from '../test/support/docker-engine.ts';
 
-/** Makes an engine's network of weft's driver: of the cluster's network of that name, which it makes or joins. */
+/**
+ * Creates a Docker network with weft's drivers. The drivers use the cluster network of the same
+ * name, and create that network if necessary.
+ */
 export async function createWeftNetwork(engine: DockerEngine, name: string): Promise<void> {
   await engine.docker(['network', 'create', '--driver', 'weft', '--ipam-driver', 'weft', name]);
 }
 
-/** The IPv4 address of a container on a network. @throws {Error} if it has none */
+/**
+ * Returns the IPv4 address of a container on a network.
+ *
+ * @throws {Error} if the container has no address on the network
+ */
 export async function addressOn(
   engine: DockerEngine,
   container: string,

@@ -6,23 +6,23 @@ import {
 import { firstPacketPeers, firstPacketRowNames, firstPacketRows } from './docker-first-packet.ts';
 import type { BenchOptions, Row } from './rows.ts';
 
-/** What containers are measured in: one entry for each way to measure it, in the order of their rows. */
+/** Container benchmarks, in output order. */
 const PARTS = [
   { names: firstPacketRowNames, rows: firstPacketRows, peers: firstPacketPeers },
   { names: containerTcpRowNames, rows: containerTcpRows, peers: containerTcpPeers },
 ];
 
-/** Names of all rows, in their order. */
+/** Lists the rows of the container benchmarks, in output order. */
 export function dockerRows(): string[] {
   return PARTS.flatMap(({ names }) => names);
 }
 
-/** Names of all that containers on weft's networks are measured beside. */
+/** Lists the Docker network types that the container benchmarks compare weft with. */
 export function dockerPeers(): string[] {
   return PARTS.flatMap(({ peers }) => peers);
 }
 
-/** Containers on weft's networks beside containers on the engine's own ones. */
+/** Compares containers on weft networks with containers on Docker's built-in networks. */
 export async function* benchDocker(
   options: BenchOptions,
   complain: (text: string, isFailure: boolean) => void,

@@ -1,7 +1,9 @@
-// Runs in a task's namespace: says when a service first answers there. For each line of standard input,
-// `ROUND ADDRESS`, it sends datagrams to a port of the address on which nothing listens, says `ROUND probing`,
-// and `ROUND MS`, in milliseconds since the epoch, when a task's kernel has refused the first of them. As long
-// as a service has no backend, its datagrams are dropped without a word.
+// Reports when a service first becomes reachable from the task namespace in which this script runs.
+//
+// For each input line `ROUND ADDRESS`, the script prints `ROUND probing` and sends UDP datagrams to
+// a closed port of ADDRESS. The data plane silently drops these datagrams while the service has no
+// backend. When the first ICMP port unreachable arrives, the script prints `ROUND MS`. MS is the
+// time in milliseconds since the epoch.
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
@@ -16,7 +18,10 @@ for await (const line of createInterface({ input: process.stdin })) {
   console.log(`${round} ${await atMs}`);
 }
 
-/** Each round has a socket, and so a flow, of its own. */
+/**
+ * Sends datagrams to a closed port until a backend refuses one, and returns that time. Each call
+ * uses a new socket, and therefore a new flow.
+ */
 async function firstRefusalMs(address: string): Promise<number> {
   const socket = createSocket('udp4');
   const refused = Promise.withResolvers<number>();

@@ -8,7 +8,7 @@ import { eventsOf } from './agent-events.ts';
 const SCRIPT = new URL('./endpoint-prober.ts', import.meta.url).pathname;
 const WAIT_MS = 60_000;
 
-/** A process in a task's namespace, which tries to reach addresses. */
+/** Process that runs endpoint-prober.ts in a task's network namespace. */
 interface Prober {
   readonly agent: LabAgent;
   readonly child: ChildProcess;
@@ -16,11 +16,13 @@ interface Prober {
 }
 
 /**
- * How long a new endpoint takes to every other node's data plane: from when its node says that the task
- * runs, which is right before it announces it as active, until datagrams to the service's VIP have come
- * through from a task on each other node. A service, one on each node in turn, has no other task.
+ * Measures how long a new endpoint takes to reach the data plane of every other node.
  *
- * @returns milliseconds of `count` changes: of each, those of the last node that had it
+ * Each node runs one single-task service, and the benchmark restarts these tasks in turn. The clock
+ * starts when the node logs the new task as running, just before it announces the endpoint as
+ * active. The clock stops when a task on every other node has reached the service's VIP.
+ *
+ * @returns the milliseconds until the slowest node had the endpoint, for each of `count` changes
  */
 export async function visibleMs(lab: Lab, cluster: Cluster, count: number): Promise<number[]> {
   const probers = await startProbers(lab, cluster);
@@ -56,10 +58,11 @@ async function startProbers(lab: Lab, cluster: Cluster): Promise<readonly Prober
 }
 
 /**
- * Ends a task, and waits for its successor to be reached.
+ * Kills a task and waits until all probers reach its replacement.
  *
- * @param order - A prober's: the round and the VIP.
- * @returns milliseconds; undefined if the successor ran before all tried to reach it
+ * @param order - Input line for the probers: the round number and the VIP.
+ * @returns the delay in milliseconds, or undefined if the replacement ran before all probers had
+ *   started
  */
 async function oneChange(
   cluster: Cluster,
@@ -88,7 +91,7 @@ async function oneChange(
   return Math.max(...reached.map((line) => Number(line.split(' ')[1]))) - startedMs;
 }
 
-/** Ids of a service's tasks that a node shows. */
+/** Returns the IDs of the service's tasks that are in a node's endpoint table. */
 async function tasksShown({ api }: LabAgent, service: string): Promise<readonly string[]> {
   const { endpoints } = (await api.json('GET', '/weft/endpoints', { query: { service } })) as {
     readonly endpoints: readonly { readonly taskId: string }[];

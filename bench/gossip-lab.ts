@@ -8,19 +8,25 @@ import { buildPackage } from './package.ts';
 import { SERF, type SerfHost, startSerf, untilWhole } from './peers/serf.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
-/** Agents of each kind. */
+/** Number of weft agents, and also of serf agents. */
 const NODES = 5;
 const CUT_SECONDS = 60;
 const LOSS_PERCENT = 30;
-/** Endpoints that come, of which the percentiles are. */
+/** Number of endpoint changes from which the benchmark computes percentiles. */
 const CHANGES = 100;
 const WAIT_MS = 300_000;
-/** Before each kill: a member that failed and came back makes others patient (Lifeguard), a second for each ping. */
+/**
+ * Delay before each kill. After a member fails, Lifeguard adds one second to a node's probe
+ * interval for each failed probe. The delay lets that penalty decay.
+ */
 const SETTLE_MS = 10_000;
-/** How often logs are looked at for losses, so that none has left them. */
-const LOOK_MS = 2_000;
+/**
+ * Interval for scanning the agents' logs for failed members. The lab keeps only the end of each
+ * log, so a late scan would miss lines.
+ */
+const LOG_SCAN_INTERVAL_MS = 2_000;
 
-/** Names of the rows. */
+/** Names of the rows that {@link gossipLabRows} yields. */
 export const gossipLabRowNames: readonly string[] = [
   'endpoint-visible-p50',
   'endpoint-visible-p99',
@@ -29,7 +35,7 @@ export const gossipLabRowNames: readonly string[] = [
   `loss${LOSS_PERCENT}-false-deaths`,
 ];
 
-/** Both clusters, in one lab. */
+/** The weft cluster and the serf cluster, which share one lab. */
 export interface Sides {
   readonly lab: Lab;
   readonly weft: Cluster;
@@ -38,7 +44,10 @@ export interface Sides {
 
 type Measure = (sides: Sides, options: BenchOptions) => Promise<Row[]>;
 
-/** Endpoints come first: later, tasks are moved away from nodes that were lost. */
+/**
+ * Measurements in execution order. Endpoint visibility comes first, because the later node failures
+ * move tasks off their nodes.
+ */
 const MEASURES: readonly { readonly rows: readonly string[]; readonly measure: Measure }[] = [
   { rows: gossipLabRowNames.slice(0, 2), measure: endpointVisible },
   { rows: gossipLabRowNames.slice(2, 3), measure: failedEverywhere },
@@ -47,8 +56,8 @@ const MEASURES: readonly { readonly rows: readonly string[]; readonly measure: M
 ];
 
 /**
- * Five agents beside five agents of serf, on one underlay of network namespaces: both lose a member, the
- * link between two halves, or packets at the same moments.
+ * Compares five weft agents with five serf agents on one underlay of network namespaces. Both
+ * clusters suffer the same faults at the same time: a killed member, a partition, and packet loss.
  */
 export async function* gossipLabRows(
   options: BenchOptions,
@@ -93,7 +102,7 @@ async function build(lab: Lab): Promise<Sides> {
 
 async function untilAlive({ agents }: Cluster): Promise<void> {
   await eventually(
-    'all agents are alive to all',
+    'every agent lists all members as alive',
     async () => {
       const alive = await Promise.all(agents.map(aliveMembers));
       return alive.every((names) => names.length === agents.length) || undefined;
@@ -112,12 +121,15 @@ async function endpointVisible({ lab, weft, serf }: Sides): Promise<Row[]> {
   ];
 }
 
-/** From when an agent of serf has an event until all others have it. */
+/**
+ * Sends a serf user event and returns the milliseconds between the first and the last agent that
+ * receives it.
+ */
 async function eventMs(serf: readonly SerfHost[], turn: number): Promise<number> {
   const name = `event-${turn}`;
   const from = serf[turn % serf.length];
   await from?.command('event', '-coalesce=false', name);
-  const arrivals = await eventually(`${name} reaches all`, async () => {
+  const arrivals = await eventually(`${name} reaches all agents`, async () => {
     const times = serf.map((agent) => agent.firstMs('user-event', name, 0));
     return times.every((atMs) => atMs !== undefined) ? times : undefined;
   });
@@ -135,7 +147,12 @@ async function failedEverywhere(sides: Sides, { runs }: BenchOptions): Promise<R
   return [row(`failed-everywhere-${NODES}`, 'ms', ours, SERF, theirs)];
 }
 
-/** Kills a member of each kind, and lets it come back when all others have noticed. */
+/**
+ * Kills one weft agent and one serf agent, and restarts both after all other members have detected
+ * the failure.
+ *
+ * @returns the detection times of weft and serf, in milliseconds
+ */
 async function killBoth({ weft, serf }: Sides, index: number): Promise<[number, number]> {
   const agent = member(weft.agents, index);
   const peer = member(serf, index);
@@ -156,10 +173,10 @@ async function killBoth({ weft, serf }: Sides, index: number): Promise<[number, 
   return [times[0] - killedMs, times[1] - killedMs];
 }
 
-/** Waits until all have a time. @returns the last one */
+/** Waits until `times` returns no undefined value, and returns the latest time. */
 async function lastMs(what: string, times: () => readonly (number | undefined)[]): Promise<number> {
   const all = await eventually(
-    `all of ${what} notice`,
+    `all ${what} agents log the change`,
     async () => {
       const found = times().filter((atMs) => atMs !== undefined);
       return found.length === times().length ? found : undefined;
@@ -180,7 +197,12 @@ async function partitionHeal(sides: Sides, { runs }: BenchOptions): Promise<Row[
   return [row(`partition-heal-${NODES}`, 'ms', ours, SERF, theirs)];
 }
 
-/** Cuts two of each kind off the other three; a task ends on both sides meanwhile. */
+/**
+ * Partitions each cluster into two and three nodes, kills a weft task in each partition, and heals
+ * the partition.
+ *
+ * @returns the milliseconds that weft and serf need to converge afterward
+ */
 async function cutBoth({ lab, weft, serf }: Sides): Promise<[number, number]> {
   const isFar = (_: unknown, index: number): boolean => index >= 2;
   const far = [...weft.agents.filter(isFar), ...serf.filter(isFar)];
@@ -210,18 +232,27 @@ async function cutBoth({ lab, weft, serf }: Sides): Promise<[number, number]> {
   return [equalMs - mendedMs, joinedMs - mendedMs];
 }
 
-/** @throws {Error} if a node still shows endpoints of the other side, so that the cut was none */
+/**
+ * Checks that the partition took effect.
+ *
+ * @throws {Error} if a node still lists endpoints of the other partition
+ */
 async function requireApart({ agents }: Cluster): Promise<void> {
   for (const [index, agent] of agents.entries()) {
     const nodes = (await agent.list('endpoints')).map(({ node }) => node);
     const others = agents.filter((_, other) => index < 2 !== other < 2);
     const shown = others.find(({ host }) => nodes.includes(host.name));
     if (shown === undefined) continue;
-    throw new Error(`${agent.host.name} shows endpoints of ${shown.host.name} beyond the cut`);
+    throw new Error(
+      `${agent.host.name} shows endpoints of ${shown.host.name} across the partition`,
+    );
   }
 }
 
-/** When all nodes show the same of all: each one's own is what it has, so nothing stale is left then. */
+/**
+ * Waits until all nodes report the same endpoint digests, and returns that time. Each node is
+ * authoritative for its own endpoints, so equal digests prove that no stale entry remains.
+ */
 async function digestsEqualMs({ agents }: Cluster): Promise<number> {
   return await eventually(
     'all digests are equal',
@@ -237,7 +268,10 @@ async function digestsEqualMs({ agents }: Cluster): Promise<number> {
   );
 }
 
-/** All packets of one node of each kind are lost at random, in both directions. */
+/**
+ * Counts how often live members are declared failed while one node of each cluster suffers packet
+ * loss. The node loses {@link LOSS_PERCENT} percent of its packets at random, in both directions.
+ */
 async function falseDeaths(sides: Sides, { longSeconds }: BenchOptions): Promise<Row[]> {
   const { lab, weft, serf } = sides;
   const lossy: LabHost[] = [member(weft.agents, 2).host, member(serf, 2).host];
@@ -245,7 +279,7 @@ async function falseDeaths(sides: Sides, { longSeconds }: BenchOptions): Promise
   for (const host of lossy) await lab.exec(host, ['nft', LOSS]);
   const ours = new Set<string>();
   while (Date.now() < sinceMs + longSeconds * 1_000) {
-    await delay(LOOK_MS);
+    await delay(LOG_SCAN_INTERVAL_MS);
     for (const agent of weft.agents) for (const death of deaths(agent, sinceMs)) ours.add(death);
   }
   const theirs = serf.flatMap(({ events }) =>
@@ -278,7 +312,7 @@ function member<Member>(members: readonly Member[], index: number): Member {
   return found;
 }
 
-/** The value that `share` of all do not exceed. */
+/** Returns the nearest-rank quantile of the values. `share` ranges from 0 to 1. */
 function at(values: readonly number[], share: number): number {
   const sorted = values.toSorted((a, b) => a - b);
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;

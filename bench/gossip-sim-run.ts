@@ -1,6 +1,8 @@
-// `node bench/gossip-sim-run.ts NODES`: simulates a cluster of NODES in virtual time and prints what was
-// measured, as one line of JSON. A process of its own: thousands of nodes in one process need a heap of
-// their own kind, and give it back by its end.
+// Simulates a cluster in virtual time and prints the measurements as one line of JSON: `node
+// bench/gossip-sim-run.ts NODES`.
+//
+// The simulation runs in a separate process, because thousands of nodes need special heap settings.
+// The exit of the process also releases that memory.
 import { type GossipTuning, LAN_TUNING } from '../src/gossip/config.ts';
 import type { GossipEvent } from '../src/gossip/effects.ts';
 import { Gossip } from '../src/gossip/gossip.ts';
@@ -8,13 +10,21 @@ import { GossipSim, type SimNode, seededRandom } from '../test/support/gossip-si
 import type { SimFigures } from './gossip-sim.ts';
 
 const SEED = 1;
-/** The table of a node in this bench holds what an agent without tasks announces: its VTEP. */
+/**
+ * Number of entries in each node's endpoint table. An agent without tasks announces only its VTEP.
+ */
 const ENDPOINTS = 1;
-/** As in a cluster of one site, but for the bound on members. */
+/** Default LAN tuning with a higher maximum number of members. */
 const TUNING: Partial<GossipTuning> = { membersMax: 20_000 };
-/** Nodes without endpoint tables: what memberlist alone would send. */
+/**
+ * Tuning without anti-entropy for endpoint tables. This baseline sends only the traffic that
+ * memberlist would send.
+ */
 const MEMBERS_ONLY: Partial<GossipTuning> = { ...TUNING, summaryIntervalMs: 1e9 };
-/** SWIM without what Lifeguard adds (Dadgar et al., 2018): no local health, no dynamic suspicion, no buddies. */
+/**
+ * Tuning for plain SWIM without the Lifeguard extensions (Dadgar et al., 2018): local health,
+ * dynamic suspicion and the buddy system.
+ */
 const NO_LIFEGUARD: Partial<GossipTuning> = {
   ...TUNING,
   awarenessMaxMultiplier: 1,
@@ -22,10 +32,16 @@ const NO_LIFEGUARD: Partial<GossipTuning> = {
   buddySystem: false,
 };
 const SETTLE_MS = 2_000;
-/** Part of the nodes that change an endpoint each second, and part of them that are slow. */
+/**
+ * Fraction of the nodes that change an endpoint each second. {@link SLOW} is the fraction of slow
+ * nodes.
+ */
 const CHURN = 0.01;
 const SLOW = 0.01;
-/** A slow node's messages wait for so long, and pass for so long; each drawn evenly by its logarithm. */
+/**
+ * Range of the periods in which a slow node's messages are blocked. Blocked periods alternate with
+ * {@link PASSING_MS} periods. Both durations are log-uniformly distributed.
+ */
 const BLOCKED_MS = [500, 32_000] as const;
 const PASSING_MS = [1, 4_000] as const;
 
@@ -35,15 +51,21 @@ if (!Number.isInteger(size) || size < 3) {
   process.exit(1);
 }
 const isLarge = size > 1_000;
-/** Each change is told some 200,000 times in a cluster of ten thousand. */
+/**
+ * Duration of the churn phase. Large clusters use a short phase, because one change causes about
+ * 200,000 messages among 10,000 nodes.
+ */
 const CHURN_MS = isLarge ? 1_000 : 10_000;
 const REST_MS = isLarge ? 4_000 : 10_000;
-/** Virtual time in which failures are counted: what slow nodes cause grows with the square of the nodes. */
+/**
+ * Virtual time during which the simulation counts false failures. The time is shorter in large
+ * clusters, because the traffic from slow nodes grows quadratically.
+ */
 const SLOW_MS = size > 100 ? 120_000 : 600_000;
 const memory = memoryOf(size);
 const membersOnly = atRest(new GossipSim({ seed: SEED, tuning: MEMBERS_ONLY, onEvent: ignore }), 0);
 const delays = new Map<string, number[]>();
-const sim = new GossipSim({ seed: SEED, tuning: TUNING, onEvent: noteDelay });
+const sim = new GossipSim({ seed: SEED, tuning: TUNING, onEvent: recordDelay });
 let changedAtMs = 0;
 const rest = atRest(sim, ENDPOINTS);
 const knowMs = allKnow(isLarge ? 3 : 20);
@@ -67,7 +89,10 @@ console.log(JSON.stringify(figures));
 
 function ignore(): void {}
 
-/** Bytes that a node sends, and microseconds of CPU that it takes with its packets, per second. */
+/**
+ * Measures an idle cluster. Returns the bytes sent and the microseconds of CPU time, per node and
+ * second.
+ */
 function atRest(sim: GossipSim, endpoints: number): { bytes: number; cpuUs: number } {
   sim.addKnown(size, endpoints);
   sim.run(SETTLE_MS);
@@ -83,12 +108,16 @@ function sentBytes(sim: GossipSim): number {
   return [...sim.nodes.values()].reduce((sum, { bytes }) => sum + bytes, 0);
 }
 
-function noteDelay(_node: SimNode, event: GossipEvent): void {
+function recordDelay(_node: SimNode, event: GossipEvent): void {
   if (event.kind !== 'endpoints') return;
   for (const { key } of event.changed) delays.get(key)?.push(sim.nowMs - changedAtMs);
 }
 
-/** Milliseconds from a change on one node until each of the others has it, of `count` changes. */
+/**
+ * Makes `count` endpoint changes on random nodes and measures the delay to each other node.
+ *
+ * @returns the p50, p99 and maximum delay, in milliseconds
+ */
 function allKnow(count: number): number[] {
   const all: number[] = [];
   for (let change = 0; change < count; change++) {
@@ -100,21 +129,24 @@ function allKnow(count: number): number[] {
     sim.get(name).gossip.table.setLocal('endpoint/0', { change, state: 'draining' });
     sim.announce(name);
     const done = sim.runUntil(() => known.length === size - 1, 60_000);
-    if (done === undefined) throw new Error(`Only ${known.length} nodes heard of a change`);
+    if (done === undefined) throw new Error(`Only ${known.length} nodes received a change`);
     all.push(...known);
   }
   delays.clear();
   return percentiles(all);
 }
 
-/** p50, p99 and the largest. */
+/** Returns the p50, p99 and maximum of the values. */
 function percentiles(values: number[]): number[] {
   const sorted = values.toSorted((a, b) => a - b);
   const at = (part: number): number => sorted[Math.ceil(part * sorted.length) - 1] ?? Number.NaN;
   return [at(0.5), at(0.99), at(1)];
 }
 
-/** Bytes that a node sends per second while some change an endpoint each second. */
+/**
+ * Measures the bytes sent per node and second while a fraction of the nodes changes an endpoint
+ * each second.
+ */
 function churn(): number {
   const changes = Math.ceil(size * CHURN * (CHURN_MS / 1_000));
   for (let change = 0; change < changes; change++) {
@@ -129,7 +161,7 @@ function churn(): number {
   return (sentBytes(sim) - before) / ((size * CHURN_MS) / 1_000);
 }
 
-/** How often a node that is not slow was declared failed somewhere, per hour and node. */
+/** Counts how often any node declares a healthy node failed, per node and hour. */
 function falsePositives(tuning: Partial<GossipTuning>): number {
   const isSlow = (name: string): boolean => Number(name.slice(1)) < Math.max(1, size * SLOW);
   let failed = 0;
@@ -155,7 +187,10 @@ function falsePositives(tuning: Partial<GossipTuning>): number {
   return failed / (size * (SLOW_MS / 3_600_000));
 }
 
-/** Kilobytes that one node's tables take in a cluster of this size, nothing shared; and members alone. */
+/**
+ * Measures the kilobytes that one node's member list and endpoint table use in a cluster of this
+ * size. Also measures the member list alone. The node shares no records with other simulated nodes.
+ */
 function memoryOf(members: number): { kilobytes: number; membersOnlyKilobytes: number } {
   const random = seededRandom(SEED);
   const make = (name: string, index: number): Gossip => {
@@ -172,7 +207,8 @@ function memoryOf(members: number): { kilobytes: number; membersOnlyKilobytes: n
     return gossip;
   };
   const heap = (): number => {
-    // Buffers are let go by the collection after the one that finds them.
+    // V8 frees an unreachable buffer one collection after it finds the buffer, so collect several
+    // times.
     for (let round = 0; round < 4; round++) globalThis.gc?.();
     const { heapUsed, arrayBuffers } = process.memoryUsage();
     return heapUsed + arrayBuffers;

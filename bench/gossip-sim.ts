@@ -4,33 +4,42 @@ import { LAN_TUNING } from '../src/gossip/config.ts';
 import type { BenchOptions, Row } from './rows.ts';
 import { row } from './rows.ts';
 
-/** Nodes of the simulated clusters. */
+/** Number of nodes in each simulated cluster. */
 const SIZES = [100, 1_000, 10_000];
-/** A simulation of ten thousand nodes moves gigabytes of short-lived packets beside gigabytes that stay. */
+/**
+ * Node flags for a large heap. A simulation of 10,000 nodes holds gigabytes of state and allocates
+ * gigabytes of short-lived packets.
+ */
 const NODE_FLAGS = ['--expose-gc', '--max-old-space-size=12000', '--max-semi-space-size=128'];
 const SCRIPT = new URL('gossip-sim-run.ts', import.meta.url).pathname;
 
-/** What a simulation of one cluster has measured; all that is per second is so in virtual time. */
+/** Measurements of one simulated cluster. All rates refer to virtual time. */
 export interface SimFigures {
   readonly size: number;
-  /** From a change on one node until each of the others has it, in milliseconds: p50, p99, the largest. */
+  /**
+   * Delay from a change on one node to its arrival on each other node: p50, p99 and maximum, in
+   * milliseconds.
+   */
   readonly knowMs: readonly number[];
-  /** Per node and second. */
+  /** Traffic and CPU time of an idle cluster, per node and second. */
   readonly rest: {
     readonly bytes: number;
     readonly cpuUs: number;
     readonly membersOnlyBytes: number;
     readonly membersOnlyCpuUs: number;
   };
-  /** Per node and second. */
+  /** Bytes sent per node and second while endpoints change. */
   readonly churnBytes: number;
-  /** Per node and hour. Not of the largest cluster: slow nodes make more rumours there than can be simulated. */
+  /**
+   * False failure reports per node and hour. Absent for the largest cluster, where slow nodes cause
+   * too many broadcasts to simulate.
+   */
   readonly falsePositives?: { readonly lifeguard: number; readonly noLifeguard: number };
-  /** Of one node's tables. */
+  /** Memory that one node's member list and endpoint table use. */
   readonly memory: { readonly kilobytes: number; readonly membersOnlyKilobytes: number };
 }
 
-/** The rows of one cluster size, in the order of their names. */
+/** Functions that build the rows for one cluster size, in the order of {@link NAMES}. */
 const ROWS: readonly ((figures: SimFigures) => Row | undefined)[] = [
   (figures) => allKnow(figures, 'p50', 0),
   (figures) => allKnow(figures, 'p99', 1),
@@ -54,22 +63,26 @@ const NAMES = [
   ...['all-know-p50', 'all-know-p99', 'all-know-max', 'bytes-rest', 'bytes-churn'],
   ...['false-positives', 'cpu', 'memory'],
 ];
-/** What slow nodes do is not simulated in a larger cluster. */
+/** Maximum cluster size for which the benchmark simulates slow nodes. */
 const FALSE_POSITIVES_SIZE_MAX = 1_000;
 
-/** Names of the rows that {@link gossipSimRows} gives. */
+/** Lists the rows that {@link gossipSimRows} yields. */
 export function gossipSimRowNames(): string[] {
   return SIZES.flatMap((size) => namesOf(size));
 }
 
-/** What the rows are beside: a bound, or the same cluster in another way. */
+/**
+ * Lists the baselines of the simulation. Each baseline is a theoretical bound or the same cluster
+ * under other conditions.
+ */
 export function gossipSimPeers(): string[] {
   return ['log2n', 'members-only', 'at-rest', 'no-lifeguard'];
 }
 
 /**
- * Simulated clusters: how fast all nodes know of a change, what a node sends and computes, and how often a
- * healthy node is declared failed. The same state machines as in an agent, in virtual time and from a seed.
+ * Measures simulated clusters: the propagation delay of a change, each node's traffic and CPU time,
+ * and false failure reports. The simulation runs the agent's own state machines in virtual time,
+ * from a fixed seed.
  */
 export async function* gossipSimRows(
   { only }: Pick<BenchOptions, 'only'>,
@@ -99,7 +112,10 @@ function namesOf(size: number): string[] {
   return names.map((name) => `${name}-${size}`);
 }
 
-/** Beside the bound of an epidemic in which every node that knows tells one other each round. */
+/**
+ * Builds a row that compares the propagation delay with log2(n) gossip rounds. That bound applies
+ * if every informed node informs one more node per round.
+ */
 function allKnow({ size, knowMs }: SimFigures, which: string, index: number): Row {
   const boundMs = Math.log2(size) * LAN_TUNING.gossipIntervalMs;
   return row(`all-know-${which}-${size}`, 'ms', [knowMs[index] ?? Number.NaN], 'log2n', [boundMs]);

@@ -12,7 +12,9 @@ import { agents } from './weft.ts';
 
 const PER_NODE = 1_000;
 const SUBNET = '10.64.0.0/14';
-/** Addresses below it are the tasks' of the agents. */
+/**
+ * First address of the generated endpoints. Lower addresses remain free for the agents' real tasks.
+ */
 const FIRST_ADDRESS = '10.65.0.0';
 const POLL_MS = 100;
 const REST_MS = 15_000;
@@ -20,7 +22,7 @@ const APPLIED_MS_MAX = 120_000;
 const PING_COUNT = 3_000;
 const PING_EVERY_SECONDS = 0.01;
 
-/** Names of the rows, and of what they are beside. */
+/** Names of the baselines that {@link agentRows} compares with. */
 export const AGENT_PEERS: readonly string[] = ['before', 'last'];
 export const AGENT_ROWS: readonly string[] = [
   'agent-100000-rss',
@@ -30,9 +32,11 @@ export const AGENT_ROWS: readonly string[] = [
 ];
 
 /**
- * Two agents with a task each, when 100 nodes come that announce 100,000 endpoints on the tasks' network:
- * memory of an agent, how long until the data planes of both have all, round trips between the tasks
- * meanwhile, and how often one agent was seen to suspect the other.
+ * Measures two agents while 100 nodes join and announce 100,000 endpoints. Each agent runs one task
+ * on the network of these endpoints.
+ *
+ * The rows report an agent's memory and the time until both data planes have all endpoints. They
+ * also report the longest ping between the tasks, and how often one agent suspected the other.
  */
 export async function agentRows(): Promise<Row[]> {
   const lab = new Lab();
@@ -48,7 +52,8 @@ async function measure(ground: Ground): Promise<Row[]> {
   const cluster = await ground.once(agents);
   const { manager } = cluster;
   const [first, second] = cluster.agents;
-  if (first === undefined || second === undefined) throw new RangeError('there are two agents');
+  if (first === undefined || second === undefined)
+    throw new RangeError('Cannot measure: expected two agents');
   await manager.weft('network', 'create', '--subnet', SUBNET, 'large');
   const netns: string[] = [];
   for (const agent of [first, second]) {
@@ -81,7 +86,10 @@ async function measure(ground: Ground): Promise<Row[]> {
   ];
 }
 
-/** @returns what lets it join */
+/**
+ * Starts gossip-table-feed.ts on a new host, and returns a function that makes its nodes join the
+ * cluster.
+ */
 async function startFeeder(ground: Ground, manager: LabAgent): Promise<() => void> {
   const { lab } = ground;
   const host = lab.addHost('feed');
@@ -97,12 +105,18 @@ async function startFeeder(ground: Ground, manager: LabAgent): Promise<() => voi
   return () => child.stdin?.write('join\n');
 }
 
-/** Milliseconds until the first data plane, and the last one, has all; and looks at a suspected agent. */
+/**
+ * Polls the agents until each data plane has all endpoints.
+ *
+ * @returns the milliseconds until the first and the last agent were complete, and the number of
+ *   suspicions that the polls saw
+ */
 async function untilApplied(agents: readonly LabAgent[], startMs: number) {
   const have = new Map<LabAgent, number>();
   let suspected = 0;
   while (have.size < agents.length) {
-    if (performance.now() - startMs > APPLIED_MS_MAX) throw new Error('The endpoints did not come');
+    if (performance.now() - startMs > APPLIED_MS_MAX)
+      throw new Error('The endpoints did not arrive in time');
     for (const agent of agents) {
       const status = await statusOf(agent);
       suspected += suspects(status, agents);
@@ -125,7 +139,7 @@ async function suspectedFor(agents: readonly LabAgent[], durationMs: number): Pr
   return suspected;
 }
 
-/** Agents that are not alive to another one. */
+/** Counts the agents that this status lists in a state other than alive. */
 function suspects(
   { gossip }: Awaited<ReturnType<typeof statusOf>>,
   agents: readonly LabAgent[],
@@ -135,7 +149,7 @@ function suspects(
   return members.filter(({ state }) => state !== 'alive').length;
 }
 
-/** proc_pid_status(5). */
+/** Returns the resident memory of an agent in MB (proc_pid_status(5)). */
 function residentMegabytes({ pid }: LabAgent): number {
   const [, kibibytes] =
     /^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? [];

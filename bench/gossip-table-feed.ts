@@ -1,11 +1,12 @@
-// Nodes of gossip that are no agents and announce 100,000 endpoints on one network. Joins once a line comes.
+// Runs gossip nodes without agents, which announce 100,000 endpoints on one network. The nodes join
+// the cluster when a line arrives on standard input.
 import { once } from 'node:events';
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { GossipTransport } from '../src/io/gossip-transport.ts';
 import { SYSTEM_CLOCK } from '../src/io/system.ts';
 import { knowingNodes, onNetwork, ownersOf } from './gossip-table-load.ts';
 
-/** Of the first; each other node has the next one. */
+/** Gossip port of the first node. Each further node uses the next port. */
 const GOSSIP_PORT = 17_946;
 
 const [address = '', seed = '', key = '', networkId = '', first = '', perNode = ''] =

@@ -9,22 +9,25 @@ import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../src/io/system.ts';
 import { endpointKey } from '../src/node/tables/announcements.ts';
 import { firstChanges, SIZE } from './table-load.ts';
 
-/** Nodes that announce endpoints. */
+/** Number of nodes that announce endpoints. */
 export const OWNERS = 100;
 
-/** An entry of a node's table. */
+/** Entry in a node's endpoint table. */
 export interface LoadEntry {
   readonly key: string;
   readonly value: Json;
 }
 
-/** A node that announces endpoints, and what it says: its VTEP comes first. */
+/** Node with the entries that it announces. The first entry is the node's VTEP. */
 export interface Owner {
   readonly name: string;
   readonly entries: readonly LoadEntry[];
 }
 
-/** {@link OWNERS} nodes with `perNode` endpoints each, the same for each call; 1,000 at most. */
+/**
+ * Generates {@link OWNERS} nodes with `perNode` endpoints each, up to 1,000. Every call returns the
+ * same data.
+ */
 export function ownersOf(perNode: number): Owner[] {
   const changes = firstChanges();
   const share = SIZE.nodes / OWNERS;
@@ -32,7 +35,7 @@ export function ownersOf(perNode: number): Owner[] {
     const [vtep, ...entries] = changes
       .slice(index * share, (index + 1) * share)
       .flatMap(({ added }, part) => (part === 0 ? added : added.slice(1)));
-    if (vtep === undefined) throw new RangeError('a node announces its VTEP');
+    if (vtep === undefined) throw new RangeError('Cannot generate a node: expected a VTEP');
     return {
       name: changes[index * share]?.node ?? '',
       entries: [vtep, ...entries.slice(0, perNode)],
@@ -40,21 +43,27 @@ export function ownersOf(perNode: number): Owner[] {
   });
 }
 
-/** Where an owner's gossip is on loopback. */
+/** Returns the loopback address on which the node with this index gossips. */
 export function ownerAddress(index: number): string {
   return `127.77.0.${index + 1}`;
 }
 
-/** An endpoint of `owner` that says something else than in its turn before. */
+/**
+ * Returns the endpoint update for step `turn`. The steps cycle through the owner's endpoints and
+ * alternate each endpoint between draining and active.
+ */
 export function changeOf({ entries }: Owner, turn: number): LoadEntry {
   const count = entries.length - 1;
   const entry = entries[1 + (turn % count)];
-  if (entry === undefined) throw new RangeError('an owner has endpoints');
+  if (entry === undefined) throw new RangeError('Cannot change an owner without endpoints');
   const state = Math.floor(turn / count) % 2 === 0 ? 'draining' : 'active';
   return { key: entry.key, value: { ...(entry.value as object), state } };
 }
 
-/** The JSON text of all, in bytes: what is in it is ASCII. */
+/**
+ * Returns the size of all entries as JSON text. The text is ASCII, so its length equals its size in
+ * bytes.
+ */
 export function textBytes(owners: readonly Owner[]): number {
   return owners.reduce(
     (sum, { entries }) =>
@@ -63,7 +72,10 @@ export function textBytes(owners: readonly Owner[]): number {
   );
 }
 
-/** The same endpoints, but all on one network, at the addresses from `first` on. */
+/**
+ * Returns a copy of `owners` with all endpoints on one network, at consecutive addresses starting
+ * at `first`.
+ */
 export function onNetwork(owners: readonly Owner[], networkId: string, first: string): Owner[] {
   let next = parseIpv4(first) as number;
   const moved = ({ value }: LoadEntry): LoadEntry => {
@@ -78,7 +90,7 @@ export function onNetwork(owners: readonly Owner[], networkId: string, first: st
 
 const CIPHER = new NodeGossipCipher();
 
-/** Gossip as agents have it. */
+/** Creates a gossip node that is configured like an agent's, with encryption enabled. */
 export function newNode(self: PeerAddress & { readonly name: string }, key: Uint8Array): Gossip {
   const deps = { random: SYSTEM_RANDOM, cipher: CIPHER, epochMs: () => SYSTEM_CLOCK.epochMs() };
   const { name, address, port } = self;
@@ -88,7 +100,10 @@ export function newNode(self: PeerAddress & { readonly name: string }, key: Uint
   return gossip;
 }
 
-/** Those of `owners` that are wanted, as nodes that know all owners and what they announce. */
+/**
+ * Creates a gossip node for each owner that `isWanted` accepts. Each node already knows all owners
+ * and their entries.
+ */
 export function knowingNodes(
   owners: readonly (Owner & PeerAddress)[],
   key: Uint8Array,
@@ -105,7 +120,7 @@ export function knowingNodes(
     records.push(...known.records);
     if (isWanted(owner)) nodes.push(gossip);
   }
-  // Nodes of one process hold what they have in common once.
+  // The nodes in one process share a single copy of each record.
   for (const record of records) record.isShared = nodes.length > 1;
   for (const gossip of nodes) gossip.restore({ members, records }, SYSTEM_CLOCK.nowMs());
   return nodes;

@@ -1,5 +1,6 @@
-// One process of the measurements in gossip-table.ts, started by `fork`: some nodes of gossip on loopback,
-// as agents have them. Its argument says which; then it answers requests.
+// Child process of gossip-table.ts that runs gossip nodes on loopback, configured like an agent's.
+// The argument is a JSON `NodeSetup` that selects the nodes. The process then serves requests from
+// its parent.
 
 import { connect, createServer } from 'node:net';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
@@ -12,7 +13,7 @@ import { SYSTEM_CLOCK } from '../src/io/system.ts';
 import type { Meter, NodeRequest, NodeSetup } from './gossip-table.ts';
 import { changeOf, knowingNodes, newNode, ownerAddress, ownersOf } from './gossip-table-load.ts';
 
-/** Chunks that a raw copy is written in. */
+/** Size of each write in the plain TCP copy that serves as the baseline. */
 const CHUNK_BYTES = 65_536;
 const BLOCK_RESOLUTION_MS = 1;
 
@@ -20,10 +21,10 @@ const setup = JSON.parse(process.argv[2] ?? '') as NodeSetup;
 const delay = monitorEventLoopDelay({ resolution: BLOCK_RESOLUTION_MS });
 let cpuBefore = process.cpuUsage();
 let bytesSent = 0;
-let heardCpuMicroseconds = 0;
-let heardUpdates = 0;
+let receiveCpuMicroseconds = 0;
+let receivedUpdates = 0;
 let visible = 0;
-/** Of the next update. */
+/** Sequence number of the next endpoint update. */
 let turn = 0;
 let onVisible = (): void => {};
 
@@ -40,7 +41,7 @@ process.on('message', (request: NodeRequest) => {
 process.on('disconnect', () => process.exit());
 process.send?.({ result: 'ready' });
 
-/** The nodes of this process. */
+/** Creates the gossip nodes that the role of this process requires. */
 function makeNodes(): Gossip[] {
   const { role, name, address, port } = setup;
   const key = Buffer.from(setup.key, 'hex');
@@ -52,7 +53,10 @@ function makeNodes(): Gossip[] {
   return knowingNodes(owners, key, (owner) => (owner.name === first) === (role === 'serve'));
 }
 
-/** Counts what a node sends, and what CPU a packet takes that brings news of endpoints. */
+/**
+ * Instruments a node to count the bytes that it sends and the CPU time of packets that change
+ * endpoints.
+ */
 function metered(gossip: Gossip): void {
   const { wire } = gossip;
   const { sealPacket, sealStream } = wire;
@@ -67,8 +71,8 @@ function metered(gossip: Gossip): void {
     const before = cpuMicroseconds();
     const effects = packet.apply(gossip, args);
     if (effects.some((effect) => effect.kind === 'event' && effect.event.kind === 'endpoints')) {
-      heardCpuMicroseconds += cpuMicroseconds() - before;
-      heardUpdates += 1;
+      receiveCpuMicroseconds += cpuMicroseconds() - before;
+      receivedUpdates += 1;
     }
     return effects;
   };
@@ -104,7 +108,10 @@ async function answer(request: NodeRequest): Promise<unknown> {
   }
 }
 
-/** @returns milliseconds until all endpoints of the others are visible */
+/**
+ * Joins the cluster and returns the milliseconds until `entries` entries of other nodes are
+ * visible.
+ */
 async function join(address: string, entries: number): Promise<number> {
   const startMs = performance.now();
   transports[0]?.join([{ address, port: setup.port }]);
@@ -114,28 +121,30 @@ async function join(address: string, entries: number): Promise<number> {
   return performance.now() - startMs;
 }
 
-/** What was measured since the last call. */
+/** Returns the measurements since the last call, and resets the counters. */
 function meter(): Meter {
   const cpu = process.cpuUsage(cpuBefore);
   const measured = {
     bytesSent,
     blockMs: Math.max(0, delay.max / 1e6 - BLOCK_RESOLUTION_MS),
     cpuMs: (cpu.user + cpu.system) / 1_000,
-    heardCpuMicroseconds,
-    heardUpdates,
+    receiveCpuMicroseconds,
+    receivedUpdates,
   };
   cpuBefore = process.cpuUsage();
   delay.reset();
   bytesSent = 0;
-  heardCpuMicroseconds = 0;
-  heardUpdates = 0;
+  receiveCpuMicroseconds = 0;
+  receivedUpdates = 0;
   return measured;
 }
 
-/** Changes one endpoint after the other. @returns microseconds of CPU for each */
+/**
+ * Changes `count` endpoints one after another, and returns the CPU time per change in microseconds.
+ */
 async function update(count: number, everyMs: number): Promise<number> {
   const [owner] = ownersOf(setup.perNode);
-  if (owner === undefined) throw new RangeError('there are owners');
+  if (owner === undefined) throw new RangeError('Cannot update: expected an owner');
   let used = 0;
   for (let done = 0; done < count; done += 1, turn += 1) {
     const { key, value } = changeOf(owner, turn);
@@ -153,7 +162,7 @@ function cpuMicroseconds(): number {
   return user + system;
 }
 
-/** Gives `bytes` to whoever connects. @returns the port */
+/** Starts a TCP server that sends `bytes` bytes to each client, and returns its port. */
 async function offer(bytes: number): Promise<number> {
   const chunk = new Uint8Array(CHUNK_BYTES);
   const server = createServer((socket) => {
@@ -173,7 +182,7 @@ async function offer(bytes: number): Promise<number> {
   return typeof address === 'object' && address !== null ? address.port : 0;
 }
 
-/** @returns milliseconds until `bytes` have come from `port` */
+/** Downloads `bytes` bytes from a loopback port, and returns the duration in milliseconds. */
 async function copy(port: number, bytes: number): Promise<number> {
   const startMs = performance.now();
   const socket = connect({ host: '127.0.0.1', port });

@@ -5,20 +5,25 @@ import { AGENT_PEERS, AGENT_ROWS, agentRows } from './gossip-table-agent.ts';
 import { OWNERS, ownerAddress, ownersOf, textBytes } from './gossip-table-load.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
-/** Endpoints of each owner: in the table that is measured, and in the one beside it. */
+/**
+ * Number of endpoints per node in the measured table. The baseline table has
+ * {@link PER_NODE_SMALL}.
+ */
 const PER_NODE = 1_000;
 const PER_NODE_SMALL = 1;
 const PREFIX = `table-${PER_NODE * OWNERS}`;
 const SMALL = `table-${PER_NODE_SMALL * OWNERS}`;
 const GOSSIP_PORT = 17_946;
-/** Nodes that come new, one after the other, so that a median is one. */
+/**
+ * Maximum number of new nodes that join one after another. Three samples are enough for a median.
+ */
 const FRESH_MAX = 3;
-/** How long nodes that have nothing to say are listened to. */
+/** Period over which the benchmark measures the traffic of idle nodes. */
 const REST_MS = 10_000;
-/** Entries that change, one after the other. */
+/** Number of endpoint updates in one measurement. */
 const UPDATES = 100;
 const UPDATE_EVERY_MS = 200;
-/** Until rumours of the last thing have died out. */
+/** Delay until the broadcasts of the previous step have ended. */
 const SETTLE_MS = 5_000;
 const EQUAL_MS_MAX = 60_000;
 
@@ -34,20 +39,23 @@ const ROWS = [
 ] as const;
 const PEERS = ['json-text', 'tcp-copy', 'serving-node', 'fresh-node', SMALL];
 
-/** What a process of nodes is to be: see gossip-table-node.ts. */
+/** Configuration of a child process that runs gossip-table-node.ts. */
 export interface NodeSetup {
-  /** The first owner; all others; a node that knows nothing. */
+  /**
+   * Nodes that the process runs: the first owner (`serve`), all other owners (`others`), or one
+   * node with an empty table (`fresh`).
+   */
   readonly role: 'serve' | 'others' | 'fresh';
-  /** Of a fresh node. */
+  /** Name of the node. Only the `fresh` role uses this field and `address`. */
   readonly name: string;
   readonly address: string;
   readonly port: number;
-  /** Hexadecimal. */
+  /** Gossip encryption key, in hexadecimal. */
   readonly key: string;
   readonly perNode: number;
 }
 
-/** What is asked of a process of nodes. */
+/** Request to a child process that runs gossip nodes. */
 export type NodeRequest =
   | { readonly kind: 'join'; readonly address: string; readonly entries: number }
   | { readonly kind: 'update'; readonly count: number; readonly everyMs: number }
@@ -55,33 +63,39 @@ export type NodeRequest =
   | { readonly kind: 'copy'; readonly port: number; readonly bytes: number }
   | { readonly kind: 'leave' | 'meter' | 'summary' | 'memory' };
 
-/** What a process of nodes measured since it was last asked. */
+/** Measurements of a child process since the previous `meter` request. */
 export interface Meter {
-  /** By packets and streams, of all nodes of the process. */
+  /** Bytes that all nodes of the process sent in packets and streams. */
   readonly bytesSent: number;
-  /** The longest that its event loop was late. */
+  /** Longest delay of the event loop. */
   readonly blockMs: number;
-  /** CPU time of the process, all of its threads. */
+  /** CPU time of all threads of the process. */
   readonly cpuMs: number;
-  /** CPU time of packets that changed the table, and their number. */
-  readonly heardCpuMicroseconds: number;
-  readonly heardUpdates: number;
+  /**
+   * Total CPU time of the received packets that changed the endpoint table. `receivedUpdates`
+   * counts these packets.
+   */
+  readonly receiveCpuMicroseconds: number;
+  readonly receivedUpdates: number;
 }
 
-/** Names of all rows, in their order. */
+/** Lists the rows of the endpoint table benchmark, in output order. */
 export function gossipTableRows(): string[] {
   return [...ROWS.map((name) => `${PREFIX}-${name}`), ...AGENT_ROWS];
 }
 
-/** Names of all that the table is measured beside. */
+/** Lists the baselines that the endpoint table benchmark compares with. */
 export function gossipTablePeers(): string[] {
   return [...PEERS, ...AGENT_PEERS];
 }
 
 /**
- * A table of 100,000 endpoints, 1,000 of each of 100 nodes, in gossip as agents have it: encrypted and
- * compressed, on loopback. One process is the first owner, another one the 99 others, and nodes that know
- * nothing join by the first. Then the same with two agents in namespaces: see gossip-table-agent.ts.
+ * Measures gossip with a table of 100,000 endpoints: 100 owner nodes with 1,000 endpoints each.
+ *
+ * The nodes run on loopback with encryption and compression, as in an agent. One process runs the
+ * first owner, and a second process runs the other 99. New nodes with empty tables join through the
+ * first owner. gossip-table-agent.ts then repeats the load with two real agents in network
+ * namespaces.
  */
 export async function* benchGossipTable({ only, peers, runs }: BenchOptions): AsyncGenerator<Row> {
   const isWanted = (name: string): boolean => only?.includes(name) ?? true;
@@ -112,7 +126,7 @@ async function tableRows(runs: number): Promise<Row[]> {
 }
 
 interface Figures {
-  /** Of each node that came new, above what it took before. */
+  /** Growth of each new node's resident memory during its join. */
   readonly megabytes: readonly number[];
   readonly syncMs: readonly number[];
   readonly copyMs: readonly number[];
@@ -122,9 +136,9 @@ interface Figures {
   readonly blockMs: readonly number[];
   readonly ownerCpu: number;
   readonly receiverCpu: number;
-  /** That a node sends in a second when nothing happens. */
+  /** Bytes that an idle node sends per second. */
   readonly restBytes: number;
-  /** That a node sends because of one update, in the mean of all. */
+  /** Mean number of bytes that a node sends because of one update. */
   readonly updateBytes: number;
 }
 
@@ -149,14 +163,14 @@ async function measure(perNode: number, runs: number): Promise<Figures> {
     const joins: Joined[] = [];
     let fresh: NodeProcess | undefined;
     for (let run = 0; run < runs; run += 1) {
-      await fresh?.ask({ kind: 'leave' });
+      await fresh?.request({ kind: 'leave' });
       fresh?.end();
       fresh = start({ role: 'fresh', name: `fresh-${run}`, address: `127.77.1.${run + 1}` });
       await fresh.ready;
       joins.push(await joined(fresh, serving, perNode));
     }
     if (fresh === undefined) throw new RangeError('Cannot measure without a run');
-    return { ...gathered(joins), ...(await atWork(serving, fresh, others)) };
+    return { ...gathered(joins), ...(await measureTraffic(serving, fresh, others)) };
   } finally {
     for (const process of started) process.end();
   }
@@ -184,19 +198,19 @@ function gathered(joins: readonly Joined[]) {
   };
 }
 
-/** A node that knows nothing gets all. */
+/** Joins a node with an empty table to the cluster, and measures the transfer of the full table. */
 async function joined(fresh: NodeProcess, serving: NodeProcess, perNode: number): Promise<Joined> {
-  const empty = await fresh.ask<number>({ kind: 'memory' });
+  const empty = await fresh.request<number>({ kind: 'memory' });
   const entries = OWNERS * (perNode + 1);
-  await Promise.all([fresh, serving].map((process) => process.ask({ kind: 'meter' })));
-  const syncMs = await fresh.ask<number>({ kind: 'join', address: ownerAddress(0), entries });
-  const own = await fresh.ask<Meter>({ kind: 'meter' });
-  const its = await serving.ask<Meter>({ kind: 'meter' });
-  await areEqual(fresh, serving);
-  const full = await fresh.ask<number>({ kind: 'memory' });
+  await Promise.all([fresh, serving].map((process) => process.request({ kind: 'meter' })));
+  const syncMs = await fresh.request<number>({ kind: 'join', address: ownerAddress(0), entries });
+  const own = await fresh.request<Meter>({ kind: 'meter' });
+  const its = await serving.request<Meter>({ kind: 'meter' });
+  await untilTablesEqual(fresh, serving);
+  const full = await fresh.request<number>({ kind: 'memory' });
   const bytes = textBytes(ownersOf(perNode));
-  const port = await serving.ask<number>({ kind: 'offer', bytes });
-  const copyMs = await fresh.ask<number>({ kind: 'copy', port, bytes });
+  const port = await serving.request<number>({ kind: 'offer', bytes });
+  const copyMs = await fresh.request<number>({ kind: 'copy', port, bytes });
   return {
     megabytes: full - empty,
     syncMs,
@@ -208,11 +222,15 @@ async function joined(fresh: NodeProcess, serving: NodeProcess, perNode: number)
   };
 }
 
-/** @throws {Error} if the tables of two nodes do not become equal */
-async function areEqual(one: NodeProcess, other: NodeProcess): Promise<void> {
+/**
+ * Waits until two nodes have equal endpoint tables.
+ *
+ * @throws {Error} if the tables still differ after {@link EQUAL_MS_MAX}
+ */
+async function untilTablesEqual(one: NodeProcess, other: NodeProcess): Promise<void> {
   const deadline = performance.now() + EQUAL_MS_MAX;
   const summaries = () =>
-    Promise.all([one, other].map((process) => process.ask({ kind: 'summary' })));
+    Promise.all([one, other].map((process) => process.request({ kind: 'summary' })));
   for (;;) {
     const [a, b] = await summaries();
     if (a === b) return;
@@ -222,16 +240,16 @@ async function areEqual(one: NodeProcess, other: NodeProcess): Promise<void> {
   }
 }
 
-/** What all nodes send, at rest and for updates, and what updates cost. */
-async function atWork(serving: NodeProcess, fresh: NodeProcess, others: NodeProcess) {
+/** Measures the idle traffic of the nodes, and the traffic and CPU time per endpoint update. */
+async function measureTraffic(serving: NodeProcess, fresh: NodeProcess, others: NodeProcess) {
   const all = [serving, fresh, others];
   const nodes = OWNERS + 1;
-  const meters = () => Promise.all(all.map((process) => process.ask<Meter>({ kind: 'meter' })));
+  const meters = () => Promise.all(all.map((process) => process.request<Meter>({ kind: 'meter' })));
   const sent = (measured: readonly Meter[]): number =>
     measured.reduce((sum, { bytesSent }) => sum + bytesSent, 0);
   const update = (count: number): Promise<number> =>
-    serving.ask<number>({ kind: 'update', count, everyMs: UPDATE_EVERY_MS });
-  await update(UPDATES); // until code is optimized
+    serving.request<number>({ kind: 'update', count, everyMs: UPDATE_EVERY_MS });
+  await update(UPDATES); // Warm up until V8 has optimized the code.
   await delay(SETTLE_MS);
   await meters();
   await delay(REST_MS);
@@ -242,16 +260,17 @@ async function atWork(serving: NodeProcess, fresh: NodeProcess, others: NodeProc
   const seconds = (performance.now() - startMs) / 1_000;
   const measured = await meters();
   const receiver = measured[1];
-  if (receiver === undefined || receiver.heardUpdates === 0) throw new Error('No update was heard');
+  if (receiver === undefined || receiver.receivedUpdates === 0)
+    throw new Error('No update was received');
   return {
     ownerCpu,
-    receiverCpu: receiver.heardCpuMicroseconds / receiver.heardUpdates,
+    receiverCpu: receiver.receiveCpuMicroseconds / receiver.receivedUpdates,
     restBytes,
     updateBytes: (sent(measured) / nodes - restBytes * seconds) / UPDATES,
   };
 }
 
-/** A process of nodes, which answers one request at a time. */
+/** Child process that runs gossip nodes and serves one request at a time. */
 class NodeProcess {
   readonly ready: Promise<unknown>;
   readonly #child: ChildProcess;
@@ -266,11 +285,11 @@ class NodeProcess {
       this.#waiting.resolve(message.result);
     });
     this.#child.on('exit', () => {
-      this.#waiting.reject(new Error(`The process of nodes "${setup.role}" ended`));
+      this.#waiting.reject(new Error(`The "${setup.role}" child process exited`));
     });
   }
 
-  async ask<Result>(request: NodeRequest): Promise<Result> {
+  async request<Result>(request: NodeRequest): Promise<Result> {
     this.#waiting = Promise.withResolvers();
     this.#child.send(request);
     return (await this.#waiting.promise) as Result;

@@ -4,24 +4,27 @@ import { benchGossipTable, gossipTablePeers, gossipTableRows } from './gossip-ta
 import { SERF } from './peers/serf.ts';
 import type { BenchOptions, Row } from './rows.ts';
 
-/** What gossip is measured in: one entry for each way to measure it, in the order of their rows. */
+/** Gossip benchmarks, in output order. */
 const PARTS = [
   { names: gossipLabRowNames, rows: gossipLabRows, peers: [SERF] },
   { names: gossipSimRowNames(), rows: gossipSimRows, peers: gossipSimPeers() },
   { names: gossipTableRows(), rows: benchGossipTable, peers: gossipTablePeers() },
 ];
 
-/** Names of all rows, in their order. */
+/** Lists the rows of the gossip benchmarks, in output order. */
 export function gossipRows(): string[] {
   return PARTS.flatMap(({ names }) => names);
 }
 
-/** Names of all that gossip is measured beside. */
+/** Lists the programs and baselines that the gossip benchmarks compare with. */
 export function gossipPeers(): string[] {
   return [...new Set(PARTS.flatMap(({ peers }) => peers))];
 }
 
-/** How soon nodes know of each other's ends, losses and endpoints. */
+/**
+ * Measures how fast nodes detect failed members, recover from partitions, and learn each other's
+ * endpoints.
+ */
 export async function* benchGossip(
   options: BenchOptions,
   complain: (text: string, isFailure: boolean) => void,

@@ -2,26 +2,28 @@ import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import type { Lab, LabHost } from '../test/support/lab.ts';
 
-/** Two ends that can talk, and by which address the second one is reached. */
+/** Network path under test, from a sender to a receiver. */
 export interface Path {
-  /** A host, or the name of a network namespace. */
+  /** Sender: a host, or the name of a network namespace. */
   readonly from: string | LabHost;
   readonly to: string | LabHost;
-  /** IPv4 or IPv6. */
+  /** IPv4 or IPv6 address of the receiver. */
   readonly address: string;
 }
 
-/** One of those that are measured beside each other: weft in some form, or a peer. */
+/**
+ * Network implementation under test: a configuration of weft, or another program to compare with.
+ */
 export interface Side {
-  /** As in `peer` of a row. */
+  /** Name of the implementation in the `peer` field of a result row. */
   readonly name: string;
-  /** What it runs, by program, with the Debian package that has it. */
+  /** Map from each required program to the Debian package that provides it. */
   readonly programs?: Readonly<Record<string, string>>;
-  /** Builds it, with all that must run for it. */
+  /** Sets up the network path and starts the programs that it needs. */
   readonly build: (ground: Ground) => Promise<Path>;
 }
 
-/** A host of the ground: both families reach it on the underlay. */
+/** Lab host with both an IPv4 and an IPv6 address on the underlay. */
 export interface DualStackHost extends LabHost {
   readonly address6: string;
 }
@@ -29,25 +31,29 @@ export interface DualStackHost extends LabHost {
 const UNDERLAY6_PREFIX = 'fd00:beef:0:1';
 
 /**
- * Where all sides of a bench are built: one lab, whose first two hosts are the peers'. Agents get hosts
- * of their own, because their firewall rules would slow down peers that run beside them.
+ * Testbed for all implementations in a benchmark: one lab whose first two hosts run the programs
+ * other than weft. Agents get separate hosts, because their firewall rules would slow down the
+ * other programs.
  */
 export class Ground {
   readonly lab: Lab;
-  /** The peers' hosts. */
+  /** The two hosts that run the programs other than weft. */
   readonly hosts: readonly [DualStackHost, DualStackHost];
-  /** Further flags of agents. */
+  /** Additional command-line flags for each agent. */
   readonly agentFlags: Readonly<Record<string, string>>;
   readonly #made = new Map<unknown, Promise<unknown>>();
 
-  /** @param packetThreads - Of each agent; as many as it chooses itself when absent. */
+  /**
+   * @param packetThreads - Number of packet threads per agent. By default, each agent chooses the
+   *   number.
+   */
   constructor(lab: Lab, packetThreads?: number) {
     this.lab = lab;
     this.agentFlags = packetThreads === undefined ? {} : { 'packet-threads': `${packetThreads}` };
     this.hosts = [this.addHost('a'), this.addHost('b')];
   }
 
-  /** Adds a host with both families. */
+  /** Adds a host with an IPv4 and an IPv6 underlay address. */
   addHost(name: string): DualStackHost {
     const host = this.lab.addHost(name);
     const address6 = `${UNDERLAY6_PREFIX}::${this.lab.hosts.length}`;
@@ -55,13 +61,16 @@ export class Ground {
     return { ...host, address6 };
   }
 
-  /** Makes something of each of the peers' hosts. */
+  /** Calls `make` for each of the two {@link hosts}, and returns both results. */
   ends<End>(make: (host: DualStackHost, index: number) => End): readonly [End, End] {
     const [first, second] = this.hosts;
     return [make(first, 0), make(second, 1)];
   }
 
-  /** What `make` makes on this ground: several sides share what they have in common. */
+  /**
+   * Calls `make` once per testbed and caches the result, so that several implementations can share
+   * a setup.
+   */
   once<Thing>(make: (ground: Ground) => Promise<Thing>): Promise<Thing> {
     const known = this.#made.get(make) as Promise<Thing> | undefined;
     if (known !== undefined) return known;
@@ -71,7 +80,7 @@ export class Ground {
   }
 }
 
-/** Debian packages of those of a side's programs that this machine does not have. */
+/** Lists the Debian packages that provide the missing programs of an implementation. */
 export function missingPackages({ programs = {} }: Side): readonly string[] {
   const missing = Object.entries(programs).filter(([program]) => !isOnPath(program));
   return [...new Set(missing.map(([, name]) => name))];

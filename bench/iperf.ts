@@ -3,7 +3,10 @@ import type { Lab } from '../test/support/lab.ts';
 import { Lines } from '../test/support/lines.ts';
 import type { Path } from './ground.ts';
 
-/** How much longer than its run iperf3 may take: a full tunnel delays its control connection. */
+/**
+ * Extra time that iperf3 may take after its run. A saturated path delays the control connection of
+ * iperf3.
+ */
 const GRACE_SECONDS = 20;
 
 interface Report {
@@ -14,14 +17,18 @@ interface Report {
   readonly server_output_text?: string;
 }
 
-/** What arrived. */
+/** Amount of data that the iperf3 server received, and the duration of the transfer. */
 export interface Received {
-  /** Bytes, or datagrams. */
+  /** Number of bytes for TCP, or number of datagrams for UDP. */
   readonly amount: number;
   readonly seconds: number;
 }
 
-/** Sends TCP as fast as it goes, over several connections at once. @throws {Error} if iperf3 fails */
+/**
+ * Sends TCP data at full speed over `streams` parallel connections.
+ *
+ * @throws {Error} if iperf3 fails
+ */
 export async function sendTcp(
   lab: Lab,
   path: Path,
@@ -29,13 +36,13 @@ export async function sendTcp(
   streams: number,
 ): Promise<Received> {
   const { end } = await iperf(lab, path, seconds, ['-P', String(streams)]);
-  if (end.sum_received === undefined) throw new Error('iperf3 does not say what was received');
+  if (end.sum_received === undefined) throw new Error('iperf3 did not report the received amount');
   return { amount: end.sum_received.bytes, seconds: end.sum_received.seconds };
 }
 
 /**
- * Sends datagrams as fast as the sender can, and counts those that its receiver got: the sender's own
- * report also counts what was still under way at the end.
+ * Sends UDP datagrams at full speed and counts the datagrams that arrive. The count comes from the
+ * receiver, because the sender's report includes datagrams that are still in flight.
  *
  * @throws {Error} if iperf3 fails
  */
@@ -49,7 +56,7 @@ export async function sendUdp(
   const { end, server_output_text: text = '' } = await iperf(lab, path, seconds, flags);
   const [, lost, total] = /(\d+)\/(\d+) \([^)]*\)\s+receiver/.exec(text) ?? [];
   if (lost === undefined || end.sum === undefined) {
-    throw new Error('iperf3 does not say what was received');
+    throw new Error('iperf3 did not report the received amount');
   }
   return { amount: Number(total) - Number(lost), seconds: end.sum.seconds };
 }
@@ -67,7 +74,11 @@ async function iperf(
   });
 }
 
-/** Keeps one TCP connection full while `work` is done. @throws {Error} if it does not begin */
+/**
+ * Saturates the path with one TCP connection while `work` runs.
+ *
+ * @throws {Error} if the transfer does not start
+ */
 export async function withLoad<Result>(
   lab: Lab,
   path: Path,
@@ -78,7 +89,7 @@ export async function withLoad<Result>(
     const client = lab.spawn(path.from, command);
     const ended = once(client, 'exit');
     try {
-      // The report of the first second: by then the stream is at its speed.
+      // Wait for iperf3's first one-second report. By then the stream has reached full speed.
       await new Lines(client).until(/bits\/sec/);
       return await work();
     } finally {

@@ -3,12 +3,15 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism, cpus, release } from 'node:os';
 import type { Lab, LabHost } from '../test/support/lab.ts';
 
-/** Ticks per second of /proc/stat (USER_HZ, which is 100 on every architecture that Node runs on). */
+/**
+ * Number of ticks per second in /proc/stat. USER_HZ is 100 on every architecture that Node
+ * supports.
+ */
 const USER_HZ = 100;
 
 /**
- * Seconds that the CPUs of this machine have been busy since it started, whoever kept them so: programs,
- * kernel threads and interrupts, softirqs among them (proc_stat(5)). Idle and stolen time do not count.
+ * Returns the total busy time of all CPUs since boot, in seconds (proc_stat(5)). The total includes
+ * programs, kernel threads, interrupts and softirqs. It excludes idle time and steal time.
  */
 export function busyCpuSeconds(): number {
   const [line = ''] = readFileSync('/proc/stat', 'utf8').split('\n');
@@ -19,9 +22,9 @@ export function busyCpuSeconds(): number {
 }
 
 /**
- * Keeps all CPUs from halting while `work` is done, by loops of the lowest priority. In a virtual machine
- * a halted CPU takes up to a millisecond to wake, which says more about the machine than about who is
- * woken.
+ * Runs lowest-priority busy loops on all CPUs during `work`, so that no CPU halts. In a virtual
+ * machine, a halted CPU takes up to a millisecond to wake, which would distort latency
+ * measurements.
  */
 export async function withCpusAwake<Result>(
   lab: Lab,
@@ -39,7 +42,10 @@ export async function withCpusAwake<Result>(
   }
 }
 
-/** The machine in a few words: figures of two machines do not compare. */
+/**
+ * Describes the CPUs, kernel and Node version in one line. Results from different machines are not
+ * comparable.
+ */
 export function describeMachine(): string {
   const model = cpus()[0]?.model ?? 'unknown CPU';
   return `${cpus().length} CPUs (${model}), Linux ${release()}, Node ${process.versions.node}`;

@@ -4,20 +4,29 @@ import { sendTcp, sendUdp, withLoad } from './iperf.ts';
 import { busyCpuSeconds, withCpusAwake } from './machine.ts';
 import { pingTimesMs } from './ping.ts';
 
-/** One thing that is done to a path, and the figures that it gives. */
+/** Test that runs over a network path, with the names and units of its results. */
 export interface Measurement {
   readonly figures: readonly { readonly name: string; readonly unit: string }[];
-  /** @returns a value for each of `figures`. @throws {Error} if the path does not carry it */
+  /**
+   * Runs the test and returns one value for each entry of `figures`.
+   *
+   * @throws {Error} if the path fails to carry the traffic
+   */
   readonly run: (lab: Lab, path: Path, seconds: number) => Promise<readonly number[]>;
 }
 
 const PINGS = 500;
 const PING_INTERVAL_SECONDS = 0.002;
-/** Under load, so that echoes find the queue as it is and are no load of their own. */
+/**
+ * Ping rate under load. The rate is low enough that the pings sample the queue without adding load.
+ */
 const LOADED_PINGS_PER_SECOND = 200;
 const SMALL_DATAGRAM_BYTES = 64;
 
-/** TCP over one connection, and what the whole machine spent on it, sender and receiver included. */
+/**
+ * Throughput of one TCP connection, and the CPU time of the whole machine, including sender and
+ * receiver.
+ */
 export const TCP_ONE: Measurement = {
   figures: [
     { name: 'tcp1', unit: 'Gbit/s' },
@@ -31,7 +40,7 @@ export const TCP_ONE: Measurement = {
   },
 };
 
-/** 64-byte datagrams that arrive, with the sender going as fast as it can. */
+/** Rate at which 64-byte datagrams arrive while the sender runs at full speed. */
 export const UDP_SMALL: Measurement = {
   figures: [{ name: `udp${SMALL_DATAGRAM_BYTES}`, unit: 'packets/s' }],
   run: async (lab, path, seconds) => {
@@ -40,19 +49,19 @@ export const UDP_SMALL: Measurement = {
   },
 };
 
-/** Round trips while no CPU halts. */
+/** Round-trip time while busy loops keep all CPUs from halting. */
 export const RTT: Measurement = {
   figures: [{ name: 'rtt-p50', unit: 'ms' }],
   run: (lab, path) => withCpusAwake(lab, path.from, () => pingMedian(lab, path)),
 };
 
-/** Round trips as they are on this machine when it has nothing else to do. */
+/** Round-trip time on an idle machine, including the wake-up time of halted CPUs. */
 const RTT_IDLE: Measurement = {
   figures: [{ name: 'rtt-idle-p50', unit: 'ms' }],
   run: pingMedian,
 };
 
-/** Round trips beside a TCP connection that fills the path. */
+/** Round-trip time while a TCP connection saturates the path. */
 const RTT_LOADED: Measurement = {
   figures: [
     { name: 'loaded-rtt-p50', unit: 'ms' },
@@ -66,7 +75,7 @@ const RTT_LOADED: Measurement = {
     }),
 };
 
-/** All that two ends on different hosts are measured by. */
+/** Full set of measurements for a path between two hosts. */
 export const ALL_MEASUREMENTS: readonly Measurement[] = [
   TCP_ONE,
   tcpParallel(8),
@@ -91,7 +100,7 @@ async function pingMedian(lab: Lab, path: Path): Promise<readonly number[]> {
   return [percentile(await pingTimesMs(lab, path, PINGS, PING_INTERVAL_SECONDS), 50)];
 }
 
-/** The value that `percent` of the sorted values do not exceed. */
+/** Returns the nearest-rank percentile of sorted values. */
 function percentile(sorted: readonly number[], percent: number): number {
   return sorted[Math.ceil((sorted.length * percent) / 100) - 1] ?? Number.NaN;
 }

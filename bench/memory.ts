@@ -14,19 +14,28 @@ import { sendTcp, sendUdp } from './iperf.ts';
 import { type Row, row } from './rows.ts';
 import { agents, plainTasks } from './weft.ts';
 
-/** An agent is at rest when it has had nothing to do for so long. */
+/** Delay without traffic after which an agent counts as idle. */
 const REST_SECONDS = 15;
-/** A first load, after which buffers have their size. */
+/** Duration of the first load, which grows the buffers to their full size. */
 const WARM_UP_SECONDS = 5;
-/** A load after which short connections have used every page of the flow table: what grows then, leaks. */
+/**
+ * Duration of the load in which short connections touch every page of the flow table. Any later
+ * memory growth is a leak.
+ */
 const FILL_SECONDS = 20;
-/** One round of the long load; TCP and small datagrams take turns. */
+/** Duration of one round of the long load. The rounds alternate between TCP and small datagrams. */
 const ROUND_SECONDS = 10;
 const REQUESTS_AT_ONCE = 200;
-/** Every flow of a short connection or datagram has expired after it: the longest limit is UDP's 180 s. */
+/**
+ * Timeout for the expiry of all short-lived flows. The longest of their idle timeouts is 180 s, for
+ * UDP.
+ */
 const FLOW_EXPIRY_SECONDS = 240;
 
-/** Resident memory of an agent with a running service before it has carried anything, and after. */
+/**
+ * Measures the resident memory of an agent with a running service, before and after its first
+ * traffic.
+ */
 export async function* memoryAtRest(ground: Ground): AsyncGenerator<Row> {
   const path = await vipPath(ground);
   const cluster = await ground.once(agents);
@@ -36,16 +45,21 @@ export async function* memoryAtRest(ground: Ground): AsyncGenerator<Row> {
   yield row('rss-at-rest', 'MB', [atRest], 'after-run', [residentMegabytes(cluster)]);
 }
 
-/** Memory of flows that have expired goes back to the system within two rounds of the table, 8 s each. */
+/**
+ * Delay until the memory of expired flows returns to the system. The release takes two sweeps of
+ * the flow table, 8 s each.
+ */
 const RELEASE_SECONDS = 20;
 
 /**
- * Resident memory and flows of agents before and after `seconds` of full load by a service's VIP: TCP over
- * eight connections and small datagrams in turn, with short connections beside them, so that the flow
- * table fills. Flows are counted when those of the load must have expired, and memory once more after that;
- * one connection stays open all the time.
+ * Measures the agents' resident memory and flow count before and after `seconds` of full load on a
+ * service's VIP.
  *
- * @throws {Error} if that connection, or every short one, was lost
+ * The load alternates between eight TCP streams and small datagrams, while short connections fill
+ * the flow table. The benchmark counts flows after the load's flows should have expired, and then
+ * measures memory again. One connection stays open throughout.
+ *
+ * @throws {Error} if the long-lived connection broke, or if every short connection failed
  */
 export async function* memoryAfter(ground: Ground, seconds: number): AsyncGenerator<Row> {
   const { lab } = ground;
@@ -67,18 +81,18 @@ export async function* memoryAfter(ground: Ground, seconds: number): AsyncGenera
   await delay(RELEASE_SECONDS * 1_000);
   yield row(`rss-rest-after-${seconds}s`, 'MB', [residentMegabytes(cluster)], 'before', before);
   if ((await client.say('kept', 'still there')) === null) {
-    throw new Error('a connection that was open all the time was lost');
+    throw new Error('the long-lived connection was lost');
   }
 }
 
-/** From one task to the service of the other, by its VIP. */
+/** Returns the path from a task on one host to the VIP of a service on the other host. */
 async function vipPath(ground: Ground): Promise<Path> {
   const [from, to] = await ground.once(plainTasks);
   const { vip } = await vipOf(await ground.once(agents), 'plain-b', 'plain');
   return { from: from.netns, to: to.netns, address: vip };
 }
 
-/** Loads `path` for about `seconds`. */
+/** Sends bulk traffic and short HTTP requests over `path` for about `seconds`. */
 async function load(
   { lab }: Ground,
   path: Path,
@@ -102,10 +116,13 @@ async function load(
     }
   };
   await Promise.all([shortConnections(), streams()]);
-  if (answers === 0) throw new Error('no short connection got an answer under load');
+  if (answers === 0) throw new Error('no short connection got a response under load');
 }
 
-/** How many flows there are when no more than `expected` are left, or when all others have had their time. */
+/**
+ * Waits until at most `expected` flows remain or {@link FLOW_EXPIRY_SECONDS} have passed, and
+ * returns the flow count.
+ */
 async function flowsLeft(cluster: Cluster, expected: number): Promise<number> {
   const deadline = performance.now() + FLOW_EXPIRY_SECONDS * 1_000;
   for (;;) {
@@ -115,7 +132,7 @@ async function flowsLeft(cluster: Cluster, expected: number): Promise<number> {
   }
 }
 
-/** Flows that the two agents track together. */
+/** Returns the total number of flows that both agents track. */
 async function flowCount({ agents }: Cluster): Promise<number> {
   const statuses = await Promise.all(agents.map(statusOf));
   return statuses
@@ -123,7 +140,10 @@ async function flowCount({ agents }: Cluster): Promise<number> {
     .reduce((sum, count) => sum + count, 0);
 }
 
-/** Of the agent that has most (proc_pid_status(5)): the manager's, as a rule. */
+/**
+ * Returns the highest resident memory among the agents, in MB (proc_pid_status(5)). The manager
+ * usually has the highest value.
+ */
 function residentMegabytes({ agents }: Cluster): number {
   const kibibytes = agents.map(({ pid }) =>
     Number(/^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]),

@@ -5,25 +5,28 @@ import { promisify } from 'node:util';
 
 const ROOT = new URL('..', import.meta.url).pathname;
 
-/** Builds this checkout: see {@link buildCheckout}. */
+/** Builds the current checkout with {@link buildCheckout}. */
 export async function buildPackage(): Promise<string> {
   return await buildCheckout();
 }
 
 /**
- * Builds weft as npm installs it. A checkout's agent has the compiler that strips types in the memory of
- * each of its threads, until the compile cache has all its modules: nobody who installs weft has that.
+ * Builds weft in the form that npm installs.
+ *
+ * An agent that runs from source loads the type-stripping compiler into each thread until the
+ * compile cache is complete. An installed package never has that memory cost.
  *
  * @param checkout - Root of a checkout with its packages installed.
- * @returns the path of its `weft.mjs`
- * @throws {Error} if it does not compile, with what the compiler says
+ * @returns the path of the built `weft.mjs`
+ * @throws {Error} with the compiler's output if the build fails
  */
 export async function buildCheckout(checkout: string = ROOT): Promise<string> {
   const root = resolve(checkout);
   if (!existsSync(`${root}/node_modules/.bin/tsc`)) {
     throw new Error(`Cannot build weft in ${root}: expected a checkout after "npm ci"`);
   }
-  // Always the same folder: the compile cache goes by paths, and is not to grow with every run.
+  // Reuse one folder. The compile cache is keyed by path, so a new folder per run would grow the
+  // cache.
   const folder = `${root}/dist/package`;
   mkdirSync(folder, { recursive: true });
   cpSync(`${root}/bin`, `${folder}/bin`, { recursive: true });
@@ -38,7 +41,10 @@ export async function buildCheckout(checkout: string = ROOT): Promise<string> {
   return `${folder}/bin/weft.mjs`;
 }
 
-/** Returns Node's arguments for the build. A checkout without a build script ships the compiler's modules. */
+/**
+ * Returns Node's arguments for the build. A checkout without scripts/build.mjs uses the plain
+ * output of `tsc`.
+ */
 function buildCommand(root: string, dist: string): string[] {
   const script = `${root}/scripts/build.mjs`;
   if (existsSync(script)) return [script, dist, 'src/io/dns/dns-server.ts'];

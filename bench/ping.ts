@@ -1,14 +1,13 @@
 import type { Lab } from '../test/support/lab.ts';
 import type { Path } from './ground.ts';
 
-/** An echo without a reply counts as one that took so long: ping waits no longer for it. */
+/** Round-trip time recorded for a lost ping. The value equals the timeout of `ping -W 1`. */
 const LOST_MS = 1_000;
 
 /**
- * Round trips of `count` echoes, the shortest first.
+ * Sends `count` pings and returns their round-trip times in milliseconds, in ascending order.
  *
- * @returns milliseconds
- * @throws {Error} if none is answered
+ * @throws {Error} if no ping gets a reply
  */
 export async function pingTimesMs(
   lab: Lab,
@@ -26,7 +25,11 @@ export async function pingTimesMs(
   return [...times.values(), ...lost].sort((a, b) => a - b);
 }
 
-/** Waits until the far end answers. @throws {Error} if it does not within `seconds` */
+/**
+ * Waits until the receiver of a path replies to a ping.
+ *
+ * @throws {Error} if no reply arrives within `seconds`
+ */
 export async function untilReachable(
   lab: Lab,
   { from, address }: Path,

@@ -3,14 +3,19 @@ import koffi from 'koffi';
 
 /** Duration of a tick in /proc/PID/stat (USER_HZ is 100). */
 const TICK_MS = 10;
-/** Kind of a process's CPU clock that counts nanoseconds (Linux `posix-timers_types.h`). */
+/**
+ * Type of the per-process CPU clock that has nanosecond resolution (Linux `posix-timers_types.h`).
+ */
 const CPUCLOCK_SCHED = 2;
-/** Index of `cutime` among the fields behind the command's name; `cstime` follows (proc_pid_stat(5)). */
+/**
+ * Index of `cutime` among the fields after the command name in /proc/PID/stat. `cstime` is the next
+ * field (proc_pid_stat(5)).
+ */
 const CHILDREN_FIELD = 13;
 
 const clockGettime = koffi.load('libc.so.6').func('int clock_gettime(int, void *)');
 
-/** Reads the CPU time of all threads of a process, and of its children that have ended. */
+/** Reads the CPU time of all threads of a process, plus the CPU time of its exited children. */
 export function cpuMs(pid: number): number {
   const time = new BigInt64Array(2);
   if (clockGettime((~pid << 3) | CPUCLOCK_SCHED, time) !== 0) {
@@ -30,7 +35,7 @@ export function wakeUps(pid: number): ReadonlyMap<string, number> {
       const status = readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8');
       counts.set(thread, Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(status)?.[1]));
     } catch {
-      // The thread has ended.
+      // The thread exited after the directory was listed.
     }
   }
   return counts;

@@ -8,18 +8,21 @@ const REPLICAS = 4;
 const RATE = 200;
 const PORT = 8080;
 
-/** What the figures are beside: all requests, or the half of them that was faster. */
+/** Baselines of the rows: the total number of requests, and the median latency. */
 const PEERS = { requests: 'requests', p50: 'rolling-update-p50' } as const;
 
-/** Names of the rows: requests that failed, of all those that were made, and how long they took. */
+/** Names of the rows: the number of failed requests, and the p99 latency. */
 export const rollingUpdateRowNames: readonly string[] = [
   'rolling-update-failed',
   'rolling-update-p99',
 ];
-/** Names of what they are beside. */
+/** Names of the baselines that {@link rollingUpdateRows} compares with. */
 export const rollingUpdatePeers: readonly string[] = Object.values(PEERS);
 
-/** Measures once, however many runs are asked for: it is a count, not a speed. */
+/**
+ * Measures failed requests and latency during a rolling update. Ignores `--runs`, because the main
+ * result is a count and not a speed.
+ */
 export async function* rollingUpdateRows(
   { only }: BenchOptions,
   complain: (text: string, isFailure: boolean) => void,
@@ -36,17 +39,17 @@ export async function* rollingUpdateRows(
   }
 }
 
-/** What became of the requests to a service while it was updated. */
+/** Request counts and latencies of a service during a rolling update. */
 export type RollingUpdateFigures = Pick<
   LoadReport,
   'requests' | 'failed' | 'p50Ms' | 'p99Ms' | 'seconds'
 >;
 
 /**
- * Updates a published service of four replicas on three hosts, one task after the other, while a client
- * outside makes 200 requests a second, each on a connection of its own, to all hosts in turn.
+ * Updates a published service of four replicas on three hosts, one task at a time. Meanwhile an
+ * external client sends 200 requests per second to the hosts in turn, each on a new connection.
  *
- * @throws {Error} if the lab cannot be made, or the update does not end
+ * @throws {Error} if the lab cannot be created, or if the update does not finish
  */
 export async function measureRollingUpdate(): Promise<RollingUpdateFigures> {
   const lab = new Lab();

@@ -1,44 +1,58 @@
-/** All digits that {@link row} leaves. */
+/** Number format that keeps the significant digits that {@link row} rounds to. */
 const FIGURES = { maximumFractionDigits: 6 };
 
-/** How long and how often to measure. */
+/** Command-line settings of a benchmark run. */
 export interface BenchOptions {
-  /** Length of one throughput run. */
+  /** Duration of one throughput run. */
   readonly seconds: number;
-  /** Runs of each measurement; rows hold their median. */
+  /** Number of runs of each measurement. Each row shows the median of the runs. */
   readonly runs: number;
-  /** Length of the load between the two looks at the memory of the agents, and of a loss on a link. */
+  /**
+   * Duration of the long phases: the load between two memory readings, the packet loss, and the
+   * idle period.
+   */
   readonly longSeconds: number;
-  /** Number of agents in the cluster bench. */
+  /** Number of agents in the cluster benchmark. */
   readonly nodes: number;
-  /** Number of hosts that join at a time in the cluster bench. */
+  /** Number of hosts that join concurrently in the cluster benchmark. */
   readonly joins: number;
-  /** Period of service changes in the cluster bench. */
+  /** Duration of the service changes in the cluster benchmark. */
   readonly durationSeconds: number;
-  /** True if each node of the cluster bench runs a task of a service that does not change. */
+  /**
+   * True if each node in the cluster benchmark also runs a task of a service that never changes.
+   */
   readonly withTasks: boolean;
-  /** Root of the checkout that the cluster bench measures; undefined for this checkout. */
+  /**
+   * Root of the checkout that the cluster benchmark measures. Undefined selects the current
+   * checkout.
+   */
   readonly checkout: string | undefined;
-  /** Packet threads of each agent; absent: as many as an agent chooses itself. */
+  /** Number of packet threads per agent. If absent, each agent chooses the number. */
   readonly packetThreads?: number;
-  /** Names of the rows that are wanted; all if undefined. */
+  /** Names of the rows to measure. Undefined selects all rows. */
   readonly only: readonly string[] | undefined;
-  /** Names of the peers that are wanted; all if undefined. */
+  /** Names of the peers to compare with. Undefined selects all peers. */
   readonly peers: readonly string[] | undefined;
 }
 
-/** One figure beside a peer's, measured in the same run of the bench. */
+/**
+ * Benchmark result: weft's value and a peer's value from the same run. The peer is another program
+ * or a baseline.
+ */
 export interface Row {
   readonly name: string;
   readonly unit: string;
   readonly value: number;
   readonly peer: string;
   readonly peerValue: number;
-  /** Ours divided by the peer's: 0.5 is half as fast, or, for `ms`, `s/GB` and `MB`, half as much of it. */
+  /**
+   * Ratio of weft's value to the peer's value. Higher is better for rates. Lower is better for
+   * `ms`, `s/GB` and `MB`.
+   */
   readonly ratio: number;
 }
 
-/** Makes a row of the medians of both sides. */
+/** Builds a result row from the medians of weft's samples and the peer's samples. */
 export function row(
   name: string,
   unit: string,
@@ -52,7 +66,7 @@ export function row(
   return { name, unit, value: round(value), peer, peerValue: round(peerValue), ratio };
 }
 
-/** The middle one of an odd number of values; of an even number, the lower middle. */
+/** Returns the median. For an even number of values, returns the lower of the two middle values. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   return sorted[(sorted.length - 1) >> 1] ?? Number.NaN;
@@ -67,7 +81,7 @@ export function printRow(row: Row): void {
   console.log(JSON.stringify(row));
 }
 
-/** Prints rows for people. */
+/** Prints rows as an aligned text table. */
 export function printTable(rows: readonly Row[]): void {
   const table = [['ROW', 'WEFT', 'PEER', 'ITS FIGURE', 'RATIO'], ...rows.map(cells)];
   const widths = [0, 1, 2, 3, 4].map((column) =>
@@ -83,7 +97,7 @@ export function printTable(rows: readonly Row[]): void {
   }
 }
 
-/** Prints rows as a table for a document. */
+/** Prints rows as a Markdown table. */
 export function printMarkdown(rows: readonly Row[]): void {
   console.log('| row | weft | peer | its figure | ratio |\n|---|---|---|---|---|');
   for (const [name, ...rest] of rows.map(cells))

@@ -5,27 +5,30 @@ import type {
   TaskStatusReport,
 } from '../src/manager/protocol/session-protocol.ts';
 
-/** About what a process in a network namespace takes. */
+/**
+ * Delay until a simulated task runs. A real process in a network namespace takes about as long to
+ * start.
+ */
 const START_MS = 100;
 const STOP_MS = 20;
 
-/** Tasks that only say that they run. */
+/** Task runner of a simulated node. The runner reports task states without starting any process. */
 export class SimulatedTasks {
   readonly #changed: (status: TaskStatusReport) => void;
-  /** BOUNDED by the tasks of the node's assignments. */
+  /** Latest status of each task, by task ID. BOUNDED by the tasks in the node's assignments. */
   readonly #known = new Map<string, TaskStatusReport>();
 
-  /** @param changed - Told of each status as it comes. */
+  /** @param changed - Callback that receives each new task status. */
   constructor(changed: (status: TaskStatusReport) => void) {
     this.#changed = changed;
   }
 
-  /** Those of all tasks. */
+  /** Returns the latest status of every task. */
   statuses(): readonly TaskStatusReport[] {
     return [...this.#known.values()];
   }
 
-  /** Starts and stops what is assigned now. */
+  /** Starts and stops simulated tasks to match the assignments. */
   assign({ tasks }: AssignmentSet): void {
     const wanted = new Set(tasks.map(({ id }) => id));
     for (const id of this.#known.keys()) if (!wanted.has(id)) this.#known.delete(id);

@@ -8,16 +8,22 @@ import type {
 import { endpointKey, VTEP_KEY } from '../src/node/tables/announcements.ts';
 import type { VisibleEntry } from '../src/node/tables/endpoint-index.ts';
 
-/** A cluster as large as weft is made for: what its manager says, and what its nodes announce. */
+/**
+ * Size of the largest cluster that weft is designed for. This file generates the assignments and
+ * endpoints of such a cluster.
+ */
 export const SIZE = { networks: 100, services: 1_000, nodes: 200, endpoints: 100_000 } as const;
 
 const FIRST_VNI = 4_096;
 const ENDPOINTS_PER_NETWORK = SIZE.endpoints / SIZE.networks;
 const SERVICES_PER_NETWORK = SIZE.services / SIZE.networks;
-/** Addresses below it are the gateway's and those of the services. */
+/**
+ * Offset of the first endpoint address in each network. Lower addresses belong to the gateway and
+ * the VIPs.
+ */
 const FIRST_HOST = 256;
 
-/** All networks: a /16 each. */
+/** Generates all networks, each with a /16 subnet. */
 export function networks(): NetworkAssignment[] {
   return Array.from({ length: SIZE.networks }, (_, index) => ({
     id: networkId(index),
@@ -29,7 +35,7 @@ export function networks(): NetworkAssignment[] {
   }));
 }
 
-/** All services: each on one network, behind one VIP. */
+/** Generates all services, each with one VIP on one network. */
 export function services(): ServiceAssignment[] {
   return Array.from({ length: SIZE.services }, (_, index) => {
     const network = Math.floor(index / SERVICES_PER_NETWORK);
@@ -43,7 +49,7 @@ export function services(): ServiceAssignment[] {
   });
 }
 
-/** What each node announces when all of it is new: its VTEP and its share of the endpoints. */
+/** Generates the first announcement of each node: its VTEP and its share of the endpoints. */
 export function firstChanges(): EndpointChange[] {
   const indexes = Array.from({ length: SIZE.endpoints }, (_, index) => index);
   const byNode = Map.groupBy(indexes, (index) => index % SIZE.nodes);
@@ -65,13 +71,13 @@ export function firstChanges(): EndpointChange[] {
   }));
 }
 
-/** One endpoint that says something else than before. */
+/** Generates a change that sets the state of one endpoint. */
 export function oneChange(index: number, state: 'active' | 'draining'): EndpointChange {
   const node = nodeId(index % SIZE.nodes);
   return { node, added: [], changed: [endpoint(index, state)], removed: [] };
 }
 
-/** What changes say, as a list. */
+/** Flattens the added and changed entries of `changes` into one list. */
 export function entriesOf(changes: readonly EndpointChange[]): VisibleEntry[] {
   return changes.flatMap(({ node, added, changed }) =>
     [...added, ...changed].map(({ key, value }) => ({ node, key, value })),
@@ -113,7 +119,7 @@ function nodeId(index: number): string {
   return id(4, index);
 }
 
-/** As long as the manager's. */
+/** Generates a deterministic ID with the same length as a real object ID. */
 function id(kind: number, index: number): string {
   return `${kind}${index.toString(36).padStart(7, '0')}abcdefghijklmnopq`;
 }

@@ -31,13 +31,19 @@ import {
 import { type BenchOptions, type Row, row } from './rows.ts';
 import { entriesOf, firstChanges, networks, oneChange, SIZE, services } from './table-load.ts';
 
-/** Changes whose times the rows are of; of the rebuild, which takes longer by far, fewer. */
+/**
+ * Number of measured incremental changes. Full rebuilds are much slower, so the benchmark runs only
+ * {@link REBUILDS} of them.
+ */
 const CHANGES = 1_000;
 const REBUILDS = 5;
-/** Not a factor of the endpoints: changes go to all networks. */
+/**
+ * Step between changed endpoints. The step is coprime to the endpoint count, so the changes spread
+ * over all networks.
+ */
 const STRIDE = 7_919;
 
-/** What is measured, and what it is measured beside. */
+/** Rows of the forwarding table benchmark, in output order. */
 const ROWS = [
   'fill-seconds',
   'fill-batch-max',
@@ -50,20 +56,22 @@ const ROWS = [
 ] as const;
 const PEER = 'rebuild';
 
-/** Names of all rows, in their order. */
+/** Lists the rows of the forwarding table benchmark, in output order. */
 export function tableRows(): string[] {
   return [...ROWS];
 }
 
-/** Names of all that the tables are measured beside. */
+/** Lists the baselines that the forwarding table benchmark compares with. */
 export function tablePeers(): string[] {
   return [PEER];
 }
 
 /**
- * Tables of 100,000 endpoints in 100 networks, 1,000 services and 200 nodes: how long a real packet thread
- * takes to have them all, and a change of one, what that costs the control thread, and the memory on both.
- * The peer makes all tables anew for each change. Nothing is sent.
+ * Measures forwarding tables with 100,000 endpoints, 100 networks, 1,000 services and 200 nodes.
+ *
+ * The rows report how long a real packet thread takes to load the tables and to apply one change.
+ * They also report the control thread's CPU time and the memory of both threads. The baseline
+ * rebuilds all tables for each change. The benchmark sends no packets.
  */
 export async function* benchTables({ only }: BenchOptions): AsyncGenerator<Row> {
   const rows = [...(await measure())];
@@ -72,9 +80,9 @@ export async function* benchTables({ only }: BenchOptions): AsyncGenerator<Row> 
 
 async function measure(): Promise<Row[]> {
   const changes = firstChanges();
-  const ours = await onDataPlane((plane) => ofChanges(plane, () => changes));
+  const ours = await onDataPlane((plane) => measureChanges(plane, () => changes));
   const entries = entriesOf(changes);
-  const peer = await onDataPlane((plane) => ofRebuilds(plane, entries));
+  const peer = await onDataPlane((plane) => measureRebuilds(plane, entries));
   const packetHeap = packetThreadMegabytes();
   const pair = (name: (typeof ROWS)[number], unit: string, mine: number, its: number): Row =>
     row(name, unit, [mine], PEER, [its]);
@@ -92,16 +100,20 @@ async function measure(): Promise<Row[]> {
 
 interface Figures {
   readonly fillMs: number;
-  /** How long the packet thread worked at most before it could serve packets again. */
+  /**
+   * Longest time that one batch of table updates kept the packet thread from forwarding packets.
+   */
   readonly batchMaxMs: number;
-  /** Of the control thread, for each change. */
+  /** CPU time of the control thread for each change. */
   readonly cpuMs: readonly number[];
-  /** From each change until the packet thread has it. */
+  /** Delay from each change until the packet thread has applied the change. */
   readonly appliedMs: readonly number[];
   readonly heapMegabytes: number;
 }
 
-/** A packet thread, and the longest that it took for one request. */
+/**
+ * Data plane with one packet thread. The wrapper records the duration of the slowest `apply` call.
+ */
 interface Plane {
   readonly isServing: true;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
@@ -139,8 +151,8 @@ async function onDataPlane(measured: (plane: Plane) => Promise<Figures>): Promis
   }
 }
 
-/** What the agent does. */
-async function ofChanges(
+/** Measures incremental table updates, which is the method that the agent uses. */
+async function measureChanges(
   plane: Plane,
   first: () => ReturnType<typeof firstChanges>,
 ): Promise<Figures> {
@@ -162,11 +174,11 @@ async function ofChanges(
   return { fillMs, batchMaxMs, heapMegabytes: heap, ...figures };
 }
 
-/** All from all, for each change. */
-async function ofRebuilds(plane: Plane, entries: readonly VisibleEntry[]): Promise<Figures> {
+/** Measures the baseline, which rebuilds all tables from all entries for each change. */
+async function measureRebuilds(plane: Plane, entries: readonly VisibleEntry[]): Promise<Figures> {
   const before = heapMegabytes();
   const visible = new Map(entries.map((entry) => [`${entry.node} ${entry.key}`, entry]));
-  const held = heapMegabytes() - before; // as gossip has it anyway
+  const held = heapMegabytes() - before; // Excluded, because gossip holds these entries anyway.
   const definitions = { networks: networks(), services: services() };
   let applied: SlowTables = new Map();
   const rebuild = async (): Promise<void> => {
@@ -193,7 +205,7 @@ async function ofRebuilds(plane: Plane, entries: readonly VisibleEntry[]): Promi
   return { fillMs, batchMaxMs, heapMegabytes: heap, ...figures };
 }
 
-/** Changes one endpoint after the other, each to and fro, and takes the times. */
+/** Times `count` changes. Each pair of changes alters one endpoint and then reverts it. */
 async function timed(
   count: number,
   change: (index: number, isBack: boolean) => Promise<void>,
@@ -211,7 +223,10 @@ async function timed(
   return { cpuMs, appliedMs };
 }
 
-/** What the tables take of a packet thread's heap: here they are made on this one. */
+/**
+ * Estimates the heap size of a packet thread's tables by building the same tables on the current
+ * thread.
+ */
 function packetThreadMegabytes(): number {
   const flows = new Uint8Array(flowTableBytes(64));
   const mesh = new Mesh({ memory: flows, capacity: 64, hashKey: new Uint8Array(8) });
@@ -241,7 +256,10 @@ function packetThreadMegabytes(): number {
   return after - before;
 }
 
-/** Everything but the tables is garbage when it returns. Commands come as copies, as from another thread. */
+/**
+ * Fills the tables and keeps no reference to intermediate data. Clones each command, as a message
+ * between threads would.
+ */
 function fill(tables: Tables): void {
   const view = new EndpointIndex('self');
   const desired = new DesiredTables(view, placed);
@@ -265,7 +283,7 @@ function heapMegabytes(): number {
   return (heapUsed + arrayBuffers) / 1e6;
 }
 
-/** The value that `share` of all do not exceed. */
+/** Returns the nearest-rank quantile of the values. `share` ranges from 0 to 1. */
 function at(values: readonly number[], share: number): number {
   const sorted = values.toSorted((a, b) => a - b);
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;

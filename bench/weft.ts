@@ -4,24 +4,27 @@ import { type PlacedTask, runningTasks } from '../test/support/services.ts';
 import type { DualStackHost, Ground, Path, Side } from './ground.ts';
 import { buildPackage } from './package.ts';
 
-/** Two agents of one cluster on an IPv4 underlay: all of weft's sides but those over IPv6 share it. */
+/**
+ * Starts a cluster of two agents on an IPv4 underlay. All weft configurations share this cluster,
+ * except the IPv6 underlay.
+ */
 export const agents = (ground: Ground): Promise<Cluster> =>
   startPair(ground, 'weft', ({ address }) => address);
 
 const agentsV6 = (ground: Ground): Promise<Cluster> =>
   startPair(ground, 'weft6', ({ address6 }) => address6);
 
-/** Two tasks on a network as it is by default, on a node each. */
+/** Starts one task on each of the two nodes, on a network with default settings. */
 export const plainTasks = async (ground: Ground): Promise<readonly [PlacedTask, PlacedTask]> =>
   placePair(await ground.once(agents), 'plain', []);
 
-/** Task to task, through two agents. */
+/** Path between tasks on two nodes, through both agents. */
 export const weft: Side = { name: 'weft', build: plainPath };
 
-/** The same as a peer of the encrypted one. */
+/** Unencrypted path between tasks on two nodes, as a baseline for the encrypted network. */
 export const weftPlain: Side = { name: 'weft-plain', build: plainPath };
 
-/** Task to task on one node, through one agent. */
+/** Path between two tasks on the same node, through one agent. */
 export const weftLocal: Side = {
   name: 'weft',
   build: async (ground) => {
@@ -31,7 +34,7 @@ export const weftLocal: Side = {
   },
 };
 
-/** On an encrypted network. */
+/** Path between tasks on two nodes, on an encrypted network. */
 export const weftEncrypted: Side = {
   name: 'weft',
   build: async (ground) => {
@@ -41,7 +44,7 @@ export const weftEncrypted: Side = {
   },
 };
 
-/** By IPv6, over an IPv4 underlay. */
+/** Path between tasks on two nodes, with an IPv6 overlay on an IPv4 underlay. */
 export const weftV6: Side = {
   name: 'weft',
   build: async (ground) => {
@@ -50,7 +53,7 @@ export const weftV6: Side = {
   },
 };
 
-/** By IPv4, over an IPv6 underlay. */
+/** Path between tasks on two nodes, with an IPv4 overlay on an IPv6 underlay. */
 export const weftV6Underlay: Side = {
   name: 'weft',
   build: async (ground) => {
@@ -64,7 +67,10 @@ async function plainPath(ground: Ground): Promise<Path> {
   return await pathBetween(ground.lab, from, to, 'inet');
 }
 
-/** Starts two agents whose nodes reach each other by what `advertised` gives. */
+/**
+ * Starts a cluster of two agents. Each node advertises the address that `advertised` returns for
+ * its host.
+ */
 async function startPair(
   ground: Ground,
   name: string,
@@ -85,7 +91,11 @@ async function startPair(
   return { lab, agents: [manager, worker], manager };
 }
 
-/** Makes a network and a task on it on both nodes. @throws {Error} if weft refuses a flag */
+/**
+ * Creates a network and starts one task on that network on each of the two nodes.
+ *
+ * @throws {Error} if weft rejects a flag
+ */
 async function placePair(
   cluster: Cluster,
   network: string,
@@ -99,7 +109,7 @@ async function placePair(
   ];
 }
 
-/** Makes a service of one task on `agent`'s node. */
+/** Creates a service with one task on the node of `agent`, and waits until the task runs. */
 async function placeTask(
   cluster: Cluster,
   network: string,

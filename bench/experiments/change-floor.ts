@@ -1,5 +1,5 @@
-// Measures the CPU time that Node and the kernel need for the I/O of one service change, without weft's logic.
-// The result is a lower limit of the row `change` in docs/performance.md.
+// Measures the CPU time that Node and the kernel need for the I/O of one service change, without
+// weft's logic. The result is a lower bound for the row `change` in docs/performance.md.
 //
 //   npx node bench/experiments/change-floor.ts
 import { type ChildProcess, fork } from 'node:child_process';
@@ -17,9 +17,9 @@ const NODES = 20;
 const CHANGES = 60;
 /** Interval between two messages of a change. */
 const MESSAGE_INTERVAL_MS = 200;
-/** Pause after the start, in which V8 collects the garbage of loading. */
+/** Delay after startup, so that V8 can collect the garbage from loading modules. */
 const SETTLE_MS = 20_000;
-/** The datagrams of a mean change of `npm run bench -- cluster`. */
+/** Datagrams that a node receives for an average change in `npm run bench -- cluster`. */
 const DATAGRAMS = ['delta', 'repeat', 'confirm', 'delta', 'repeat'] as const;
 const ECHO = `const { parentPort } = require('node:worker_threads');
 parentPort.on('message', () => parentPort.postMessage(0));`;
@@ -34,7 +34,10 @@ function datagram(kind: string): Uint8Array {
   return cipher.seal(KEY, NONCE, Buffer.from(text), NO_DATA);
 }
 
-/** Acts as a node: decrypts datagrams, passes changes to a thread, and writes both files. */
+/**
+ * Imitates a node's I/O: decrypts datagrams, posts changes to a thread, and saves endpoints and
+ * assignments to files.
+ */
 function serve(path: string): void {
   const thread = new Worker(ECHO, { eval: true }).on('message', () => {});
   const socket = createSocket('udp4', (sealed, from) => {
@@ -53,7 +56,9 @@ function serve(path: string): void {
   socket.bind(0, '127.0.0.1', () => process.send?.(socket.address().port));
 }
 
-/** Sends the messages of all changes. @returns the CPU time of one node for one change */
+/**
+ * Sends the messages of all changes, and returns the CPU time per node and change in milliseconds.
+ */
 async function measure(nodes: readonly ChildProcess[]): Promise<number> {
   const ports = await Promise.all(nodes.map((node) => once(node, 'message')));
   const usedMs = (): number => nodes.reduce((sum, { pid = 0 }) => sum + cpuMs(pid), 0);
@@ -61,7 +66,8 @@ async function measure(nodes: readonly ChildProcess[]): Promise<number> {
   await delay(SETTLE_MS);
   const beforeMs = usedMs();
   for (let change = 0; change < CHANGES; change++) {
-    // Two of three changes create or remove a service.
+    // Two out of three changes create or remove a service, which sends new assignments to each
+    // node.
     if (change % 3 !== 0) for (const node of nodes) node.send({ service: 'x'.repeat(1_300) });
     for (const kind of DATAGRAMS) {
       await delay(MESSAGE_INTERVAL_MS);

@@ -1,6 +1,9 @@
 /*
- * What a small frame costs to read from a TAP: one read(2) each, beside io_uring with batches of reads.
- * Not part of the bench: it backs a decision in docs/performance.md, "Tried and rejected".
+ * Measures the cost of reading a small frame from a TAP device. Compares one read(2) per frame with
+ * batched reads through io_uring.
+ *
+ * This program is not part of `npm run bench`. Its results support an entry under
+ * "Rejected optimizations" in docs/decisions.md.
  *
  *   gcc -O2 -o /tmp/tap-read bench/experiments/tap-read.c
  *   ip netns add weft-tap-read && ip netns exec weft-tap-read /tmp/tap-read; ip netns del weft-tap-read

@@ -1,14 +1,14 @@
 import type { ChildProcess } from 'node:child_process';
 import type { Lab, LabHost } from '../../test/support/lab.ts';
 
-/** How much of a program's output a message quotes. */
+/** Maximum length of a program's output in an error message. */
 const TAIL_CHARACTERS = 2_000;
 
 /**
- * Starts a program that stays until the lab closes, and waits for the line that says it is up. What it
- * writes later is read and dropped, so that it never waits for a reader.
+ * Starts a program that runs until the lab closes, and waits until its output matches `ready`.
+ * Reads and discards later output, so that the program never blocks on a full pipe.
  *
- * @throws {Error} if it ends instead, with what it said
+ * @throws {Error} with the program's output if the program exits before it is ready
  */
 export async function startDaemon(
   lab: Lab,
@@ -26,7 +26,7 @@ export async function startDaemon(
       });
     }
     child.once('error', reject);
-    child.once('exit', () => reject(new Error(`${command.join(' ')} ended: ${tail.trim()}`)));
+    child.once('exit', () => reject(new Error(`${command.join(' ')} exited: ${tail.trim()}`)));
   });
   return child;
 }

@@ -4,22 +4,26 @@ import type { Lab, LabHost } from '../../test/support/lab.ts';
 import { allNames } from '../dns-names.ts';
 import { startDaemon } from './daemon.ts';
 
-/** As in `peer` of a row. */
+/** Name of dnsmasq in the `peer` field of a result row. */
 export const DNSMASQ = 'dnsmasq';
 export const UNBOUND = 'unbound';
 
-/** Time that answers may be remembered, as ours. */
+/** TTL of the other servers' records, equal to the TTL that weft uses. */
 const TTL_SECONDS = 5;
 
-/** A server that runs on a port of 127.0.0.1. */
+/** DNS server under test, listening on a port of 127.0.0.1. */
 export interface DnsPeer {
   readonly port: number;
   residentMegabytes(): number;
-  /** What all of its threads have used so far. */
+  /** Returns the CPU time that all threads of the server have used so far. */
   cpuSeconds(): number;
 }
 
-/** What runs as process `pid`. @param othersMegabytes - Of its memory, what is not the server's. */
+/**
+ * Returns a {@link DnsPeer} that measures the process `pid`.
+ *
+ * @param othersMegabytes - Memory of the process that does not belong to the DNS server.
+ */
 export function dnsPeer(port: number, pid: number | undefined, othersMegabytes = 0): DnsPeer {
   return {
     port,
@@ -28,7 +32,7 @@ export function dnsPeer(port: number, pid: number | undefined, othersMegabytes =
   };
 }
 
-/** Starts dnsmasq with the names of the bench. */
+/** Starts dnsmasq with the DNS names of the benchmark. */
 export async function startDnsmasq(lab: Lab, host: LabHost, port: number): Promise<DnsPeer> {
   const hosts = join(lab.folder, 'dnsmasq-hosts');
   writeFileSync(
@@ -51,7 +55,10 @@ export async function startDnsmasq(lab: Lab, host: LabHost, port: number): Promi
   return dnsPeer(port, child.pid);
 }
 
-/** Starts unbound, on one thread as the others, with the names of the bench. */
+/**
+ * Starts unbound with the DNS names of the benchmark. Like the other servers, unbound uses one
+ * thread.
+ */
 export async function startUnbound(lab: Lab, host: LabHost, port: number): Promise<DnsPeer> {
   const file = join(lab.folder, 'unbound.conf');
   const data = allNames().map(
@@ -86,7 +93,10 @@ function residentMegabytes(pid: number | undefined): number {
   return (Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1]) * 1_024) / 1e6;
 }
 
-/** Time on a processor of each thread, in nanoseconds, comes first in its `schedstat`. */
+/**
+ * Sums the CPU time of all threads of a process. The first field of each thread's `schedstat` holds
+ * that time in nanoseconds.
+ */
 function cpuSeconds(pid: number | undefined): number {
   const folder = `/proc/${pid}/task`;
   const nanoseconds = readdirSync(folder).map((thread) =>

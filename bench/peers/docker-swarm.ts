@@ -3,20 +3,20 @@ import { DockerEngine, type EngineOptions } from '../../test/support/docker-engi
 import type { Lab, LabHost } from '../../test/support/lab.ts';
 import type { ControlSide } from '../control-side.ts';
 
-/** As in `peer` of a row. */
+/** Name of Docker Swarm in the `peer` field of a result row. */
 export const DOCKER_SWARM = 'docker-swarm';
 
-/** A Docker Swarm, and how it is stopped. */
+/** Running Docker Swarm with its engines, which the caller must stop. */
 export interface Swarm extends ControlSide {
   readonly engines: readonly DockerEngine[];
 }
 
 /**
- * Starts an engine as Debian has it on each of `hosts` and makes them one Swarm, with its defaults; the
- * first one is a manager. Stop the engines before the lab is closed.
+ * Starts Debian's Docker Engine on each host and joins the engines into a Swarm with default
+ * settings. The first engine is a manager. Stop the engines before closing the lab.
  *
- * @param options - Of the engines.
- * @param role - Of the others.
+ * @param options - Options for each engine.
+ * @param role - Role of all engines except the first.
  */
 export async function startSwarm(
   lab: Lab,
@@ -39,7 +39,10 @@ export async function startSwarm(
   return { name: DOCKER_SWARM, lab, hosts, api, engines };
 }
 
-/** All of them, or none: what one has made on this machine is gone if another one fails. */
+/**
+ * Starts an engine on each host. If any engine fails to start, stops the others so that no
+ * resources remain.
+ */
 async function startAll(
   lab: Lab,
   hosts: readonly LabHost[],

@@ -1,30 +1,38 @@
 import type { DualStackHost, Ground, Path, Side } from '../ground.ts';
 
-/** Not that of the agents, as on a host that has both. */
+/**
+ * UDP port of the kernel's VXLAN devices. The port differs from weft's, as it would on a host that
+ * runs both.
+ */
 const PORT = 8472;
-/** MTU of the underlay, less Ethernet, VXLAN, UDP and IPv4 or IPv6. */
+/**
+ * MTU of the VXLAN devices: the underlay MTU minus the Ethernet, VXLAN, UDP and outer IP headers.
+ */
 const MTU_BYTES = { v4: 1450, v6: 1430 };
 
 interface Variant {
   readonly vni: number;
-  /** Family of the packets inside. */
+  /** Address family of the overlay. */
   readonly inner: 'v4' | 'v6';
-  /** Family of the packets around them. */
+  /** Address family of the underlay. */
   readonly outer: 'v4' | 'v6';
 }
 
-/** IPv4 over IPv4, from one namespace to another. */
+/** Kernel VXLAN between two network namespaces, with an IPv4 overlay on an IPv4 underlay. */
 export const kernelVxlan: Side = variant({ vni: 4098, inner: 'v4', outer: 'v4' });
-/** IPv6 over IPv4. */
+/** Kernel VXLAN with an IPv6 overlay on an IPv4 underlay. */
 export const kernelVxlanV6: Side = variant({ vni: 4099, inner: 'v6', outer: 'v4' });
-/** IPv4 over IPv6. */
+/** Kernel VXLAN with an IPv4 overlay on an IPv6 underlay. */
 export const kernelVxlanV6Underlay: Side = variant({ vni: 4100, inner: 'v4', outer: 'v6' });
 
 function variant(options: Variant): Side {
   return { name: 'kernel-vxlan', build: async (ground) => build(ground, options) };
 }
 
-/** VXLAN devices on both hosts, each moved into a namespace of its own as a task's would be. */
+/**
+ * Creates a VXLAN device on each host and moves it into a separate network namespace, like a task's
+ * interface.
+ */
 function build(ground: Ground, { vni, inner, outer }: Variant): Path {
   const { lab } = ground;
   const underlay = (host: DualStackHost): string => (outer === 'v4' ? host.address : host.address6);

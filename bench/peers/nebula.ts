@@ -5,7 +5,9 @@ import { startDaemon } from './daemon.ts';
 
 const PORT = 4242;
 
-/** Nebula as Debian has it: AES, and its defaults otherwise; two nodes that know each other. */
+/**
+ * Debian's Nebula between two statically configured nodes, with AES and otherwise default settings.
+ */
 export const nebula: Side = {
   name: 'nebula',
   programs: { nebula: 'nebula', 'nebula-cert': 'nebula' },
@@ -37,7 +39,7 @@ async function build(ground: Ground): Promise<Path> {
       tun: { dev: 'nebula0' },
       firewall: { inbound: anything, outbound: anything },
     };
-    // JSON is YAML.
+    // Nebula reads YAML, and JSON is valid YAML.
     writeFileSync(`${files}.yml`, JSON.stringify(settings));
     const command = ['nebula', '-config', `${files}.yml`];
     await startDaemon(lab, near.host, command, /Nebula interface is active/);

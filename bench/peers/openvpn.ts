@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import type { Ground, Path, Side } from '../ground.ts';
 import { startDaemon } from './daemon.ts';
 
-/** OpenVPN as Debian has it: two peers by UDP with AES-256-GCM, in user space. */
+/** Debian's OpenVPN in user space between two peers, over UDP with AES-256-GCM. */
 export const openvpn: Side = {
   name: 'openvpn',
   programs: { openvpn: 'openvpn', openssl: 'openssl' },

@@ -4,28 +4,32 @@ import { createInterface } from 'node:readline';
 import { eventually } from '../../test/support/cluster.ts';
 import type { Lab, LabHost } from '../../test/support/lab.ts';
 
-/** As in `peer` of a row. */
+/** Name of serf in the `peer` field of a result row. */
 export const SERF = 'serf';
 
-/** Something that an agent of serf has logged. */
+/** Event in the log of a serf agent. */
 export interface SerfEvent {
-  /** On this process's clock, when the line was read. */
+  /** Time at which the benchmark read the log line, in milliseconds since the epoch. */
   readonly atMs: number;
-  /** `EventMemberFailed`, `EventMemberJoin`, …, or `user-event`. */
+  /**
+   * Event type: `user-event`, or a member event such as `EventMemberFailed` or `EventMemberJoin`.
+   */
   readonly kind: string;
-  /** Name of the member or of the event. */
+  /** Name of the member or of the user event. */
   readonly subject: string;
 }
 
 const MEMBER_EVENT = /serf: (EventMember\w+): (\S+) /;
 const USER_EVENT = /Received event: (user-event): (\S+)/;
 
-/** An agent of serf as Debian has it, with its defaults: profile `lan`, no encryption. */
+/**
+ * Debian's serf agent on a lab host, with default settings: the `lan` profile and no encryption.
+ */
 export class SerfHost {
   readonly host: LabHost;
   readonly #lab: Lab;
   #child: ChildProcess | undefined;
-  /** What all its lives have logged. BOUNDED by what a bench does. */
+  /** Events that the agent has logged, across restarts. BOUNDED by the length of the benchmark. */
   readonly events: SerfEvent[] = [];
 
   constructor(lab: Lab, host: LabHost) {
@@ -33,7 +37,11 @@ export class SerfHost {
     this.host = host;
   }
 
-  /** Starts it, and waits until it runs. @param seed - Whom to join; tried until it answers. */
+  /**
+   * Starts the serf agent and waits until it runs.
+   *
+   * @param seed - Host to join. The agent retries until that host responds.
+   */
   async start(seed: LabHost): Promise<void> {
     const { name, address } = this.host;
     const join = seed === this.host ? [] : [`-retry-join=${seed.address}`, '-retry-interval=1s'];
@@ -42,7 +50,7 @@ export class SerfHost {
     this.#child = child;
     const running = Promise.withResolvers<void>();
     child.once('error', running.reject);
-    child.once('exit', () => running.reject(new Error(`serf ${name} ended`)));
+    child.once('exit', () => running.reject(new Error(`serf ${name} exited`)));
     for (const input of [child.stdout, child.stderr]) {
       if (input === null) continue;
       createInterface({ input }).on('line', (line) => {
@@ -56,7 +64,7 @@ export class SerfHost {
     await running.promise;
   }
 
-  /** Ends it without a word. */
+  /** Kills the serf agent with SIGKILL, so that it cannot announce a leave. */
   async kill(): Promise<void> {
     const child = this.#child;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -65,12 +73,12 @@ export class SerfHost {
     await ended;
   }
 
-  /** Runs a command of serf against it. */
+  /** Runs a serf CLI command against this agent, and returns the output. */
   async command(...args: readonly string[]): Promise<string> {
     return (await this.#lab.exec(this.host, ['serf', ...args])).stdout;
   }
 
-  /** Names of the members that it takes for alive. */
+  /** Returns the names of the members that this agent considers alive. */
   async alive(): Promise<readonly string[]> {
     const { members } = JSON.parse(await this.command('members', '-format=json')) as {
       readonly members: readonly { readonly name: string; readonly status: string }[];
@@ -78,7 +86,9 @@ export class SerfHost {
     return members.flatMap(({ name, status }) => (status === 'alive' ? [name] : []));
   }
 
-  /** When it first logged this after `sinceMs`; undefined if it did not. */
+  /**
+   * Returns the time of the first matching event since `sinceMs`, or undefined if there is none.
+   */
   firstMs(kind: string, subject: string, sinceMs: number): number | undefined {
     return this.events.find(
       (event) => event.kind === kind && event.subject === subject && event.atMs >= sinceMs,
@@ -86,7 +96,7 @@ export class SerfHost {
   }
 }
 
-/** Starts an agent of serf on each of `hosts`, and waits until all know all. */
+/** Starts a serf agent on each host, and waits until every agent lists all members as alive. */
 export async function startSerf(lab: Lab, hosts: readonly LabHost[]): Promise<readonly SerfHost[]> {
   const agents = hosts.map((host) => new SerfHost(lab, host));
   const [seed] = hosts;
@@ -96,10 +106,10 @@ export async function startSerf(lab: Lab, hosts: readonly LabHost[]): Promise<re
   return agents;
 }
 
-/** Waits until all agents take all for alive. */
+/** Waits until every serf agent lists all members as alive. */
 export async function untilWhole(agents: readonly SerfHost[], timeoutMs = 60_000): Promise<void> {
   await eventually(
-    'all agents of serf are alive to all',
+    'every serf agent lists all members as alive',
     async () => {
       const alive = await Promise.all(agents.map((agent) => agent.alive()));
       return alive.every((names) => names.length === agents.length) || undefined;

@@ -3,10 +3,13 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import type { Ground, Path, Side } from '../ground.ts';
 import { startDaemon } from './daemon.ts';
 
-/** With it a packet and what tinc adds fit the underlay, so discovery of the path's MTU is not needed. */
+/**
+ * MTU of the tinc interface. A packet of this size plus tinc's overhead fits the underlay, so path
+ * MTU discovery is unnecessary.
+ */
 const MTU_BYTES = 1400;
 
-/** tinc as Debian has it (1.0: AES-256-CBC and SHA-256), routing between two nodes. */
+/** Debian's tinc 1.0 (AES-256-CBC and SHA-256) in router mode between two nodes. */
 export const tinc: Side = { name: 'tinc', programs: { tincd: 'tinc' }, build };
 
 async function build(ground: Ground): Promise<Path> {

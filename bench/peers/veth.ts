@@ -1,12 +1,12 @@
 import type { Side } from '../ground.ts';
 
-/** Host to host over the bare underlay, without an overlay. */
+/** Baseline without an overlay: IPv4 from host to host on the underlay. */
 export const veth: Side = {
   name: 'veth',
   build: async ({ hosts: [from, to] }) => ({ from, to, address: to.address }),
 };
 
-/** The same by IPv6. */
+/** Baseline without an overlay: IPv6 from host to host on the underlay. */
 export const vethV6: Side = {
   name: 'veth',
   build: async ({ hosts: [from, to] }) => ({ from, to, address: to.address6 }),

@@ -6,7 +6,7 @@ import { startDaemon } from './daemon.ts';
 
 const PORT = 51820;
 
-/** WireGuard in user space, as Debian has it: one tunnel with the defaults of `wg`. */
+/** Debian's user-space WireGuard: one tunnel with default settings. */
 export const wireguardGo: Side = {
   name: 'wireguard-go',
   programs: { 'wireguard-go': 'wireguard-go', wg: 'wireguard-tools' },
@@ -39,10 +39,10 @@ async function build(ground: Ground): Promise<Path> {
 }
 
 /**
- * Starts wireguard-go with a /run of its own: there it makes a socket by the interface's name, which both
- * hosts have, and leaves it behind when it is killed.
+ * Starts wireguard-go with a private /run, and returns its process ID.
  *
- * @returns its process id
+ * wireguard-go creates a socket in /run that is named after the interface, and both hosts use the
+ * same interface name. A killed process also leaves that socket behind.
  */
 async function start(lab: Lab, host: LabHost): Promise<number> {
   const script =
