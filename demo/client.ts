@@ -1,9 +1,11 @@
-// The demo's client: makes HTTP requests, each on a connection of its own, and prints one line of JSON about them.
-//   client.ts --total N URL…        N requests, the URLs in turn
-//   client.ts --until-stdin-ends URL…  one after the other, every 50 ms, until its standard input ends
+// HTTP client of the demo. Sends each request on a new connection, and prints all results as one
+// line of JSON.
+//
+//   client.ts --total N URL…           sends N requests to the URLs in turn
+//   client.ts --until-stdin-ends URL…  sends a request every 50 ms until standard input closes
 import { get } from 'node:http';
 
-/** What one request came to. */
+/** Timing and outcome of one HTTP request. */
 interface Result {
   readonly atMs: number;
   readonly tookMs: number;
@@ -12,7 +14,7 @@ interface Result {
   readonly client?: string;
 }
 
-/** A request that is not answered by then has failed: twice a lost SYN's retransmission, and some. */
+/** Timeout of one request. The value allows for two SYN retransmissions, plus a margin. */
 const TIMEOUT_MS = 5_000;
 const PACE_MS = 50;
 const CONCURRENCY = 10;

@@ -1,4 +1,5 @@
-// `npm run demo [-- --keep] [-- --json]`: three hosts, one agent each, and everything that weft is for.
+// Demo of weft on three hosts with one agent each: `npm run demo [-- --keep] [-- --json]`. It shows
+// a published port, a VIP, overlay throughput and failover.
 
 import { parseArgs } from 'node:util';
 import {
@@ -15,9 +16,12 @@ const REPLICAS = 3;
 const REQUESTS = 300;
 const PUBLISHED_PORT = 8080;
 const GIGABYTE = 1_000_000_000;
-/** Timeout of that transfer: an emulated machine moves some megabytes a second. */
+/** Timeout of the 1 GB transfer. An emulated machine transfers only a few megabytes per second. */
 const TRANSFER_MS = 900_000;
-/** How long requests go on after the host was cut: longer than any failover may take. */
+/**
+ * Period for which the client keeps sending requests after a host fails. The period exceeds the
+ * longest allowed failover.
+ */
 const AFTER_CUT_MS = 12_000;
 const NODE = process.execPath;
 const SERVER = new URL('./server.ts', import.meta.url).pathname;
@@ -31,7 +35,7 @@ interface Result {
   readonly client?: string;
 }
 
-/** What the demo found; the one line of `--json`. */
+/** Results of the demo. `--json` prints this object as one line. */
 interface Report {
   readonly nodes: number;
   readonly replicas: number;
@@ -49,8 +53,11 @@ interface Report {
 const { values: flags } = parseArgs({
   options: { keep: { type: 'boolean', default: false }, json: { type: 'boolean', default: false } },
 });
-/** With --json standard output is for the report alone. */
-const say = flags.json ? console.error : console.log;
+/**
+ * Prints progress. With `--json`, progress goes to standard error, so that standard output holds
+ * only the report.
+ */
+const print = flags.json ? console.error : console.log;
 
 async function requests(
   lab: Lab,
@@ -61,7 +68,7 @@ async function requests(
   return JSON.parse((await lab.exec(from, command, 120_000)).stdout) as Result[];
 }
 
-/** The task of `service` that runs on `agent`'s node, and its network namespace. */
+/** Returns the network namespace and address of the service's task on the node of `agent`. */
 async function taskOn(
   cluster: Cluster,
   agent: LabAgent,
@@ -92,7 +99,9 @@ async function vipOf({ manager }: Cluster, service: string): Promise<string> {
   return Endpoint.VirtualIPs[0]?.Addr.replace(/\/.*$/, '') ?? '';
 }
 
-/** Moves a gigabyte by TCP between tasks on two hosts. */
+/**
+ * Transfers one gigabyte over TCP between tasks on two hosts, and returns the throughput in Gbit/s.
+ */
 async function moveGigabyte(lab: Lab, cluster: Cluster): Promise<number> {
   const [, second, third] = cluster.agents;
   if (second === undefined || third === undefined) throw new Error('Three hosts are needed');
@@ -108,9 +117,11 @@ async function moveGigabyte(lab: Lab, cluster: Cluster): Promise<number> {
 }
 
 /**
- * Cuts a host off and kills its agent while requests go on at the others.
+ * Takes a host's link down and kills its agent, while a client keeps sending requests to the other
+ * hosts.
  *
- * @returns milliseconds from the cut until every later request was answered
+ * @returns the milliseconds from the failure until the last slow or failed request ended, and the
+ *   request counts
  */
 async function failover(
   lab: Lab,
@@ -127,7 +138,8 @@ async function failover(
   await new Promise((resolve) => setTimeout(resolve, AFTER_CUT_MS));
   child.stdin?.end();
   const results = JSON.parse(await lines.next()) as Result[];
-  // A request that had to wait for its second SYN is over as late as its answer came.
+  // A request that needed a SYN retransmission counts as part of the outage until its response
+  // arrives.
   const slow = results.filter(({ ok, tookMs }) => !ok || tookMs > 500);
   const lastMs = Math.max(cutAtMs, ...slow.map(({ atMs, tookMs }) => atMs + tookMs));
   return {
@@ -147,7 +159,7 @@ async function createServices(cluster: Cluster): Promise<void> {
   await manager.weft('service', 'create', '-q', ...caller, ...process, '--', 'sleep', 'infinity');
 }
 
-/** Waits until a service answers on the port of every host. */
+/** Waits until the service responds on the published port of every host. */
 async function untilServed(lab: Lab, client: LabHost, urls: readonly string[]): Promise<void> {
   for (const url of urls) {
     await eventually(`${url} answers`, async () =>
@@ -158,28 +170,28 @@ async function untilServed(lab: Lab, client: LabHost, urls: readonly string[]): 
 
 async function demo(lab: Lab): Promise<Report> {
   const startedAt = performance.now();
-  say('Making three hosts with an agent each, and a client outside …');
+  print('Creating three hosts with one agent each, and an external client …');
   const client = lab.addHost('client');
   const cluster = await startCluster(lab, 3);
-  say('Creating network "app" and service "web" of three replicas, published on port 8080 …');
+  print('Creating network "app" and service "web" of three replicas, published on port 8080 …');
   await createServices(cluster);
   const urls = cluster.agents.map(({ host }) => `http://${host.address}:${PUBLISHED_PORT}/`);
   await untilServed(lab, client, urls);
 
-  say(`Sending ${REQUESTS} requests from the client (${client.address}) to the three hosts …`);
+  print(`Sending ${REQUESTS} requests from the client (${client.address}) to the three hosts …`);
   const published = await requests(lab, client, urls);
   const vip = await vipOf(cluster, 'web');
-  say(`Sending ${REQUESTS} requests from a fourth task to the VIP ${vip} …`);
+  print(`Sending ${REQUESTS} requests from a fourth task to the VIP ${vip} …`);
   const caller = await taskOn(cluster, cluster.manager, 'caller');
   const internal = await requests(lab, caller.netns, [`http://${vip}/`]);
-  say('Moving 1 GB by TCP between tasks on two hosts …');
+  print('Transferring 1 GB over TCP between tasks on two hosts …');
   const gbitPerSecond = await moveGigabyte(lab, cluster);
 
   const [first, second, victim] = cluster.agents;
   if (victim === undefined) throw new Error('Three hosts are needed');
-  say(`Killing ${victim.host.name}, with its agent and its replica, under requests …`);
+  print(`Killing ${victim.host.name}, with its agent and its replica, while requests continue …`);
   const cut = await failover(lab, client, victim, urls.slice(0, 2));
-  say(
+  print(
     `  ${cut.total} requests to ${first?.host.name} and ${second?.host.name} meanwhile: ${cut.failed} failed, normal again after ${cut.failoverMs} ms`,
   );
   if (flags.keep) {
@@ -216,23 +228,25 @@ function printTable(report: Report): void {
     ['host killed, normal again after', `${report.failoverMs} ms`],
     ['whole demo', `${report.seconds} s`],
   ];
-  say('');
-  for (const [name, text] of lines) say(`${name.padEnd(36)}  ${text}`);
+  print('');
+  for (const [name, text] of lines) print(`${name.padEnd(36)}  ${text}`);
 }
 
-/** Leaves the lab running and says how to look around. */
+/** Keeps the lab running until Ctrl-C, and prints commands for exploring the cluster. */
 async function keep(lab: Lab): Promise<void> {
   const [, ...hosts] = lab.hosts;
   const weft = new URL('../bin/weft.mjs', import.meta.url).pathname;
   const socket = `${lab.folder}/${hosts[0]?.name}-run/weft.sock`;
-  say('\nThe lab runs on until Ctrl-C. Look around:');
-  say(`  export WEFT_HOST=unix://${socket}`);
+  print('\nThe lab keeps running until Ctrl-C. Try these commands:');
+  print(`  export WEFT_HOST=unix://${socket}`);
   for (const command of ['status', 'node ls', 'service ps web', 'service logs web']) {
-    say(`  ${weft} ${command}`);
+    print(`  ${weft} ${command}`);
   }
-  say(`  ip netns exec ${lab.hosts[0]?.netns} curl http://${hosts[0]?.address}:${PUBLISHED_PORT}/`);
-  for (const host of hosts) say(`  ip netns exec ${host.netns} nft list table inet weft`);
-  // The lab cleans up when a signal ends the process.
+  print(
+    `  ip netns exec ${lab.hosts[0]?.netns} curl http://${hosts[0]?.address}:${PUBLISHED_PORT}/`,
+  );
+  for (const host of hosts) print(`  ip netns exec ${host.netns} nft list table inet weft`);
+  // Wait forever. The lab cleans itself up when a signal stops the process.
   setInterval(() => {}, 60_000);
   await new Promise(() => {});
 }
@@ -248,6 +262,6 @@ try {
   if (flags.json) console.log(JSON.stringify(report));
   if (flags.keep) await keep(lab);
 } finally {
-  say('Cleaning up …');
+  print('Cleaning up …');
   await lab.close();
 }

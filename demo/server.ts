@@ -1,4 +1,5 @@
-// The demo's service: answers each HTTP request with its task's name and the client's address as it sees it.
+// HTTP server of the demo. Each response contains the task's name and the client address that the
+// server saw.
 import { createServer } from 'node:http';
 import { hostname } from 'node:os';
 
