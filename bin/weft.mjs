@@ -1,16 +1,20 @@
 #!/usr/bin/env node
-// Finds a Node that can run weft, and weft itself. This file alone must parse on Node 14, so that
-// an old Node says a sentence in place of a syntax error.
+// Launcher that selects a supported Node binary and starts weft. This file must parse on Node 14,
+// so that an old Node prints a clear message instead of a syntax error.
 import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import * as nodeModule from 'node:module';
 import { homedir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 
-/** `engines` of package.json: type stripping, node:sqlite and UDP GSO through koffi need it. */
+/**
+ * Minimum major version of Node, as in `engines` of package.json. Type stripping, node:sqlite and
+ * UDP GSO through koffi require this version.
+ */
 const NODE_MAJOR_MIN = 24;
 const root = fileURLToPath(new URL('..', import.meta.url));
-// Node strips no types under node_modules, and the published package has no sources anyway.
+// True if weft runs from its TypeScript sources. Node does not strip types under node_modules, and
+// the published package has no sources.
 const isCheckout = existsSync(`${root}src/cli/main.ts`) && !/[\\/]node_modules[\\/]/.test(root);
 const pinnedNode = `${root}node_modules/node/bin/node`;
 
@@ -21,9 +25,9 @@ if (!isCheckout && !existsSync(`${root}dist/src/cli/main.js`)) {
   );
   process.exitCode = 1;
 } else if (Number(process.versions.node.split('.')[0]) >= NODE_MAJOR_MIN) {
-  keepCompiled();
+  useCompileCache();
   const main = isCheckout ? '../src/cli/main.ts' : '../dist/src/cli/main.js';
-  // A bug's rejection is left to end the process with its stack trace.
+  // A rejection indicates a bug. It stays unhandled, so that Node exits with the stack trace.
   void import(new URL(main, import.meta.url).href).then(({ runProcess }) =>
     runProcess(process.argv.slice(2), process.env),
   );
@@ -38,28 +42,32 @@ if (!isCheckout && !existsSync(`${root}dist/src/cli/main.js`)) {
 }
 
 /**
- * Keeps stripped and compiled sources between runs: an agent that restarts must be quick. Not where Node
- * keeps them by itself, which is in /tmp: others could leave code there for root to run.
+ * Enables Node's compile cache in the user's cache directory, so that an agent restarts quickly.
+ * Node's default location is under /tmp, where other users could plant code for root to run.
  */
-function keepCompiled() {
-  if (process.env.NODE_COMPILE_CACHE !== undefined) return; // Node has been told where
+function useCompileCache() {
+  if (process.env.NODE_COMPILE_CACHE !== undefined) return; // The directory is already configured.
   let home;
   try {
     home = process.env.XDG_CACHE_HOME || `${homedir()}/.cache`;
   } catch {
-    return; // a user without a home
+    return; // The user has no home directory.
   }
   const cache = nodeModule.enableCompileCache?.(`${home}/weft`);
-  // Each thread has a cache of its own, and takes the directory from here.
+  // Each worker thread enables its own compile cache and reads the directory from this variable.
   if (cache?.directory !== undefined) process.env.NODE_COMPILE_CACHE = cache.directory;
 }
 
-/** The checkout's own Node takes over: same arguments, same standard streams, same exit code. */
+/**
+ * Runs this script again under the checkout's pinned Node. Passes the arguments, standard streams
+ * and exit code through.
+ */
 function runPinnedNode() {
   const child = spawn(pinnedNode, [fileURLToPath(import.meta.url), ...process.argv.slice(2)], {
     stdio: 'inherit',
   });
-  // Ctrl-C reaches the child by itself; a signal to this process alone must be handed on.
+  // The terminal sends Ctrl-C to the child directly. Forward the signals that reach only this
+  // process.
   for (const signal of ['SIGTERM', 'SIGHUP']) process.on(signal, () => child.kill(signal));
   process.on('SIGINT', () => {});
   child.on('error', (error) => {

@@ -1,5 +1,6 @@
-// Compiles the checksum kernel to WASM and writes it into a TypeScript module, so that nothing is
-// read from disk at run time. `--check` only tells whether the committed module is up to date.
+// Compiles the checksum kernel to WebAssembly and embeds the result in a TypeScript module. weft
+// therefore loads no .wasm file at run time. `--check` only verifies that the committed module is
+// up to date.
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

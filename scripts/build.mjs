@@ -1,5 +1,7 @@
-// `node scripts/build.mjs [FOLDER [MODULE…]]` builds the program of the npm package in FOLDER, by default in dist/.
-// Each MODULE of src/ gets a file of its own name there, which a benchmark can import.
+// Builds the program of the npm package: `node scripts/build.mjs [FOLDER [MODULE…]]`.
+//
+// The output goes to FOLDER, by default dist/. Each MODULE from src/ becomes an additional entry
+// point, which a benchmark can import.
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';

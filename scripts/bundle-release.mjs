@@ -1,12 +1,18 @@
-// `node scripts/bundle-release.mjs COMMIT`: stores the program of a commit as `test/fixtures/releases/COMMIT.tar.br`.
-// Tests of upgrades run it beside the current one, also in a clone without history.
+// Stores the bundled program of a commit in `test/fixtures/releases/COMMIT.tar.br`: `node
+// scripts/bundle-release.mjs COMMIT`.
+//
+// Upgrade tests run the stored program together with the current version, even in a clone without
+// history.
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { brotliCompressSync, constants } from 'node:zlib';
 import { bundleSources } from './bundle.mjs';
 
-/** Below node_modules: the sources find their packages there. */
+/**
+ * Working folder. The folder lies under node_modules, so that the extracted sources can resolve
+ * their packages.
+ */
 const FOLDER = join(process.cwd(), 'node_modules/.cache/weft/release');
 const TARGET = 'test/fixtures/releases';
 
@@ -14,7 +20,9 @@ const [commit] = process.argv.slice(2);
 if (commit === undefined) throw new Error('Cannot store a release: expected a commit');
 const name = git('rev-parse', '--short=7', commit).toString().trim();
 if (!git('show', `${name}:package-lock.json`).equals(readFileSync('package-lock.json'))) {
-  throw new Error(`Cannot store ${name}: its packages are not installed, check the commit out`);
+  throw new Error(
+    `Cannot store ${name}: its package-lock.json differs, check out that commit first`,
+  );
 }
 
 rmSync(FOLDER, { recursive: true, force: true });

@@ -1,16 +1,26 @@
-// Puts the sources of src/ into few files, and all they import: an agent starts in two thirds of the time that it needs
-// with some 1,500 modules. The agent also takes less memory. The npm package and the system tests use this bundle.
+// Bundles src/ and its dependencies into a few files, for the npm package and the system tests.
+// Compared with about 1,500 separate modules, a bundled agent starts in two thirds of the time and
+// uses less memory.
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Below node_modules, where packages that cannot be in a bundle are found. */
+/**
+ * Output folder of the test package. The folder lies under node_modules, so that Node can resolve
+ * the unbundled packages.
+ */
 const FOLDER = 'node_modules/.cache/weft/package';
-/** They bring machine code, or look for files beside their own. */
+/**
+ * Packages that cannot be bundled, because they contain native code or load files relative to their
+ * own path.
+ */
 const EXTERNAL = ['koffi', '@grpc/grpc-js', '@grpc/proto-loader'];
-/** What packages in the old module format expect to be there. */
+/** Preamble that defines `require` for the CommonJS packages in the ES module bundle. */
 const BANNER =
   "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);";
-/** Maximum length of a line, roughly. Node prints the whole line of an uncaught error. */
+/**
+ * Maximum length of a line in the bundle, approximately. Node prints the whole source line of an
+ * uncaught error.
+ */
 const LINE_LENGTH = 200;
 /** Plugin that omits zod's list of some 60 languages. zod imports its English messages directly. */
 const WITHOUT_ZOD_LOCALES = {
@@ -19,8 +29,8 @@ const WITHOUT_ZOD_LOCALES = {
     build.onLoad({ filter: /\/zod\/v4\/locales\/index\.js$/ }, () => ({ contents: 'export {};' })),
 };
 /**
- * Plugin that omits dockerode's SSH transport and BuildKit sessions, which weft does not use.
- * Both would load at once, and take about 20 MB of memory with ssh2 and gRPC.
+ * Plugin that omits dockerode's SSH transport and BuildKit sessions, which weft does not use. Both
+ * would load ssh2 and gRPC at startup, which costs about 20 MB of memory.
  */
 const WITHOUT_DOCKERODE_EXTRAS = {
   name: 'without-dockerode-extras',
@@ -32,21 +42,21 @@ const WITHOUT_DOCKERODE_EXTRAS = {
 };
 
 /**
- * Makes a package for tests, with the same program as the package that npm installs.
+ * Builds a package for tests, with the same program as the package that npm installs.
  *
- * @returns the path of its `weft.mjs`
+ * @returns the path of the package's `weft.mjs`
  */
 export async function bundleWeft() {
   return await bundleSources(process.cwd(), join(process.cwd(), FOLDER));
 }
 
 /**
- * Puts the sources of one checkout into a package.
+ * Bundles the sources of a checkout into a package.
  *
- * @param source - Root of the checkout. Packages are resolved from there.
- * @param folder - Replaced by the package.
- * @param minify - Removes names and blanks, for a package that is stored.
- * @returns the path of its `weft.mjs`
+ * @param source - Root of the checkout, from which the bundler resolves packages.
+ * @param folder - Output folder. The function deletes any previous contents.
+ * @param minify - True to shorten names and omit source maps, for a stored release.
+ * @returns the path of the package's `weft.mjs`
  */
 export async function bundleSources(source, folder, minify = false) {
   rmSync(folder, { recursive: true, force: true });
@@ -59,17 +69,19 @@ export async function bundleSources(source, folder, minify = false) {
 }
 
 /**
- * Writes the program of the checkout `source` below `dist`.
+ * Bundles the program of the checkout `source` into the folder `dist`.
  *
- * @param options - `minify` also shortens names, and omits source maps. `modules` lists further entry points.
- * @returns the paths of all files that the program is made of, relative to `source`
+ * @param options - `minify` shortens names and omits source maps. `modules` lists additional entry
+ *   points.
+ * @returns the paths of all input files, relative to `source`
  */
 export async function bundleProgram(source, dist, { minify = false, modules = [] }) {
   const { build } = await import('esbuild');
   const { metafile } = await build({
     absWorkingDir: source,
     entryPoints: ['src/cli/main.ts', ...threads(source), ...modules],
-    // All side by side: a thread's file is found beside the one that starts it.
+    // All entry points share one folder, because a module looks for its worker's file next to
+    // itself.
     outdir: join(dist, 'src/cli'),
     entryNames: '[name]',
     bundle: true,
@@ -80,7 +92,7 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
     external: EXTERNAL,
     banner: { js: BANNER },
     plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS],
-    // V8 keeps the source text in memory. Names stay for stack traces.
+    // Remove whitespace, because V8 keeps the source text in memory. Keep names for stack traces.
     ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH, sourcemap: true }),
     sourcesContent: false,
     metafile: true,
@@ -89,7 +101,7 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
   return Object.keys(metafile.inputs);
 }
 
-/** Modules that are started as threads. */
+/** Lists the modules that run as worker threads. Each of them needs its own entry point. */
 function threads(source) {
   return readdirSync(join(source, 'src'), { recursive: true, encoding: 'utf8' })
     .map((file) => join('src', file))

@@ -1,5 +1,8 @@
-// Builds a current Docker engine for the tests, beside Debian's. `node scripts/current-engine.mjs` does that alone.
-// It may import nothing but Node's own modules and setup.mjs: it runs before anything is installed.
+// Builds a recent Docker Engine, which the tests use in addition to Debian's. Run `node
+// scripts/current-engine.mjs` to build only the engine.
+//
+// This file loads before any package is installed, so it may import only Node's built-in modules
+// and setup.mjs.
 import { spawnSync } from 'node:child_process';
 import {
   chmodSync,
@@ -16,21 +19,25 @@ import { join } from 'node:path';
 import { installDebianPackages, say } from './setup.mjs';
 
 /**
- * Versions of the engine, and of the Go that builds it where the machine has an older one or none. After a change of the engine see
+ * Versions of the Docker Engine and of the fallback Go toolchain. The build downloads that
+ * toolchain if the installed Go is too old. After changing the engine version, review
  * `src/io/docker/api-version.ts`.
  */
 const VERSIONS = { engine: '28.5.2', go: '1.24.9' };
-/** Oldest minor version of Go that builds the engine. */
+/** Minimum minor version of Go that can build the engine. */
 const GO_MINOR_MIN = 24;
-/** Folder for what tests need and builds take minutes for. It outlives checkouts. */
+/**
+ * Cache folder for test dependencies that take minutes to build. All checkouts share this folder.
+ */
 const CACHE = '/var/cache/weft-tests';
 const MODULE = `github.com/docker/docker@v${VERSIONS.engine}+incompatible`;
 
-/** Path of the current engine, which {@link installCurrentEngine} makes. */
+/** Path of the `dockerd` binary that {@link installCurrentEngine} builds. */
 export const CURRENT_ENGINE = join(CACHE, `dockerd-${VERSIONS.engine}`);
 
 /**
- * Builds the engine from the source that Go's module proxy has, unless it is there. Takes some minutes and 3 GB, once.
+ * Builds the engine from the sources on Go's module proxy, unless the binary already exists. The
+ * build takes several minutes and 3 GB.
  *
  * @throws {Error} if a command fails
  */
@@ -58,8 +65,8 @@ export function installCurrentEngine() {
 }
 
 /**
- * Returns a function that runs `go` in a folder and reads what it prints as JSON. Any version of Go can download another
- * one as a module, so Debian's, which is too old, is enough.
+ * Returns a function that runs `go` in `folder` and parses the output as JSON. Debian's Go is too
+ * old for the build, but it can download a newer toolchain as a module.
  */
 function goCommand(folder) {
   const options = {
@@ -70,7 +77,7 @@ function goCommand(folder) {
       GOPATH: join(folder, 'go'),
       GOCACHE: join(folder, 'cache'),
       GOMODCACHE: join(folder, 'modules'),
-      GOFLAGS: '-modcacherw', // or the folder could not be removed
+      GOFLAGS: '-modcacherw', // A read-only module cache could not be deleted.
       GOTOOLCHAIN: 'local',
     },
   };
@@ -92,7 +99,7 @@ function goCommand(folder) {
   const platform = `linux-${process.arch === 'x64' ? 'amd64' : process.arch}`;
   const toolchain = `golang.org/toolchain@v0.0.1-go${VERSIONS.go}.${platform}`;
   const root = runWith('go')(['mod', 'download', '-json', toolchain]).Dir;
-  // Modules have no executable files.
+  // Go modules do not preserve file modes, so make the toolchain's programs executable.
   for (const programs of ['bin', 'pkg/tool']) {
     for (const name of readdirSync(join(root, programs), { recursive: true })) {
       chmodSync(join(root, programs, name), 0o755);

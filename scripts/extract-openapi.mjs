@@ -1,22 +1,30 @@
-// `node scripts/extract-openapi.mjs SWAGGER.YAML`: writes api/docker-engine.json, which is the part of
-// moby's api/swagger.yaml (https://github.com/moby/moby, Apache-2.0) that a swarm manager speaks, with
-// all that it refers to, as OpenAPI 3.1. What weft adds or refuses is in api/weft.json, by hand.
+// Generates api/docker-engine.json: `node scripts/extract-openapi.mjs SWAGGER.YAML`.
+//
+// The input is moby's api/swagger.yaml (https://github.com/moby/moby, Apache-2.0). The output is an
+// OpenAPI 3.1 document with the operations of a swarm manager and all schemas that they reference.
+// The handwritten api/weft.json describes the operations that weft adds or rejects.
 import { readFileSync, writeFileSync } from 'node:fs';
 import { parse } from 'yaml';
 
 const TARGET = 'api/docker-engine.json';
 
-/** Of paths, the first part: the swarm family, and what every client asks first. */
+/**
+ * First segments of the API paths to extract: the system endpoints that every client calls, and the
+ * swarm endpoints.
+ */
 const FAMILIES = [
   ...['_ping', 'version', 'info', 'events'],
   ...['swarm', 'nodes', 'services', 'tasks', 'networks', 'secrets', 'configs'],
 ];
-/** What Swagger 2.0 keeps beside a parameter or header, and OpenAPI in its schema. */
+/**
+ * Keys that Swagger 2.0 puts directly on a parameter or header, and that OpenAPI 3.1 puts into its
+ * `schema`.
+ */
 const SCHEMA_KEYS = [
   ...['type', 'format', 'items', 'enum', 'default', 'minimum', 'maximum'],
   ...['pattern', 'minLength', 'maxLength', 'minItems', 'maxItems', 'uniqueItems'],
 ];
-/** How moby's file spells formats, and how JSON Schema does. */
+/** Map from moby's format names to JSON Schema's format names. Undefined drops the format. */
 const FORMATS = {
   dateTime: 'date-time',
   'ip-address': undefined,
@@ -30,7 +38,7 @@ const mapValues = (object, change) =>
 const pick = (object, keys) =>
   Object.fromEntries(keys.filter((key) => key in object).map((key) => [key, object[key]]));
 
-/** A schema of Swagger 2.0 as JSON Schema 2020-12. */
+/** Converts a Swagger 2.0 schema to JSON Schema 2020-12. */
 function convertSchema(schema) {
   const out = {};
   for (const [key, value] of Object.entries(schema)) {
@@ -102,7 +110,7 @@ function convertResponse({ description, schema, headers, examples }, produces) {
             schema: convertSchema(pick(header, SCHEMA_KEYS)),
           })),
         }),
-    // An error is JSON, whatever the operation produces.
+    // Error responses are always JSON, regardless of the operation's media types.
     ...(schema === undefined
       ? {}
       : { content: contentOf(isError ? ['application/json'] : produces, media) }),
@@ -110,14 +118,14 @@ function convertResponse({ description, schema, headers, examples }, produces) {
 }
 
 function convertOperation(operation, defaults) {
-  const { parameters = [], responses, produces, consumes, tags, ...words } = operation;
+  const { parameters = [], responses, produces, consumes, tags, ...fields } = operation;
   const body = parameters.find((parameter) => parameter.in === 'body');
   const others = parameters.filter((parameter) => parameter.in !== 'body');
   if (others.some((parameter) => parameter.in === 'formData')) {
-    throw new Error(`${words.operationId} has form data, which this script does not convert`);
+    throw new Error(`${fields.operationId} has form data, which this script does not convert`);
   }
   return {
-    ...pick(words, ['operationId', 'summary', 'description', 'deprecated']),
+    ...pick(fields, ['operationId', 'summary', 'description', 'deprecated']),
     tags,
     ...(others.length === 0 ? {} : { parameters: others.map(convertParameter) }),
     ...(body === undefined
@@ -129,7 +137,7 @@ function convertOperation(operation, defaults) {
   };
 }
 
-/** The names of components that `value` refers to, and of those that these refer to. */
+/** Returns the names of all component schemas that `value` references, directly or indirectly. */
 function componentsOf(value, schemas, found = new Set()) {
   for (const [, name] of JSON.stringify(value).matchAll(/"#\/components\/schemas\/([^"]+)"/g)) {
     if (found.has(name)) continue;
@@ -140,7 +148,7 @@ function componentsOf(value, schemas, found = new Set()) {
 }
 
 function extract(swagger) {
-  // Moby's operations produce text only where they say so.
+  // moby's operations use JSON unless they declare another media type.
   const defaults = { consumes: ['application/json'], produces: ['application/json'] };
   const isOurs = ([path]) => FAMILIES.includes(path.split('/')[1]);
   const paths = mapValues(

@@ -1,12 +1,13 @@
-// What failed in a run of tests, told once more where people look first: at the end.
+// Extracts the failures of a test run, so that the runner can repeat them at the end of its output.
 import { Parser } from 'tap-parser';
 import { stringify } from 'yaml';
 
 /**
- * Finds what failed in the output of tests, where it failed: a test that failed by one of its own is not told again.
+ * Lists the innermost failures in TAP output. Omits a parent test that failed only because one of
+ * its subtests failed.
  *
- * @param text - TAP, version 14
- * @returns a text for each, with its place and what the test says of it
+ * @param text - Test output in TAP version 14.
+ * @returns one text per failure, with the names of the enclosing tests and the diagnostics
  */
 export function failuresIn(text) {
   const failures = [];

@@ -1,4 +1,5 @@
-// Runs the test files that TEST_FILES lists, separated by spaces, in this process.
+// Runs several test files in this process. The environment variable TEST_FILES lists the files,
+// separated by spaces.
 import { pathToFileURL } from 'node:url';
 
 for (const file of process.env.TEST_FILES.split(' ')) await import(pathToFileURL(file).href);

@@ -1,8 +1,12 @@
-// `node scripts/kernel-machine.mjs SERIES COMMAND`: runs a shell command under one of Debian's kernels, such as 6.1, in
-// an emulated machine. Prints the command's output, and ends with its exit code.
+// Runs a shell command in a QEMU virtual machine under a Debian kernel: `node
+// scripts/kernel-machine.mjs SERIES COMMAND`.
 //
-// The guest sees this machine's files. What the guest writes lies in its memory and is gone afterwards. Without
-// virtualisation by hardware a command takes some 20 times as long; `KERNEL_ACCELERATOR=kvm` uses KVM.
+// SERIES is a kernel series such as 6.1. The script prints the command's output and exits with the
+// command's exit code.
+//
+// The guest sees the host's files, but its writes stay in guest memory and are lost afterward.
+// Without hardware virtualization, a command takes about 20 times as long. Set
+// `KERNEL_ACCELERATOR=kvm` to use KVM.
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -20,16 +24,22 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
-/** Folder of unpacked kernels, which many checkouts share. */
+/**
+ * Settings from the environment: the folder of unpacked kernels, which all checkouts share, and
+ * QEMU's accelerator.
+ */
 const { KERNEL_CACHE = '/var/cache/weft-tests/kernels', KERNEL_ACCELERATOR = 'tcg,thread=multi' } =
   process.env;
-/** Modules that the guest needs before it sees this machine's files. */
+/** Kernel modules that the guest needs to mount the host's files. */
 const BOOT_MODULES = ['virtio_pci', '9pnet_virtio', '9p', 'overlay'];
-/** Modules that weft and its tests use; the kernel loads most of them by itself. */
+/** Kernel modules that weft and its tests use. The kernel also loads most of them on demand. */
 const MODULES = ['tun', 'veth', 'bridge', 'vxlan', 'nf_tables', 'nft_chain_nat', 'nf_conntrack'];
 const MEMORY = '4G';
 
-/** First program of the guest: mounts this machine's files below a writable layer, and starts `guest` there. */
+/**
+ * Init script of the guest. The script mounts the host's files under a writable overlay, and runs
+ * the `guest` script in that root.
+ */
 const INIT = `#!/bin/busybox sh
 /bin/busybox --install -s /bin
 mount -t proc proc /proc
@@ -46,7 +56,10 @@ mount -t tmpfs run /root/run
 exec switch_root /root /bin/sh "$(sed 's/.*guest=\\([^ ]*\\).*/\\1/' /root/proc/cmdline)"
 `;
 
-/** Prepares the guest as a Debian machine is after its start. Its second serial line carries the command's output. */
+/**
+ * Returns the script that sets up the guest like a booted Debian system and runs the command. The
+ * command writes its output to the guest's second serial port.
+ */
 const guestScript = (release, modules, folder) => `
 export HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 mkdir -p /dev/pts /dev/shm /run/netns /lib/modules
@@ -66,7 +79,11 @@ echo o >/proc/sysrq-trigger
 sleep 60
 `;
 
-/** Finds the newest kernel package of a series. @throws {Error} if this Debian has none */
+/**
+ * Finds the newest kernel package of a series.
+ *
+ * @throws {Error} if APT knows no kernel package of that series
+ */
 function packageOf(series) {
   const pattern = `^linux-image-${series.replaceAll('.', '\\.')}\\.[0-9.]+.*-amd64$`;
   const found = execFileSync('apt-cache', ['search', '--names-only', pattern], {
@@ -84,7 +101,10 @@ function packageOf(series) {
   return newest;
 }
 
-/** Unpacks a kernel, and makes the file system that the kernel starts with. @returns their folder */
+/**
+ * Downloads and unpacks a kernel and builds its initramfs, unless both are cached. Returns their
+ * folder.
+ */
 function prepareKernel(series) {
   const folder = join(KERNEL_CACHE, series);
   if (existsSync(folder)) return folder;
@@ -100,7 +120,7 @@ function prepareKernel(series) {
     rmSync(join(work, archive));
     const [release] = readdirSync(join(work, 'kernel/lib/modules'));
     run('depmod', ['-b', 'kernel', release]);
-    makeInitialFiles(work, release, run);
+    buildInitramfs(work, release, run);
     renameSync(work, folder);
   } finally {
     rmSync(work, { recursive: true, force: true });
@@ -108,7 +128,7 @@ function prepareKernel(series) {
   return folder;
 }
 
-function makeInitialFiles(work, release, run) {
+function buildInitramfs(work, release, run) {
   const root = join(work, 'initial');
   const folders = ['bin', 'modules', 'proc', 'dev', 'below', 'layer', 'root'];
   for (const name of folders) mkdirSync(join(root, name), { recursive: true });
@@ -117,7 +137,7 @@ function makeInitialFiles(work, release, run) {
   const files = BOOT_MODULES.flatMap((name) =>
     [...run('modprobe', [...options, name]).matchAll(/^insmod (\S+)/gm)].map(([, file]) => file),
   );
-  // The guest loads modules in the order of their names.
+  // The guest loads modules in file name order, so a numeric prefix preserves the dependency order.
   [...new Set(files)].forEach((file, index) => {
     copyFileSync(file, join(root, 'modules', `${10 + index}-${basename(file)}`));
   });
@@ -126,7 +146,10 @@ function makeInitialFiles(work, release, run) {
   rmSync(root, { recursive: true });
 }
 
-/** Starts the machine and waits for its end. @returns the command's exit code */
+/**
+ * Runs the command in a virtual machine, and returns its exit code after the machine has powered
+ * off.
+ */
 async function runUnder(series, command) {
   const kernel = prepareKernel(series);
   const [release] = readdirSync(join(kernel, 'kernel/lib/modules'));

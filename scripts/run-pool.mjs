@@ -1,11 +1,11 @@
-// `node scripts/run-pool.mjs POOL` runs test files and prints TAP. Unlike the `tap` command, the
-// script loads no modules for coverage or mocks, and can run several files in one process.
+// Runs test files and prints TAP: `node scripts/run-pool.mjs POOL`. Unlike the `tap` command, this
+// script loads no coverage or mock modules, and can run several files in one process.
 //
-// POOL is JSON: `{ concurrency, jobs }`. A job is one process, `{ files, env?, timeoutSeconds? }`,
-// or several jobs that run one at a time, `{ name, sequence }`.
+// POOL is the JSON object `{ concurrency, jobs }`. A job is either one process, `{ files, env?,
+// timeoutSeconds? }`, or a series of such jobs, `{ name, sequence }`.
 import { t } from 'tap';
 
-/** Timeout of one process in seconds. Only a test that hangs takes so long. */
+/** Timeout of one test process, in seconds. Only a hanging test reaches this limit. */
 const { TAP_TIMEOUT = '900' } = process.env;
 
 const { concurrency, jobs } = JSON.parse(process.argv[2]);
@@ -21,7 +21,7 @@ function spawnJob(parent, { files, env = {}, timeoutSeconds = Number(TAP_TIMEOUT
     timeout: timeoutSeconds * 1_000,
     env: { ...process.env, TAP_TIMEOUT: String(timeoutSeconds), TEST_FILES: files.join(' ') },
   };
-  // tap injects its own modules through NODE_OPTIONS.
+  // Unset NODE_OPTIONS, because tap uses that variable to inject its own modules.
   const command = ['-u', 'NODE_OPTIONS', ...variables, process.execPath, program];
   return parent.spawn('env', command, options, name);
 }

@@ -1,5 +1,5 @@
-// `node scripts/run.mjs TASK [ARGUMENT…]` sets up the checkout as far as the task needs, then runs
-// the task with the pinned Node. Every `npm run` task starts here.
+// Entry point of the `npm run` tasks: `node scripts/run.mjs TASK [ARGUMENT…]`. Installs the
+// dependencies of the task, then runs the task with the pinned Node.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { bundleWeft } from './bundle.mjs';
@@ -64,7 +64,10 @@ const TASKS = {
   build: () => node('scripts/build.mjs'),
 };
 
-/** Builds the current engine if it is missing. Prints the reason if the build fails. */
+/**
+ * Builds the recent Docker Engine if it is missing. Prints the reason and returns false if the
+ * build fails.
+ */
 function hasCurrentEngine() {
   try {
     installCurrentEngine();
@@ -129,7 +132,7 @@ async function runTests(pools, { failFast = false } = {}) {
   return status || (sum('passed') === 0 ? 1 : 0);
 }
 
-/** Runs one pool. A terminal gets tap's report; any other output gets plain TAP. */
+/** Runs one pool of tests. Prints tap's report on a terminal, and plain TAP otherwise. */
 async function runPool(pool) {
   const options = { env: environment() };
   const child = spawn(PINNED_NODE, ['scripts/run-pool.mjs', JSON.stringify(pool)], {
@@ -163,7 +166,8 @@ async function runPool(pool) {
 
 /** Extracts the failures from TAP output, for the summary at the end. */
 async function failuresIn(text) {
-  // The module imports packages, which a fresh checkout lacks when this file is loaded.
+  // Import failures.mjs late, because its npm dependencies are not installed yet in a fresh
+  // checkout.
   const failures = await import('./failures.mjs');
   return failures.failuresIn(text);
 }

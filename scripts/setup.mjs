@@ -1,5 +1,6 @@
-// Sets a checkout up: npm packages, the pinned Node, Debian packages. Runs under any Node from 20 on,
-// and before anything is installed: it may import nothing but Node's own modules.
+// Installs the dependencies of a checkout: npm packages, the pinned Node and Debian packages. This
+// file must run on Node 20 or later before any package is installed. It may therefore import only
+// Node's built-in modules.
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { accessSync, constants, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -34,21 +35,24 @@ const PROGRAMS = {
   dnsmasq: { package: 'dnsmasq-base', for: 'bench' },
   unbound: { package: 'unbound', for: 'bench' },
 };
-/** Where Debian keeps programs that are not on everybody's PATH. */
+/** Debian's program directories that are missing from a regular user's PATH. */
 const EXTRA_PATH = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 const STAMP = 'node_modules/.weft-setup';
 const POLICY = '/usr/sbin/policy-rc.d';
 
-/** The Node binary that everything runs with. */
+/** Path of the Node binary that runs all tasks. package.json pins its version. */
 export const PINNED_NODE = join(process.cwd(), 'node_modules/node/bin/node');
 
-/** Installs npm packages if package-lock.json changed since the last time. */
+/**
+ * Installs the npm packages if package-lock.json has changed since the last installation, or if the
+ * pinned Node is missing.
+ */
 export function installPackages() {
   const lock = createHash('sha256').update(readFileSync('package-lock.json')).digest('hex');
   const isCurrent = existsSync(STAMP) && readFileSync(STAMP, 'utf8') === lock;
   if (!isCurrent || !existsSync(PINNED_NODE)) {
     say('installing npm packages');
-    // Only the package "node" needs its install script: it brings the binary.
+    // Only the package "node" needs its install script, which installs the Node binary.
     run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund']);
     run('npm', ['rebuild', 'node', '--ignore-scripts=false', '--no-audit', '--no-fund']);
     writeFileSync(STAMP, lock);
@@ -56,9 +60,10 @@ export function installPackages() {
 }
 
 /**
- * Installs the Debian packages that are missing, or says which are when it may not.
+ * Installs the missing Debian packages. Without root or apt-get, prints the missing programs
+ * instead.
  *
- * @returns whether all programs are there
+ * @returns true if all programs are installed
  */
 export function installPrograms() {
   const missing = Object.entries(PROGRAMS).filter(([program]) => !isOnPath(program));
@@ -75,7 +80,11 @@ export function installPrograms() {
   return true;
 }
 
-/** Installs Debian packages, as root. @throws {Error} if that fails */
+/**
+ * Installs Debian packages. Requires root.
+ *
+ * @throws {Error} if apt-get fails
+ */
 export function installDebianPackages(packages) {
   const quiet = { env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' } };
   withoutServices(() => {
@@ -84,10 +93,13 @@ export function installDebianPackages(packages) {
   });
 }
 
-/** Compiled sources are kept from one process to the next: each of the hundreds of test files is one. */
+/**
+ * Compile cache folder that all processes share. The cache saves time because the tests start
+ * hundreds of processes.
+ */
 const COMPILE_CACHE = join(process.cwd(), 'node_modules/.cache/weft');
 
-/** The environment for whatever runs after the set-up: the pinned Node comes first. */
+/** Returns the environment for child processes, with the pinned Node first in PATH. */
 export function environment() {
   const path = [
     join(process.cwd(), 'node_modules/node/bin'),
@@ -98,7 +110,10 @@ export function environment() {
   return { NODE_COMPILE_CACHE: COMPILE_CACHE, ...process.env, PATH: path };
 }
 
-/** Says what the set-up does, on stderr: stdout belongs to the command. */
+/**
+ * Prints a progress message on standard error. Standard output is reserved for the task's own
+ * output.
+ */
 export function say(text) {
   console.error(`weft: ${text}`);
 }
@@ -114,7 +129,10 @@ function run(file, args, options = {}) {
   if (status !== 0) throw new Error(`Cannot set up: "${file} ${args.join(' ')}" failed`);
 }
 
-/** Runs `install` while packages may start no services (invoke-rc.d(8)). */
+/**
+ * Runs `install` with a policy-rc.d that stops packages from starting services (invoke-rc.d(8)).
+ * Leaves an existing policy unchanged.
+ */
 function withoutServices(install) {
   const isOurs = !existsSync(POLICY);
   if (isOurs) writeFileSync(POLICY, '#!/bin/sh\nexit 101\n', { mode: 0o755 });
@@ -137,7 +155,7 @@ function isOnPath(program) {
   });
 }
 
-/** Ends the process with a message if this Node cannot even run the set-up. */
+/** Exits with a message if Node is too old for the setup, or if npm is missing. */
 export function requireNode() {
   const major = Number(process.versions.node.split('.')[0]);
   if (major < 20) {

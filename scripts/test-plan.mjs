@@ -1,4 +1,5 @@
-// Selects test files and groups them into pools. The suffix of a file's name decides its treatment.
+// Selects test files and groups them into pools. The folder and suffix of a file determine how the
+// file runs.
 import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
@@ -8,7 +9,10 @@ import { dirname, join } from 'node:path';
 export const KERNELS_TEST = 'test/e2e/kernels.test.ts';
 /** Timeout of {@link KERNELS_TEST}. */
 const KERNELS_TIMEOUT_SECONDS = 3_600;
-/** Maximum number of quick test files in one process. Most files run faster than a process starts. */
+/**
+ * Maximum number of quick test files in one process. Most of these files take less time than
+ * starting a process.
+ */
 const FILES_PER_PROCESS = 12;
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
@@ -47,7 +51,8 @@ function changedFiles() {
 }
 
 /**
- * Groups test files into pools that run one after another. `run-pool.mjs` describes a pool.
+ * Groups test files into pools that run one after another. `run-pool.mjs` documents the format of a
+ * pool.
  *
  * @param secondEngine - Path of a `dockerd` for a second run of the `.engines.test.ts` files.
  */
@@ -74,7 +79,8 @@ export function planPools(files, secondEngine) {
         ...sharedJobs(units.filter(isQuickTest)),
       ],
     },
-    // System tests wait for their agents a third of the time.
+    // Run more jobs than cores, because system tests spend a third of their time waiting for
+    // agents.
     { concurrency: Math.ceil(cores * 1.5), jobs: parallel },
     { concurrency: 1, jobs: kernels },
   ];
@@ -91,7 +97,10 @@ function sharedJobs(files) {
   }));
 }
 
-/** Sorts files by size, as an estimate of their duration: a pool then ends with short jobs. */
+/**
+ * Sorts files by descending size, as an estimate of their duration, so that a pool ends with short
+ * jobs.
+ */
 function largestFirst(files) {
   return files.toSorted((a, b) => statSync(b).size - statSync(a).size);
 }
