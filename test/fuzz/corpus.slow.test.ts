@@ -1,23 +1,24 @@
-// The kept corpus of every target, and some new inputs: grow the corpus with fuzz.ts.
+// Runs every fuzz target on its stored corpus and on a few mutated inputs. Use fuzz.ts to grow a
+// corpus.
 import { test } from 'tap';
 import { makeRandom } from '../dataplane/frames.ts';
 import { Corpus } from './corpus.ts';
 import { check, fuzz } from './engine.ts';
 import { TARGETS } from './targets.ts';
 
-/** Decides which new inputs are tried; the default is the same each time. */
+/** Seed for the mutations. The fixed default makes the test deterministic. */
 const SEED = Number(process.env.FUZZ_SEED ?? 1);
-/** New inputs of each target. */
+/** Number of mutated inputs per target. */
 const RUNS = Number(process.env.FUZZ_RUNS ?? 500);
-/** Files of all targets together. */
+/** Maximum total size of the corpus files of all targets. */
 const CORPUS_BYTES_MAX = 1_000_000;
 
 let corpusBytes = 0;
 
 for (const target of TARGETS) {
-  test(`${target.name}: its corpus and ${RUNS} mutations, seed ${SEED}`, (t) => {
+  test(`${target.name} handles its corpus and ${RUNS} mutations with seed ${SEED}`, (t) => {
     const corpus = new Corpus(target.name).load();
-    t.ok(corpus.size > 0, `${corpus.size} inputs are kept`);
+    t.ok(corpus.size > 0, `the corpus has ${corpus.size} inputs`);
     for (const [name, input] of corpus) {
       corpusBytes += input.length;
       t.doesNotThrow(() => check(target, input), name);
@@ -28,8 +29,8 @@ for (const target of TARGETS) {
   });
 }
 
-test('the corpus stays small, and belongs to targets that exist', (t) => {
+test('the corpus stays below its size limit, and target names are unique', (t) => {
   t.ok(corpusBytes < CORPUS_BYTES_MAX, `${corpusBytes} bytes`);
-  t.equal(new Set(TARGETS.map(({ name }) => name)).size, TARGETS.length, 'a name for each');
+  t.equal(new Set(TARGETS.map(({ name }) => name)).size, TARGETS.length, 'names are unique');
   t.end();
 });

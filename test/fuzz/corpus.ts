@@ -4,7 +4,10 @@ import { fileURLToPath } from 'node:url';
 
 const ROOT = fileURLToPath(new URL('./corpus', import.meta.url));
 
-/** The inputs of a target that are kept in the project, a file each, named by what they hold. */
+/**
+ * Stored inputs of one fuzz target. Each input is a file that is named after the hash of its
+ * contents.
+ */
 export class Corpus {
   readonly #directory: string;
 
@@ -12,13 +15,13 @@ export class Corpus {
     this.#directory = `${ROOT}/${target}`;
   }
 
-  /** All inputs, by the name of their file. */
+  /** Reads all inputs into a map from file name to contents. */
   load(): ReadonlyMap<string, Uint8Array> {
     const names = namesIn(this.#directory);
     return new Map(names.map((name) => [name, readFileSync(`${this.#directory}/${name}`)]));
   }
 
-  /** Keeps exactly these inputs. */
+  /** Replaces the stored corpus with these inputs. */
   replace(inputs: Iterable<Uint8Array>): void {
     const wanted = new Map([...inputs].map((input) => [nameOf(input), input]));
     mkdirSync(this.#directory, { recursive: true });
@@ -28,7 +31,7 @@ export class Corpus {
     for (const [name, input] of wanted) writeFileSync(`${this.#directory}/${name}`, input);
   }
 
-  /** Keeps one more, and says where. */
+  /** Stores one more input and returns the path of its file. */
   add(input: Uint8Array): string {
     mkdirSync(this.#directory, { recursive: true });
     const path = `${this.#directory}/${nameOf(input)}`;
@@ -41,7 +44,7 @@ function namesIn(directory: string): readonly string[] {
   try {
     return readdirSync(directory).sort();
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []; // nothing was kept yet
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []; // The target has no corpus yet.
     throw error;
   }
 }

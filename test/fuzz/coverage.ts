@@ -1,26 +1,32 @@
 import { type Profiler, Session } from 'node:inspector';
 
 /**
- * Pieces of code, as characters of the source by function. V8 tells what ran as ranges that depend on
- * what ran otherwise, so characters are what can be compared.
+ * Set of covered source characters, grouped by function. V8's coverage ranges change shape from run
+ * to run, so only character sets are comparable.
  */
 export class Code {
-  /** By function: 1 for each character that is in. BOUNDED by the source. */
+  /**
+   * Map from function to one byte per source character, which is 1 if covered. BOUNDED by the size
+   * of the source.
+   */
   readonly #functions = new Map<string, Uint8Array>();
 
-  /** Whether nothing is in. */
+  /** True if the set contains no character. */
   get isEmpty(): boolean {
     return [...this.#functions.values()].every((characters) => !characters.includes(1));
   }
 
-  /** How many characters are in. */
+  /** Number of characters in the set. */
   get size(): number {
     let size = 0;
     for (const characters of this.#functions.values()) for (const one of characters) size += one;
     return size;
   }
 
-  /** Adds what ran of a function: inner ranges come after those around them. */
+  /**
+   * Adds the executed characters of a function. V8 lists outer ranges first, so inner ranges
+   * override them.
+   */
   addFunction(url: string, { ranges }: Profiler.FunctionCoverage): void {
     const [whole] = ranges;
     if (whole === undefined || whole.count === 0) return;
@@ -32,7 +38,7 @@ export class Code {
     this.#functions.set(`${url}:${whole.startOffset}`, characters);
   }
 
-  /** Adds all of `other`. @returns what was not in before */
+  /** Adds all characters of `other`, and returns the characters that were new. */
   addAll(other: Code): Code {
     const fresh = new Code();
     for (const [key, theirs] of other.#functions) {
@@ -48,16 +54,16 @@ export class Code {
     return fresh;
   }
 
-  /** Whether something is in both. */
-  meets(other: Code): boolean {
+  /** Checks whether this set and `other` have a character in common. */
+  intersects(other: Code): boolean {
     return [...this.#functions].some(([key, ours]) => {
       const theirs = other.#functions.get(key);
       return ours.some((one, at) => (one & (theirs?.[at] ?? 0)) === 1);
     });
   }
 
-  /** Takes out what is in `other`. @returns whether that was anything */
-  takeOut(other: Code): boolean {
+  /** Removes the characters of `other` from this set, and returns true if the set changed. */
+  removeAll(other: Code): boolean {
     let isAny = false;
     for (const [key, ours] of this.#functions) {
       const theirs = other.#functions.get(key);
@@ -72,16 +78,18 @@ export class Code {
 }
 
 /**
- * Which code of the source runs, by V8's precise block coverage; how often makes no difference. A look
- * takes milliseconds, so it is for many inputs at a time. Functions that were called before this
- * object was made are seen as wholes.
+ * Recorder of executed source code, based on V8's precise block coverage. The recorder ignores
+ * execution counts.
+ *
+ * Collecting coverage takes milliseconds, so collect once per batch of inputs. Functions that ran
+ * before the recorder started have only function-level coverage.
  */
 export class Coverage {
   readonly #session = new Session();
   readonly #seen = new Code();
   readonly #files: RegExp;
 
-  /** @param files - Matches the URLs of the files that count. */
+  /** @param files - Pattern for the URLs of the source files to record. */
   constructor(files: RegExp = /\/src\/.*\.[jt]s$/) {
     this.#files = files;
     this.#session.connect();
@@ -89,17 +97,17 @@ export class Coverage {
     this.#session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true });
   }
 
-  /** How many characters of code have run so far. */
+  /** Number of source characters that {@link collectNew} has seen so far. */
   get size(): number {
     return this.#seen.size;
   }
 
-  /** What has run since the last look. */
-  look(): Code {
+  /** Returns the code that has run since the previous collection. */
+  collect(): Code {
     const code = new Code();
     for (const { url, functions } of this.#take()) {
       if (!this.#files.test(url)) continue;
-      // The first one is the module as a whole, which runs once and has all others in it.
+      // Skip the module's top-level function, which runs once and spans all other functions.
       for (const one of functions) {
         if (one.ranges[0]?.startOffset !== 0) code.addFunction(url, one);
       }
@@ -107,9 +115,12 @@ export class Coverage {
     return code;
   }
 
-  /** What has run since the last look, and never before. */
-  news(): Code {
-    return this.#seen.addAll(this.look());
+  /**
+   * Returns the code that has run since the previous collection, minus all code that this method
+   * returned before.
+   */
+  collectNew(): Code {
+    return this.#seen.addAll(this.collect());
   }
 
   close(): void {
@@ -118,7 +129,7 @@ export class Coverage {
 
   #take(): readonly Profiler.ScriptCoverage[] {
     let found: readonly Profiler.ScriptCoverage[] = [];
-    // The inspector of the own thread answers before `post` returns.
+    // An inspector session on the same thread calls back before `post` returns.
     this.#session.post('Profiler.takePreciseCoverage', (error, answer) => {
       if (error !== null) throw error;
       found = answer.result;

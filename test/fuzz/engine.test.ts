@@ -1,4 +1,4 @@
-// The engine finds what is wrong with targets that have known faults.
+// Checks that the fuzzer finds bugs that were planted in test targets.
 import { test } from 'tap';
 import { makeRandom } from '../dataplane/frames.ts';
 import { Coverage } from './coverage.ts';
@@ -12,7 +12,10 @@ function target(run: (input: Uint8Array) => Outcome): FuzzTarget {
   return { name: 'planted', bytesMax: 32, seeds: () => [bytesOf('seed')], run };
 }
 
-/** Each letter that is right leads to another block; mutation alone would need 2^32 inputs. */
+/**
+ * Throws on one 4-byte prefix. Each correct byte reaches a new block, while blind mutation would
+ * need 2^32 inputs.
+ */
 function deep(input: Uint8Array): Outcome {
   if (input[0] === 0xf1) {
     if (input[1] === 0x7e) {
@@ -37,7 +40,7 @@ function failureOf(run: () => unknown): FuzzFailure | undefined {
   }
 }
 
-test('coverage leads to a fault that chance does not meet', (t) => {
+test('coverage guidance finds a bug that blind mutation misses', (t) => {
   const isOver = (runs: number): boolean => runs >= RUNS;
   const seeds = [bytesOf('seed')];
   const coverage = new Coverage(/engine\.test\.ts$/);
@@ -46,11 +49,11 @@ test('coverage leads to a fault that chance does not meet', (t) => {
   t.match(failure?.message, /planted: Error: the fault/);
   t.same([...(failure?.input ?? [])].slice(0, 4), [0xf1, 0x7e, 0x03, 0xa9]);
   const blind = failureOf(() => fuzz(target(deep), seeds, makeRandom(1), isOver));
-  t.equal(blind, undefined, 'the same without it');
+  t.equal(blind, undefined, 'the fuzzer misses the bug without coverage');
   t.end();
 });
 
-test('reading behind the input, and writing there, is found', (t) => {
+test('the fuzzer detects reads and writes outside the input', (t) => {
   const view = (input: Uint8Array) =>
     new DataView(input.buffer, input.byteOffset, input.byteLength);
   for (const [name, run, expected] of [
@@ -60,12 +63,12 @@ test('reading behind the input, and writing there, is found', (t) => {
       /outside the bounds/,
     ],
     [
-      'a read of the memory behind',
+      'a read of the memory after the input',
       (input) => String(new Uint8Array(input.buffer)[input.byteOffset + input.length] ?? 0),
-      /depends on bytes behind/,
+      /depends on bytes after/,
     ],
     [
-      'a write in front',
+      'a write before the input',
       (input) => {
         if (input.byteOffset > 0) new Uint8Array(input.buffer)[input.byteOffset - 1] = 7;
         return '';
@@ -79,7 +82,7 @@ test('reading behind the input, and writing there, is found', (t) => {
   t.end();
 });
 
-test('a failing input is made small, and inputs that add nothing are left out', (t) => {
+test('shrinking minimizes a failing input, and distilling drops redundant inputs', (t) => {
   const planted = target((input) => {
     if (textOf(input).includes('bad')) throw new Error('bad');
     return { kind: String(input.length > 4), detail: '' };
@@ -88,6 +91,6 @@ test('a failing input is made small, and inputs that add nothing are left out', 
   const coverage = new Coverage(/engine\.test\.ts$/);
   t.teardown(() => coverage.close());
   const kept = distil(planted, ['a', 'longer', 'ab', 'longest'].map(bytesOf), coverage);
-  t.same(kept.map(textOf), ['a', 'longer'], 'the shortest of each kind');
+  t.same(kept.map(textOf), ['a', 'longer'], 'keeps the shortest input of each outcome kind');
   t.end();
 });

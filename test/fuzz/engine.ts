@@ -2,13 +2,18 @@ import { Code, type Coverage } from './coverage.ts';
 import { type Below, Mutator } from './mutator.ts';
 import type { FuzzTarget, Outcome } from './target.ts';
 
-/** What lies in front of and behind an input, in two runs that must come to the same. */
+/**
+ * Byte values that surround an input in two separate runs. Both runs must produce the same result.
+ */
 const POISONS = [0x00, 0xff] as const;
 const GUARD_BYTES = 64;
-/** Inputs between two looks at the coverage. */
+/** Number of inputs between two coverage collections. */
 const BATCH = 256;
 
-/** A target that did what it must not, and the input that made it. */
+/**
+ * Error for a fuzz target that violated an invariant. The error carries the input that caused the
+ * violation.
+ */
 export class FuzzFailure extends Error {
   override readonly name = 'FuzzFailure';
   readonly input: Uint8Array;
@@ -26,10 +31,13 @@ function describe({ name }: FuzzTarget, input: Uint8Array, cause: unknown): stri
 }
 
 /**
- * Runs one input three times: alone in its memory, where every read behind it fails, and between two
- * different fillings, where one would show. Once will do for a target that copies its input.
+ * Runs a target on one input and checks for out-of-bounds access.
  *
- * @throws {FuzzFailure} if the target did what it must not, or the runs differ
+ * The first run uses a buffer of the exact size, so a read past the end fails. Two more runs
+ * surround the input with different guard bytes, which expose stray reads and writes. A target that
+ * copies its input runs only once.
+ *
+ * @throws {FuzzFailure} if the target violates an invariant, or if the runs differ
  */
 export function check(target: FuzzTarget, input: Uint8Array): Outcome {
   try {
@@ -42,13 +50,13 @@ export function check(target: FuzzTarget, input: Uint8Array): Outcome {
       const { detail } = target.run(memory.subarray(GUARD_BYTES, end));
       if (detail !== alone.detail) {
         throw new Error(
-          `what it says depends on bytes behind the input: ${alone.detail} alone, ${detail} before ${poison}`,
+          `the result depends on bytes after the input: ${alone.detail} alone, ${detail} before ${poison}`,
         );
       }
-      const isWhole =
+      const areGuardsIntact =
         memory.subarray(0, GUARD_BYTES).every((byte) => byte === poison) &&
         memory.subarray(end).every((byte) => byte === poison);
-      if (!isWhole) throw new Error('it wrote outside of the input');
+      if (!areGuardsIntact) throw new Error('the target wrote outside the input');
     }
     return alone;
   } catch (cause) {
@@ -57,13 +65,15 @@ export function check(target: FuzzTarget, input: Uint8Array): Outcome {
 }
 
 /**
- * Mutates inputs. What reaches code or outcomes that none reached before joins them.
+ * Runs a target on mutated inputs. An input that reaches new code or a new kind of outcome joins
+ * the pool for further mutation.
  *
- * @param inputs - To begin with; not changed.
- * @param isOver - Asked between inputs, with how many were run.
- * @param coverage - Tells of new code; without it new kinds of outcomes alone count.
- * @returns `inputs` and what joined them
- * @throws {FuzzFailure} at the first input that the target fails on
+ * @param inputs - Initial pool. The function does not modify this array.
+ * @param isOver - Stop condition, called before each input with the number of runs so far.
+ * @param coverage - Recorder that detects new code. Without a recorder, only new kinds of outcomes
+ *   count.
+ * @returns the final pool and the number of runs
+ * @throws {FuzzFailure} on the first input that makes the target fail
  */
 export function fuzz(
   target: FuzzTarget,
@@ -75,7 +85,7 @@ export function fuzz(
   const pool = [...inputs];
   if (pool.length === 0) pool.push(new Uint8Array());
   const kinds = new Set(pool.map((input) => check(target, input).kind));
-  coverage?.news();
+  coverage?.collectNew();
   const mutator = new Mutator(below, target.dictionary ?? [], target.bytesMax);
   const pick = (): Uint8Array => pool[below(pool.length)] ?? new Uint8Array();
   let runs = 0;
@@ -91,7 +101,7 @@ export function fuzz(
     batch.push(input);
     if (batch.length < BATCH) continue;
     if (coverage !== undefined) {
-      pool.push(...pioneers(target, batch, coverage.news(), coverage));
+      pool.push(...inputsReaching(target, batch, coverage.collectNew(), coverage));
     }
     batch = [];
   }
@@ -99,33 +109,35 @@ export function fuzz(
 }
 
 /**
- * Those of a batch that reach code of `missing`, found by halves: a look takes longer than many runs.
+ * Finds the inputs of a batch that reach code in `missing`. Bisects the batch, because one coverage
+ * collection costs more than many runs.
  *
- * @param missing - What is found is taken out.
+ * @param missing - Code to search for. The function removes the code that it finds.
  */
-function pioneers(
+function inputsReaching(
   target: FuzzTarget,
   batch: readonly Uint8Array[],
   missing: Code,
   coverage: Coverage,
 ): readonly Uint8Array[] {
   if (missing.isEmpty) return [];
-  coverage.look();
+  coverage.collect();
   for (const input of batch) target.run(Uint8Array.from(input));
-  const reached = coverage.look();
-  if (batch.length === 1) return missing.takeOut(reached) ? batch : [];
-  if (!missing.meets(reached)) return [];
+  const reached = coverage.collect();
+  if (batch.length === 1) return missing.removeAll(reached) ? batch : [];
+  if (!missing.intersects(reached)) return [];
   const half = batch.length >> 1;
   return [
-    ...pioneers(target, batch.slice(0, half), missing, coverage),
-    ...pioneers(target, batch.slice(half), missing, coverage),
+    ...inputsReaching(target, batch.slice(0, half), missing, coverage),
+    ...inputsReaching(target, batch.slice(half), missing, coverage),
   ];
 }
 
 /**
- * The fewest inputs that reach all that `inputs` reach together, small ones first.
+ * Reduces `inputs` to a subset with the same coverage and the same kinds of outcomes, preferring
+ * short inputs.
  *
- * @throws {FuzzFailure} if the target fails on one
+ * @throws {FuzzFailure} if the target fails on an input
  */
 export function distil(
   target: FuzzTarget,
@@ -134,19 +146,19 @@ export function distil(
 ): readonly Uint8Array[] {
   const reached = new Code();
   const kinds = new Set<string>();
-  coverage.look();
+  coverage.collect();
   return inputs
     .toSorted((a, b) => a.length - b.length)
     .filter((input) => {
       const { kind } = check(target, input);
       const isNewKind = !kinds.has(kind);
       kinds.add(kind);
-      const isNewCode = !reached.addAll(coverage.look()).isEmpty;
+      const isNewCode = !reached.addAll(coverage.collect()).isEmpty;
       return isNewKind || isNewCode;
     });
 }
 
-/** A shorter input that the target fails on, too: the same without the parts that do not matter. */
+/** Shortens a failing input by deleting byte ranges for as long as the target still fails. */
 export function shrink(target: FuzzTarget, input: Uint8Array): Uint8Array {
   let best = input;
   for (let size = best.length >> 1; size > 0; size >>= 1) {

@@ -6,10 +6,11 @@ import { Coverage } from './coverage.ts';
 import { distil, FuzzFailure, fuzz, shrink } from './engine.ts';
 import type { FuzzTarget } from './target.ts';
 
-/** Runs between two looks at the clock. */
+/** Number of runs between two checks of the deadline. */
 const CLOCK_RUNS = 64;
 
-// Before the source is loaded: all of it is to be seen.
+// Coverage recorder. The recorder starts before the targets load, so that V8 records block coverage
+// for all their code.
 const coverage = new Coverage();
 const { TARGETS } = await import('./targets.ts');
 

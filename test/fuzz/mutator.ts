@@ -1,7 +1,7 @@
-/** A number from 0 to below `limit`. Its seed decides all that follows. */
+/** Seeded random generator that returns an integer from 0 to `limit - 1`. */
 export type Below = (limit: number) => number;
 
-/** Numbers at which sizes, counts and signs go wrong, by their width in bytes. */
+/** Boundary values that often break size, count and sign handling, grouped by width in bytes. */
 const INTERESTING: readonly (readonly [width: number, values: readonly number[]])[] = [
   [1, [0, 1, 0x7f, 0x80, 0xff]],
   [2, [0, 1, 0x7f, 0x80, 0xff, 0x100, 0x7fff, 0x8000, 0xffff]],
@@ -9,7 +9,7 @@ const INTERESTING: readonly (readonly [width: number, values: readonly number[]]
 ];
 const EDITS_MAX = 6;
 
-/** Changes inputs in the ways that decoders are wrong about. */
+/** Generator of random input edits that tend to expose decoder bugs. */
 export class Mutator {
   readonly #below: Below;
   readonly #dictionary: readonly Uint8Array[];
@@ -22,9 +22,9 @@ export class Mutator {
   }
 
   /**
-   * A changed copy.
+   * Returns a copy of `input` with random edits.
    *
-   * @param other - Another input, to take a part of.
+   * @param other - Second input, from which an edit may copy bytes.
    */
   mutate(input: Uint8Array, other: Uint8Array): Uint8Array {
     let bytes = Uint8Array.from(input);
@@ -78,7 +78,10 @@ export class Mutator {
     return bytes;
   }
 
-  /** Makes what may be a length a little longer or shorter, or exactly the bytes that follow it. */
+  /**
+   * Treats the bytes at `at` as a length field. Sets the field to within 2 of its current value or
+   * of the remaining byte count.
+   */
   #nudgeLength(bytes: Uint8Array<ArrayBuffer>, at: number): Uint8Array<ArrayBuffer> {
     const width = [1, 2, 4][this.#below(3)] ?? 1;
     if (at + width > bytes.length) return bytes;

@@ -1,45 +1,55 @@
-/** What a run of a target did with an input. */
+/** Result of running a fuzz target on one input. */
 export interface Outcome {
-  /** In a word or two: another kind is worth keeping the input for, as new code is. */
-  readonly kind: string;
   /**
-   * All that the target said, as text. It must not depend on what lies behind the input in memory.
+   * Short category of the result. The fuzzer keeps an input that produces a new category, just as
+   * for new coverage.
    */
+  readonly kind: string;
+  /** Complete result as text. The text must not depend on the memory that follows the input. */
   readonly detail: string;
 }
 
-/** Something that reads bytes which come from outside. */
+/** Fuzz target: a wrapper around code that parses untrusted bytes. */
 export interface FuzzTarget {
-  /** Letters, digits and dashes: its corpus is in a folder of this name. */
+  /**
+   * Name of the target and of its corpus folder. The name consists of letters, digits and dashes.
+   */
   readonly name: string;
-  /** Longest input, in bytes. */
+  /** Maximum length of an input, in bytes. */
   readonly bytesMax: number;
-  /** The input is copied before it is read: what lies behind it can make no difference. */
+  /**
+   * True if the target copies the input before parsing. The fuzzer then skips its out-of-bounds
+   * checks.
+   */
   readonly isCopied?: true;
-  /** Sound inputs to begin with. */
+  /** Returns valid inputs from which mutation starts. */
   seeds(): readonly Uint8Array[];
-  /** Bytes that mean something to the target, to be put in. */
+  /** Byte sequences from the target's format, which the mutator inserts into inputs. */
   readonly dictionary?: readonly Uint8Array[];
   /**
-   * Gives the input to the target, whose state is the same each time. The input may be changed.
+   * Runs the code under test on `input`, always from the same initial state. May modify `input`.
    *
-   * @throws {Error} if the target did what it must not: threw, wrote or read out of bounds, allocated
-   *   more than the input accounts for, or did not say the same of what it wrote itself
+   * @throws {Error} if the code under test throws, accesses memory out of bounds, allocates too
+   *   much, or fails a round trip
    */
   run(input: Uint8Array): Outcome;
 }
 
-/** Fails unless `condition` holds. @throws {Error} with `claim` */
+/**
+ * Asserts an invariant of a fuzz target.
+ *
+ * @throws {Error} with the message `claim` if `condition` is false
+ */
 export function require(condition: boolean, claim: string): asserts condition {
   if (!condition) throw new Error(claim);
 }
 
-/** The bytes of a text. */
+/** Encodes text as UTF-8. */
 export function bytesOf(text: string): Uint8Array {
   return new TextEncoder().encode(text);
 }
 
-/** The text of bytes, whatever they are. */
+/** Decodes bytes as UTF-8, replacing invalid sequences. */
 export function textOf(bytes: Uint8Array): string {
   return new TextDecoder().decode(bytes);
 }

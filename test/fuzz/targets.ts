@@ -11,7 +11,7 @@ import * as serf from './targets/serf.ts';
 import * as texts from './targets/texts.ts';
 import * as wire from './targets/wire.ts';
 
-/** Every reader of bytes from outside. A new decoder gets an entry here. */
+/** Fuzz targets for all parsers of untrusted input. Add an entry for every new decoder. */
 export const TARGETS: readonly FuzzTarget[] = [
   packets.parse,
   packets.header,

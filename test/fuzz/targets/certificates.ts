@@ -1,4 +1,4 @@
-// Certificates that operators bring, and requests for one from hosts that join.
+// Fuzz targets for certificates from operators and for certificate requests from joining hosts.
 
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
@@ -10,7 +10,7 @@ import { bytesOf, type FuzzTarget, require } from '../target.ts';
 const MAKER = certificateMaker();
 const SPKI = { type: 'spki', format: 'der', encoding: 'base64' } as const;
 
-/** Of a worker. */
+/** Valid certificate of a worker node, as base64 DER. */
 const CERTIFICATE = `
 MIIB7DCCAZKgAwIBAgIQfyUor9gZhN0zBN/cqiWS5zAKBggqhkjOPQQDAjATMREw
 DwYDVQQDEwhzd2FybS1jYTAeFw0yNjEyMTgxNDM4MDlaFw0yNjEyMTgxNjM4MDla
@@ -23,14 +23,17 @@ a2VyggVub2RlMTAdBgNVHQ4EFgQUzbCUp4jXmpkJUsgnoONm+zVrVtcwHwYDVR0j
 BBgwFoAUmc0IV/zQPQk/6AVAbuBr3QwYA9gwCgYIKoZIzj0EAwIDSAAwRQIgJV+6
 1UrdSK5eGOPjNaQCkKwSBa2B/adqCyYud3lwmmICIQCYMmBg0RAqdp9Hv5DE//vO
 7nkN0eMo3QzDJ6N76m3ZGQ==`;
-/** Of a key of P-256, with no subject. */
+/** Valid certificate request for a P-256 key with an empty subject, as base64 DER. */
 const REQUEST = `
 MIG7MGICAQAwADBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABK2pjyzAT1H4uO05
 auHcpPfRm0E+Vx3KSs0nCZLLq33ky10cT/Ou6V5T5tv/WdzlXbGrX0rETzMsiGSC
 57TBJWagADAKBggqhkjOPQQDAgNJADBGAiEA29cpZeTmYr8k6bWnEKeUAG/i/08O
 xTgu5xpn1nxuh8MCIQCrFaMMExpoolKN6RWE0io3G+aXajZWjSZipeG+12rZ6Q==`;
 
-/** What OpenSSL cannot read is refused; of the rest the key is the one that OpenSSL has found. */
+/**
+ * Target for the certificate reader. If OpenSSL and weft both accept a certificate, they must find
+ * the same public key.
+ */
 export const certificates: FuzzTarget = {
   name: 'certificates',
   bytesMax: 1_000,
@@ -45,12 +48,16 @@ export const certificates: FuzzTarget = {
     const identity = identityOf(certificate.toLegacyObject().subject ?? {});
     const known = attempt(() => certificate.publicKey);
     const read = attempt(() => createPublicKey({ key: facts.publicKey, ...SPKI }));
-    require(known === undefined || read?.equals(known) === true, 'its key is the one in it');
+    require(known === undefined ||
+      read?.equals(known) === true, 'the public key matches the key that OpenSSL found');
     return { kind: identity?.role ?? 'nobody', detail: JSON.stringify({ ...facts, identity }) };
   },
 };
 
-/** A request is refused in words for people, or has a key. */
+/**
+ * Target for the certificate request reader. The reader must return a key or throw a user-facing
+ * error.
+ */
 export const certificateRequests: FuzzTarget = {
   name: 'certificate-requests',
   bytesMax: 1_000,
@@ -71,13 +78,16 @@ export const certificateRequests: FuzzTarget = {
   },
 };
 
-/** What was read; undefined if it was refused, in words that begin so if they are given. */
-function attempt<Value>(read: () => Value, words?: string): Value | undefined {
+/**
+ * Returns the result of `read`, or undefined if `read` throws. If `prefix` is given, the error
+ * message must start with `prefix`.
+ */
+function attempt<Value>(read: () => Value, prefix?: string): Value | undefined {
   try {
     return read();
   } catch (error) {
     const { message } = error as Error;
-    require(words === undefined || message.startsWith(words), message);
+    require(prefix === undefined || message.startsWith(prefix), message);
     return undefined;
   }
 }

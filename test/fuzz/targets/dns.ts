@@ -1,4 +1,4 @@
-// What takes bytes from who asks for names, and from the servers that are asked in turn.
+// Fuzz targets for DNS queries from clients and for responses from upstream resolvers.
 import { Forwarder } from '../../../src/dns/forwarder.ts';
 import { readMessage, readRecordData } from '../../../src/dns/message-reader.ts';
 import { isName, readName } from '../../../src/dns/name.ts';
@@ -57,7 +57,10 @@ function makeResponder(): Responder {
   return new Responder(zones, seeded(1));
 }
 
-/** What came is answered soundly, with its id, and no longer than it may be; or not at all. */
+/**
+ * Target for the DNS responder. Any response must be well-formed, carry the query's ID, and fit the
+ * transport's size limit.
+ */
 export const queries: FuzzTarget = {
   name: 'dns-queries',
   bytesMax: 600,
@@ -83,14 +86,18 @@ function outcomeOf(
   if (reaction.kind === 'foreign') return { kind: 'foreign', detail: reaction.query.question.name };
   const { bytes, rcode } = reaction;
   const message = readMessage(bytes);
-  require(message !== undefined, 'the answer is sound');
-  require(bytes[0] === input[0] && bytes[1] === input[1], 'it has the id of the query');
-  require((message.header.flags & FLAG.response) !== 0, 'it is an answer');
-  require(bytes.length <= (transport === 'udp' ? UDP_BYTES_MAX : MESSAGE_BYTES_MAX), 'it fits');
+  require(message !== undefined, 'the response is well-formed');
+  require(bytes[0] === input[0] && bytes[1] === input[1], 'the response has the ID of the query');
+  require((message.header.flags & FLAG.response) !== 0, 'the response flag is set');
+  require(bytes.length <=
+    (transport === 'udp' ? UDP_BYTES_MAX : MESSAGE_BYTES_MAX), 'the response fits the size limit');
   return { kind: `${rcode} ${message.answers.length}`, detail: Buffer.from(bytes).toString('hex') };
 }
 
-/** Messages are read within their bounds, and their names are names. */
+/**
+ * Target for the DNS message reader. All record offsets must lie within the message, and a decoded
+ * name must be valid.
+ */
 export const messages: FuzzTarget = {
   name: 'dns-messages',
   bytesMax: 600,
@@ -98,12 +105,15 @@ export const messages: FuzzTarget = {
   dictionary: DICTIONARY,
   run: (input): Outcome => {
     const name = readName(input, HEADER_BYTES);
-    require(name === undefined || name.name === '' || isName(name.name), 'a name is one');
+    require(name === undefined || name.name === '' || isName(name.name), 'a decoded name is valid');
     const message = readMessage(input);
     if (message === undefined) return { kind: 'unsound', detail: JSON.stringify(name) };
     const records = [...message.answers, ...message.authorities, ...message.additionals];
     for (const { start, ttlAt, dataAt, end } of records) {
-      require(start < ttlAt && ttlAt < dataAt && dataAt <= end && end <= input.length, 'in order');
+      require(start < ttlAt &&
+        ttlAt < dataAt &&
+        dataAt <= end &&
+        end <= input.length, 'record offsets are in order and within the message');
     }
     const data = records.map((record) => readRecordData(input, record));
     const kinds = data.map((one) => one?.kind ?? 'wrong');
@@ -111,12 +121,15 @@ export const messages: FuzzTarget = {
   },
 };
 
-/** What a server answers is passed on soundly, or waited for no longer. */
+/**
+ * Target for upstream responses in the DNS forwarder. Any reply to the client must be well-formed
+ * and fit in 512 bytes.
+ */
 export const upstreams: FuzzTarget = {
   name: 'dns-upstreams',
   bytesMax: 900,
   seeds: () => {
-    const asked = askedOf(makeForwarder());
+    const asked = forwardQuery(makeForwarder());
     return [
       answerOf(asked, { addresses: 3 }),
       answerOf(asked, { addresses: 40, soa: true }),
@@ -128,12 +141,12 @@ export const upstreams: FuzzTarget = {
   dictionary: DICTIONARY,
   run: (input): Outcome => {
     const forwarder = makeForwarder();
-    askedOf(forwarder);
+    forwardQuery(forwarder);
     const effects = forwarder.received(1, input, 5);
     for (const effect of effects) {
       if (effect.kind !== 'reply') continue;
-      require(readMessage(effect.bytes) !== undefined, 'what is sent on is sound');
-      require(effect.bytes.length <= 512, 'it fits');
+      require(readMessage(effect.bytes) !== undefined, 'the relayed response is well-formed');
+      require(effect.bytes.length <= 512, 'the response fits the size limit');
     }
     const kind = effects.map((effect) => effect.kind).join(' ');
     const detail = effects.map((one) =>
@@ -152,14 +165,16 @@ function makeForwarder(): Forwarder<string> {
   return forwarder;
 }
 
-/** Asks the forwarder something. @returns what it sends to the server */
-function askedOf(forwarder: Forwarder<string>): Uint8Array {
+/**
+ * Submits a client query to the forwarder, and returns the query that the forwarder sends upstream.
+ */
+function forwardQuery(forwarder: Forwarder<string>): Uint8Array {
   const scope = { kind: 'host' } as const;
   const from: Sender = { scope, address: '10.0.1.9', port: 4_000, transport: 'udp' };
   const reaction = makeResponder().react(query('www.example.com'), from);
-  require(reaction.kind === 'foreign', 'it is for others');
+  require(reaction.kind === 'foreign', 'the name is not a weft name');
   const effects = forwarder.ask({ query: reaction.query, client: 'a', token: 'a' }, 1);
   const send = effects.find((effect) => effect.kind === 'send');
-  require(send?.kind === 'send', 'it is sent on');
+  require(send?.kind === 'send', 'the query is forwarded');
   return send.bytes;
 }

@@ -11,9 +11,12 @@ const NOW_MS = 1_790_000_000_000;
 const CAPACITY = 64;
 const HASH_KEY = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 const VIP = '10.1.0.100';
-/** Past it even a TCP flow has expired: its time is 5 days. */
+/** Idle time after which every flow has expired. The longest flow timeout is 5 days, for TCP. */
 const LONGEST_IDLE_MS = 6 * 24 * 3_600_000;
-/** Each damage: where, in bytes, big-endian; how many; the bytes themselves. */
+/**
+ * Size of the header of each corruption record in the input: a big-endian 16-bit offset and a
+ * length byte. The bytes to write follow the header.
+ */
 const DAMAGE_HEADER_BYTES = 3;
 
 function frameOf(port: number, protocol: number): Uint8Array {
@@ -39,7 +42,10 @@ function meshOver(memory: Uint8Array): Mesh {
   return mesh;
 }
 
-/** What becomes of a client's packets, the same ones each time. */
+/**
+ * Passes a fixed series of client packets through the load balancer, and returns the verdicts as
+ * text.
+ */
 function traffic(mesh: Mesh, nowMs: number): string {
   const verdict = new Verdict();
   const packet = new Packet();
@@ -52,16 +58,19 @@ function traffic(mesh: Mesh, nowMs: number): string {
   }).join();
 }
 
-/** A table with some flows, as a killed agent leaves it. */
-function soundTable(): Uint8Array {
+/** Builds a valid flow table with some flows, as a killed agent would leave it in the file. */
+function validTable(): Uint8Array {
   const memory = new Uint8Array(flowTableBytes(CAPACITY));
   traffic(meshOver(memory), NOW_MS);
   return memory;
 }
 
-const SOUND = soundTable();
+const VALID_TABLE = validTable();
 
-/** A flow table's file with wrong bytes in it: an agent must start, serve and forget what is wrong. */
+/**
+ * Target for a corrupted flow table file. The data plane must load the table, keep handling
+ * packets, and expire every flow.
+ */
 export const flowFile: FuzzTarget = {
   name: 'flow-file',
   isCopied: true,
@@ -73,7 +82,7 @@ export const flowFile: FuzzTarget = {
     Uint8Array.of(0, 40, 1, 255, 1, 0, 2, 255, 255),
   ],
   run(input) {
-    const memory = Uint8Array.from(SOUND);
+    const memory = Uint8Array.from(VALID_TABLE);
     const view = new DataView(input.buffer, input.byteOffset, input.byteLength);
     for (let at = 0; at + DAMAGE_HEADER_BYTES <= input.length; ) {
       const where = view.getUint16(at) % memory.length;
@@ -86,13 +95,13 @@ export const flowFile: FuzzTarget = {
     mesh.sweep(CAPACITY, NOW_MS + 2_000);
     const listed = [...mesh.flows(NOW_MS + 2_000)].length;
     const active = mesh.activeFlows(PROTO_TCP) + mesh.activeFlows(PROTO_UDP);
-    require(listed <= CAPACITY && active <= CAPACITY, 'a table has no more flows than places');
+    require(listed <= CAPACITY && active <= CAPACITY, 'the flow count is within the capacity');
     const second = traffic(mesh, NOW_MS + 3_000);
     const muchLaterMs = NOW_MS + LONGEST_IDLE_MS;
     mesh.sweep(CAPACITY, muchLaterMs);
     require([...mesh.flows(muchLaterMs)].length === 0, 'all flows expire');
     require(mesh.activeFlows(PROTO_TCP) + mesh.activeFlows(PROTO_UDP) ===
-      0, 'none is counted then');
+      0, 'no flow is counted after expiry');
     return { kind: `${mesh.attached} ${first === second}`, detail: `${first} ${second} ${listed}` };
   },
 };

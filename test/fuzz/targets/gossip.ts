@@ -1,4 +1,4 @@
-// What other nodes, or whoever sends to the gossip port, may say.
+// Fuzz targets for the messages that any sender can deliver to the gossip port.
 
 import type { Json } from '../../../src/core/store.ts';
 import { compress } from '../../../src/gossip/compression.ts';
@@ -34,9 +34,9 @@ import {
 import { readEndpointRecord, readVtepRecord } from '../../../src/node/tables/announcements.ts';
 import { bytesOf, type FuzzTarget, require, textOf } from '../target.ts';
 
-/** Who sends. */
+/** Source address of all fuzzed messages. */
 export const PEER = { address: '10.0.0.2', port: 7946 };
-/** One of each kind. */
+/** Sample of each kind of gossip message. */
 export const MESSAGES: readonly Message[] = [
   { kind: 'ping', sequence: 1, node: 'self', source: { ...PEER, node: 'n2' } },
   { kind: 'indirectPing', sequence: 2, target: PEER, node: 'n3', nackWanted: true },
@@ -55,7 +55,7 @@ export const MESSAGES: readonly Message[] = [
   { kind: 'user', payload: encodeEndpointPayload({ kind: 'summary', summary: 'a summary' }) },
 ];
 
-/** A value as text, bytes and maps included. */
+/** Serializes a value as JSON, including byte arrays and maps. */
 export function json(value: unknown): string {
   return JSON.stringify(value, (_, field: unknown) => {
     if (field instanceof Uint8Array) return Buffer.from(field).toString('hex');
@@ -63,7 +63,7 @@ export function json(value: unknown): string {
   });
 }
 
-/** What stands in many messages. */
+/** Byte sequences that occur in many gossip messages. */
 export const DICTIONARY: readonly Uint8Array[] = [
   ...['SeqNo', 'Node', 'Addr', 'Port', 'Incarnation', 'Meta', 'Vsn', 'From', 'Join', 'Nodes'].map(
     (name) => encodeMsgpack(name),
@@ -71,19 +71,24 @@ export const DICTIONARY: readonly Uint8Array[] = [
   encodeMsgpack(2 ** 32),
   encodeMsgpack(new Uint8Array(4)),
   Uint8Array.of(ENDPOINT_MAGIC),
-  Uint8Array.of(0xdf, 0xff, 0xff, 0xff, 0xff), // a map that promises much
+  Uint8Array.of(0xdf, 0xff, 0xff, 0xff, 0xff), // Header of a map with 2^32 - 1 entries.
   Uint8Array.of(0xdd, 0xff, 0xff, 0xff, 0xff),
   Uint8Array.of(0xdb, 0xff, 0xff, 0xff, 0xff),
 ];
 
-/** A part has a byte at least, of what came or of what that was decompressed to. */
+/**
+ * Checks that a decoded packet has no more parts or payload bytes than its size allows. Each part
+ * needs at least one byte of the input or of its decompressed form.
+ */
 export function requireBounded(input: Uint8Array, { messages, drops }: DecodedPacket): void {
   const packed = messages.length + drops.length > input.length + 1;
   const limit = input.length + 1 + (packed ? PACKET_DECOMPRESSED_BYTES_MAX : 0);
-  require(messages.length + drops.length <= limit, 'no more parts come out than there are bytes');
+  require(messages.length + drops.length <= limit, 'the number of parts is bounded by the size');
   const users = messages.map((message) => (message.kind === 'user' ? message.payload.length : 0));
   const userBytes = users.reduce((sum, bytes) => sum + bytes, 0);
-  require(userBytes <= input.length + PACKET_DECOMPRESSED_BYTES_MAX, 'nor more bytes than allowed');
+  require(userBytes <=
+    input.length +
+      PACKET_DECOMPRESSED_BYTES_MAX, 'the payload size is within the decompression limit');
 }
 
 export const packet: FuzzTarget = {
@@ -109,7 +114,7 @@ export const packet: FuzzTarget = {
     requireBounded(input, decoded);
     for (const message of messages) {
       const again = decodeMessage(encodeMessage(message));
-      require(json(again) === json(message), 'what was read is written so that it reads the same');
+      require(json(again) === json(message), 'the value survives a round trip');
     }
     const kinds = [...messages.map(({ kind }) => kind), ...drops];
     return { kind: kinds.slice(0, 2).join(), detail: json({ messages, drops }) };
@@ -140,7 +145,7 @@ export const msgpack: FuzzTarget = {
     const again = decodeMsgpack(encodeMsgpack(toInput(result.value)));
     require(again.ok &&
       json(toInput(again.value)) ===
-        json(toInput(result.value)), 'what was read is written so that it reads the same');
+        json(toInput(result.value)), 'the value survives a round trip');
     return { kind: typeof result.value, detail: json([result.value, result.end]) };
   },
 };
@@ -176,7 +181,7 @@ const ENDPOINT_MESSAGES: readonly EndpointMessage[] = [
   { kind: 'pulled', deltas: [DELTA], next: 5 },
 ];
 
-/** A member of the other node, as a push/pull has it. */
+/** Member record of the sending node, as a push/pull would carry it. */
 const N2: Member = newMember({
   node: 'n2',
   incarnation: 2,
@@ -202,7 +207,7 @@ export const member: FuzzTarget = {
     const gossip = new Gossip({ random }, config, 0);
     gossip.restore({ members: [N2], records: [] }, 0);
     gossip.table.setLocal('k', 'v');
-    // Whatever it is, it comes in each way in which bytes can come, and time goes on.
+    // Deliver the input through every receive path, and advance the clock between deliveries.
     const asked: AskEffect = { kind: 'ask', to: PEER, bytes: new Uint8Array() };
     const streamed = gossip.streamUser(input, PEER, 20);
     const read = new StreamReader().push(input);
@@ -215,23 +220,28 @@ export const member: FuzzTarget = {
       ...gossip.tick(2_000),
     ];
     const members = gossip.members();
-    require(members[0]?.name === 'self' && members[0]?.state === 'alive', 'this node lives');
-    require(members.length <= 2 + input.length / 8, 'a member takes some bytes to announce');
+    require(members[0]?.name === 'self' &&
+      members[0]?.state === 'alive', 'the local node stays alive');
+    require(members.length <=
+      2 + input.length / 8, 'the member count is bounded by the input size');
     const sent = effects.reduce((sum, one) => sum + (one.kind === 'send' ? 1 : 0), 0);
-    require(sent <= 40 + input.length / 8, 'what is sent in answer is bounded');
+    require(sent <= 40 + input.length / 8, 'the number of sent packets is bounded');
     const kinds = [...new Set(effects.map(({ kind }) => kind))].sort();
     return { kind: `${members.length} ${kinds.join()}`, detail: json({ effects, members }) };
   },
 };
 
-/** Takes what came by stream as the request and as the answer that it may be. */
+/**
+ * Handles a stream message and returns the effects. Handles a push/pull both as a request and as a
+ * reply.
+ */
 function exchanged(gossip: Gossip, message: StreamMessage): readonly Effect[] {
   if (message.kind === 'user') return gossip.streamUser(message.payload, PEER, 1_020).effects;
   if (message.kind !== 'pushPull') return [];
   const started = { kind: 'pushPull', to: PEER, bytes: new Uint8Array() } as const;
   const { effects, reply } = gossip.pushPullRequest(message, 1_020);
   const again = new StreamReader().push(reply);
-  require(again.kind === 'message', 'an answer can be read');
+  require(again.kind === 'message', 'the push/pull reply can be decoded');
   return [...effects, ...gossip.pushPullReply({ ...started, purpose: 'join' }, message, 1_030)];
 }
 
@@ -241,11 +251,11 @@ export const endpoints: FuzzTarget = {
   dictionary: [...DICTIONARY, bytesOf('{"a":'), bytesOf('[[[['), bytesOf('endpoint/')],
   seeds: () => ENDPOINT_MESSAGES.map(encodeEndpointPayload),
   run(input) {
-    const said = decodeEndpointMessage(input);
-    if (typeof said === 'string') return { kind: said, detail: said };
-    const again = decodeEndpointMessage(encodeEndpointPayload(said));
-    require(json(again) === json(said), 'what was read is written so that it reads the same');
-    return { kind: said.kind, detail: json(said) };
+    const decoded = decodeEndpointMessage(input);
+    if (typeof decoded === 'string') return { kind: decoded, detail: decoded };
+    const again = decodeEndpointMessage(encodeEndpointPayload(decoded));
+    require(json(again) === json(decoded), 'the value survives a round trip');
+    return { kind: decoded.kind, detail: json(decoded) };
   },
 };
 

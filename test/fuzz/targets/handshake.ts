@@ -1,4 +1,5 @@
-// What anyone may send to the VXLAN port of a node with encrypted networks.
+// Fuzz target for the handshake messages that any sender can deliver to the VXLAN port of a node
+// with encrypted networks.
 import { NODE_NOISE_CRYPTO as crypto } from '../../../src/io/noise-crypto.ts';
 import { CookieJar } from '../../../src/noise/cookie.ts';
 import {
@@ -19,7 +20,9 @@ import { NoiseSim, type SimNode } from '../../support/noise-sim.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
 const STRANGER = { address: 0xcb00_7109, port: 4789 };
-/** The size of each kind of message, by its first byte; 0: there is no such kind. */
+/**
+ * Size of each handshake message type, indexed by the message's first byte. Type 0 does not exist.
+ */
 const SIZES = [0, INITIATION_BYTES, RESPONSE_BYTES, COOKIE_REPLY_BYTES];
 
 const sim = new NoiseSim(2);
@@ -40,14 +43,19 @@ function encode(message: HandshakeMessage): Uint8Array {
   }
 }
 
-/** What a message says, without its three reserved bytes and its MACs. */
-function said(message: HandshakeMessage | undefined): string {
+/**
+ * Serializes the fields of a decoded message, which exclude the three reserved bytes and the MACs.
+ */
+function fieldsOf(message: HandshakeMessage | undefined): string {
   return JSON.stringify(message, (_, field: unknown) =>
     field instanceof Uint8Array ? Buffer.from(field).toString('hex') : field,
   );
 }
 
-/** Handshake messages: with the MAC that anyone can make, so that what is behind it is reached. */
+/**
+ * Target for handshake messages. The target also sends each message with a valid MAC, to reach the
+ * code behind the MAC check. Computing that MAC needs only the node's public key.
+ */
 export const handshakes: FuzzTarget = {
   name: 'handshakes',
   bytesMax: 256,
@@ -57,9 +65,9 @@ export const handshakes: FuzzTarget = {
   run(input) {
     const message = decodeHandshake(input);
     if (message === undefined) return { kind: 'none', detail: '' };
-    const detail = said(message);
-    require(said(decodeHandshake(encode(message))) ===
-      detail, 'it is written so that it reads the same');
+    const detail = fieldsOf(message);
+    require(fieldsOf(decodeHandshake(encode(message))) ===
+      detail, 'the message survives a round trip');
     const kinds = [receive(input)];
     if (message.type !== MESSAGE_COOKIE_REPLY && input.length > 2 * MAC_BYTES) {
       const signed = Uint8Array.from(input);
@@ -70,12 +78,15 @@ export const handshakes: FuzzTarget = {
   },
 };
 
-/** Why the node refuses it: nothing that a stranger makes up begins a session. */
+/**
+ * Delivers a message from an unknown sender and returns the drop reasons. A forged message must
+ * never start a session.
+ */
 function receive(bytes: Uint8Array): string {
-  sim.advance(1_000); // slowly enough for a node that is not under load
+  sim.advance(1_000); // One message per second keeps the node below its load threshold.
   const effects = node.channels.receive(STRANGER, bytes);
   require(effects.every(
     ({ kind }) => kind === 'drop',
-  ), `a stranger is only refused, not ${effects.map(({ kind }) => kind).join()}`);
+  ), `a forged message must only cause drops, not ${effects.map(({ kind }) => kind).join()}`);
   return effects.map((effect) => (effect.kind === 'drop' ? effect.reason : effect.kind)).join();
 }

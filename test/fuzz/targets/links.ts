@@ -1,13 +1,13 @@
-// What the kernel tells of interfaces, by rtnetlink(7).
+// Fuzz target for the kernel's network interface messages (rtnetlink(7)).
 
 import { parseLinks } from '../../../src/io/linux/link-events.ts';
 import { linkMessage } from '../../support/link-message.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
-/** A message with no link in it, or none at all, has this many bytes less. */
+/** Minimum size of a message that describes a link. */
 const MESSAGE_BYTES_MIN = 32;
 
-/** Messages about links. */
+/** Target for the parser of rtnetlink link messages. */
 export const linkMessages: FuzzTarget = {
   name: 'link-messages',
   bytesMax: 1_024,
@@ -18,10 +18,11 @@ export const linkMessages: FuzzTarget = {
   },
   run(input) {
     const links = parseLinks(input);
-    require(links.length * MESSAGE_BYTES_MIN <= input.length, 'more links than there are messages');
+    require(links.length * MESSAGE_BYTES_MIN <=
+      input.length, 'the link count is bounded by the input size');
     for (const { name, mac } of links) {
-      require(!name.includes('\0'), 'a name goes on behind its end');
-      require(/^(?:[0-9a-f]{2}(?::[0-9a-f]{2})*)?$/.test(mac), `${mac} is no address`);
+      require(!name.includes('\0'), 'a name contains no NUL byte');
+      require(/^(?:[0-9a-f]{2}(?::[0-9a-f]{2})*)?$/.test(mac), `${mac} is not a MAC address`);
     }
     const named = links.filter(({ name }) => name !== '').length;
     return {

@@ -1,4 +1,4 @@
-// The kernel's messages by netlink(7), as entries of connection tracking.
+// Fuzz target for netlink(7) messages that carry the kernel's connection tracking entries.
 
 import { parseUdpFlow } from '../../../src/io/linux/conntrack.ts';
 import { attribute, nested, parseMessages } from '../../../src/io/linux/netlink.ts';
@@ -6,7 +6,7 @@ import { type FuzzTarget, require } from '../target.ts';
 
 const HEADER_BYTES = 16;
 
-/** Messages about tracked connections. */
+/** Target for the parsers of netlink messages and conntrack entries. */
 export const netlinkMessages: FuzzTarget = {
   name: 'netlink-messages',
   bytesMax: 1_024,
@@ -17,11 +17,12 @@ export const netlinkMessages: FuzzTarget = {
   },
   run(input) {
     const messages = parseMessages(input);
-    require(messages.length * HEADER_BYTES <= input.length, 'more messages than bytes for them');
+    require(messages.length * HEADER_BYTES <=
+      input.length, 'the message count is bounded by the input size');
     const flows = messages.flatMap(({ body }) => parseUdpFlow(body) ?? []);
     for (const { original, reply } of flows) {
       for (const port of [original.destinationPort, reply.sourcePort]) {
-        require(port >= 0 && port <= 65_535, `${port} is no port`);
+        require(port >= 0 && port <= 65_535, `${port} is not a port`);
       }
     }
     return {
@@ -35,7 +36,7 @@ function ipv6(last: number): number[] {
   return [0xfd, ...new Array<number>(14).fill(0), last];
 }
 
-/** An entry as ctnetlink writes it (linux/netfilter/nfnetlink_conntrack.h). */
+/** Builds a conntrack entry in the ctnetlink format (linux/netfilter/nfnetlink_conntrack.h). */
 function flowMessage(
   client: readonly number[],
   server: readonly number[],

@@ -1,4 +1,5 @@
-// What takes bytes from tasks and from the underlay.
+// Fuzz targets for the frames and datagrams that the data plane receives from tasks and from the
+// underlay.
 import { GATEWAY_MAC, macOfIpv4, macWords, parseIpv4 } from '../../../src/core/address.ts';
 import { writeIp16 } from '../../../src/core/ip.ts';
 import {
@@ -60,7 +61,7 @@ const REMOTE = '240.0.1.13:80';
 const CLIENT = '192.0.2.7:7000';
 const toGateway = { toMac: GATEWAY_MAC } as const;
 
-/** Frames of every kind that the switch decides about. */
+/** Sample of each kind of frame that the switch handles. */
 const SPECS: readonly FrameSpec[] = [
   { from: ALICE, to: BOB, payload: randomBytes(40, 1) },
   { from: ALICE, to: REMOTE, protocol: PROTO_UDP, payload: randomBytes(9, 2) },
@@ -77,7 +78,7 @@ const SPECS: readonly FrameSpec[] = [
   { from: BOB, to: ALICE, ipOptions: 3 },
 ];
 
-function soundFrames(): readonly Uint8Array[] {
+function validFrames(): readonly Uint8Array[] {
   return [
     ...FAMILIES.flatMap((family) => SPECS.map((spec) => ethernetFrame(frameIn(family, spec)))),
     neighborSolicitation('240.0.1.11', '240.0.1.13'),
@@ -88,7 +89,10 @@ function soundFrames(): readonly Uint8Array[] {
   ];
 }
 
-/** Who has `target`? Asked by `sender`, both named in IPv4 (RFC 4861). */
+/**
+ * Builds an IPv6 neighbor solicitation from `sender` for `target` (RFC 4861). Both arguments are
+ * IPv4 addresses, which the function maps to IPv6.
+ */
 function neighborSolicitation(sender: string, target: string): Uint8Array {
   const asked = new Uint8Array(24);
   writeIp16(new DataView(asked.buffer), 0, toIpv6(parseIpv4(target)));
@@ -100,11 +104,13 @@ function neighborSolicitation(sender: string, target: string): Uint8Array {
     ...spec,
     toMac: 0x3333_ff00_0000 + (parseIpv4(target) & 0xff_ffff),
   });
-  bytes[21] = 255; // hop limit: not from another link
+  bytes[21] = 255; // Neighbor discovery requires a hop limit of 255.
   return bytes;
 }
 
-/** "Destination unreachable" about a packet that went through a VIP. */
+/**
+ * Builds an ICMP "destination unreachable" error that quotes a packet which passed through a VIP.
+ */
 function icmpError(): Uint8Array {
   const quoted = ethernetFrame({ from: ALICE, to: BOB }).slice(14, 14 + 28);
   const about = { from: BOB, to: ALICE, protocol: PROTO_ICMP, icmpType: 3, payload: quoted };
@@ -117,8 +123,8 @@ const DICTIONARY: readonly Uint8Array[] = [
   Uint8Array.of(0x86, 0xdd),
   Uint8Array.of(0x45, 0x00),
   Uint8Array.of(0x60, 0, 0, 0),
-  Uint8Array.of(0x20, 0x00), // more fragments
-  Uint8Array.of(0, 43, 44, 51, 58, 60), // IPv6 next headers
+  Uint8Array.of(0x20, 0x00), // IPv4 "more fragments" flag.
+  Uint8Array.of(0, 43, 44, 51, 58, 60), // IPv6 next header values.
   ...[PROTO_ICMP, PROTO_TCP, PROTO_UDP].map((protocol) => Uint8Array.of(protocol)),
   ...[...Object.values(VIPS), '240.0.1.11', '240.0.1.12', GATEWAY].map(addressBytes),
   macBytes(GATEWAY_MAC),
@@ -143,13 +149,16 @@ function textOfFields(value: object): string {
   );
 }
 
-/** Those with ports or types; all others are alike. */
+/**
+ * Protocols whose ports or ICMP types the parser reads. The parser treats all other protocols
+ * alike.
+ */
 const PROTOCOLS: readonly number[] = [PROTO_ICMP, PROTO_TCP, PROTO_UDP, PROTO_ICMPV6];
 
 export const parse: FuzzTarget = {
   name: 'parse-frame',
   bytesMax: 256,
-  seeds: soundFrames,
+  seeds: validFrames,
   dictionary: DICTIONARY,
   run(input) {
     const packet = new Packet();
@@ -188,7 +197,7 @@ export const header: FuzzTarget = {
 
 const PROBE = { sizeBytes: 48, sequence: 7, nonce: 0x0123_4567_89ab_cdefn, sentUs: 1_000_000n };
 
-/** Path probes, and the replies to them. */
+/** Target for path probes and their replies. */
 export const probes: FuzzTarget = {
   name: 'path-probes',
   bytesMax: 128,
@@ -201,13 +210,14 @@ export const probes: FuzzTarget = {
   },
   run(input) {
     const view = viewOf(input);
-    const said = readProbeReply(view, 0, input.length);
-    if (said !== undefined) return { kind: 'reply', detail: textOfFields(said) };
+    const reply = readProbeReply(view, 0, input.length);
+    if (reply !== undefined) return { kind: 'reply', detail: textOfFields(reply) };
     const bytes = answerProbe(view, 0, input.length);
-    require(bytes <= input.length, 'an answer is never larger than its question');
+    require(bytes <= input.length, 'a reply is never larger than its probe');
     const answer = Buffer.from(input.subarray(0, bytes)).toString('hex');
     if (bytes === 0) return { kind: 'neither', detail: '' };
-    require(readProbeReply(view, 0, bytes)?.sizeBytes === input.length, 'it tells what arrived');
+    require(readProbeReply(view, 0, bytes)?.sizeBytes ===
+      input.length, 'the reply reports the size of the probe');
     return { kind: 'probe', detail: answer };
   },
 };
@@ -219,10 +229,10 @@ export const arp: FuzzTarget = {
   run(input) {
     const view = viewOf(input);
     if (!isArpRequest(view, 0, input.length)) return { kind: 'no request', detail: '' };
-    const asker = view.getUint32(arpSenderAt(0));
-    const asked = `${asker} asks for ${view.getUint32(arpTargetAt(0))}`;
+    const sender = view.getUint32(arpSenderAt(0));
+    const asked = `${sender} asks for ${view.getUint32(arpTargetAt(0))}`;
     answerArp(view, 0, macWords(GATEWAY_MAC));
-    require(!isArpRequest(view, 0, input.length), 'an answer is no request');
+    require(!isArpRequest(view, 0, input.length), 'an ARP reply is not a request');
     return { kind: 'request', detail: `${asked} ${Buffer.from(input).toString('hex')}` };
   },
 };
@@ -239,9 +249,12 @@ export const offload: FuzzTarget = {
   },
 };
 
-/** Where a frame of a scenario comes from. */
+/** Sources from which a frame can enter the switch: its four ports and the underlay. */
 const ORIGINS = ['alice', 'bob', 'carol', 'host', 'underlay'] as const;
-/** Before each frame of a scenario: origin and flags, then the frame's length, big-endian. */
+/**
+ * Size of the header before each frame in an input: one byte for origin and flags, then a
+ * big-endian length.
+ */
 const RECORD_HEADER_BYTES = 3;
 const PARTIAL_CHECKSUM = 0x80;
 const FRAME_BYTES_MAX = 512;
@@ -275,9 +288,15 @@ function* framesOf(input: Uint8Array): Generator<ScenarioFrame> {
 
 let world = makeWorld();
 const newFlows = world.flows.slice();
-/** Longer than a fragmented datagram is remembered. */
+/**
+ * Interval between two scenarios on the simulated clock. The interval exceeds the time for which
+ * the switch tracks a fragmented datagram.
+ */
 const BETWEEN_SCENARIOS_MS = 40_000;
-/** Times in the tables go round after 248 days. */
+/**
+ * Maximum number of scenarios before the simulated clock restarts. Timestamps in the flow table
+ * wrap after 248 days.
+ */
 const SCENARIOS_MAX = 500_000;
 let scenarios = 0;
 
@@ -285,14 +304,17 @@ function makeWorld(): World {
   return new World(new DataView(new ArrayBuffer(1_024)));
 }
 
-/** Frames to one switch one after the other: from its ports, and from the underlay. */
+/**
+ * Target for the switch. Each input is a scenario: a series of frames from the switch ports and the
+ * underlay.
+ */
 export const frames: FuzzTarget = {
   name: 'frames',
   bytesMax: 1_024,
   dictionary: DICTIONARY,
   seeds() {
-    const sound = soundFrames();
-    const alone = sound.flatMap((bytes) =>
+    const valid = validFrames();
+    const alone = valid.flatMap((bytes) =>
       (['alice', 'host', 'underlay'] as const).map((origin) =>
         scenario([{ origin, isPartial: false, bytes }]),
       ),
@@ -309,8 +331,9 @@ export const frames: FuzzTarget = {
     ];
   },
   run(input) {
-    const outside = behind(input);
-    // A new world would take longer than all that happens in it: this one begins anew, later.
+    const outside = guardByte(input);
+    // Building a switch costs more than running a scenario. Reuse the switch with an empty flow
+    // table and a later clock.
     scenarios = (scenarios + 1) % SCENARIOS_MAX;
     if (scenarios === 0) world = makeWorld();
     world.flows.set(newFlows);
@@ -327,8 +350,8 @@ export const frames: FuzzTarget = {
   },
 };
 
-/** What the engine put behind the input: 0 if nothing. */
-function behind(input: Uint8Array): number {
+/** Returns the guard byte that the fuzzer placed after the input, or 0 if there is none. */
+function guardByte(input: Uint8Array): number {
   return new Uint8Array(input.buffer)[input.byteOffset + input.length] ?? 0;
 }
 
@@ -349,9 +372,9 @@ function decideIn(
   const kind = kindOf(decision, bytes.length);
   const from = decision.action === 'back' ? decision.answerStart : start;
   const length = decision.action === 'back' ? decision.answerBytes : bytes.length;
-  const said = Buffer.from(world.bytes.subarray(from, from + length)).toString('hex');
+  const hex = Buffer.from(world.bytes.subarray(from, from + length)).toString('hex');
   require(decide.packet.length <= bytes.length || decision.action === 'back', 'no frame grows');
-  return { kind, detail: `${kind} ${said}` };
+  return { kind, detail: `${kind} ${hex}` };
 }
 
 function decideAbout(
@@ -365,11 +388,11 @@ function decideAbout(
     return decide.fromPort(ports[origin], start, length, isPartial, nowMs);
   }
   const network = decide.networks.get(BLUE);
-  if (network === undefined) throw new Error('The world has a blue network');
+  if (network === undefined) throw new Error('Cannot find the blue test network');
   return decide.fromVtep(network, start, length, isPartial, nowMs);
 }
 
-/** The decision in a word, after a look at whether it can be. */
+/** Checks that a forwarding decision is valid, and returns a short label for the decision. */
 function kindOf(decision: Decision, length: number): string {
   const { action, port, peer, drop, answer, answerStart, answerBytes } = decision;
   switch (action) {
@@ -383,7 +406,8 @@ function kindOf(decision: Decision, length: number): string {
       return 'vtep';
     case 'back': {
       const isOwn = answerStart === world.scratch && answerBytes <= world.start - world.scratch;
-      require(isOwn || (answerStart === world.start && answerBytes <= length), 'an answer fits');
+      require(isOwn ||
+        (answerStart === world.start && answerBytes <= length), 'a reply fits its buffer');
       return answer;
     }
     case 'drop':
@@ -396,7 +420,7 @@ const memory = makePacketMemory();
 const coalescer = new Coalescer(memory.arena, memory.checksum);
 const RUN_BYTES_MAX = 2_048;
 const runAt = memory.arena.allocate(RUN_BYTES_MAX + 2 * GUARD_BYTES) + GUARD_BYTES;
-/** In front of a run: the distance between datagrams, big-endian. */
+/** Size of the input's prefix, which holds the big-endian size of each datagram in the batch. */
 const STRIDE_BYTES = 2;
 
 function run(spec: FrameSpec, gsoBytes: number): Uint8Array {
@@ -407,7 +431,7 @@ function run(spec: FrameSpec, gsoBytes: number): Uint8Array {
   return Buffer.concat([Uint8Array.of(stride >>> 8, stride & 0xff), ...datagrams]);
 }
 
-/** Datagrams of one receive: which of them are joined, and how. */
+/** Target for the coalescer, which merges the datagrams of one GRO receive into a large frame. */
 export const runs: FuzzTarget = {
   name: 'runs',
   bytesMax: RUN_BYTES_MAX,
@@ -424,14 +448,14 @@ export const runs: FuzzTarget = {
     const bytes = input.subarray(STRIDE_BYTES);
     const { arena, checksum } = memory;
     const end = runAt + bytes.length;
-    arena.bytes.fill(behind(input), runAt - GUARD_BYTES, end + GUARD_BYTES);
+    arena.bytes.fill(guardByte(input), runAt - GUARD_BYTES, end + GUARD_BYTES);
     arena.bytes.set(bytes, runAt);
     coalescer.join(runAt, stride, end);
     const { segments, headerBytes, gsoBytes, payloadBytes, gsoType } = coalescer;
-    const isWhole = arena.bytes
+    const isGuardIntact = arena.bytes
       .subarray(end, end + GUARD_BYTES)
-      .every((at) => at === behind(input));
-    require(isWhole, 'nothing is written behind the run');
+      .every((at) => at === guardByte(input));
+    require(isGuardIntact, 'nothing is written after the received data');
     if (segments === 1) {
       const length = Math.min(stride, bytes.length) - 8;
       const partial =
@@ -447,7 +471,7 @@ export const runs: FuzzTarget = {
   },
 };
 
-/** What is joined is a part of what was received, and all of the payload. */
+/** Checks that the coalescer's iovecs lie within the received data and cover the whole payload. */
 function requireVectors(start: number, end: number): void {
   const { arena } = memory;
   const { segments, gsoBytes, payloadBytes, headerBytes, iovecs } = coalescer;
@@ -456,9 +480,9 @@ function requireVectors(start: number, end: number): void {
     const vector = iovecs + index * 16;
     const source = Number(arena.view.getBigUint64(vector, true)) - arena.base;
     const length = arena.view.getUint32(vector + 8, true);
-    require(source >= start && source + length <= end, 'an iovec leads into the run');
+    require(source >= start && source + length <= end, 'each iovec lies within the received data');
     joined += length;
   }
-  require(joined === payloadBytes, 'the segments are the payload');
-  require(headerBytes - 14 + payloadBytes <= 65_535, 'the length has room in its field');
+  require(joined === payloadBytes, 'the segments add up to the payload');
+  require(headerBytes - 14 + payloadBytes <= 65_535, 'the length fits the IP length field');
 }

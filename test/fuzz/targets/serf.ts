@@ -1,4 +1,5 @@
-// What serf adds to gossip: messages, states and tags of members that others run.
+// Fuzz targets for the formats that serf adds to gossip: messages, push/pull states and member
+// tags.
 import { readFileSync } from 'node:fs';
 import { decodeTags, isWeftMeta } from '../../../src/gossip/member-tags.ts';
 import { META_BYTES_MAX } from '../../../src/gossip/messages.ts';
@@ -46,26 +47,29 @@ const DICTIONARY: readonly Uint8Array[] = [
   Uint8Array.of(0xdf, 0xff, 0xff, 0xff, 0xff),
 ];
 
-/** A delegate with a member of each kind, and what it broadcasts. */
+/**
+ * Creates a serf delegate with the local node, an alive member and a dead member. Records the
+ * delegate's broadcasts, counters and leave declarations.
+ */
 function makeDelegate() {
   const members = new Map([
     ['self', 'alive'],
     ['a', 'alive'],
     ['b', 'dead'],
   ] as const);
-  const said: Uint8Array[] = [];
+  const broadcasts: Uint8Array[] = [];
   const counts: string[] = [];
   const left: string[] = [];
   const delegate = new SerfDelegate({
     tuning: { membersMax: MEMBERS_MAX, packetBytesMax: PACKET_BYTES_MAX },
     outbox: { count: (name) => counts.push(name) },
-    queue: { push: (_name, bytes) => said.push(bytes), has: () => said.length > 0 },
+    queue: { push: (_name, bytes) => broadcasts.push(bytes), has: () => broadcasts.length > 0 },
     self: 'self',
     members: () => [...members].map(([name, state]) => ({ name, state })),
     stateOf: (name) => new Map<string, 'alive' | 'dead'>(members).get(name),
     declareLeft: (name) => left.push(name),
   });
-  return { delegate, said, counts, left };
+  return { delegate, broadcasts, counts, left };
 }
 
 export const message: FuzzTarget = {
@@ -82,26 +86,26 @@ export const message: FuzzTarget = {
     Uint8Array.of(4, ...encodeMsgpack({ LTime: 7, ID: 9, Flags: 3 })),
   ],
   run(input) {
-    const { delegate, said, counts, left } = makeDelegate();
+    const { delegate, broadcasts, counts, left } = makeDelegate();
     const decoded = decodeSerfMessage(input);
     if (typeof decoded === 'object' && (decoded.kind === 'join' || decoded.kind === 'leave')) {
       const again = decodeSerfMessage(encodeIntent(decoded));
-      require(json(again) === json(decoded), 'what was read is written so that it reads the same');
+      require(json(again) === json(decoded), 'the value survives a round trip');
     }
     delegate.receive(input, 0);
-    const once = said.length;
-    require(once <= 1, 'one message leads to one at most');
-    for (const bytes of said) {
-      require(bytes.length <= PACKET_BYTES_MAX, 'what is passed on fits in a packet');
+    const once = broadcasts.length;
+    require(once <= 1, 'a message causes at most one broadcast');
+    for (const bytes of broadcasts) {
+      require(bytes.length <= PACKET_BYTES_MAX, 'a broadcast fits in a packet');
       require(typeof decodeSerfMessage(bytes.subarray(1)) ===
-        'object', 'what is passed on can be read');
+        'object', 'a broadcast can be decoded');
     }
     delegate.receive(input, 1);
-    require(said.length === once, 'what was heard before leads to nothing');
+    require(broadcasts.length === once, 'a repeated message causes no broadcast');
     const state = decodeUserState(delegate.wrapState(new Uint8Array(1)));
-    require(typeof state === 'object', 'the state that follows can be read');
+    require(typeof state === 'object', 'the resulting state can be decoded');
     const kind = typeof decoded === 'string' ? decoded : decoded.kind;
-    const detail = json({ decoded, said, counts, left, state });
+    const detail = json({ decoded, broadcasts, counts, left, state });
     return { kind: `${kind} ${once} ${counts[0] ?? ''} ${left.length}`, detail };
   },
 };
@@ -127,16 +131,16 @@ export const state: FuzzTarget = {
     const decoded = decodeUserState(input);
     if (typeof decoded === 'string') return { kind: decoded, detail: decoded };
     const again = decodeUserState(encodeUserState(decoded));
-    require(json(again) === json(decoded), 'what was read is written so that it reads the same');
-    const { delegate, said, counts, left } = makeDelegate();
+    require(json(again) === json(decoded), 'the value survives a round trip');
+    const { delegate, broadcasts, counts, left } = makeDelegate();
     delegate.merge(decoded.serf, 0);
-    require(said.length <= 1, 'nothing but a refutation is said');
+    require(broadcasts.length <= 1, 'a merge broadcasts at most one refutation');
     const merged = decodeUserState(delegate.wrapState(new Uint8Array(1)));
-    require(typeof merged === 'object', 'the state that follows can be read');
-    require(merged.serf.statusTimes.size === 3, 'it is about members alone');
-    require(merged.serf.time >= decoded.serf.time, 'the clock does not go back');
-    const kind = `${said.length} ${counts.length > 0} ${left.length} ${decoded.weft !== undefined}`;
-    return { kind, detail: json({ decoded, said, counts, left, merged }) };
+    require(typeof merged === 'object', 'the resulting state can be decoded');
+    require(merged.serf.statusTimes.size === 3, 'the state lists only known members');
+    require(merged.serf.time >= decoded.serf.time, 'the Lamport clock never decreases');
+    const kind = `${broadcasts.length} ${counts.length > 0} ${left.length} ${decoded.weft !== undefined}`;
+    return { kind, detail: json({ decoded, broadcasts, counts, left, merged }) };
   },
 };
 
@@ -155,10 +159,11 @@ export const tags: FuzzTarget = {
   run(input) {
     const decoded = decodeTags(input);
     const isWeft = isWeftMeta(input);
-    // What begins as weft nodes write it is taken for one of them, however it goes on.
+    // Metadata that starts with weft's role tag identifies a weft node, even if the rest is
+    // malformed.
     const begins = input[0] === 0xff && json(input.subarray(2, 12)) === json(WEFT_ROLE);
-    const says = decoded.get('role') === 'weft';
-    require(isWeft === (begins || says), 'a weft node is one that says so');
+    const hasRole = decoded.get('role') === 'weft';
+    require(isWeft === (begins || hasRole), 'the role tag identifies a weft node');
     return { kind: `${decoded.size} ${isWeft}`, detail: json([decoded, isWeft]) };
   },
 };

@@ -1,4 +1,4 @@
-// What people and their programs write: command lines, requests, and the logs of tasks.
+// Fuzz targets for text input: flag values, API request bodies, task logs and process files.
 
 import { publishedPorts } from '../../../src/cli/publish-flags.ts';
 import { LogDemultiplexer, LogFrameError, parseLogLine } from '../../../src/cli/service-logs.ts';
@@ -14,7 +14,10 @@ import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
 import { parseExitFile, parseProcessFile } from '../../../src/runtime/supervisor.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require, textOf } from '../target.ts';
 
-/** Names of errors that a reader of texts may refuse with: their messages are for people. */
+/**
+ * Names of the error classes with which a parser may reject input. These errors have user-facing
+ * messages.
+ */
 const REFUSALS: ReadonlySet<string> = new Set([
   'CliError',
   'InvalidArgumentError',
@@ -22,7 +25,10 @@ const REFUSALS: ReadonlySet<string> = new Set([
   'RangeError',
 ]);
 
-/** What `parse` made of the text, or why it refused. Any other error is a failure of the target. */
+/**
+ * Returns the parsed value or the reason for a rejection. Rethrows any error that is not a regular
+ * rejection.
+ */
 function attempt(parse: () => unknown): Outcome {
   try {
     const value = JSON.stringify(parse()) ?? 'nothing';
@@ -56,7 +62,7 @@ const PARSERS: Readonly<Record<string, (text: string) => unknown>> = {
   publishedPorts,
 };
 
-/** Every value that a flag or a field may have, tried with every parser. */
+/** Target that passes one text to the parser of each type of flag value. */
 export const flags: FuzzTarget = {
   name: 'values',
   isCopied: true,
@@ -147,8 +153,7 @@ export const logFrames: FuzzTarget = {
   ],
   run(input) {
     const whole = demultiplexed(input, input.length);
-    require(whole ===
-      demultiplexed(input, 3), 'how the stream is cut makes no difference to the frames');
+    require(whole === demultiplexed(input, 3), 'the frames do not depend on the chunk size');
     return { kind: whole.slice(0, 6).replaceAll(/[^a-z]/g, ''), detail: whole };
   },
 };
@@ -164,14 +169,17 @@ function demultiplexed(input: Uint8Array, chunkBytes: number): string {
     }
     reader.end();
   } catch (error) {
-    // What came before a bad frame in the same chunk is not shown; that depends on the chunks.
+    // Discard the earlier frames, because the number delivered before a bad frame depends on the
+    // chunk size.
     if (error instanceof LogFrameError) return 'bad';
     throw error;
   }
   return `good ${JSON.stringify(frames)}`;
 }
 
-/** Small files that a crash may have cut short, and what the kernel shows. */
+/**
+ * Target for the parsers of /proc files and of a task's process files, which a crash may truncate.
+ */
 export const files: FuzzTarget = {
   name: 'process-files',
   isCopied: true,

@@ -1,4 +1,4 @@
-// What stands around the messages of other nodes: compression, encryption, labels.
+// Fuzz targets for the outer layers of gossip messages: compression, encryption and labels.
 
 import { compress } from '../../../src/gossip/compression.ts';
 import { encodeEndpointPayload } from '../../../src/gossip/endpoint-encoder.ts';
@@ -12,11 +12,11 @@ import { NodeGossipCipher } from '../../../src/io/gossip-cipher.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require } from '../target.ts';
 import { DICTIONARY, json, MESSAGES, PEER, packet, requireBounded } from './gossip.ts';
 
-/** Most that a reader of a stream may keep, per byte that it was given. */
+/** Maximum number of bytes that a stream reader may buffer per input byte. */
 const KEPT_PER_BYTE_MAX = 8;
 const LZW_BYTES_MAX = 8_192;
 
-/** What memberlist compresses with. */
+/** Target for LZW, which is memberlist's compression format. */
 export const lzw: FuzzTarget = {
   name: 'lzw',
   bytesMax: 1_024,
@@ -27,25 +27,28 @@ export const lzw: FuzzTarget = {
     return [...texts, counting, new Uint8Array(6_000)].map((bytes) => packed(bytes));
   },
   run(input) {
-    // As a text to be compressed, and as what may be a compressed one.
+    // Use the input first as data to compress, then as compressed data.
     const there = packed(input);
-    require(lzwCompress(input, there.length - 1) === undefined, 'a bound is kept');
+    require(lzwCompress(input, there.length - 1) ===
+      undefined, 'compression respects the size limit');
     const back = lzwDecompress(there, input.length);
-    require(typeof back !== 'string' && Buffer.compare(back, input) === 0, 'it comes back');
+    require(typeof back !== 'string' &&
+      Buffer.compare(back, input) === 0, 'decompression restores the input');
     const output = lzwDecompress(input, LZW_BYTES_MAX);
     if (typeof output === 'string') return { kind: output, detail: output };
-    require(output.length <= LZW_BYTES_MAX, 'no more comes out than is allowed');
-    require(output.buffer.byteLength <= LZW_BYTES_MAX, 'nor is kept');
+    require(output.length <= LZW_BYTES_MAX, 'the output is within the size limit');
+    require(output.buffer.byteLength <=
+      LZW_BYTES_MAX, 'the output buffer is within the size limit');
     const again = lzwDecompress(packed(output), LZW_BYTES_MAX);
     require(typeof again !== 'string' &&
-      Buffer.compare(again, output) === 0, 'what was read is written so that it reads the same');
+      Buffer.compare(again, output) === 0, 'the value survives a round trip');
     return { kind: `bytes ${Math.min(output.length, 3)}`, detail: hexOf(output) };
   },
 };
 
 function packed(bytes: Uint8Array): Uint8Array {
   const output = lzwCompress(bytes);
-  require(output !== undefined, 'without a bound there is an output');
+  require(output !== undefined, 'compression without a limit succeeds');
   return output;
 }
 
@@ -57,7 +60,7 @@ const FIXED_KEY = new Uint8Array(16).fill(7);
 const FIXED_RANDOM = { next: () => 0.5, bytes: (length: number) => new Uint8Array(length) };
 const FIXED_CIPHER = new NodeGossipCipher();
 
-/** A wire with a fixed key and nonce: what it seals is the same each time. */
+/** Creates a `Wire` with a fixed key and nonce, so that its ciphertext is deterministic. */
 function keyedWire(label: string, strict: boolean): Wire {
   const wire = new Wire(
     { random: FIXED_RANDOM, cipher: FIXED_CIPHER },
@@ -67,16 +70,22 @@ function keyedWire(label: string, strict: boolean): Wire {
   return wire;
 }
 
-/** Seals an input whose first byte is the version, so that mutations get behind encryption, too. */
+/**
+ * Encrypts the input with a valid key, so that mutations reach the code after decryption. The first
+ * input byte selects the encryption version.
+ */
 function resealed(input: Uint8Array, data: Uint8Array): Uint8Array {
   const version = (input[0] ?? 0) & 1 ? 1 : 0;
   const nonce = new Uint8Array(12);
-  // Not padded here: version 0 then ends in whatever the input ends in.
+  // Add no padding, so that version 0 interprets the last bytes of the input as padding.
   const body = FIXED_CIPHER.seal(FIXED_KEY, nonce, input.subarray(1), data);
   return Uint8Array.of(version, ...nonce, ...body);
 }
 
-/** Packets as they are, with a label, and with the input as what was encrypted. */
+/**
+ * Target for gossip packets. The input serves as a raw packet with and without a label, and as the
+ * plaintext of an encrypted packet.
+ */
 export const sealedPacket: FuzzTarget = {
   name: 'gossip-sealed-packet',
   bytesMax: 1_400,
@@ -109,15 +118,17 @@ export const sealedPacket: FuzzTarget = {
     for (const message of last?.messages ?? []) {
       const wire = keyedWire('x', true);
       const again = wire.openPacket(wire.sealPacket([encodeMessage(message)], true));
-      require(json(again.messages) ===
-        json([message]), 'what was read is written so that it reads the same');
+      require(json(again.messages) === json([message]), 'the value survives a round trip');
     }
     const kinds = outcomes.map(({ messages, drops }) => drops[0] ?? messages[0]?.kind);
     return { kind: kinds.join(), detail: json(outcomes) };
   },
 };
 
-/** Streams: plain, with a label and a key, and with the input as what was encrypted. */
+/**
+ * Target for gossip streams. The input serves as a raw stream for plain and encrypting readers, and
+ * as the plaintext of an encrypted stream.
+ */
 export const stream: FuzzTarget = {
   name: 'gossip-stream',
   bytesMax: 2_048,
@@ -144,7 +155,7 @@ export const stream: FuzzTarget = {
     ];
   },
   run(input) {
-    const sealedBytes = 29 + Math.max(0, input.length - 1); // its first byte is the version
+    const sealedBytes = 29 + Math.max(0, input.length - 1); // The first input byte is the version.
     const header = Uint8Array.of(10, 0, 0, sealedBytes >> 8, sealedBytes & 255);
     const sealed = Uint8Array.of(
       ...[244, 1, 0x78, ...header],
@@ -164,7 +175,7 @@ export const stream: FuzzTarget = {
 function readInTwoWays(input: Uint8Array, make: () => StreamReader): Outcome {
   const whole = read(input, input.length, make());
   const cut = read(input, 1 + (input.length >> 2), make());
-  require(whole.detail === cut.detail, 'how the stream is cut makes no difference');
+  require(whole.detail === cut.detail, 'the result does not depend on the chunk size');
   return whole;
 }
 
@@ -175,7 +186,8 @@ function read(input: Uint8Array, chunkBytes: number, reader: StreamReader): Outc
     if (result.kind === 'message') {
       return { kind: result.message.kind, detail: json(result.message) };
     }
-    require(reader.size <= input.length * KEPT_PER_BYTE_MAX, 'a reader keeps what it was given');
+    require(reader.size <=
+      input.length * KEPT_PER_BYTE_MAX, 'the buffer of the reader is bounded by the input size');
   }
   return { kind: 'more', detail: '' };
 }
