@@ -158,7 +158,7 @@ test('the CLI shows packets, flows and peer counters', {
       for (const run of Object.values(runs)) await run.started();
       t.match(
         await manager.refused('capture', 'app'),
-        'Cannot start a capture: 4 run on this node already',
+        'Cannot start a capture: 4 captures are already running on this node',
       );
       await Promise.all([ping(here, there), ping(on(other, manager), on(other, worker))]);
       const atTask = shortName('app', here);

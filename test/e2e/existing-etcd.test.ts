@@ -67,6 +67,6 @@ test('two clusters share an external etcd', {
     await manager.stop();
     await manager.start();
     t.same(await manager.api.json('GET', '/networks'), before, 'also after a restart');
-    t.match((await manager.weft('store', 'status')).stdout, /etcd that others run/);
+    t.match((await manager.weft('store', 'status')).stdout, /external etcd/);
   });
 });

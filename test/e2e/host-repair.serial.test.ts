@@ -122,7 +122,7 @@ async function reportsClosedInterface(t: Test, lab: Lab, agent: LabAgent): Promi
   const setting = 'net/ipv4/conf/eth0/forwarding';
   t.notMatch(await status(), /Problems/);
   await run(lab, agent, `sysctl -qw ${setting}=0`);
-  const problem = `Clients reach no published port by eth0, where forwarding is off: sysctl -w ${setting}=1`;
+  const problem = `Clients cannot reach published ports through eth0, where forwarding is off: sysctl -w ${setting}=1`;
   t.match(await status(), problem);
   await run(lab, agent, `sysctl -w ${setting}=1`);
   t.notMatch(await status(), /Problems/);

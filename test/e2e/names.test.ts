@@ -198,16 +198,16 @@ test('every service, task and node has a name on every node', {
       t.same(await fromHost(agent, 'www.example'), ['198.51.100.7']);
     }
     const { stdout } = await second.weft('dns', 'web', '--network', 'backend');
-    t.match(stdout, `web A: NOERROR (network backend asks ${gatewayOf('backend')}:53)`);
+    t.match(stdout, `web A: NOERROR (network backend queries ${gatewayOf('backend')}:53)`);
     t.match(stdout, new RegExp(`A +${vip} +backend +service web\n`));
     t.match(
       (await second.weft('dns', web[0]?.address ?? '')).stdout,
       `web.1.${web[0]?.id}.backend.weft`,
     );
-    t.match((await second.weft('dns')).stdout, 'by asking 127.0.0.89:53');
+    t.match((await second.weft('dns')).stdout, 'with the DNS server at 127.0.0.89:53');
     t.match(
       await second.refused('dns', 'web', '--network', 'none'),
-      'this node knows none of that name',
+      'this node does not know it, or serves no DNS on it',
     );
   });
 

@@ -76,7 +76,7 @@ test('services, DNS and published ports keep working without a manager', {
   lab.setLink(manager.host, false);
   t.match(
     (await first.weft('status')).stdout,
-    'disconnected: tasks and networks go on as they are',
+    'disconnected: tasks and networks keep running unchanged',
   );
   t.match(await first.refused('service', 'ls'), 'This node is not a swarm manager');
   await allAnswer(SECONDS / 3, [first, second, lost]);

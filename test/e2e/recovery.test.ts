@@ -111,7 +111,7 @@ test('a cluster recovered with --force-new-cluster replaces the old cluster', {
   );
   t.match(said, /this manager has stopped: the cluster was forced on host1/);
   t.match(said, /"backup":"[^"]+-outdated-[^"]+"/, 'the old state is saved in a backup');
-  t.match(said, /tasks end that the cluster does not have/);
+  t.match(said, /stopping tasks that the recovered cluster lacks/);
   t.match(
     await majority.shows(/Lost changes/, 'status'),
     /Cluster: +forced on host1.*Lost changes: +services: given-up.*weft init --force-new-cluster --restore /s,
@@ -205,7 +205,11 @@ test('nodes return to a restored cluster with their tasks', {
 
   await restored.weft('node', 'rm', 'host1');
   await manager.start();
-  t.match(await manager.shows(/Cluster\n none/, 'status'), /weft init/, 'a removed manager leaves');
+  t.match(
+    await manager.shows(/Cluster\n This node is in no cluster/, 'status'),
+    /weft init/,
+    'a removed manager leaves',
+  );
   t.match(manager.log, /-outdated-/, 'the removed manager saves its state in a backup');
   const nodes = await restored.list('node', 'ls');
   t.same(

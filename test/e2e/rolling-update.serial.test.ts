@@ -51,7 +51,7 @@ function succeeds(
 }
 
 /** Pattern of log lines about tasks that were stopped before they were drained. */
-const UNDRAINED = /nodes did not confirm|stopped in use/;
+const UNDRAINED = /nodes did not confirm|stopping a task that still has open connections/;
 
 function comment(t: Test, { agents }: Cluster): void {
   for (const { log, host } of agents) {
