@@ -18,30 +18,35 @@ import {
   socketAddress,
 } from '../linux/udp-socket.ts';
 
-/** Datagrams that one call brings at most. */
+/** Maximum number of datagrams that one recvmmsg(2) call receives. */
 const RECEIVED_MAX = 64;
-/** Longest query that is read as a whole: with all options of EDNS that are in use none has half of it. */
+/**
+ * Maximum size of a query that is read in full. Real queries need less than half, even with all
+ * EDNS options in use.
+ */
 const QUERY_BYTES_MAX = 2_048;
 const NAME_STRIDE = 32;
-/** Places of datagrams, and among them the first, for one that somebody else received. */
+/** Number of datagram slots. Slot 0 is reserved for the datagram that Node received. */
 const PLACES = 1 + RECEIVED_MAX;
-/** What a datagram takes: two messages with a piece of memory each, and the client's name. */
+/**
+ * Size of one slot: the client's `sockaddr`, and an `mmsghdr`, `iovec` and buffer for each
+ * direction.
+ */
 const PLACE_BYTES =
   2 * (MMSGHDR_BYTES + IOVEC_BYTES) + NAME_STRIDE + QUERY_BYTES_MAX + UDP_BYTES_MAX;
 
 /**
- * Datagrams that one call brought (recvmmsg(2)), and their answers, which leave by one call (sendmmsg(2)). Each
- * has a place, until the next {@link DatagramBatch.receive}.
- *
- * BOUNDED by {@link RECEIVED_MAX} datagrams, and one that was received otherwise.
+ * Batch of DNS queries from one recvmmsg(2) call, and their responses for one sendmmsg(2) call.
+ * Each query occupies a slot until the next {@link DatagramBatch.receive}.
+ *  BOUNDED by {@link RECEIVED_MAX} datagrams, plus the datagram that Node received.
  */
 export class DatagramBatch {
   readonly #clients = new ClientNames();
-  /** Too large for V8's heap, where it would be moved: its address stays. */
+  /** Memory of all slots. The array is too large for V8's heap, so its address never changes. */
   readonly #memory = new Uint8Array(PLACES * PLACE_BYTES);
   readonly #view = new DataView(this.#memory.buffer);
   readonly #base = addressOf(this.#memory);
-  // Where each kind of thing begins.
+  // Offsets of the regions in `#memory`.
   readonly #received = 0;
   readonly #sent: number = this.#received + PLACES * MMSGHDR_BYTES;
   readonly #vectors: number = this.#sent + PLACES * MMSGHDR_BYTES;
@@ -49,7 +54,7 @@ export class DatagramBatch {
   readonly #queries: number = this.#names + PLACES * NAME_STRIDE;
   readonly #answers: number = this.#queries + PLACES * QUERY_BYTES_MAX;
   #isIpv6 = false;
-  /** Answers that wait. */
+  /** Number of responses queued for the next flush. */
   #waiting = 0;
 
   constructor() {
@@ -63,51 +68,54 @@ export class DatagramBatch {
     }
   }
 
-  /** Takes one over that was received otherwise: it has place 0. */
+  /** Starts a batch, and stores in slot 0 the sender of the datagram that Node received. */
   begin(address: string, port: number, isIpv6: boolean): void {
     this.#isIpv6 = isIpv6;
     this.#memory.set(this.#clients.name(address), this.#nameAt(0));
     this.#view.setUint16(this.#nameAt(0) + 2, port);
   }
 
-  /** Receives what there is. @returns how many datagrams: their places are from 1 to it */
+  /** Receives pending datagrams into slots 1 and up, without blocking. Returns their number. */
   receive(fd: number, isIpv6: boolean): number {
     this.#isIpv6 = isIpv6;
     const messages = this.#base + this.#receivedAt(1);
     const count = Math.max(0, recvmmsg(fd, messages, RECEIVED_MAX, MSG_DONTWAIT, 0));
-    for (let place = 1; place <= count; place += 1) this.#allowName(place); // for the next time
+    for (let place = 1; place <= count; place += 1) this.#allowName(place); // Prepares the slots for the next call.
     return count;
   }
 
-  /** The bytes of one that was received, as long as it has its place; of one that is too long no more than its header. */
+  /**
+   * Returns the query in a slot, valid until the slot is reused. Returns only the DNS header of an
+   * oversized query.
+   */
   query(place: number): Uint8Array {
     const message = this.#receivedAt(place);
     const isCut = (this.#view.getUint32(message + MSG_FLAGS, true) & MSG_TRUNC) !== 0;
     const length = isCut ? HEADER_BYTES : this.#view.getUint32(message + MSGHDR_BYTES, true);
     const start = this.#queries + place * QUERY_BYTES_MAX;
-    return new Uint8Array(this.#memory.buffer, start, length); // subarray() takes ten times as long
+    return new Uint8Array(this.#memory.buffer, start, length); // subarray() is ten times slower.
   }
 
-  /** The address that it came from, without a zone. */
+  /** Returns the source address of the datagram in a slot, without an IPv6 zone. */
   address(place: number): string {
     return this.#clients.text(this.#view, this.#nameAt(place), this.#isIpv6);
   }
 
-  /** The port that it came from. */
+  /** Returns the source port of the datagram in a slot. */
   port(place: number): number {
     return this.#view.getUint16(this.#nameAt(place) + 2);
   }
 
-  /** A copy of the `sockaddr` that it came from. */
+  /** Returns a copy of the source `sockaddr` of the datagram in a slot. */
   name(place: number): Uint8Array {
     const start = this.#nameAt(place);
     return this.#memory.slice(start, start + nameBytes(this.#isIpv6));
   }
 
   /**
-   * Lets an answer wait for {@link DatagramBatch.flush}. One for each place at most.
+   * Queues a response for {@link DatagramBatch.flush}. Call at most once per slot.
    *
-   * @param bytes - No more than {@link UDP_BYTES_MAX}; they are copied.
+   * @param bytes - Response of at most {@link UDP_BYTES_MAX} bytes. The method copies the bytes.
    */
   answer(place: number, bytes: Uint8Array): void {
     const index = this.#waiting++;
@@ -118,7 +126,7 @@ export class DatagramBatch {
     this.#memory.set(bytes, this.#answers + index * UDP_BYTES_MAX);
   }
 
-  /** Sends what waits. @returns how many answers the kernel did not take */
+  /** Sends the queued responses. Returns the number of responses that the kernel rejected. */
   flush(fd: number): number {
     const count = this.#waiting;
     this.#waiting = 0;
@@ -128,19 +136,19 @@ export class DatagramBatch {
       const sent = sendmmsg(fd, messages, count - next, MSG_DONTWAIT);
       if (sent > 0) next += sent;
       else if (errno() !== EINTR) {
-        next += 1; // the one that it is about
+        next += 1; // Skips the response that failed.
         unsent += 1;
       }
     }
     return unsent;
   }
 
-  /** Says how long a name may be that is received: the kernel has written how long one was. */
+  /** Resets `msg_namelen` to the buffer size. The kernel overwrites the field on each receive. */
   #allowName(place: number): void {
     this.#view.setUint32(this.#receivedAt(place) + MSG_NAME_LENGTH, NAME_STRIDE, true);
   }
 
-  /** What never changes in a message. */
+  /** Initializes the constant fields of an `mmsghdr` and its `iovec`. */
   #prepare(message: number, vector: number, bytes: number, length: number): void {
     this.#setPointer(this.#vectorAt(vector), bytes);
     this.#view.setUint32(this.#vectorAt(vector) + 8, length, true);
@@ -171,21 +179,20 @@ export class DatagramBatch {
   }
 }
 
-/** Clients that are remembered: when they are more, all are forgotten. */
+/** Maximum number of cached client addresses. A full cache is cleared. */
 const CLIENTS_MAX = 4_096;
 
 /**
- * The addresses of who asks, as texts and as the kernel has them (`struct sockaddr`). Those of IPv6 are costly
- * to translate, and few ask often: so translations are remembered.
- *
- * BOUNDED by {@link CLIENTS_MAX} each way.
+ * Cached conversion of client addresses between text and `struct sockaddr`. IPv6 conversions are
+ * expensive, and few clients send most queries.
+ *  BOUNDED by {@link CLIENTS_MAX} in each direction.
  */
 export class ClientNames {
-  /** By the words of the address. */
+  /** Text of IPv6 addresses, keyed by the four 32-bit words of the address. */
   readonly #texts = new Map<string, string>();
   readonly #names = new Map<string, Uint8Array>();
 
-  /** The text of the address in the `sockaddr` at `offset`. A zone is not in it. */
+  /** Formats the address in the `sockaddr` at `offset`, without an IPv6 zone. */
   text(view: DataView, offset: number, isIpv6: boolean): string {
     if (!isIpv6) return formatIpv4(view.getUint32(offset + 4));
     const word = (index: number): number => view.getInt32(offset + 8 + 4 * index);
@@ -195,23 +202,26 @@ export class ClientNames {
   }
 
   /**
-   * The `sockaddr` of an address, without a port. Not to be changed.
+   * Returns the `sockaddr` of an address, with port 0. Callers must not modify the result.
    *
-   * @param address - As Node writes it: with a zone where it has one.
+   * @param address - Address in Node's format, which includes the zone of a link-local address.
    */
   name(address: string): Uint8Array {
-    // Interfaces come and go: which one a zone is, is looked up each time.
+    // Addresses with a zone bypass the cache, because interface indexes can change.
     if (address.includes('%')) return scopedName(address);
     return remembered(this.#names, address, () => socketAddress(parseIp(address), 0));
   }
 }
 
-/** Length of the `sockaddr` of a family. */
+/** Returns the size of `sockaddr_in6` or `sockaddr_in`. */
 export function nameBytes(isIpv6: boolean): number {
   return isIpv6 ? SOCKADDR_IN6_BYTES : SOCKADDR_IN_BYTES;
 }
 
-/** Of an address of one link, as `fe80::1%eth0`: the number of its interface is in its last word. */
+/**
+ * Builds the `sockaddr_in6` of a link-local address such as `fe80::1%eth0`, including
+ * `sin6_scope_id`.
+ */
 function scopedName(address: string): Uint8Array {
   const [text = '', zone = ''] = address.split('%');
   const name = socketAddress(parseIp(text), 0);

@@ -4,21 +4,21 @@ import { type Message, type Question, readMessage } from '../../dns/message-read
 import { MessageWriter } from '../../dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX } from '../../dns/protocol.ts';
 
-/** A server that has said nothing by then does not: it gives up on others itself before. */
+/** Timeout for a response. The server's own timeout for upstream resolvers is shorter. */
 const PATIENCE_MS = 6_000;
-/** Before each message over TCP there is its length (RFC 1035 section 4.2.2). */
+/** Size of the length prefix of a DNS message over TCP (RFC 1035 section 4.2.2). */
 const LENGTH_BYTES = 2;
 
-/** An answer, and the bytes that its records are in. */
+/** Parsed DNS response, with the raw bytes that contain its records. */
 export interface Asked {
   readonly message: Message;
   readonly bytes: Uint8Array;
 }
 
 /**
- * Asks a server one question, over TCP: the answer is whole.
+ * Sends one query to a DNS server. Uses TCP so that the response is never truncated.
  *
- * @throws {Error} if it does not answer, or not to this question
+ * @throws {Error} if the server does not respond, or the response does not match the query
  */
 export async function askServer(
   server: { readonly address: Ip; readonly port: number },

@@ -4,41 +4,47 @@ import type { Scope } from '../../dns/zones.ts';
 import type { EngineResolver } from './engine-resolvers.ts';
 import type { ResolvConfPaths } from './host-resolvers.ts';
 
-/** How names that are none of ours are dealt with. */
+/** Settings for forwarding queries for names that weft does not serve. */
 export interface ForwardOptions {
-  /** Whom to ask; undefined: the servers of the host's `resolv.conf`, followed as it changes. */
+  /**
+   * Upstream resolvers. If undefined, the server uses the host's `resolv.conf` and tracks its
+   * changes.
+   */
   readonly upstreams?: readonly UpstreamAddress[];
-  /** Whether names of one label are forwarded, as Docker's resolver does. */
+  /** True if queries for single-label names are forwarded, as Docker's resolver does. */
   readonly forwardsSingleLabels: boolean;
 }
 
-/** What the server's thread starts with. */
+/** Startup data of the DNS thread. */
 export interface DnsWorkerData {
   readonly counters: SharedArrayBuffer;
   readonly resolvConfPaths: ResolvConfPaths;
 }
 
-/** What the server's thread is told, in this order. */
+/** Command to the DNS thread. The thread applies commands in the order they were sent. */
 export type DnsCommand =
   | ZoneChange
   | { readonly kind: 'forward'; readonly options: ForwardOptions }
-  /** Docker's embedded DNS server in the container at an address; none removes it. */
+  /**
+   * Command that sets Docker's embedded DNS server for the container at `client`. An absent
+   * `resolver` removes the entry.
+   */
   | { readonly kind: 'engine'; readonly client: string; readonly resolver?: EngineResolver }
   | {
       readonly kind: 'listen';
-      /** By which it is closed. */
+      /** ID of the listener, used by `rescope` and `unlisten`. */
       readonly id: number;
       readonly address: string;
       readonly port: number;
       readonly scope: Scope;
-      /** Bound sockets, which are the thread's from now on. */
+      /** Bound sockets. Ownership passes to the DNS thread. */
       readonly udpFd: number;
       readonly tcpFd: number;
     }
   | { readonly kind: 'rescope'; readonly id: number; readonly scope: Scope }
   | { readonly kind: 'unlisten'; readonly id: number };
 
-/** What the server's thread tells. */
+/** Log entry that the DNS thread sends to the control thread. */
 export interface DnsEvent {
   readonly level: 'info' | 'warn';
   readonly fields: Readonly<Record<string, unknown>>;

@@ -1,6 +1,6 @@
-/** What the server counts, each since its start. */
+/** Names of the DNS server's counters. Each counter starts at zero when the server starts. */
 export const DNS_COUNTERS = [
-  // Queries that came, and what was asked for: the types of records.
+  // Received queries, by transport and by record type.
   'queries_udp',
   'queries_tcp',
   'asked_a',
@@ -8,7 +8,7 @@ export const DNS_COUNTERS = [
   'asked_ptr',
   'asked_srv',
   'asked_other',
-  // Answers, by their result.
+  // Responses, by RCODE.
   'answered_noerror',
   'answered_formerr',
   'answered_servfail',
@@ -16,16 +16,16 @@ export const DNS_COUNTERS = [
   'answered_notimp',
   'answered_refused',
   'answered_other',
-  // Of the answers: what this node knew itself.
+  // Responses built from this node's own zones. The counters above include these responses.
   'answered_locally',
-  // Messages that got no answer, by the reason.
+  // Messages that received no response, by reason.
   'dropped_short',
   'dropped_response',
   'dropped_reflection',
   'dropped_unsent',
   'connections_refused',
   'socket_errors',
-  // Forwarding.
+  // Forwarding to upstream resolvers.
   'forwarded',
   'forward_shared',
   'forward_refused_full',
@@ -43,14 +43,13 @@ export const DNS_COUNTERS = [
   'upstream_loops',
 ] as const;
 
-/** Name of a counter. */
 export type DnsCounter = (typeof DNS_COUNTERS)[number];
 
 const INDEX = new Map<DnsCounter, number>(DNS_COUNTERS.map((name, index) => [name, index]));
 
-/** Counters in memory that the server's thread writes and others read. */
+/** Counters in shared memory. The DNS thread writes them, and other threads read them. */
 export class DnsCounters {
-  /** For the other thread. */
+  /** Shared memory of the counters, to pass to another thread. */
   readonly memory: SharedArrayBuffer;
   readonly #values: Float64Array;
 
@@ -59,18 +58,18 @@ export class DnsCounters {
     this.#values = new Float64Array(memory);
   }
 
-  /** Counts. Only the server's thread does. */
+  /** Increments a counter. Only the DNS thread may call this method. */
   add(name: DnsCounter, count = 1): void {
     const index = INDEX.get(name) ?? 0;
     this.#values[index] = (this.#values[index] ?? 0) + count;
   }
 
-  /** Sets what is no sum but a size. */
+  /** Sets a gauge, such as the cache size. */
   set(name: DnsCounter, value: number): void {
     this.#values[INDEX.get(name) ?? 0] = value;
   }
 
-  /** All of them. */
+  /** Returns the current values of all counters. */
   read(): Record<DnsCounter, number> {
     const entries = DNS_COUNTERS.map((name, index) => [name, this.#values[index] ?? 0]);
     return Object.fromEntries(entries) as Record<DnsCounter, number>;

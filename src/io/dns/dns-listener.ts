@@ -7,34 +7,34 @@ import { sendto } from '../linux/ffi.ts';
 import { MSG_DONTWAIT } from '../linux/udp-socket.ts';
 import type { DatagramBatch } from './datagram-batch.ts';
 
-/** How a message came, and how its answer goes. */
+/** Origin of a received DNS message, and the function that sends the response. */
 export interface Incoming {
   readonly transport: 'udp' | 'tcp';
   readonly scope: Scope;
   readonly address: string;
   readonly port: number;
   /**
-   * Sends the answer, or says that there is none. Called once, at any time; who is gone gets nothing. The bytes
-   * may be others afterwards.
+   * Sends the response, or none if `answer` is undefined. Call exactly once, immediately or later.
+   * A response to a disconnected client is dropped. The caller may reuse the bytes afterwards.
    */
   readonly reply: (answer: Uint8Array | undefined) => void;
 }
 
-/** Who takes what comes in. Must not throw. */
+/** Handler of a listener's messages and errors. Its methods must not throw. */
 export interface ListenerDelegate {
-  /** @param bytes - Others after the call. */
+  /** Handles one DNS message. `bytes` is valid only during the call. */
   message(bytes: Uint8Array, from: Incoming): void;
-  /** A datagram that could not be sent. */
+  /** Reports a datagram that could not be sent. */
   unsent(): void;
   refusedConnection(): void;
   failed(error: Error): void;
 }
 
 /**
- * Both sockets of one address: what comes in goes to the delegate.
- *
- * Node reads the first datagram of each burst, for it is Node that waits for them; those behind it are read
- * here, and all answers leave here, as Node takes longer for a datagram than its answer does.
+ * UDP and TCP sockets of one DNS address. The listener passes each message to its delegate.
+ *  Node polls the UDP socket, so Node reads the first datagram of each burst. The listener reads
+ *  the rest and sends all responses with direct system calls. Node's overhead per datagram exceeds
+ *  the time to build a response.
  */
 export class DnsListener {
   scope: Scope;
@@ -49,8 +49,8 @@ export class DnsListener {
   #isClosed = false;
 
   /**
-   * @param batch - That of the thread.
-   * @param sockets - Bound ones, which are the listener's from now on.
+   * @param batch - Batch buffer shared by all listeners of the thread.
+   * @param sockets - Bound sockets. Ownership passes to the listener.
    */
   constructor(
     scope: Scope,
@@ -76,7 +76,7 @@ export class DnsListener {
     this.#streams = new DnsStreams(sockets.tcpFd, () => this.scope, delegate);
   }
 
-  /** Frees the port, and ends all connections. */
+  /** Closes both sockets and all TCP connections. */
   close(): void {
     this.#isClosed = true;
     this.#udp.close();
@@ -97,7 +97,7 @@ export class DnsListener {
   #datagram(bytes: Uint8Array, place: number, address: string): void {
     const batch = this.#batch;
     let isAnswered = false;
-    /** Where the answer goes if it comes later, when others have the place. */
+    /** Client's `sockaddr`, saved for a response that is ready only after the slot is reused. */
     let later: Uint8Array | undefined;
     this.#delegate.message(bytes, {
       transport: 'udp',
@@ -115,38 +115,43 @@ export class DnsListener {
   }
 
   #send(answer: Uint8Array, name: Uint8Array): void {
-    if (this.#isClosed) return; // the descriptor may be another's by now
+    if (this.#isClosed) return; // The file descriptor may have been reused.
     const { length } = answer;
     const sent = sendto(this.#udpFd, answer, length, MSG_DONTWAIT, name, name.length);
     if (sent < 0) this.#delegate.unsent();
   }
 }
 
-/** Connections to one address, and of one client among them. Our own bounds. */
+/**
+ * Maximum number of TCP connections per listen address, in total and per client. No RFC sets these
+ * limits.
+ */
 const CONNECTIONS_MAX = 256;
 const CONNECTIONS_PER_CLIENT_MAX = 32;
-/** A connection without a whole query for so long is closed (RFC 7766 section 6.2.3: a few seconds). */
+/**
+ * Timeout for a connection without a complete query (RFC 7766 section 6.2.3 suggests a few
+ * seconds).
+ */
 const IDLE_MS = 10_000;
-/** Queries of a connection that have no answer yet. What comes behind them is not read meanwhile. */
+/** Maximum number of unanswered queries per connection. Reading pauses at this limit. */
 const PIPELINED_MAX = 64;
-/** Answers that a client has not read. What it asks behind them is not read meanwhile. */
+/** Maximum size of the responses that a client has not read. Reading pauses above this limit. */
 const UNREAD_BYTES_MAX = 256 * 1024;
 
 /**
- * DNS over TCP (RFC 1035 section 4.2.2, RFC 7766): queries on a connection are answered as the answers come,
- * in any order.
- *
- * BOUNDED by {@link CONNECTIONS_MAX}, each with one message that has not come whole.
+ * Server for DNS over TCP (RFC 1035 section 4.2.2, RFC 7766). Responses on a connection may be sent
+ * out of order.
+ *  BOUNDED by {@link CONNECTIONS_MAX} connections, each with one partial message.
  */
 export class DnsStreams {
   readonly #scope: () => Scope;
   readonly #delegate: ListenerDelegate;
   readonly #server: Server;
   readonly #connections = new Set<Socket>();
-  /** Connections by client. */
+  /** Number of open connections, keyed by client address. */
   readonly #clients = new Map<string, number>();
 
-  /** @param fd - A bound socket, which is the server's from now on. */
+  /** @param fd - Bound TCP socket. Ownership passes to the server. */
   constructor(fd: number, scope: () => Scope, delegate: ListenerDelegate) {
     this.#scope = scope;
     this.#delegate = delegate;
@@ -170,7 +175,7 @@ export class DnsStreams {
     }
     this.#connections.add(socket);
     this.#clients.set(client, ofClient + 1);
-    socket.on('error', () => {}); // 'close' follows
+    socket.on('error', () => {}); // A 'close' event follows.
     socket.on('close', () => {
       this.#connections.delete(socket);
       const left = (this.#clients.get(client) ?? 1) - 1;
@@ -190,7 +195,7 @@ export class DnsStreams {
     const isFull = (): boolean =>
       unanswered >= PIPELINED_MAX || socket.writableLength > UNREAD_BYTES_MAX;
     const advance = (): void => {
-      isAdvancing = true; // answers that come at once do not call it again
+      isAdvancing = true; // Stops synchronous replies from reentering advance().
       for (let message = isFull() ? undefined : frames.next(); message !== undefined; ) {
         unanswered += 1;
         idle.refresh();

@@ -11,26 +11,31 @@ import type { EngineResolver } from './engine-resolvers.ts';
 import { RESOLV_CONF_PATHS, type ResolvConfPaths } from './host-resolvers.ts';
 import { type DnsListen, type DnsListenState, ListenSet } from './listen-set.ts';
 
-/** A thread that has died starts again after so long. */
+/** Delay before a crashed DNS thread restarts. */
 const RESTART_MS = 1_000;
 
-/** What a {@link DnsServer} needs, and how it forwards. */
 export interface DnsServerOptions {
   readonly log: Log;
-  /** As Docker's resolver by default: the host's resolvers, names of one label too. */
+  /**
+   * Forwarding settings. The defaults match Docker: use the host's resolvers, and forward
+   * single-label names.
+   */
   readonly forward?: Partial<ForwardOptions>;
-  /** Where the host's resolvers are found. */
+  /** Paths of the files that list the host's resolvers. */
   readonly resolvConfPaths?: ResolvConfPaths;
-  /** Runs before the thread starts. Names that are set during the call are in place for the first query. */
+  /**
+   * Hook that runs before the DNS thread starts. Names set during the call are available to the
+   * first query.
+   */
   readonly beforeStart?: () => void;
 }
 
 /**
- * The DNS server of a node: it answers for what has a name on weft's networks, and asks others for the rest.
- * It runs on a thread of its own, so that neither the control thread nor the packet threads wait for it, nor
- * it for them. The thread starts at the first query or at {@link DnsServer.prepare}, and ends with the last address.
- *
- * What it is told it keeps, and answers from that for as long as it is told nothing else.
+ * DNS server of a node. It resolves names on weft's networks and forwards other queries to upstream
+ * resolvers. The server has its own thread, so it neither blocks nor waits for the control and
+ * packet threads. The thread starts at the first query or at {@link DnsServer.prepare}, and exits
+ * when no listen address remains.
+ *  The server keeps serving the last records that it received until they are replaced.
  */
 export class DnsServer {
   readonly #log: Log;
@@ -40,14 +45,17 @@ export class DnsServer {
   readonly #differ = new ZoneDiffer();
   readonly #listens: ListenSet;
   readonly #waiting = new WaitingSockets(() => this.prepare());
-  /** By the text of the address. BOUNDED by the askers that are told. */
+  /**
+   * Networks visible to each client, keyed by client address. BOUNDED by the clients passed to
+   * `setVisible`.
+   */
   readonly #askers = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
   /** Resolvers, keyed by the text of the container's address. BOUNDED by the containers of this host. */
   readonly #engineResolvers = new Map<string, EngineResolver>();
   #nodes: readonly ZoneNode[] = [];
   #forward: ForwardOptions;
   #worker: Worker | undefined;
-  /** What the thread is told when this turn of the event loop is over. */
+  /** Commands to send to the DNS thread in one message, at the end of this event loop turn. */
   #commands: DnsCommand[] = [];
   #isClosed = false;
 
@@ -60,14 +68,14 @@ export class DnsServer {
     this.#listens = new ListenSet(log, (command) => this.#tell(command));
   }
 
-  /** A server that listens nowhere yet, and costs nothing. */
+  /** Creates a server without sockets or a thread. */
   static start(options: DnsServerOptions): DnsServer {
     return new DnsServer(options);
   }
 
   /**
-   * Replaces all that is known of a network. Objects that are the same as last time are not looked at again:
-   * who keeps those of what did not change pays for what did. Names of services are unique on a network.
+   * Replaces all records of a network. The comparison skips objects that are identical to those of
+   * the last call, so reuse unchanged objects. Service names must be unique within a network.
    */
   setNetwork(network: ZoneNetwork): void {
     const changes = this.#differ.set(network);
@@ -78,17 +86,17 @@ export class DnsServer {
     for (const change of this.#differ.remove(id)) this.#tell(change);
   }
 
-  /** Replaces the nodes that have names. */
+  /** Replaces the list of nodes whose names the server resolves. */
   setNodes(nodes: readonly ZoneNode[]): void {
     this.#nodes = nodes;
     this.#tell({ kind: 'nodes', nodes });
   }
 
   /**
-   * Says which networks the one at `address` is on. Names of all are his to ask; without a word those of the
-   * network that he asks from.
+   * Sets the networks whose names the client at `address` may resolve. By default, a client
+   * resolves only names of the network that its query comes from.
    *
-   * @param networkIds - None takes it back.
+   * @param networkIds - Visible networks. An empty list restores the default.
    */
   setVisible(address: Ip, networkIds: readonly string[]): void {
     const asker = { kind: 'asker', address, networkIds } as const;
@@ -108,17 +116,18 @@ export class DnsServer {
     this.#tell({ kind: 'engine', client, ...(resolver === undefined ? {} : { resolver }) });
   }
 
-  /** Changes how names that are none of ours are dealt with. What is remembered of others' is forgotten. */
+  /** Replaces the forwarding settings and clears the cache of upstream responses. */
   setForward(forward: Partial<ForwardOptions>): void {
     this.#forward = { forwardsSingleLabels: true, ...forward };
     this.#tell({ kind: 'forward', options: this.#forward });
   }
 
   /**
-   * Listens on these addresses from now on, UDP and TCP, and on no others. An address need not be this host's
-   * yet. One that is taken keeps no other back: it is tried again, at least every 5 s.
+   * Replaces the set of listen addresses, for UDP and TCP. An address need not be assigned to this
+   * host yet. An address in use does not block the others, and is retried at least every 5 s.
    *
-   * @returns how it stands with each, in their order; later see {@link DnsServer.listening}
+   * @returns the state of each address, in the given order; {@link DnsServer.listening} returns
+   *   later states
    */
   listen(wanted: readonly DnsListen[]): readonly DnsListenState[] {
     this.#listens.set(wanted);
@@ -126,22 +135,25 @@ export class DnsServer {
     return this.#listens.states();
   }
 
-  /** Starts the thread, so that the first query need not wait for the start. Does nothing without an address. */
+  /**
+   * Starts the DNS thread early, so that the first query is not delayed. Does nothing without a
+   * listen address.
+   */
   prepare(): void {
     if (this.#worker === undefined && !this.#listens.isEmpty) this.#startWorker();
   }
 
-  /** How it stands with each address that was last given to {@link DnsServer.listen}. */
+  /** Returns the state of each address from the last call of {@link DnsServer.listen}. */
   listening(): readonly DnsListenState[] {
     return this.#listens.states();
   }
 
-  /** What was counted since the start. */
+  /** Returns the counter values since the server started. */
   counters(): Readonly<Record<DnsCounter, number>> {
     return this.#counters.read();
   }
 
-  /** Ends the thread and frees all ports. */
+  /** Stops the DNS thread and closes all sockets. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#listens.set([]);
@@ -174,7 +186,10 @@ export class DnsServer {
     for (const command of this.#waiting.handOver()) this.#tell(command);
   }
 
-  /** A thread that died by itself has closed its sockets: a new one gets new ones. */
+  /**
+   * Reopens the listen sockets after the DNS thread exits unexpectedly. The exit closed the old
+   * sockets.
+   */
   #ended(worker: Worker): void {
     if (this.#worker !== worker) return;
     this.#worker = undefined;
@@ -189,7 +204,7 @@ export class DnsServer {
     const worker = this.#worker;
     this.#worker = undefined;
     await worker?.terminate();
-    if (worker !== undefined) mallocTrim(0); // nobody else would ask for what it has left
+    if (worker !== undefined) mallocTrim(0); // Returns the thread's unused heap to the kernel.
   }
 
   #tell(command: DnsCommand): void {
@@ -211,7 +226,7 @@ type ListenCommand = Extract<DnsCommand, { readonly kind: 'listen' }>;
 
 interface Waiting {
   command: ListenCommand;
-  /** Functions that end the watch over the sockets. */
+  /** Functions that stop polling the sockets. */
   readonly cancels: readonly (() => void)[];
 }
 
@@ -221,12 +236,12 @@ export class WaitingSockets {
   /** Sockets by the id of their command. BOUNDED by the addresses to listen on. */
   readonly #waiting = new Map<number, Waiting>();
 
-  /** @param onQuery - Called when a datagram or a connection waits. */
+  /** @param onQuery - Called when a datagram or a connection is pending. */
   constructor(onQuery: () => void) {
     this.#onQuery = onQuery;
   }
 
-  /** Applies a command about sockets in place of the thread. Ignores other commands. */
+  /** Applies a socket command on behalf of the DNS thread. Ignores other commands. */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {
       const cancels = [command.udpFd, command.tcpFd].map((fd) => onceReadable(fd, this.#onQuery));
@@ -243,7 +258,7 @@ export class WaitingSockets {
     }
   }
 
-  /** Gives up all sockets, and returns the commands that pass the sockets to a thread. */
+  /** Stops polling all sockets, and returns the commands that pass them to the DNS thread. */
   handOver(): readonly DnsCommand[] {
     return [...this.#waiting.values()].map((waiting) => this.#release(waiting));
   }

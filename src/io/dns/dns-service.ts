@@ -30,7 +30,6 @@ const ANSWERED: readonly (DnsCounter | undefined)[] = [
   'answered_refused',
 ];
 
-/** What a {@link DnsService} needs. */
 export interface DnsServiceDeps {
   readonly clock: Clock;
   readonly random: Random;
@@ -39,19 +38,19 @@ export interface DnsServiceDeps {
   readonly tell: (event: DnsEvent) => void;
 }
 
-/** How often questions that wait for others are looked at. */
+/** Interval between timeout checks of forwarded queries. */
 const TICK_MS = 50;
-/** Where DNS is served, unless somebody says otherwise. */
+/** Default DNS port. */
 const DNS_PORT = 53;
 
 type Reply = Incoming['reply'];
 
-/** The server itself, on its thread: sockets, names, and who is asked for others. */
+/** Part of the DNS server that runs on the DNS thread: listeners, zones and forwarding. */
 export class DnsService implements ListenerDelegate, UpstreamDelegate {
   readonly #deps: DnsServiceDeps;
   readonly #zones = new Zones();
   readonly #responder: Responder;
-  /** By the id of its command. BOUNDED by the addresses to listen on. */
+  /** Listeners, keyed by the ID of their `listen` command. BOUNDED by the listen addresses. */
   readonly #listeners = new Map<number, DnsListener>();
   readonly #forwarder: Forwarder<Reply>;
   readonly #upstreams = new UpstreamSockets(this);
@@ -71,7 +70,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     });
   }
 
-  /** Does what the other thread asks for. */
+  /** Applies a command from the control thread. */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {
       this.#listeners.set(command.id, new DnsListener(command.scope, this, this.#batch, command));
@@ -115,8 +114,9 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   }
 
   /**
-   * Asks Docker's embedded DNS server of a container. Names that weft knows, too, are weft's if the engine has none of
-   * them any more. An engine that refuses to ask others, as on internal networks, leaves that to weft.
+   * Forwards a query to the container's embedded Docker DNS server. If the engine no longer has a
+   * name that weft also serves, weft responds. If the engine refuses to forward, as on internal
+   * networks, weft forwards the query upstream.
    */
   #askEngine(query: Query, from: Incoming): void {
     this.#engines.ask(from.address, query, (answer) => {
@@ -145,7 +145,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     this.#perform(this.#forwarder.received(exchange, bytes, this.#deps.clock.nowMs()));
   }
 
-  /** An exchange with another server came to nothing. */
+  /** Handles a failed exchange with an upstream resolver. */
   exchangeFailed(exchange: number): void {
     this.#perform(this.#forwarder.failed(exchange, this.#deps.clock.nowMs()));
   }
@@ -178,7 +178,10 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     this.#setUpstreams();
   }
 
-  /** Those that are configured, but for ourselves. */
+  /**
+   * Passes the configured upstream resolvers to the forwarder, excluding this server's own
+   * addresses.
+   */
   #setUpstreams(): void {
     const ofHost = (): readonly UpstreamAddress[] =>
       (this.#hostResolvers?.read() ?? []).map((address) => ({ address, port: DNS_PORT }));

@@ -7,7 +7,8 @@ import type { DnsCommand, DnsEvent, DnsWorkerData } from './dns-commands.ts';
 import { DnsCounters } from './dns-counters.ts';
 import { DnsService } from './dns-service.ts';
 
-// Not those of system.ts, which brings the log with it: a third of the thread's memory.
+// This thread defines its own clock and random source. Importing system.ts would load the logger,
+// which takes a third of the thread's memory.
 const clock: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
 const random: Random = {
   next: () => Math.random(),
@@ -26,4 +27,4 @@ parentPort?.on('message', (commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
 });
 flushCompileCache();
-collectGarbageWhenIdle(() => {}); // what it was told of a large network is garbage for the most part
+collectGarbageWhenIdle(() => {}); // Updates of large networks leave much garbage.

@@ -7,17 +7,22 @@ import { openSocketIn } from '../linux/run-in-netns.ts';
 import { type UpstreamDelegate, UpstreamSockets } from './upstream-sockets.ts';
 
 const DNS_PORT = 53;
-/** Maximum number of questions that wait for answers, in all and for each container. */
+/** Maximum number of pending queries, in total and per container. */
 const QUESTIONS_MAX = 1_024;
 const QUESTIONS_PER_CONTAINER_MAX = 256;
-/** Timeout for an answer: glibc waits for 5 s, and Docker asks its next upstream server after 4 s. */
+/**
+ * Timeout for a response. glibc waits 5 s, and Docker tries its next upstream resolver after 4 s.
+ */
 const ANSWER_TIMEOUT_MS = 4_800;
 
 /** Docker's embedded DNS server in one container. */
 export interface EngineResolver {
   /** Path of the container's network namespace. */
   readonly netnsPath: string;
-  /** Names on the engine's own networks that the container is on: for these the engine's answer comes first. */
+  /**
+   * Names on the container's engine-managed networks. For these names, the engine's response takes
+   * precedence.
+   */
   readonly engineNames: readonly string[];
 }
 
@@ -39,18 +44,18 @@ interface Resolver {
 }
 
 /**
- * Asks Docker's embedded DNS servers for names that weft does not know. The engine answers by the networks of the
- * container, so each question leaves from the container's own network namespace.
- *
- * BOUNDED by {@link QUESTIONS_MAX} and the containers of this host.
+ * Client of Docker's embedded DNS servers, for names that weft does not serve. The engine's
+ * response depends on the container's networks, so each query leaves from the container's network
+ * namespace.
+ *  BOUNDED by {@link QUESTIONS_MAX} and the containers of this host.
  */
 export class EngineResolvers implements UpstreamDelegate {
   readonly #sockets = new UpstreamSockets(this);
-  /** Resolvers, keyed by the address from which the container asks weft. */
+  /** Resolvers, keyed by the source address of the container's queries to weft. */
   readonly #resolvers = new Map<string, Resolver>();
-  /** Open questions, keyed by the number of the exchange. */
+  /** Pending queries, keyed by exchange number. */
   readonly #questions = new Map<number, Question>();
-  /** Number of questions that wait, by the container's address. */
+  /** Number of pending queries, keyed by the container's address. */
   readonly #waiting = new Map<string, number>();
   #lastExchange = 0;
 
@@ -68,15 +73,16 @@ export class EngineResolvers implements UpstreamDelegate {
     return this.#resolvers.has(client);
   }
 
-  /** Reports whether a name is one on the engine's own networks that the client is on. */
+  /** Checks whether a name belongs to one of the client's engine-managed networks. */
   isEngineName(client: string, name: string): boolean {
     return this.#resolvers.get(client)?.engineNames.has(nameKey(name)) === true;
   }
 
   /**
-   * Asks the resolver of a container.
+   * Sends a query to the resolver of a container.
    *
-   * @param done - Called once, later: with the answer, or without one if the resolver is unreachable or too slow.
+   * @param done - Called once, asynchronously. Receives undefined if the resolver is unreachable or
+   *   times out.
    */
   ask(client: string, query: Query, done: Question['done']): void {
     const resolver = this.#resolvers.get(client);
@@ -105,7 +111,7 @@ export class EngineResolvers implements UpstreamDelegate {
     if (question === undefined) return;
     const { query, queryId, transport } = question;
     const answer = readUpstreamAnswer(bytes, queryId, query.question);
-    if (answer === undefined) return; // the right one may still come
+    if (answer === undefined) return; // The matching response may still arrive.
     if (answer.isTruncated && transport === 'udp') {
       this.#end(question);
       question.transport = 'tcp';

@@ -2,30 +2,38 @@ import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { hasOnlyStubs, parseResolvConf } from '../../dns/resolv-conf.ts';
 
-/** How often the files are looked at: they may be replaced, and be links to files of other folders. */
+/**
+ * Interval between reads of `resolv.conf`. Polling also detects replaced files and changed symlink
+ * targets.
+ */
 const LOOK_MS = 2_000;
 
-/** Where a host's resolvers are written down. */
+/** Paths of the files that list the host's resolvers. */
 export interface ResolvConfPaths {
   readonly host: string;
-  /** Where those are that stand behind systemd-resolved's stub, if that is all that `host` names. */
+  /**
+   * File with systemd-resolved's upstream resolvers. Used if `host` lists only the stub resolver.
+   */
   readonly behindStub: string;
 }
 
-/** Of a host with or without systemd. */
+/** Default paths, valid for hosts with and without systemd. */
 export const RESOLV_CONF_PATHS: ResolvConfPaths = {
   host: '/etc/resolv.conf',
   behindStub: '/run/systemd/resolve/resolv.conf',
 };
 
-/** The resolvers of this host, followed as its configuration changes. */
+/** List of this host's resolvers, which tracks changes of `resolv.conf`. */
 export class HostResolvers {
   readonly #paths: ResolvConfPaths;
   readonly #timer: NodeJS.Timeout;
-  /** What was read last. */
+  /** Addresses from the last {@link HostResolvers.read}, joined for comparison. */
   #known = '';
 
-  /** @param onChange - Called while {@link HostResolvers.read} gives something else than it did last. */
+  /**
+   * @param onChange - Called at each poll while the files differ from the last
+   *   {@link HostResolvers.read}.
+   */
   constructor(paths: ResolvConfPaths, onChange: () => void) {
     this.#paths = paths;
     this.#timer = setInterval(() => {
@@ -33,7 +41,7 @@ export class HostResolvers {
     }, LOOK_MS).unref();
   }
 
-  /** Their addresses; none if no file says any. */
+  /** Returns the resolvers' addresses. The list is empty if no file names a resolver. */
   read(): readonly string[] {
     const addresses = this.#addresses();
     this.#known = String(addresses);
@@ -56,6 +64,6 @@ function readResolvConf(path: string): ReturnType<typeof parseResolvConf> {
   try {
     return parseResolvConf(readFileSync(path, 'utf8'));
   } catch {
-    return parseResolvConf(''); // as if it were empty, as for the C library
+    return parseResolvConf(''); // libc also treats an unreadable file as empty.
   }
 }

@@ -31,37 +31,39 @@ import {
 } from '../linux/udp-socket.ts';
 import type { DnsCommand } from './dns-commands.ts';
 
-/** An address that was taken is tried again after so long, then after twice that, and so on. */
+/**
+ * Delay before the first retry of an address that cannot be bound. The delay doubles with each
+ * retry.
+ */
 const RETRY_MS = 100;
 const RETRY_MS_MAX = 5_000;
 
-/** An address to listen on, and for whom. */
+/** Listen address, with the scope of the clients that it serves. */
 export interface DnsListen {
   readonly address: Ip;
-  /** 0 lets the kernel choose. */
+  /** Port number. With 0, the kernel chooses a free port. */
   readonly port: number;
   readonly scope: Scope;
 }
 
-/** How it stands with an address. */
+/** Current state of a listen address. */
 export interface DnsListenState extends DnsListen {
-  /** Why it does not listen there; undefined if it does. */
+  /** Reason why the address could not be bound. Undefined while the server listens. */
   readonly failure: string | undefined;
 }
 
 interface Listen {
   readonly id: number;
   wanted: DnsListen;
-  /** The one that it has; undefined as long as it has none. */
+  /** Bound port. Undefined until the sockets are open. */
   port: number | undefined;
   failure: string | undefined;
 }
 
 /**
- * The addresses that the server listens on. Sockets are opened here, where it is known at once whether they
- * can be, and read on the server's thread.
- *
- * BOUNDED by what it is told.
+ * Listen addresses of the DNS server. The control thread opens the sockets, so bind errors are
+ * known immediately. The DNS thread reads from the sockets.
+ *  BOUNDED by the addresses passed to `set`.
  */
 export class ListenSet {
   readonly #log: Log;
@@ -71,7 +73,7 @@ export class ListenSet {
   #retry: NodeJS.Timeout | undefined;
   #retryMs = RETRY_MS;
 
-  /** @param tell - Tells the server's thread. */
+  /** @param send - Sends a command to the DNS thread. */
   constructor(log: Log, tell: (command: DnsCommand) => void) {
     this.#log = log;
     this.#tell = tell;
@@ -81,10 +83,12 @@ export class ListenSet {
     return this.#listens.length === 0;
   }
 
-  /** Opens what is new, closes what is not wanted any more. */
+  /**
+   * Opens sockets for new addresses and closes the sockets of addresses that are no longer listed.
+   */
   set(wanted: readonly DnsListen[]): void {
     const before = new Set(this.#listens);
-    // By the port that was wanted, and by that which the kernel chose.
+    // Existing entries, keyed by address with both the requested port and the bound port.
     const byAddress = new Map(
       this.#listens.flatMap((listen) => [
         [keyOf(listen.wanted), listen],
@@ -110,7 +114,7 @@ export class ListenSet {
     this.#open();
   }
 
-  /** Takes all sockets for closed. @returns what was wanted */
+  /** Drops all entries without closing their sockets. Returns the requested addresses. */
   forget(): readonly DnsListen[] {
     clearTimeout(this.#retry);
     const wanted = this.#listens.map((listen) => listen.wanted);
@@ -118,7 +122,7 @@ export class ListenSet {
     return wanted;
   }
 
-  /** How it stands with each, in the order in which they were wanted. */
+  /** Returns the state of each address, in the order passed to `set`. */
   states(): readonly DnsListenState[] {
     return this.#listens.map(({ wanted, port, failure }) => {
       return { ...wanted, port: port ?? wanted.port, failure };
@@ -163,24 +167,28 @@ function keyOf({ address, port }: DnsListen): string {
   return formatIpPort(address, port);
 }
 
-// asm-generic/socket.h, linux/in.h, linux/in6.h
+// Constants from asm-generic/socket.h, linux/in.h and linux/in6.h.
 const SOCK_STREAM = 1;
 const SO_REUSEADDR = 2;
 const IP_FREEBIND = 15;
 const IPV6_FREEBIND = 78;
 
 /**
- * Queries that wait while the thread is kept from its processor, and answers while an interface is: the kernel
- * doubles it for its own bookkeeping, so that 10,000 of them fit, a second's load.
+ * Size of the UDP receive and send buffers, which absorb stalls of the thread or an interface. The
+ * kernel doubles the value for its bookkeeping. A buffer then holds 10,000 datagrams, or one second
+ * of load.
  */
 const SOCKET_BUFFER_BYTES = 4 * 1024 * 1024;
-/** Ports that are tried where the kernel is to choose one that is free for both protocols. */
+/** Maximum number of kernel-chosen ports to try until a port is free for both UDP and TCP. */
 const ATTEMPTS_MAX = 16;
 
-/** Connections that wait to be taken over. */
+/** Maximum number of TCP connections that wait for accept(2). */
 const BACKLOG = 128;
 
-/** The sockets of one address, bound and not yet read from: clients wait from now on. */
+/**
+ * Bound UDP and TCP sockets of one address. The kernel queues clients until the DNS thread reads
+ * the sockets.
+ */
 export interface ListenSockets {
   readonly udpFd: number;
   readonly tcpFd: number;
@@ -188,10 +196,11 @@ export interface ListenSockets {
 }
 
 /**
- * Binds UDP and TCP to the same port of an address, which need not be this host's yet (`IP_FREEBIND`).
+ * Binds UDP and TCP to the same port. The address need not be assigned to this host yet
+ * (`IP_FREEBIND`).
  *
- * @param port - 0 lets the kernel choose.
- * @throws {SyscallError} if one of them cannot be bound; then nothing stays open
+ * @param port - Port number. With 0, the kernel chooses a free port.
+ * @throws {SyscallError} if either socket cannot be bound; no socket stays open in that case
  */
 export function openListenSockets(address: Ip, port: number): ListenSockets {
   for (let attempt = 1; ; attempt += 1) {

@@ -6,21 +6,21 @@ import type { UpstreamAddress } from '../../dns/upstreams.ts';
 import { connect as connectSocket } from '../linux/ffi.ts';
 import { socketAddress } from '../linux/udp-socket.ts';
 
-/** Who is told what comes of an exchange, until it is ended. */
+/** Handler of the responses and failures of upstream exchanges. Closed exchanges cause no calls. */
 export interface UpstreamDelegate {
   received(exchange: number, bytes: Uint8Array): void;
   exchangeFailed(exchange: number): void;
 }
 
 /**
- * What is sent to other servers: each query from a socket of its own, so from a port that cannot be guessed
- * (RFC 5452 section 9.2), and which takes only what comes from that server.
- *
- * BOUNDED by the forwarder's exchanges.
+ * Sockets for queries to upstream resolvers. Each query uses a new socket, so its source port is
+ * unpredictable (RFC 5452 section 9.2). The socket accepts responses only from the queried
+ * resolver.
+ *  BOUNDED by the forwarder's exchanges.
  */
 export class UpstreamSockets {
   readonly #delegate: UpstreamDelegate;
-  /** What closes each exchange. */
+  /** Functions that close the socket of each open exchange, keyed by exchange number. */
   readonly #open = new Map<number, () => void>();
 
   constructor(delegate: UpstreamDelegate) {
@@ -28,10 +28,10 @@ export class UpstreamSockets {
   }
 
   /**
-   * Sends a query. What comes of it is never told before this has returned.
+   * Sends a query. Never calls the delegate synchronously.
    *
-   * @param openSocket - Opens the socket to send from, for instance in another network namespace; by default a new one
-   *   of this process's namespace. A TCP socket must be non-blocking.
+   * @param openSocket - Opens the socket to send from, for example in another network namespace.
+   *   The default is a new socket in this process's namespace. A TCP socket must be non-blocking.
    */
   send(
     exchange: number,
@@ -45,12 +45,12 @@ export class UpstreamSockets {
       if (transport === 'udp') this.#sendUdp(exchange, upstream, bytes, fd);
       else this.#sendTcp(exchange, upstream, bytes, fd);
     } catch {
-      if (!this.#open.has(exchange)) this.#open.set(exchange, () => {}); // no descriptors are left
+      if (!this.#open.has(exchange)) this.#open.set(exchange, () => {}); // Out of descriptors.
       setImmediate(() => this.#failed(exchange));
     }
   }
 
-  /** Closes an exchange: nothing more is told of it. */
+  /** Closes an exchange. The delegate receives no further calls for the exchange. */
   end(exchange: number): void {
     const close = this.#open.get(exchange);
     this.#open.delete(exchange);
@@ -72,7 +72,7 @@ export class UpstreamSockets {
     this.#open.set(exchange, () => socket.close());
     socket.on('message', (message) => this.#received(exchange, message));
     socket.on('error', () => this.#failed(exchange));
-    // Connected, so that it is told at once if nothing listens there.
+    // A connected UDP socket reports ICMP port unreachable errors immediately.
     socket.connect(port, address, (error?: Error) => {
       if (error != null) this.#failed(exchange);
       else if (this.#open.has(exchange)) socket.send(bytes);
@@ -89,7 +89,7 @@ export class UpstreamSockets {
       fd === undefined ? connect({ host: address, port }) : connected(fd, address, port);
     this.#open.set(exchange, () => socket.destroy());
     const frames = new StreamFrames();
-    socket.on('error', () => {}); // 'close' follows
+    socket.on('error', () => {}); // A 'close' event follows.
     socket.on('close', () => this.#failed(exchange));
     socket.on('data', (chunk: Uint8Array) => {
       frames.push(chunk);
@@ -108,14 +108,20 @@ export class UpstreamSockets {
   }
 }
 
-/** Connects a socket that is open, which Node does not offer. Node waits for the connection when it writes. */
+/**
+ * Connects an existing socket, which Node's API cannot do. Node delays writes until the connection
+ * is established.
+ */
 function connected(fd: number, address: string, port: number): Socket {
   const name = socketAddress(parseIp(address), port);
-  connectSocket(fd, name, name.length); // in progress, or an error that the first write reports
+  connectSocket(fd, name, name.length); // The first write reports any error.
   return new Socket({ fd });
 }
 
-/** Stands for the look-up of a datagram's destination, which is an address already: it costs a turn of the event loop. */
+/**
+ * Returns the address unchanged, as a `lookup` option for UDP sockets. Node's default lookup costs
+ * an event loop turn.
+ */
 export function lookupNothing(
   address: string,
   _options: unknown,
