@@ -23,38 +23,46 @@ import {
 import type { EtcdMember, EtcdStatus, Int64, UnaryMethods } from './etcd-protocol.ts';
 import { EtcdWatch, type EtcdWatchOptions } from './etcd-watch.ts';
 
-/** How long a call may take with all its attempts: longer than etcd needs for a new leader, some 3 s. */
+/**
+ * Timeout for a call, including all attempts. Exceeds the roughly 3 s that etcd needs to elect a
+ * leader.
+ */
 const TIMEOUT_MS = 10_000;
 /**
- * A member that is silent for so long is left for another one; twice as long in the next round. What a member has
- * handed to a leader that just died is never answered: that is found out so, while the others elect the next one.
+ * Timeout for one attempt before the client tries the next member. Doubles with each round. A
+ * request forwarded to a leader that just failed never receives a response. This timeout detects
+ * that case during the election.
  */
 const ATTEMPT_TIMEOUT_MS = 500;
-/** A round of attempts asks all members, and one or two of them more than once. */
+/**
+ * Minimum number of attempts per round. A round tries every member, and repeats members in clusters
+ * of one or two.
+ */
 const ROUND_ATTEMPTS_MIN = 3;
 const ROUND_PAUSE_MS = 100;
-/** How long one member has for a question to it alone. */
+/** Timeout for a request to one specific member. */
 const SINGLE_TIMEOUT_MS = 1_000;
 
 export interface EtcdClientOptions {
-  /** `https://HOST:PORT`, `http://HOST:PORT` or `unix:/PATH`; members of one cluster. At least one. */
+  /**
+   * Members of one cluster, at least one: `https://HOST:PORT`, `http://HOST:PORT` or `unix:/PATH`.
+   */
   readonly endpoints: readonly string[];
   readonly tls?: EtcdTls;
   readonly credentials?: EtcdUser;
   /** Sentence that errors end with while no member knows a leader. */
   readonly quorumAdvice?: string | undefined;
   readonly log: Log;
-  /** How long a call may take with all its attempts; 10 s. */
+  /** Timeout for a call, including all attempts. Defaults to 10 s. */
   readonly timeoutMs?: number;
 }
 
-/** How a call is made. */
 export interface CallOptions {
-  /** Instead of the client's. */
+  /** Timeout that overrides the client's timeout for this call. */
   readonly timeoutMs?: number;
-  /** How much longer than others a large request may take. */
+  /** Extra time for a large request, added to the timeouts of the call and of each attempt. */
   readonly extraMs?: number;
-  /** An attempt failed, and may have taken effect nevertheless. */
+  /** Called when an attempt fails but may still have taken effect. */
   readonly onLost?: () => void;
 }
 
@@ -65,9 +73,9 @@ interface Attempt {
 }
 
 /**
- * A client of an etcd cluster. It talks to one member, and goes on to the next one when that is silent, has no
- * leader or is gone. A call may have taken effect more than once, or though it failed: requests must be such
- * that this does no harm.
+ * Client of an etcd cluster. It uses one member at a time, and fails over when that member is
+ * unreachable, unresponsive or leaderless. A call may take effect more than once, or despite an
+ * error, so requests must be idempotent.
  */
 export class EtcdClient {
   readonly #rpc: EtcdRpc;
@@ -75,14 +83,14 @@ export class EtcdClient {
   readonly #endpoints: readonly EtcdEndpoint[];
   #current = 0;
   readonly #credentials: EtcdCredentials;
-  /** BOUNDED by the callers, each of which ends its own. */
+  /** Active watches. BOUNDED by the callers, which each cancel their own watches. */
   readonly #watches = new Set<EtcdWatch>();
   #isClosed = false;
 
   /**
-   * Makes a client. It connects with its first call.
+   * Creates a client, which connects at its first call.
    *
-   * @throws {RangeError} if an endpoint is malformed or there is none
+   * @throws {RangeError} if an endpoint is malformed or the list of endpoints is empty
    */
   static async open(options: EtcdClientOptions): Promise<EtcdClient> {
     return new EtcdClient(await loadEtcdRpc(), options);
@@ -98,15 +106,15 @@ export class EtcdClient {
     this.#endpoints = options.endpoints.map((url) => new EtcdEndpoint(rpc, url, options.tls));
   }
 
-  /** The endpoints, as they were given. */
+  /** Endpoint URLs, as passed in the options. */
   get endpoints(): readonly string[] {
     return this.#options.endpoints;
   }
 
   /**
-   * Makes a call, with as many members and as often as it takes in its time.
+   * Calls a unary method. Retries on other members until the timeout expires.
    *
-   * @throws {StoreError} STORE_NO_QUORUM if no member could do it in time, STORE_CLOSED
+   * @throws {StoreError} STORE_NO_QUORUM if no member completed the call in time, STORE_CLOSED
    * @throws {EtcdError} if etcd refuses the request
    */
   call<M extends keyof UnaryMethods>(
@@ -118,7 +126,7 @@ export class EtcdClient {
   }
 
   /**
-   * The same of one endpoint alone, without further attempts.
+   * Calls a unary method on one specific endpoint, without failover.
    *
    * @param url - One of {@link EtcdClient.endpoints}.
    */
@@ -149,8 +157,8 @@ export class EtcdClient {
   /**
    * Renews a lease.
    *
-   * @returns whether it still exists
-   * @throws {StoreError} STORE_NO_QUORUM if no member could do it in time, STORE_CLOSED
+   * @returns true if the lease still exists
+   * @throws {StoreError} STORE_NO_QUORUM if no member completed the call in time, STORE_CLOSED
    */
   renewLease(id: Int64, timeoutMs: number): Promise<boolean> {
     return this.#try({ timeoutMs }, async (attempt) => {
@@ -171,9 +179,9 @@ export class EtcdClient {
   }
 
   /**
-   * Starts a watch, which goes on where it was after whatever happens to connections and members.
+   * Starts a watch that resumes at its last revision after a connection or a member fails.
    *
-   * @returns a function that ends it
+   * @returns a function that cancels the watch
    * @throws {StoreError} STORE_CLOSED
    */
   watch(options: EtcdWatchOptions): () => void {
@@ -183,13 +191,13 @@ export class EtcdClient {
       open: async (): Promise<EtcdStream<'Watch/Watch'>> => {
         const endpoint = this.#endpoint();
         const metadata = await this.#credentials.metadata(endpoint, SINGLE_TIMEOUT_MS);
-        metadata.set('hasleader', 'true'); // a member that lost the others would be silent
+        metadata.set('hasleader', 'true'); // Else a partitioned member stalls the watch.
         const stream = endpoint.stream('Watch/Watch', metadata);
         owners.set(stream, endpoint);
         return stream;
       },
       lost: (stream: EtcdStream<'Watch/Watch'>): void => {
-        this.#credentials.renew(); // they may be what is wrong
+        this.#credentials.renew(); // An expired token may have broken the stream.
         const endpoint = owners.get(stream);
         if (endpoint !== undefined) this.#leave(endpoint);
       },
@@ -202,7 +210,7 @@ export class EtcdClient {
     };
   }
 
-  /** Ends watches and connections. */
+  /** Cancels all watches and closes all connections. */
   close(): void {
     this.#isClosed = true;
     for (const watch of this.#watches) watch.end();
@@ -243,7 +251,10 @@ export class EtcdClient {
     return this.#endpoints[this.#current] as EtcdEndpoint;
   }
 
-  /** Goes on to the next member, unless somebody else did. Watches of this one come along. */
+  /**
+   * Switches to the next member and moves all watches there, unless another call has already left
+   * `endpoint`.
+   */
   #leave(endpoint: EtcdEndpoint): void {
     if (endpoint !== this.#endpoint() || this.#endpoints.length === 1) return;
     this.#current = (this.#current + 1) % this.#endpoints.length;
@@ -254,7 +265,7 @@ export class EtcdClient {
     for (const watch of this.#watches) watch.reopen();
   }
 
-  /** Asks around why nothing works. */
+  /** Queries the status of every endpoint and builds an error that explains the outage. */
   async #outage(failure: RpcFailure): Promise<StoreError> {
     const ask = async (endpoint: EtcdEndpoint): Promise<EndpointState> => {
       const { url } = endpoint;
@@ -284,7 +295,7 @@ export class EtcdClient {
   }
 }
 
-/** For streams, whose answers have no deadline of their own. */
+/** Timeout error for streams, whose responses have no gRPC deadline. */
 const SILENT = Object.assign(new Error('no answer in time'), {
   code: 4, // DEADLINE_EXCEEDED
   details: 'no answer in time',
@@ -295,19 +306,22 @@ function refusal(verdict: EtcdRefusal | 'token', cause: unknown): EtcdError {
   return new EtcdError(code, `etcd refuses it: ${failureReason(asFailure(cause))}`, { cause });
 }
 
-/** What one endpoint said to a question that needs no other member; `status` is absent if it said nothing. */
+/**
+ * Result of a status request, which needs no quorum. `status` is absent if the endpoint did not
+ * respond.
+ */
 export interface EndpointState {
   readonly url: string;
   readonly status?: EtcdStatus;
-  /** Why it said nothing. */
+  /** Reason why the endpoint did not respond. */
   readonly reason?: string;
 }
 
 /**
- * Why etcd cannot be used, for people: the end of a sentence.
+ * Explains to the operator why etcd is unavailable. The result completes an error message.
  *
- * @param members - Empty if nobody could tell.
- * @param lastReason - What the last call failed of, for when nothing else is wrong.
+ * @param members - Members of the cluster. Empty if no endpoint returned the list.
+ * @param lastReason - Error of the last attempt, reported if the cluster looks healthy.
  */
 export function describeOutage(
   endpoints: readonly EndpointState[],
@@ -329,7 +343,7 @@ export function describeOutage(
   return parts.join(', ');
 }
 
-/** What is wrong with the cluster; undefined if it has a leader. */
+/** Describes why the cluster has no leader. Returns undefined if the cluster has a leader. */
 function problemOf(
   answering: readonly EndpointState[],
   asked: number,
@@ -337,7 +351,8 @@ function problemOf(
 ): string | undefined {
   const voters = members.filter(({ isLearner }) => !isLearner).length;
   const needed = Math.floor(voters / 2) + 1;
-  // Members believe for a while in a leader that is dead or alone: who answers counts, if all were asked.
+  // Members briefly keep reporting a leader that is dead or partitioned. If all members were
+  // queried, the set of responding members is more reliable.
   const isTooFew = answering.length < needed;
   if (!isTooFew || asked < members.length) {
     const ids = answering.map(({ status }) => status?.header.memberId);

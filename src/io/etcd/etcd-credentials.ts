@@ -2,25 +2,34 @@ import type { Metadata } from '@grpc/grpc-js';
 import type { EtcdEndpoint, EtcdRpc } from './etcd-endpoint.ts';
 import { asFailure } from './etcd-error.ts';
 
-/** A user of etcd. */
+/** Name and password of an etcd user. */
 export interface EtcdUser {
   readonly user: string;
   readonly password: string;
 }
 
-/** What goes with each call, so that etcd knows whose it is: a token, which it gives for a password. */
+/**
+ * Source of the auth token that accompanies each etcd call. etcd issues the token in exchange for a
+ * password.
+ */
 export class EtcdCredentials {
   readonly #rpc: EtcdRpc;
   readonly #user: EtcdUser | undefined;
   #token: Promise<string> | undefined;
 
-  /** @param user - Absent if etcd lets everybody in, or knows the client by its certificate. */
+  /**
+   * @param user - Undefined if etcd has authentication disabled or identifies the client by its
+   *   certificate.
+   */
   constructor(rpc: EtcdRpc, user: EtcdUser | undefined) {
     this.#rpc = rpc;
     this.#user = user;
   }
 
-  /** Asks `endpoint` for a token if there is none. Rejects with gRPC's `ServiceError`. */
+  /**
+   * Returns the gRPC metadata for a call. Requests a token from `endpoint` if none is cached.
+   * Rejects with gRPC's `ServiceError`.
+   */
   async metadata(endpoint: EtcdEndpoint, timeoutMs: number): Promise<Metadata> {
     const metadata = new this.#rpc.grpc.Metadata();
     if (this.#user === undefined) return metadata;
@@ -30,13 +39,18 @@ export class EtcdCredentials {
     return metadata;
   }
 
-  /** The token is no good: etcd forgets them, and may have had no users before. @returns whether there can be another */
+  /**
+   * Discards the cached token. Tokens expire, and authentication may have been enabled since the
+   * last request.
+   *
+   * @returns true if a user is configured, so that a new token can be requested
+   */
   renew(): boolean {
     this.#token = undefined;
     return this.#user !== undefined;
   }
 
-  /** @returns an empty text if etcd has no users: then everybody may do everything */
+  /** Requests a token. Returns an empty string if etcd has authentication disabled. */
   async #authenticate(
     { user, password }: EtcdUser,
     endpoint: EtcdEndpoint,

@@ -13,19 +13,19 @@ import type { StreamMethods, UnaryMethods } from './etcd-protocol.ts';
 
 /** Certificates and keys in PEM. */
 export interface EtcdTls {
-  /** The authority that the servers' certificates come from; those that Node knows if absent. */
+  /** CA of the servers' certificates. Defaults to the CAs that Node trusts. */
   readonly ca?: string;
-  /** What the client shows. */
+  /** Client certificate. */
   readonly cert?: string;
   readonly key?: string;
-  /** A name that the servers' certificates have, if it is not that of their addresses. */
+  /** Name to expect in the servers' certificates. Defaults to the host of the endpoint URL. */
   readonly serverName?: string;
 }
 
-/** Silent connections are asked whether they live; etcd refuses more than one question in 5 s. */
+/** Interval between gRPC keepalive pings. etcd refuses more than one ping in 5 s. */
 const KEEPALIVE_MS = 10_000;
 const KEEPALIVE_TIMEOUT_MS = 3_000;
-/** Between attempts to connect, from and to. */
+/** Minimum and maximum delay between connection attempts. */
 const RECONNECT_MS_MIN = 100;
 const RECONNECT_MS_MAX = 1_000;
 
@@ -34,22 +34,22 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
   'grpc.initial_reconnect_backoff_ms': RECONNECT_MS_MIN,
   'grpc.max_reconnect_backoff_ms': RECONNECT_MS_MAX,
-  // BOUNDED by what was put: a listing comes in pages, a transaction in one piece.
+  // BOUNDED by the stored data: listings are paginated, and a transaction arrives in one message.
   'grpc.max_receive_message_length': -1,
-  // Who calls knows best when to try again, and where.
+  // `EtcdClient` decides when to retry, and on which member.
   'grpc.enable_retries': 0,
   'grpc.service_config_disable_resolution': 1,
   'grpc.enable_http_proxy': 0,
   'grpc.use_local_subchannel_pool': 1,
 };
 
-/** gRPC, and etcd's methods in it. */
+/** Loaded gRPC library, with etcd's service definitions. */
 export interface EtcdRpc {
   readonly grpc: typeof import('@grpc/grpc-js');
   readonly definition: PackageDefinition;
 }
 
-/** Loads gRPC: only hosts that use etcd pay for it. */
+/** Loads gRPC on demand, so that hosts without etcd never load the library. */
 export async function loadEtcdRpc(): Promise<EtcdRpc> {
   const [grpc, { load }, file] = await Promise.all([
     import('@grpc/grpc-js'),
@@ -60,22 +60,22 @@ export async function loadEtcdRpc(): Promise<EtcdRpc> {
   return { grpc, definition: await load(fileURLToPath(file), options) };
 }
 
-/** A call that is under way. */
+/** Open bidirectional gRPC stream. */
 export type EtcdStream<M extends keyof StreamMethods> = ClientDuplexStream<
   StreamMethods[M]['request'],
   StreamMethods[M]['response']
 >;
 
-/** The connection to one member of etcd. It is made with the first call, and again when it was lost. */
+/** Connection to one etcd member. It connects at the first call and reconnects after a failure. */
 export class EtcdEndpoint {
-  /** As it was given. */
+  /** URL as passed to the constructor. */
   readonly url: string;
   readonly #rpc: EtcdRpc;
   readonly #client: GrpcClient;
 
   /**
    * @param url - `https://HOST:PORT`, `http://HOST:PORT` or `unix:/PATH`.
-   * @throws {RangeError} if it is none of these
+   * @throws {RangeError} if the URL has another form
    */
   constructor(rpc: EtcdRpc, url: string, tls: EtcdTls | undefined) {
     this.url = url;
@@ -94,12 +94,12 @@ export class EtcdEndpoint {
     });
     this.#client = new grpc.Client(target, credentials, {
       ...CHANNEL_OPTIONS,
-      // Servers are asked for by name (RFC 6066 section 3), which an address is not.
+      // SNI must be a host name, not an IP address (RFC 6066 section 3).
       'grpc.ssl_target_name_override': isIP(name) === 0 ? name : 'etcd',
     });
   }
 
-  /** Makes a call. Rejects with gRPC's `ServiceError`. */
+  /** Calls a unary method. Rejects with gRPC's `ServiceError`. */
   call<M extends keyof UnaryMethods>(
     method: M,
     request: UnaryMethods[M]['request'],
@@ -111,7 +111,7 @@ export class EtcdEndpoint {
       this.#client.makeUnaryRequest(
         path,
         requestSerialize,
-        // What the loader makes of an answer is what etcd-protocol.ts says.
+        // The types in etcd-protocol.ts describe the loader's output.
         (bytes) => responseDeserialize(bytes) as UnaryMethods[M]['response'],
         request,
         metadata,
@@ -124,7 +124,7 @@ export class EtcdEndpoint {
     });
   }
 
-  /** Opens a stream. Whoever does so must listen for its `error`. */
+  /** Opens a stream. The caller must handle the stream's `error` event. */
   stream<M extends keyof StreamMethods>(method: M, metadata: Metadata): EtcdStream<M> {
     const { path, requestSerialize, responseDeserialize } = this.#method(method);
     return this.#client.makeBidiStreamRequest(
@@ -135,7 +135,7 @@ export class EtcdEndpoint {
     );
   }
 
-  /** Ends the connection; calls under way fail. */
+  /** Closes the connection. Pending calls fail. */
   close(): void {
     this.#client.close();
   }
@@ -149,7 +149,7 @@ export class EtcdEndpoint {
   }
 }
 
-/** gRPC's name for an address (naming.md), and whether TLS is spoken there. */
+/** Converts an endpoint URL to a gRPC target (gRPC's naming.md), a host name and a TLS flag. */
 function parseEndpoint(url: string): {
   readonly target: string;
   readonly host: string;

@@ -1,31 +1,33 @@
-/** What etcd can have against a request, as far as callers tell it apart. */
+/** Reasons for which etcd refuses a request, limited to the cases that callers distinguish. */
 export type EtcdRefusal =
-  /** The revision that was asked for is gone. */
+  /** The requested revision has been compacted. */
   | 'COMPACTED'
   | 'LEASE_NOT_FOUND'
-  /** There is no key in the request. */
+  /** The request has no key. */
   | 'NO_KEY'
-  /** More operations in a transaction than `--max-txn-ops`. */
+  /** The transaction has more operations than `--max-txn-ops`. */
   | 'TOO_MANY_OPS'
-  /** A request of more bytes than `--max-request-bytes`. */
+  /** The request is larger than `--max-request-bytes`. */
   | 'TOO_LARGE'
   /** The database has reached `--quota-backend-bytes`. */
   | 'NO_SPACE'
   | 'MEMBER_EXISTS'
   | 'MEMBER_NOT_FOUND'
-  /** The member that is to be promoted has a vote already. */
+  /** The member to promote is already a voting member. */
   | 'NOT_A_LEARNER'
-  /** The member that is to be promoted has not caught up with the leader yet. */
+  /** The member to promote has not caught up with the leader yet. */
   | 'LEARNER_NOT_READY'
   /** Another learner must be promoted or removed first. */
   | 'TOO_MANY_LEARNERS'
-  /** Members can change once enough of them have been connected for 5 s. */
+  /** Membership changes require that enough members have been connected for 5 s. */
   | 'UNHEALTHY'
-  /** User, password or certificate are not good for this. */
+  /** The user, password or certificate is invalid or lacks permission. */
   | 'DENIED'
   | 'OTHER';
 
-/** Messages of etcd (api/v3rpc/rpctypes/error.go) and of its gRPC server; the first one that fits counts. */
+/**
+ * Error messages of etcd (api/v3rpc/rpctypes/error.go) and its gRPC server. The first match wins.
+ */
 const REFUSALS: readonly (readonly [string, EtcdRefusal])[] = [
   ['required revision has been compacted', 'COMPACTED'],
   ['requested lease not found', 'LEASE_NOT_FOUND'],
@@ -46,7 +48,10 @@ const REFUSALS: readonly (readonly [string, EtcdRefusal])[] = [
   ['permission denied', 'DENIED'],
 ];
 
-/** Codes of gRPC (statuscodes.md) with which a request may go well elsewhere, or a little later. */
+/**
+ * Status codes of gRPC (statuscodes.md) after which a retry may succeed, later or on another
+ * member.
+ */
 const PASSING_CODES: ReadonlySet<number> = new Set([
   1, // CANCELLED
   2, // UNKNOWN
@@ -56,22 +61,25 @@ const PASSING_CODES: ReadonlySet<number> = new Set([
   13, // INTERNAL
   14, // UNAVAILABLE
 ]);
-/** Of a member that is starting or has no vote: another one can do it. */
+/**
+ * Error messages of a member that is starting or cannot vote. A retry on another member may
+ * succeed.
+ */
 const PASSING_MESSAGES = ['not capable', 'not supported for learner', 'not leader'];
-/** The token is no good, or missing. */
+/** Error messages for an invalid or missing auth token. */
 const TOKEN_MESSAGES = [
   'invalid auth token',
   'revision of auth store is old',
   'user name is empty',
 ];
 
-/** What gRPC says of a failed call. */
+/** Status of a failed gRPC call. */
 export interface RpcFailure {
   readonly code: number;
   readonly details: string;
 }
 
-/** That etcd refused a request. Match on `detail.code`, never on `message`. */
+/** Error for a request that etcd refused. Match on `detail.code`, never on `message`. */
 export class EtcdError extends Error {
   override readonly name = 'EtcdError';
   readonly detail: { readonly code: EtcdRefusal };
@@ -82,7 +90,7 @@ export class EtcdError extends Error {
   }
 }
 
-/** What gRPC says in `error`. @throws `error` if it is none of gRPC */
+/** Returns the gRPC status in `error`. Rethrows `error` if it is not a gRPC error. */
 export function asFailure(error: unknown): RpcFailure {
   const failure = error as Partial<RpcFailure>;
   if (typeof failure.code === 'number' && typeof failure.details === 'string') {
@@ -91,7 +99,10 @@ export function asFailure(error: unknown): RpcFailure {
   throw error;
 }
 
-/** What a failed call means: `pass` may go well with another member or later, `token` with a new token. */
+/**
+ * Classifies a failed call. `pass` means retry later or on another member. `token` means retry with
+ * a new auth token.
+ */
 export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass' | 'token' {
   const has = (text: string): boolean => details.includes(text);
   if (TOKEN_MESSAGES.some(has)) return 'token';
@@ -100,13 +111,16 @@ export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass
   return PASSING_CODES.has(code) || PASSING_MESSAGES.some(has) ? 'pass' : 'OTHER';
 }
 
-/** Whether a failed call may have taken effect, or may yet: all but those that no member has taken. */
+/**
+ * Checks whether a failed call may have taken effect, now or later. Unsent and refused requests
+ * have no effect.
+ */
 export function mayBeDone(failure: RpcFailure): boolean {
   const wasSent = !failure.details.startsWith('No connection established');
   return wasSent && judgeFailure(failure) === 'pass';
 }
 
-/** Why a call did not get an answer, in a few words: `connect ECONNREFUSED 10.0.0.1:2379`. */
+/** Returns a short reason for a failed call, such as `connect ECONNREFUSED 10.0.0.1:2379`. */
 export function failureReason({ code, details }: RpcFailure): string {
   if (code === 4) return 'no answer in time';
   const cause = /Last error: (?:Error: )?(.*?)(?:\. Resolution note:.*)?$/s.exec(details)?.[1];

@@ -17,44 +17,49 @@ import {
   SOCKETS_INTERVAL_MS,
 } from './peer-socket.ts';
 
-/** How long one that runs already may take to answer: it may have been started a moment ago. */
+/**
+ * Timeout for an already running etcd to respond. The process may have started only a moment ago.
+ */
 const ADOPTION_MS = 10_000;
-/** How long one may take that is started: it reads its data, or asks one peer after the other, each for 10 s. */
+/**
+ * Timeout for a newly started etcd to respond. etcd loads its data, or contacts each peer for up to
+ * 10 s.
+ */
 const START_MS = 120_000;
 const ANSWER_TIMEOUT_MS = 1_000;
 const ANSWER_INTERVAL_MS = 20;
-/** Between two starts of a member that ends again and again, from and to. */
+/** Minimum and maximum delay between restarts of a member that keeps exiting. */
 const RESTART_MS_MIN = 250;
 const RESTART_MS_MAX = 30_000;
 
-/** Where a member is on this host. */
+/** Name and directories of this host's etcd member. */
 export interface MemberPlace {
-  /** Holds nothing else: its data, its log, and which process it is. */
+  /** Directory reserved for the member's data, log and process record. */
   readonly dataDirectory: string;
-  /** Where its sockets are, and those of its tunnels. For root alone. */
+  /** Directory of the member's sockets and the tunnel sockets. Only root has access. */
   readonly socketDirectory: string;
-  /** All members have names of one length. */
+  /** Member name. All member names have the same length. */
   readonly name: string;
 }
 
-/** What {@link EtcdMember.start} takes. */
 export interface MemberOptions extends MemberPlace {
   readonly start: MemberStart;
   readonly log: Log;
   /**
-   * MEMBER_REMOVED or MEMBER_DATA_LOST: it has ended for good. Once the others have invited it anew, erase it and let
-   * it join. Without others its data are all that is left.
+   * Called when the member exits permanently, with MEMBER_REMOVED or MEMBER_DATA_LOST. After other
+   * members invite this host again, erase the member and rejoin. Without other members, its data is
+   * the only remaining copy.
    */
   readonly onLost: (error: MemberError) => void;
-  /** Aborted, it lets go as {@link EtcdMember.release} does, also before it has started. */
+  /** Signal that ends supervision like {@link EtcdMember.release}, even during startup. */
   readonly signal?: AbortSignal;
 }
 
 /**
- * A member of the etcd cluster in which managers share their state: a process on this host that listens on unix
- * sockets alone, outlives the agent, and is started again when it ends.
- *
- * On a full disk it ends, and goes on soon after there is room. For a full database see `clearSpaceAlarm`.
+ * Supervisor of this host's member of the managed etcd. The etcd process listens only on Unix
+ * sockets, outlives the agent, and is restarted when it exits.
+ *  etcd exits on a full disk and resumes soon after space is freed. For a full database, see
+ *  `clearSpaceAlarm`.
  */
 export class EtcdMember {
   readonly #options: MemberOptions;
@@ -65,11 +70,11 @@ export class EtcdMember {
   #supervision: Promise<void> | undefined;
 
   /**
-   * Takes over the process that an earlier agent has started, or starts one. Resolves when it has read its data and
-   * listens, with or without a leader.
+   * Adopts the etcd process of an earlier agent, or starts a new process. Resolves when etcd has
+   * loaded its data and listens, with or without a leader.
    *
-   * @throws {RangeError} if `socketDirectory` is too long for the address of a socket
-   * @throws {MemberError} if it cannot be started
+   * @throws {RangeError} if `socketDirectory` is too long for a Unix socket address
+   * @throws {MemberError} if etcd cannot be started
    */
   static async start(options: MemberOptions): Promise<EtcdMember> {
     const member = new EtcdMember(options);
@@ -89,23 +94,23 @@ export class EtcdMember {
     signal?.addEventListener('abort', () => this.#release.abort());
   }
 
-  /** Where clients connect to. */
+  /** URL of the member's client socket. */
   get endpoint(): string {
     return `unix:${join(this.#options.socketDirectory, CLIENT_SOCKET)}`;
   }
 
-  /** Its process; undefined while none runs. */
+  /** Returns the PID of etcd, or undefined if etcd is not running. */
   async pid(): Promise<number | undefined> {
     return (await this.#process.find())?.pid;
   }
 
-  /** Lets go of the process, which goes on without an agent. */
+  /** Stops supervising etcd and leaves the process running. */
   async release(): Promise<void> {
     this.#release.abort();
     await this.#supervision;
   }
 
-  /** Ends the process. If it leads, it hands that to another member first. */
+  /** Stops etcd. If the member is the Raft leader, etcd transfers leadership first. */
   async stop(): Promise<void> {
     await this.release();
     await this.#process.stop();
@@ -120,7 +125,7 @@ export class EtcdMember {
     this.#supervision = this.#supervise();
   }
 
-  /** @returns whether a process runs that is of use */
+  /** Adopts a running etcd process. Returns false if none runs or the process needs a restart. */
   async #adopt(): Promise<boolean> {
     const { log } = this.#options;
     const identity = await this.#process.find();
@@ -136,13 +141,17 @@ export class EtcdMember {
     }
     const ended = this.#process.ended(this.#release.signal);
     const isAnswering = await this.#answers(ended, ADOPTION_MS);
-    if (this.#release.signal.aborted) return true; // nobody is to restart it either
+    if (this.#release.signal.aborted) return true; // A released member must not be restarted.
     if (isAnswering) await this.#version.noteFirst();
     if (!isAnswering) log.warn({ pid }, 'etcd is restarted: it does not answer');
     return isAnswering;
   }
 
-  /** @throws {MemberError} if it ends before it answers, or does not answer */
+  /**
+   * Starts etcd and waits until it responds.
+   *
+   * @throws {MemberError} if etcd exits first, or does not respond in time
+   */
   async #launch(start: MemberStart): Promise<void> {
     const { name, socketDirectory } = this.#options;
     const { dataDirectory } = this.#process;
@@ -154,7 +163,7 @@ export class EtcdMember {
     }
     const refusal = needsData ? await this.#version.refusal() : undefined;
     if (refusal !== undefined) throw new MemberError({ code: 'ETCD_UNFIT', reason: refusal });
-    // etcd replaces the socket for peers that one has left which was killed, and not this one.
+    // etcd replaces a stale peer socket after a kill, but not a stale client socket.
     await rm(join(socketDirectory, CLIENT_SOCKET), { force: true });
     const flags = [...memberFlags(name, dataDirectory, start), ...MEMBER_FLAGS];
     const { ended } = await this.#process.start(socketDirectory, flags);
@@ -174,7 +183,10 @@ export class EtcdMember {
     return answer === undefined ? undefined : parseVersion(answer);
   }
 
-  /** Waits until etcd has read its data and listens to its peers. @returns false if it has ended, or it takes longer */
+  /**
+   * Waits until etcd has loaded its data and serves its peer socket. Returns false if etcd exits or
+   * the timeout expires.
+   */
   async #answers(ended: Promise<void>, timeoutMs: number): Promise<boolean> {
     const { socketDirectory, name } = this.#options;
     const deadlineMs = SYSTEM_CLOCK.nowMs() + timeoutMs;
@@ -189,7 +201,10 @@ export class EtcdMember {
     return false;
   }
 
-  /** Waits for the end of the process. Ends the process if its sockets are gone: nobody could connect to it. */
+  /**
+   * Waits until etcd exits. Stops etcd if its socket files are deleted, because clients could no
+   * longer connect.
+   */
   async #ended(): Promise<void> {
     const { socketDirectory: directory, name, log } = this.#options;
     const { signal } = this.#release;
@@ -204,7 +219,9 @@ export class EtcdMember {
     clearInterval(timer);
   }
 
-  /** Starts etcd again whenever it has ended, until it is let go or lost. Never rejects. */
+  /**
+   * Restarts etcd after each exit, until the member is released or permanently lost. Never rejects.
+   */
   async #supervise(): Promise<void> {
     const { log, onLost } = this.#options;
     const { signal } = this.#release;
@@ -217,7 +234,7 @@ export class EtcdMember {
       if (isLost(reason)) return onLost(reason);
       log.warn({ error: reason, pauseMs }, 'etcd has ended, and is started again');
       if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) pauseMs = RESTART_MS_MIN;
-      await delay(pauseMs, undefined, { signal }).catch(() => {}); // aborted
+      await delay(pauseMs, undefined, { signal }).catch(() => {}); // Rejects on abort.
       if (signal.aborted) return;
       pauseMs = Math.min(2 * pauseMs, RESTART_MS_MAX);
       try {
@@ -231,7 +248,10 @@ export class EtcdMember {
   }
 }
 
-/** Ends a member, if it runs, and deletes all that it has on this host. Nobody may supervise it any more. */
+/**
+ * Stops a member if it runs, and deletes its files and sockets. The caller must end supervision
+ * first.
+ */
 export async function eraseMember(place: MemberPlace): Promise<void> {
   const process = new MemberProcess(place.dataDirectory);
   await process.stop();
@@ -245,18 +265,21 @@ function isLost({ detail }: MemberError): boolean {
   return detail.code === 'MEMBER_REMOVED' || detail.code === 'MEMBER_DATA_LOST';
 }
 
-/** Whether etcd will go on with data that it finds, and not begin anew. */
+/**
+ * Checks whether the data directory has a write-ahead log, from which etcd resumes instead of
+ * bootstrapping.
+ */
 async function hasData(directory: string): Promise<boolean> {
   const names = await readdir(join(directory, 'member', 'wal')).catch(() => []);
   return names.some((name) => name.endsWith('.wal'));
 }
 
-/** Checks whether a member listens at a socket: it lists the cluster's members to its peers, with or without a leader. */
+/** Checks whether a member serves its peer socket. `/members` responds with or without a leader. */
 async function isAnswered(socketPath: string): Promise<boolean> {
   return (await ask(socketPath, '/members')) !== undefined;
 }
 
-/** Asks a member as its peers do. @returns undefined if it does not answer */
+/** Sends an HTTP GET to a member's peer socket. Returns the body, or undefined on any failure. */
 function ask(socketPath: string, path: string): Promise<string | undefined> {
   return new Promise((resolve) => {
     const request = get({ socketPath, path, timeout: ANSWER_TIMEOUT_MS, agent: false });

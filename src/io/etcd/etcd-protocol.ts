@@ -1,12 +1,12 @@
-// Messages of api/etcd.proto, as the loader gives and takes them.
+// Message types of api/etcd.proto, in the form that @grpc/proto-loader uses.
 
-/** A 64-bit number in decimal: ids need all the bits. Revisions fit a `number`. */
+/** 64-bit integer as a decimal string. IDs need all 64 bits, while revisions fit in a `number`. */
 export type Int64 = string;
 
 export interface ResponseHeader {
-  /** Who answered. */
+  /** ID of the member that responded. */
   readonly memberId: Int64;
-  /** Of the whole key space, when the request was applied. */
+  /** Revision of the whole key space when etcd applied the request. */
   readonly revision: Int64;
 }
 
@@ -19,23 +19,23 @@ export interface KeyValue {
   readonly createRevision: Int64;
   readonly modRevision: Int64;
   readonly value: Buffer;
-  /** `'0'` if the key outlives all leases. */
+  /** ID of the attached lease, or `'0'` if the key has no lease. */
   readonly lease: Int64;
 }
 
 export interface RangeRequest {
   readonly key: Buffer;
-  /** Exclusive; absent for the one key. */
+  /** Exclusive end of the range. Absent for a single key. */
   readonly rangeEnd?: Buffer;
   readonly limit?: number;
-  /** Absent for the newest. */
+  /** Revision to read. Defaults to the latest revision. */
   readonly revision?: number;
   readonly keysOnly?: boolean;
 }
 
 export interface RangeResponse extends Answer {
   readonly kvs: readonly KeyValue[];
-  /** There are more keys than `limit`. */
+  /** True if the range has more keys than `limit`. */
   readonly more: boolean;
 }
 
@@ -51,7 +51,7 @@ export type RequestOp =
     }
   | { readonly requestDeleteRange: { readonly key: Buffer } };
 
-/** What must hold for a transaction to happen. A key that does not exist has revision 0. */
+/** Condition of a transaction. A key that does not exist has revision 0. */
 export interface Compare {
   readonly target: 'MOD';
   readonly key: Buffer;
@@ -66,13 +66,16 @@ export interface TxnRequest {
 
 export interface TxnResponse extends Answer {
   readonly succeeded: boolean;
-  /** Of `success` or of `failure`, one for each operation. */
+  /** One response per operation of the executed branch, `success` or `failure`. */
   readonly responses: readonly { readonly responseRange?: RangeResponse }[];
 }
 
 export interface WatchEvent {
   readonly type: 'PUT' | 'DELETE';
-  /** Of a deletion only `key` and `modRevision`, when it happened. */
+  /**
+   * Changed key. For a deletion, only `key` and `modRevision` (the revision of the deletion) are
+   * set.
+   */
   readonly kv: KeyValue;
 }
 
@@ -87,10 +90,10 @@ export type WatchRequest =
   | { readonly progressRequest: Record<string, never> };
 
 export interface WatchResponse extends Answer {
-  /** The first answer, which has nothing else. */
+  /** True in the first response, which only confirms the watch. */
   readonly created: boolean;
   readonly canceled: boolean;
-  /** Not `'0'` if what was asked for is compacted. */
+  /** Revision of the compaction if the start revision has been compacted, otherwise `'0'`. */
   readonly compactRevision: Int64;
   readonly cancelReason: string;
   readonly events: readonly WatchEvent[];
@@ -99,27 +102,27 @@ export interface WatchResponse extends Answer {
 /** A member of etcd's cluster. */
 export interface EtcdMember {
   readonly ID: Int64;
-  /** Empty until the member was started. */
+  /** Member name. Empty until the member has started. */
   readonly name: string;
   readonly peerURLs: readonly string[];
-  /** Empty until the member was started. */
+  /** Client URLs. Empty until the member has started. */
   readonly clientURLs: readonly string[];
-  /** It follows, and has no vote yet. */
+  /** True if the member replicates the log but cannot vote yet. */
   readonly isLearner: boolean;
 }
 
-/** A reason for which all members refuse writes. */
+/** Alarm that causes all members to refuse writes. */
 export interface EtcdAlarm {
   readonly memberID: Int64;
   readonly alarm: 'NOSPACE' | 'CORRUPT';
 }
 
-/** What a member knows of itself and of the others. */
+/** One member's view of itself and of the cluster. */
 export interface EtcdStatus extends Answer {
   readonly version: string;
-  /** Bytes on disk. */
+  /** Size of the database on disk, in bytes. */
   readonly dbSize: Int64;
-  /** `'0'` if this member knows none. */
+  /** ID of the leader, or `'0'` if this member knows no leader. */
   readonly leader: Int64;
   readonly raftIndex: Int64;
   readonly raftTerm: Int64;
@@ -138,7 +141,7 @@ interface ById {
   readonly ID: Int64;
 }
 
-/** Calls with one request and one answer. */
+/** Unary gRPC methods, with their request and response types. */
 export interface UnaryMethods {
   'KV/Range': Method<RangeRequest, RangeResponse>;
   'KV/Txn': Method<TxnRequest, TxnResponse>;
@@ -158,7 +161,7 @@ export interface UnaryMethods {
   'Maintenance/Alarm': Method<
     {
       readonly action: 'GET' | 'ACTIVATE' | 'DEACTIVATE';
-      /** 0 with GET: all members. */
+      /** Member of the alarm. With GET, 0 selects all members. */
       readonly memberID: Int64;
       readonly alarm: 'NONE' | 'NOSPACE';
     },
@@ -173,9 +176,9 @@ export interface UnaryMethods {
   >;
 }
 
-/** Calls with a stream of requests and one of answers. */
+/** Bidirectional streaming gRPC methods, with their request and response types. */
 export interface StreamMethods {
   'Watch/Watch': Method<WatchRequest, WatchResponse>;
-  /** `TTL` of an answer is `'0'` if there is no such lease any more. */
+  /** Lease renewal. The response's `TTL` is `'0'` if the lease no longer exists. */
   'Lease/LeaseKeepAlive': Method<ById, Answer & ById & { readonly TTL: Int64 }>;
 }

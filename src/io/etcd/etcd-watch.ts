@@ -2,39 +2,42 @@ import type { EtcdStream } from './etcd-endpoint.ts';
 import type { WatchEvent, WatchResponse } from './etcd-protocol.ts';
 
 /**
- * A watch that hears nothing for so long, though it has asked for an answer, is opened anew elsewhere. The next one
- * has twice as long until it hears something: a large change takes its time.
+ * Timeout for a response to a progress request. On expiry, the watch reopens on another member. The
+ * timeout doubles until a response arrives, because a large change can be slow to transfer.
  */
 const SILENCE_MS = 2_000;
 const SILENCE_MS_MAX = 60_000;
-/** Between a lost stream and the next one. */
+/** Delay before reopening a failed stream. */
 const REOPEN_MS = 100;
 
-/** What is watched, and who is told. */
+/** Key range and callbacks of a watch. */
 export interface EtcdWatchOptions {
   readonly key: Buffer;
-  /** Exclusive; absent for the one key. */
+  /** Exclusive end of the range. Absent for a single key. */
   readonly rangeEnd?: Buffer;
-  /** Changes of later revisions are told. */
+  /** Last revision that the caller knows. The watch reports only later changes. */
   readonly afterRevision: number;
-  /** One call per revision, each with all of its changes in the range, in order. */
+  /** Called once per revision, in order, with all changes of that revision in the range. */
   readonly onChange: (revision: number, events: readonly WatchEvent[]) => void;
-  /** Changes before `revision` are compacted that were not told yet, if there were any. The watch has ended. */
+  /**
+   * Called if a compaction at `revision` may have removed unreported changes. The watch has then
+   * ended.
+   */
   readonly onCompacted: (revision: number) => void;
 }
 
-/** Where a watch gets its streams. */
+/** Provider of gRPC streams for a watch. */
 export interface WatchSource {
-  /** Opens one at the member that is in use. */
+  /** Opens a stream to the current member. */
   open(): Promise<EtcdStream<'Watch/Watch'>>;
-  /** The stream broke or is silent: the next one had better come from another member. */
+  /** Reports a broken or unresponsive stream, so that the next stream uses another member. */
   lost(stream: EtcdStream<'Watch/Watch'>): void;
 }
 
 /**
- * A watch that outlives connections and members: it goes on where it was. It asks for changes from the last
- * revision that it knows, and skips those: a member of 3.4 may lose deletions at the very revision that it was
- * compacted to, and repeats itself now and then.
+ * Watch that resumes after a connection or a member fails. Each stream starts at the last known
+ * revision, and the watch skips revisions that it has already reported. etcd 3.4 can lose deletions
+ * at exactly the compacted revision, and sometimes repeats events.
  */
 export class EtcdWatch {
   readonly #source: WatchSource;
@@ -54,7 +57,7 @@ export class EtcdWatch {
     this.#beat();
   }
 
-  /** Ends the watch; nobody is told of anything any more. */
+  /** Cancels the watch. No callback runs afterwards. */
   end(): void {
     this.#isEnded = true;
     clearTimeout(this.#heartbeat);
@@ -62,16 +65,16 @@ export class EtcdWatch {
     this.#stream = undefined;
   }
 
-  /** Goes on with a stream of the member that is in use now. */
+  /** Moves the watch to a new stream on the current member. */
   reopen(): void {
     const stream = this.#stream;
-    if (stream === undefined) return; // it is being opened
+    if (stream === undefined) return; // A stream is already being opened.
     this.#stream = undefined;
     stream.cancel();
     void this.#open();
   }
 
-  /** Never rejects. */
+  /** Opens a stream and creates the watch on it. Retries after a failure, and never rejects. */
   async #open(): Promise<void> {
     try {
       const stream = await this.#source.open();

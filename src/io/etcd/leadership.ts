@@ -6,81 +6,86 @@ import { SYSTEM_CLOCK, systemSchedule } from '../system.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import type { Int64, KeyValue } from './etcd-protocol.ts';
 
-/** Between attempts while etcd does not answer. */
+/** Delay between attempts while etcd is unavailable. */
 const RETRY_MS = 200;
 
-/** One leader's time: it ends when somebody else takes the key, or nobody has it. */
+/** Tenure of one leader. The term ends when the leader key is overwritten or deleted. */
 export interface Term {
-  /** etcd's whole key. */
+  /** Full etcd key of the leader record. */
   readonly key: string;
-  /** etcd's revision when it was taken. */
+  /** Revision at which the leader wrote the key. */
   readonly revision: number;
 }
 
-/** Who leads, as one candidate knows it. */
+/** Current leader, as seen by one candidate. */
 export type LeadershipState =
-  /** This candidate. `EtcdStore.fence` takes the term. */
+  /** This candidate is the leader. Pass the term to `EtcdStore.fence`. */
   | { readonly kind: 'leading'; readonly term: Term }
   | { readonly kind: 'following'; readonly leader: Json; readonly term: Term }
-  /** Nobody, or it is not known. */
+  /** No leader exists, or the leader is unknown. */
   | { readonly kind: 'none' };
 
 export interface LeadershipOptions {
   readonly client: EtcdClient;
-  /** The key is `PREFIXleader`. */
+  /** Key prefix. The leader key is `PREFIXleader`. */
   readonly prefix: string;
-  /** What the others learn of this candidate when it leads. */
+  /**
+   * Value of the leader key while this candidate is the leader. Other candidates read the value.
+   */
   readonly value: Json;
   readonly log: Log;
-  /** Called with each change, at once: who no longer leads must not act as if he did. */
+  /** Called synchronously at each change, so that a deposed leader stops acting immediately. */
   readonly onChange: (state: LeadershipState) => void;
 }
 
 /**
- * A candidate for the leadership of a cluster. Of all with the same prefix one leads: whose lease the key in etcd
- * depends on. It steps down by itself when it cannot renew that. Whoever is slow to notice that he was deposed is
- * kept from writing by the term (see `EtcdStore.fence`).
+ * Candidate in a leader election among managers with the same key prefix. The leader is the
+ * candidate whose lease holds the leader key. The leader steps down when it cannot renew the lease.
+ * The term fences writes from a deposed leader that has not noticed yet (see `EtcdStore.fence`).
  */
 export class Leadership {
   readonly #options: LeadershipOptions;
   readonly #key: string;
   #state: LeadershipState = { kind: 'none' };
-  /** etcd's revision of the newest that is known of the key. */
+  /** Latest revision at which this candidate has observed the leader key. */
   #seen = 0;
-  /** The key's revision at which it may be taken: 0 if it is not there. Undefined while another candidate leads. */
+  /**
+   * Revision that the leader key must have for a campaign to win; 0 if the key is absent. Undefined
+   * while a leader exists.
+   */
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
   /**
-   * Earlier leases of this candidate: a key that depends on one is as good as gone. It can appear late, when etcd
-   * comes back. BOUNDED by the attempts since somebody led.
+   * Earlier leases of this candidate. A leader key attached to such a lease counts as vacant. That
+   * key can appear late, when etcd recovers. BOUNDED by the attempts since the last leader.
    */
   readonly #spentLeases = new Set<Int64>();
-  /** After it has resigned a candidate lets the others go first. */
+  /** Earliest time to campaign after resigning, so that other candidates can win first. */
   #standsBackUntilMs = 0;
   #lastAttempt: Promise<void> = Promise.resolve();
   #cancelCampaign: () => void = () => {};
   #endWatch: () => void = () => {};
   #isClosed = false;
 
-  /** Begins to follow, and to stand as a candidate whenever nobody leads. */
+  /** Starts watching the leader key, and campaigns whenever there is no leader. */
   constructor(options: LeadershipOptions) {
     this.#options = options;
     this.#key = `${options.prefix}leader`;
     void this.#follow();
   }
 
-  /** Who leads, as far as is known. */
+  /** Last known state of the election. */
   get state(): LeadershipState {
     return this.#state;
   }
 
   /**
-   * Takes the leadership from a leader that is dead, as the caller has found out: without waiting for its lease.
+   * Replaces a leader that the caller knows to be dead, without waiting for its lease to expire.
    *
-   * @param term - Of that leader. If somebody else leads by now, nothing happens.
-   * @returns whether this candidate leads
+   * @param term - Term of the dead leader. The call has no effect if that term has ended.
+   * @returns true if this candidate is the leader
    * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
-   * @throws {EtcdError} if etcd refuses it, such as for want of space
+   * @throws {EtcdError} if etcd refuses the write, for example because the database is full
    */
   async takeOver(term: Term): Promise<boolean> {
     await this.#take(term.revision);
@@ -88,8 +93,9 @@ export class Leadership {
   }
 
   /**
-   * Lets somebody else lead, at once if there is another candidate. This one stands again after a while if
-   * nobody does. Resolves when the others know, or etcd does not answer.
+   * Steps down so that another candidate can take over immediately. This candidate campaigns again
+   * after one lease TTL if there is still no leader. Resolves when etcd has revoked the lease or
+   * the request has timed out.
    */
   async resign(): Promise<void> {
     if (this.#state.kind !== 'leading') return;
@@ -98,7 +104,7 @@ export class Leadership {
     await this.#endLease();
   }
 
-  /** Resigns, and stands no more. */
+  /** Resigns and stops campaigning. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#endWatch();
@@ -106,7 +112,7 @@ export class Leadership {
     await this.resign();
   }
 
-  /** Reads who leads, and watches the key from there. Never rejects. */
+  /** Reads the leader key and watches the key from that revision. Never rejects. */
   async #follow(): Promise<void> {
     this.#endWatch();
     const { client } = this.#options;
@@ -134,7 +140,7 @@ export class Leadership {
     }
   }
 
-  /** Heeds what the key was at `revision`, unless it is known better. */
+  /** Applies the state of the leader key at `revision`, unless a later state is already known. */
   #observe(revision: number, kv: KeyValue | undefined): void {
     if (revision <= this.#seen || this.#isClosed) return;
     this.#seen = revision;
@@ -152,7 +158,7 @@ export class Leadership {
     else this.#become({ kind: 'following', leader: JSON.parse(kv.value.toString()), term });
   }
 
-  /** Resolves when etcd has taken it back, or does not answer. */
+  /** Revokes the current lease. Resolves when etcd confirms or the request times out. */
   async #endLease(): Promise<void> {
     const lease = this.#lease;
     if (lease === undefined) return;
@@ -171,7 +177,9 @@ export class Leadership {
     return this.#state.kind === 'leading';
   }
 
-  /** Nobody leads: tries to take the key, if it still is at `vacancy` then. */
+  /**
+   * Records that there is no leader, and schedules a campaign for the key at revision `vacancy`.
+   */
   #stand(vacancy: number): void {
     this.#vacancy = vacancy;
     this.#become({ kind: 'none' });
@@ -181,7 +189,7 @@ export class Leadership {
     this.#cancelCampaign = systemSchedule(atMs, () => void this.#campaign(vacancy));
   }
 
-  /** Never rejects. */
+  /** Tries to acquire the leader key until the vacancy is filled. Never rejects. */
   async #campaign(vacancy: number): Promise<void> {
     while (this.#vacancy === vacancy && !this.#isClosed) {
       try {
@@ -195,7 +203,8 @@ export class Leadership {
   }
 
   /**
-   * Takes the key if it is at `revision` still. One attempt after the other: each has a lease of its own.
+   * Acquires the leader key if the key is still at `revision`. Attempts run one at a time, each
+   * with its own lease.
    *
    * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
    */
@@ -209,7 +218,7 @@ export class Leadership {
     if (this.#isLeading()) return;
     const { client, value } = this.#options;
     const lease = await LeaseKeepalive.grant(client, () => this.#lost(lease));
-    // Known before the key is: the watch may tell of it before the answer comes.
+    // Set the lease before the write, because the watch event may arrive before the response.
     this.#lease = lease;
     const key = Buffer.from(this.#key);
     const text = Buffer.from(JSON.stringify(value));
@@ -226,7 +235,9 @@ export class Leadership {
     }
   }
 
-  /** Could not renew its lease: the key may be there still, but nobody leads by it. */
+  /**
+   * Steps down after a failed lease renewal. The leader key may still exist, but counts as vacant.
+   */
   #lost(lease: LeaseKeepalive): void {
     if (lease !== this.#lease) return;
     void this.#endLease();
@@ -234,7 +245,7 @@ export class Leadership {
   }
 }
 
-/** Whether somebody has closed the client. */
+/** Checks whether an error means that the etcd client was closed. */
 function isClosed(error: unknown): boolean {
   return error instanceof StoreError && error.detail.code === 'STORE_CLOSED';
 }
@@ -244,20 +255,24 @@ function termOf(state: LeadershipState): number | undefined {
 }
 
 /**
- * How long a lease lives without renewal: longer than etcd needs for a new leader of its own, some 3 s, so that
- * nothing changes above; and no longer, for that is how long nobody leads after a leader that nobody declares dead.
+ * TTL of the leader's lease, in seconds. It exceeds etcd's own election time of about 3 s, so the
+ * leader survives a Raft election. A longer TTL would prolong the outage after a leader fails
+ * without being declared dead.
  */
 const TTL_S = 5;
-/** The same for others to count with. */
+/** TTL of the leader's lease, in milliseconds. */
 export const LEASE_TTL_MS: number = TTL_S * 1_000;
-/** Who gives a lease back waits no longer for an answer: it is soon over by itself. */
+/**
+ * Timeout for revoking a lease. A short timeout suffices, because the lease soon expires anyway.
+ */
 const REVOKE_TIMEOUT_MS = 2_000;
-/** There are three renewals in the life of a lease. */
+/** Interval between lease renewals: three per TTL. */
 const RENEW_MS = LEASE_TTL_MS / 3;
 
 /**
- * A lease of etcd that is renewed until it is given back. It is over here before it is in etcd: by this host's
- * monotonic clock, counted from when the last renewal was sent.
+ * Keepalive that renews an etcd lease until the lease is revoked. The lease expires locally before
+ * it expires in etcd. The local TTL runs on this host's monotonic clock, from the sending of the
+ * last renewal.
  */
 export class LeaseKeepalive {
   readonly id: Int64;
@@ -268,9 +283,9 @@ export class LeaseKeepalive {
   #cancelRenewal: () => void = () => {};
 
   /**
-   * Asks etcd for a lease.
+   * Requests a lease from etcd and starts renewing it.
    *
-   * @param onLost - Called if it is over before it was given back.
+   * @param onLost - Called if the lease expires before it is revoked.
    * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
    */
   static async grant(client: EtcdClient, onLost: () => void): Promise<LeaseKeepalive> {
@@ -287,7 +302,10 @@ export class LeaseKeepalive {
     this.#onLost = onLost;
   }
 
-  /** Gives it back, with all keys that depend on it. Resolves when etcd has done so, or does not answer. */
+  /**
+   * Revokes the lease, which deletes all attached keys. Resolves when etcd confirms or the request
+   * fails.
+   */
   async end(): Promise<void> {
     this.#stop();
     const options = { timeoutMs: REVOKE_TIMEOUT_MS };
@@ -315,7 +333,7 @@ export class LeaseKeepalive {
     this.#cancelRenewal = systemSchedule(atMs, () => void this.#renew());
   }
 
-  /** Never rejects. */
+  /** Renews the lease once and schedules the next renewal. Never rejects. */
   async #renew(): Promise<void> {
     const sentAtMs = SYSTEM_CLOCK.nowMs();
     const isThere = await this.#client.renewLease(this.id, LEASE_TTL_MS).catch(() => undefined);

@@ -1,17 +1,19 @@
-/** Why a member of etcd does not run. */
+/** Reason why this host's etcd member is not running. */
 export type MemberErrorDetail =
-  /** There is no such program on this host. */
+  /** The etcd program is not installed on this host. */
   | { readonly code: 'ETCD_MISSING' }
-  /** The installed etcd must not open the data; `reason` says what to install. */
+  /** The installed etcd version must not open the data. `reason` names the version to install. */
   | { readonly code: 'ETCD_UNFIT'; readonly reason: string }
-  /** The others have removed it: its data are of no use, and it has to join anew. */
+  /** The member was removed from the cluster. Its data is useless, and the host must rejoin. */
   | { readonly code: 'MEMBER_REMOVED' }
-  /** Its data are gone or damaged: it has to be removed, and to join anew. */
+  /**
+   * The member's data is missing or corrupt. The member must be removed, and the host must rejoin.
+   */
   | { readonly code: 'MEMBER_DATA_LOST'; readonly reason: string }
-  /** It ended before it could do anything; `reason` is what it said last. */
+  /** The process failed for another reason. `reason` is usually its last logged error. */
   | { readonly code: 'MEMBER_FAILED'; readonly reason: string };
 
-/** That a member of etcd does not run. Match on `detail.code`, never on `message`. */
+/** Error for an etcd member that is not running. Match on `detail.code`, never on `message`. */
 export class MemberError extends Error {
   override readonly name = 'MemberError';
   readonly detail: MemberErrorDetail;
@@ -40,9 +42,15 @@ function describe(detail: MemberErrorDetail): string {
   }
 }
 
-/** Messages of etcd (etcdserver/server.go) when its peers say that it was removed, and when it applies that. */
+/**
+ * Message that etcd logs when peers report its removal, or when it applies the removal
+ * (etcdserver/server.go).
+ */
 const REMOVAL = 'the member has been permanently removed from the cluster';
-/** Of what etcd, its log (wal/wal.go, raft/log.go) and its database (bbolt/errors.go) say of damaged data. */
+/**
+ * Fragments of the corruption errors of etcd, its log (wal/wal.go, raft/log.go) and its database
+ * (bbolt/errors.go).
+ */
 const DAMAGES = [
   'crc mismatch',
   'corrupted, truncated, or lost',
@@ -54,7 +62,7 @@ const DAMAGES = [
   'failed to recover v3 backend from snapshot',
 ];
 
-/** Why etcd has ended. @param log - The end of its log. */
+/** Determines why etcd exited, from the tail of its log. */
 export function judgeEnd(log: string): MemberErrorDetail {
   if (log.includes(REMOVAL)) return { code: 'MEMBER_REMOVED' };
   const lines = log.split('\n').flatMap((line) => parseLine(line));
@@ -63,7 +71,9 @@ export function judgeEnd(log: string): MemberErrorDetail {
   return { code: isDamaged ? 'MEMBER_DATA_LOST' : 'MEMBER_FAILED', reason };
 }
 
-/** What a line of zap complains of; nothing if it does not. */
+/**
+ * Extracts the error from a zap log line or a Go panic line. Returns an empty list for other lines.
+ */
 function parseLine(line: string): readonly string[] {
   if (line === '') return [];
   try {

@@ -2,35 +2,42 @@ import { randomUUID } from 'node:crypto';
 import { ETCD_TXN_OPS } from '../store/etcd-access.ts';
 import { CLIENT_SOCKET, peerUrl } from './peer-socket.ts';
 
-/** How a member begins. One that runs, or has data, goes on with them whatever is said, but for `force-new`. */
+/**
+ * Start mode of an etcd member. A member that runs or has data ignores every mode except
+ * `force-new`.
+ */
 export type MemberStart =
-  /** As the only member of a new cluster. */
+  /** Starts as the only member of a new cluster. */
   | { readonly kind: 'new' }
-  /** As one that was invited: `MemberList.invite` says who the members are. If it fails, ask that again. */
+  /**
+   * Joins a cluster with the members that `MemberList.invite` returned. After a failure, call
+   * `invite` again.
+   */
   | { readonly kind: 'join'; readonly members: readonly string[] }
-  /** With the data that it has. */
+  /** Resumes from the existing data. */
   | { readonly kind: 'resume' }
   /**
-   * With the data that it has, and without the other members: they are removed. For when too few of them are left
-   * to agree on anything. What only they knew is lost. Say it once, and `resume` from then on.
+   * Resumes from the existing data and removes all other members, to recover from a loss of quorum.
+   * Writes that only other members stored are lost. Use this mode once, then `resume`.
    */
   | { readonly kind: 'force-new' };
 
-/** What all members are started with. */
+/** Command-line flags common to all members. */
 export const MEMBER_FLAGS: readonly string[] = [
-  // Nobody leads for 0.75 to 1.5 s after a leader has died.
+  // An election starts 0.75 to 1.5 s after the leader fails.
   '--heartbeat-interval=100',
   '--election-timeout=750',
   '--pre-vote',
   `--max-txn-ops=${ETCD_TXN_OPS}`,
-  // The most that etcd recommends (etcdserver/server.go).
+  // This is the maximum that etcd recommends (etcdserver/server.go).
   `--max-request-bytes=${10 * 1024 * 1024}`,
-  // Twice what 100 transactions of 2 KB a second leave behind until they are compacted.
+  // The quota is twice the history that 100 transactions of 2 KB per second accumulate before
+  // compaction.
   `--quota-backend-bytes=${4 * 1024 ** 3}`,
-  // A manager that was cut off for an hour goes on with its watches where they were.
+  // A manager that was partitioned for an hour can still resume its watches.
   '--auto-compaction-mode=periodic',
   '--auto-compaction-retention=90m',
-  // Entries stay in memory until there is a snapshot.
+  // Raft entries stay in memory until the next snapshot.
   '--snapshot-count=10000',
   '--enable-grpc-gateway=false',
   '--logger=zap',
@@ -38,7 +45,10 @@ export const MEMBER_FLAGS: readonly string[] = [
   '--log-level=warn',
 ];
 
-/** What a member is started with beside {@link MEMBER_FLAGS}: it listens on unix sockets alone. */
+/**
+ * Returns the flags specific to one member, in addition to {@link MEMBER_FLAGS}. The member listens
+ * only on Unix sockets.
+ */
 export function memberFlags(
   name: string,
   dataDirectory: string,
@@ -54,9 +64,10 @@ export function memberFlags(
     `--listen-client-urls=${client}`,
     `--advertise-client-urls=${client}`,
     `--initial-cluster=${members.map((member) => `${member}=${peerUrl(member)}`).join(',')}`,
-    // What the ids of a cluster and its first member are made of, beside their names.
+    // etcd derives the IDs of the cluster and its first member from this token and the member
+    // names.
     `--initial-cluster-token=${randomUUID()}`,
-    // Without data, etcd would begin a cluster of its own unless it is told that there is one.
+    // Without `existing`, a member that has no data would bootstrap its own cluster.
     `--initial-cluster-state=${start.kind === 'new' ? 'new' : 'existing'}`,
     ...(start.kind === 'force-new' ? ['--force-new-cluster'] : []),
   ];

@@ -4,43 +4,48 @@ import { EtcdError, type EtcdRefusal } from './etcd-error.ts';
 import type { EtcdMember as MemberEntry } from './etcd-protocol.ts';
 import { nameOfPeerUrl, peerUrl } from './peer-socket.ts';
 
-/** A member of the cluster, as the others know it. */
+/** Entry in etcd's member list. */
 export interface ListedMember {
   readonly id: string;
   readonly name: string;
-  /** It was started once: it has data. */
+  /** True if the member has started at least once, and therefore has data. */
   readonly hasStarted: boolean;
-  /** It follows, and has no vote yet. */
+  /** True if the member replicates the log but cannot vote yet. */
   readonly isLearner: boolean;
 }
 
-/** What becomes of an invitation. */
+/** Result of {@link MemberList.invite}. */
 export type Invitation =
-  /** It is to start with `{ kind: 'join', members }`. */
+  /** The new member must start with `{ kind: 'join', members }`. */
   | { readonly kind: 'invited'; readonly members: readonly string[] }
-  /** It has joined before, and is to go on with its data; if these are lost, remove it first. */
+  /**
+   * The member joined earlier and must resume from its data. If the data is lost, remove the member
+   * first.
+   */
   | { readonly kind: 'member' }
-  /** Not yet: another one is about to join, or a member is down or was a moment ago. Ask again in a second. */
+  /** Another member is joining, or a member is or was recently down. Retry in a second. */
   | { readonly kind: 'busy'; readonly reason: string };
 
-/** Why members cannot change now, though they may later. */
+/** Refusals of a membership change that are temporary. */
 const PASSING: ReadonlySet<EtcdRefusal> = new Set([
   'TOO_MANY_LEARNERS',
   'LEARNER_NOT_READY',
   'UNHEALTHY',
 ]);
 
-/** Dependencies of {@link MemberList}. */
 export interface MemberListDeps {
   readonly client: EtcdClient;
   readonly log: Log;
-  /** Called when etcd makes a change, and when it refuses one because it counts a member as down. */
+  /**
+   * Called with true after a membership change. Called with false when etcd refuses a change
+   * because it considers a member down.
+   */
   readonly noteHealth?: (isHealthy: boolean) => void;
 }
 
 /**
- * Who belongs to the cluster of etcd. All can be called again after a failure, and by several managers at once.
- * Every call may fail with a `StoreError` STORE_NO_QUORUM.
+ * Membership operations on the etcd cluster. All operations are safe to retry, and several managers
+ * may run them concurrently. Every call may fail with the `StoreError` STORE_NO_QUORUM.
  */
 export class MemberList {
   readonly #client: EtcdClient;
@@ -53,15 +58,15 @@ export class MemberList {
     this.#noteHealth = noteHealth;
   }
 
-  /** All members, by name. */
+  /** Returns all members, sorted by name. */
   async list(): Promise<readonly ListedMember[]> {
     const { members } = await this.#client.call('Cluster/MemberList', {});
     return members.map(toRosterMember).sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   /**
-   * Makes room for a new member, which has no vote until it was promoted. No other one can join until then: see
-   * {@link MemberList.retain} for one that never comes.
+   * Adds a new member as a learner. No other member can join until the learner is promoted.
+   * {@link MemberList.retain} removes a learner that never starts.
    */
   async invite(name: string): Promise<Invitation> {
     const known = (await this.list()).find((member) => member.name === name);
@@ -76,7 +81,7 @@ export class MemberList {
     return { kind: 'invited', members: (await this.list()).map((member) => member.name) };
   }
 
-  /** Gives votes to learners that have caught up. @returns whose names */
+  /** Promotes learners that have caught up. Returns their names. */
   async promote(): Promise<readonly string[]> {
     const promoted: string[] = [];
     for (const { id, name, isLearner, hasStarted } of await this.list()) {
@@ -90,15 +95,17 @@ export class MemberList {
   }
 
   /**
-   * Removes all members that are not among `names`, as far as the others remain able to do their work.
+   * Removes all members that are not in `names`, provided that the cluster keeps its quorum.
    *
-   * @returns who is still there and should not be: ask again in a second
+   * @returns the names of members that etcd refused to remove for now; retry in a second
    */
   async retain(names: ReadonlySet<string>): Promise<readonly string[]> {
     return await this.#removeAll(planRemovals(await this.list(), names));
   }
 
-  /** Removes the named members, with the same care and result as {@link MemberList.retain}. */
+  /**
+   * Removes the named members, with the same safeguards and result as {@link MemberList.retain}.
+   */
   async remove(names: ReadonlySet<string>): Promise<readonly string[]> {
     const members = await this.list();
     const kept = members.map(({ name }) => name).filter((name) => !names.has(name));
@@ -118,10 +125,10 @@ export class MemberList {
   }
 
   /**
-   * Hands the leadership of a member that is about to stop to another one: nobody waits for an election then.
+   * Transfers Raft leadership away from a member that is about to stop, to avoid an election.
    *
-   * @param endpoint - Where that member answers: one of the client's.
-   * @returns whether it leads no more
+   * @param endpoint - URL of that member. Must be one of the client's endpoints.
+   * @returns true if the member is no longer the leader
    */
   async handOver(endpoint: string): Promise<boolean> {
     const { leader, header } = await this.#client.callAt(endpoint, 'Maintenance/Status', {});
@@ -138,7 +145,12 @@ export class MemberList {
     return false;
   }
 
-  /** @returns why it did not work, if it may later @throws {EtcdError} if it never will */
+  /**
+   * Runs a membership change.
+   *
+   * @returns the reason for a temporary refusal, or undefined on success
+   * @throws {EtcdError} if the refusal is permanent
+   */
   async #unlessPassing(change: () => Promise<void>): Promise<string | undefined> {
     try {
       await change();
@@ -147,7 +159,7 @@ export class MemberList {
     } catch (error) {
       if (!(error instanceof EtcdError)) throw error;
       const { code } = error.detail;
-      // A call that was sent again has been done before.
+      // These errors mean that an earlier attempt of the call succeeded.
       if (['MEMBER_EXISTS', 'MEMBER_NOT_FOUND', 'NOT_A_LEARNER'].includes(code)) return undefined;
       if (!PASSING.has(code)) throw error;
       if (code === 'UNHEALTHY') this.#noteHealth(false);
@@ -158,9 +170,8 @@ export class MemberList {
 }
 
 /**
- * Whom to remove, in this order, so that those who are `kept` remain.
- *
- * @returns nobody with a vote if none of those who are kept has one: the state would be lost
+ * Returns the members outside `kept` in removal order, learners first. Returns only learners if
+ * `kept` has no voting member, because the cluster state would be lost.
  */
 export function planRemovals(
   members: readonly ListedMember[],

@@ -14,22 +14,32 @@ import { SYSTEM_CLOCK } from '../system.ts';
 import { MemberError } from './member-error.ts';
 
 const SHELL = '/bin/sh';
-/** A log takes at most twice as much, and a line: the full one is kept until the next one is full. */
+/**
+ * Maximum size of etcd's log file, give or take a line. One rotated file is kept, which doubles the
+ * disk usage.
+ */
 const LOG_BYTES_MAX = 2_000_000;
-/** Of the end of a log, when etcd has ended: that is where the reason is. */
+/** Length of the log tail to search for the reason why etcd exited. */
 const LOG_TAIL_CHARS = 64 * 1024;
-/** How often a process is looked at, which may have been started by an earlier agent. */
+/**
+ * Interval between liveness checks of etcd. The process may be the child of an earlier agent, so
+ * polling is necessary.
+ */
 const LIVENESS_INTERVAL_MS = 250;
-/** etcd hands its leadership away before it ends, and gives up after 6.5 s (etcdserver/config.go, ReqTimeout). */
+/**
+ * Timeout for a graceful stop. etcd tries to transfer leadership for up to 6.5 s
+ * (etcdserver/config.go, ReqTimeout).
+ */
 const STOP_TIMEOUT_MS = 10_000;
 const STOP_INTERVAL_MS = 20;
 
 /**
- * Starts etcd and keeps its log within bounds: etcd's own logs grow for ever, and it is killed by SIGPIPE when it
- * writes one into a pipe that nobody reads. Arguments: the directory of the files below, LOG_BYTES_MAX, the command.
- *
- * The file `process` is there before etcd is, so that an agent which is killed meanwhile leaves no etcd that the
- * next one does not know. Field 22 of a process's `stat` is its start time.
+ * Shell script that starts etcd and rotates its log. etcd's own log files grow without limit, and
+ * SIGPIPE kills etcd if its log pipe has no reader. Arguments: the member's directory,
+ * LOG_BYTES_MAX, and the command.
+ *  The script writes the file `process` before it executes etcd. The next agent therefore finds
+ *  etcd even if this agent is killed during the start. Field 22 of /proc/PID/stat is the start time
+ *  of the process.
  */
 const LAUNCH_SCRIPT = `umask 077
 state=$1 max=$2
@@ -57,9 +67,12 @@ note() {
 } 2>/dev/null
 `;
 
-/** The process of a member, whichever agent has started it, and its files. There is one at a time. */
+/**
+ * Process and files of this host's etcd member. At most one process runs, possibly started by an
+ * earlier agent.
+ */
 export class MemberProcess {
-  /** etcd's `--data-dir`. */
+  /** Value of etcd's `--data-dir`. */
   readonly dataDirectory: string;
   readonly #directory: string;
   readonly #logBytesMax: number;
@@ -71,10 +84,10 @@ export class MemberProcess {
   }
 
   /**
-   * Starts etcd. It outlives this process.
+   * Starts etcd as a detached process that outlives the agent.
    *
-   * @param directory - Its working directory.
-   * @returns what resolves when it has ended and its log is whole
+   * @param directory - Working directory of etcd.
+   * @returns `ended`, a promise that resolves when etcd has exited and its log is complete
    * @throws {MemberError} ETCD_MISSING
    */
   async start(directory: string, args: readonly string[]): Promise<{ ended: Promise<void> }> {
@@ -104,29 +117,32 @@ export class MemberProcess {
     }
   }
 
-  /** The process, if it runs. */
+  /** Returns the identity of the etcd process, or undefined if etcd is not running. */
   async find(): Promise<ProcessIdentity | undefined> {
     const path = join(this.#directory, 'process');
     const identity = (await readJsonFile(path)) as ProcessIdentity | undefined;
     return identity !== undefined && (await isRunning(identity)) ? identity : undefined;
   }
 
-  /** Resolves when it does not run, or `signal` is aborted. */
+  /** Resolves when etcd is not running or `signal` is aborted. */
   async ended(signal: AbortSignal): Promise<void> {
     const identity = await this.find();
     while (!signal.aborted && identity !== undefined && (await isRunning(identity))) {
-      await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // aborted
+      await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // Rejects on abort.
     }
   }
 
-  /** Whether it is the program that is installed now, with these arguments among its own. */
+  /**
+   * Checks whether the process runs the currently installed binary, with all of `args` on its
+   * command line.
+   */
   async isCurrent({ pid }: ProcessIdentity, args: readonly string[]): Promise<boolean> {
     const program = await readlink(`/proc/${pid}/exe`).catch(() => '');
     const words = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0');
     return !program.endsWith(' (deleted)') && args.every((arg) => words.includes(arg));
   }
 
-  /** Ends it, and kills it if that takes too long. */
+  /** Stops etcd with SIGTERM, and with SIGKILL after {@link STOP_TIMEOUT_MS}. */
   async stop(): Promise<void> {
     const deadlineMs = SYSTEM_CLOCK.nowMs() + STOP_TIMEOUT_MS;
     const identity = await this.find();
@@ -137,15 +153,15 @@ export class MemberProcess {
     }
   }
 
-  /** The end of what it has said since it was started. */
+  /** Returns the tail of etcd's log since its last start. */
   async readLog(): Promise<string> {
     const text = await readFile(join(this.#directory, 'log'), 'utf8').catch(() => '');
     return text.slice(-LOG_TAIL_CHARS);
   }
 
-  /** Deletes all files, etcd's data among them. */
+  /** Deletes the member's directory, including etcd's data. */
   async remove(): Promise<void> {
-    // The last lines of its log may be written meanwhile.
+    // Retries are necessary because the launch script may still write the last log lines.
     await rm(this.#directory, { recursive: true, force: true, maxRetries: 5 });
   }
 }

@@ -7,38 +7,47 @@ import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 /** A version of etcd. The major version has been 3 since 2016. */
 export interface EtcdVersion {
   readonly minor: number;
-  /** Undefined if it is not known: a cluster has a version without a patch level. */
+  /** Patch level. Undefined for a cluster version, which has no patch level. */
   readonly patch: number | undefined;
 }
 
-/** The versions that decide whether a program may open a member's data. */
+/** Versions that determine whether an etcd binary may open a member's data. */
 export interface MemberVersions {
-  /** The program that wrote the data last. */
+  /** Version of the etcd binary that last wrote the data. */
   readonly data: EtcdVersion;
-  /** The oldest member of the cluster, as the data have it. */
+  /** Cluster version recorded in the data, which is the version of the oldest member. */
   readonly cluster: EtcdVersion | undefined;
 }
 
-/** The first 3.5 whose data 3.6 opens whole: before, promoted members become learners, and removed ones return. */
+/**
+ * Minimum 3.5 patch level for an upgrade to 3.6. With older data, promoted members revert to
+ * learners and removed members reappear.
+ */
 const PATCH_BEFORE_3_6 = 26;
 
-/** Version of the cluster in a member's data: key and value of bbolt's bucket `cluster`. */
+/**
+ * Pattern of the cluster version in a member's database: a key and its value in the bbolt bucket
+ * `cluster`.
+ */
 const CLUSTER_VERSION = /clusterVersion3\.(\d+)\.\d/g;
-/** The longest text that may be cut between two chunks of a file. */
+/** Overlap between file chunks, so that a match across a chunk boundary is found. */
 const OVERLAP_CHARS = 32;
 
 const noteSchema = z.object({ version: z.string() });
 
-/** Reads "3.5.26", also inside of a longer text. @returns undefined if there is no version of etcd 3 */
+/**
+ * Parses the first etcd 3 version in a text, such as "3.5.26". Returns undefined if the text has
+ * none.
+ */
 export function parseVersion(text: string): EtcdVersion | undefined {
   const found = /\b3\.(\d+)\.(\d+)/.exec(text);
   return found === null ? undefined : { minor: Number(found[1]), patch: Number(found[2]) };
 }
 
 /**
- * Checks whether a program may open the data of a member.
+ * Checks whether an etcd version may open the data of a member.
  *
- * @returns the reason against it, with what to install
+ * @returns undefined if it may; otherwise the reason, with the version to install
  */
 export function refuseVersion(
   installed: EtcdVersion,
@@ -61,14 +70,16 @@ function format({ minor, patch }: EtcdVersion): string {
   return `3.${minor}.${patch ?? 'x'}`;
 }
 
-/** Compares the installed etcd with the one that wrote a member's data. */
+/**
+ * Record of the etcd version that wrote a member's data, for comparison with the installed version.
+ */
 export class MemberVersion {
   readonly #note: string;
   readonly #database: string;
 
   /**
-   * @param directory - Of the member's files.
-   * @param dataDirectory - etcd's `--data-dir`.
+   * @param directory - Directory of the member's files.
+   * @param dataDirectory - Value of etcd's `--data-dir`.
    */
   constructor(directory: string, dataDirectory: string) {
     this.#note = join(directory, 'version');
@@ -78,8 +89,8 @@ export class MemberVersion {
   /**
    * Checks whether the installed etcd may open the data.
    *
-   * @param running - The version that runs now, if one does.
-   * @returns the reason against it, with what to install
+   * @param running - Version of the running etcd process, if any.
+   * @returns undefined if it may; otherwise the reason, with the version to install
    */
   async refusal(running?: EtcdVersion): Promise<string | undefined> {
     const installed = await installedVersion();
@@ -90,13 +101,15 @@ export class MemberVersion {
     return data && refuseVersion(installed, { data, cluster });
   }
 
-  /** Notes that the installed etcd has opened the data. */
+  /** Records that the installed etcd version has opened the data. */
   async note(): Promise<void> {
     const version = await installedVersion();
     if (version !== undefined) await this.#write(version);
   }
 
-  /** Notes the version of a member that an older agent has started. */
+  /**
+   * Records the installed version if no record exists, as for a member that an older agent started.
+   */
   async noteFirst(): Promise<void> {
     if ((await this.#read()) === undefined) await this.note();
   }
@@ -111,7 +124,7 @@ export class MemberVersion {
   }
 }
 
-/** Asks the installed program. @returns undefined if there is none, or it does not say */
+/** Runs `etcd --version`. Returns undefined if etcd is missing or prints no version. */
 async function installedVersion(): Promise<EtcdVersion | undefined> {
   const etcd = await findExecutable('etcd', SYSTEM_PATH, '/');
   if (!etcd.found) return undefined;
@@ -119,8 +132,8 @@ async function installedVersion(): Promise<EtcdVersion | undefined> {
 }
 
 /**
- * Reads the cluster's version out of a database that nobody serves. Pages that are free may have older versions: the
- * highest one counts.
+ * Reads the cluster version directly from a bbolt database file. Returns the highest match, because
+ * free pages may contain older versions.
  */
 export async function clusterVersionIn(path: string): Promise<EtcdVersion | undefined> {
   let minor = -1;

@@ -2,22 +2,23 @@ import type { EtcdClient } from './etcd-client.ts';
 import { EtcdError } from './etcd-error.ts';
 import { nameOfPeerUrl } from './peer-socket.ts';
 
-/** etcd rewrites all of its database. */
+/** Timeout for compaction and defragmentation. Defragmentation rewrites the whole database. */
 const DEFRAGMENT_TIMEOUT_MS = 120_000;
 
 /**
- * Makes etcd writable again after its database has reached `--quota-backend-bytes`. All members refuse writes with
- * NO_SPACE then, until somebody clears the alarm of the member that was full. Each manager compacts the history,
- * defragments its own member and clears that member's alarm. Nobody does that for a member that is absent or removed:
- * any manager clears such an alarm, once its own member has room.
+ * Restores writes after etcd's database has reached `--quota-backend-bytes`. All members refuse
+ * writes with NO_SPACE until the full member's alarm is cleared. Each manager compacts the history,
+ * defragments its own member and clears that member's alarm. The manager then also clears the
+ * alarms of absent and removed members.
+ *  Watchers that lag behind the compaction see a gap. If the database is still full, the next write
+ *  raises the alarm again.
  *
- * Watchers that are behind hear of a gap. If there is still no room, the next write raises the alarm again.
- *
- * @param endpoint - Of this host's member: one of the client's.
- * @param isAbsent - Checks whether nobody can make room on a member, by its name.
- * @returns whether there was an alarm
+ * @param endpoint - URL of this host's member. Must be one of the client's endpoints.
+ * @param isAbsent - Checks whether the named member has no manager that could free its space.
+ * @returns true if an alarm was active
  * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
- * @throws {EtcdError} if etcd cannot do it, such as for want of room on the disk: it needs as much again
+ * @throws {EtcdError} if etcd fails, for example because the disk has no room for a second copy of
+ *   the database
  */
 export async function clearSpaceAlarm(
   client: EtcdClient,
@@ -30,7 +31,7 @@ export async function clearSpaceAlarm(
   try {
     await client.callAt(endpoint, 'KV/Compact', compaction, DEFRAGMENT_TIMEOUT_MS);
   } catch (error) {
-    // Another manager was faster.
+    // Another manager has already compacted this revision.
     if (!(error instanceof EtcdError && error.detail.code === 'COMPACTED')) throw error;
   }
   await client.callAt(endpoint, 'Maintenance/Defragment', {}, DEFRAGMENT_TIMEOUT_MS);

@@ -1,37 +1,41 @@
 import { access, chmod, mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 
-/** Interval between looks for sockets that somebody has deleted. */
+/** Interval between checks for deleted socket files. */
 export const SOCKETS_INTERVAL_MS = 2_000;
-/** sun_path of unix(7), less its terminating zero. */
+/** Maximum length of a socket path: `sun_path` of unix(7), minus the terminating null byte. */
 const SOCKET_PATH_BYTES_MAX = 107;
 
-/** The file on which a member of etcd listens to clients, in the directory of its sockets. */
+/** File name of a member's client socket, in the socket directory. */
 export const CLIENT_SOCKET = 'client:0';
 
 /**
- * The file on which a member listens to its peers, and, on their hosts, the tunnel to it: etcd takes the authority
- * of a `unix` URL, which must have a port, for a name in its working directory.
+ * Returns the file name of a member's peer socket. On other hosts, the tunnel to that member has
+ * the same name. etcd treats the `host:port` of a `unix` URL as a file name in its working
+ * directory. The port is mandatory.
  */
 export function peerSocket(name: string): string {
   return `${name}:0`;
 }
 
-/** What etcd has as a member's URL. It is the same on all hosts, whatever their addresses. */
+/**
+ * Returns a member's peer URL. The URL is the same on all hosts and independent of their addresses.
+ */
 export function peerUrl(name: string): string {
   return `unix://${peerSocket(name)}`;
 }
 
-/** The name of a member with that URL. */
+/** Extracts the member name from a peer URL. */
 export function nameOfPeerUrl(url: string): string {
   return url.replace(/^unix:\/\//, '').replace(/:0$/, '');
 }
 
 /**
- * Makes the directory of the sockets of a host, for its owner alone: who can connect there may do everything.
+ * Creates the socket directory with mode 0700, because a connection to the sockets grants full
+ * access to etcd.
  *
- * @param name - Of a member: names are equally long.
- * @throws {RangeError} if the path is too long for the addresses of sockets
+ * @param name - Name of any member. All names have the same length.
+ * @throws {RangeError} if the path is too long for a Unix socket address
  */
 export async function makeSocketDirectory(directory: string, name: string): Promise<void> {
   const bytes = Buffer.byteLength(join(directory, peerSocket(name)));
@@ -45,7 +49,9 @@ export async function makeSocketDirectory(directory: string, name: string): Prom
   await chmod(directory, 0o700);
 }
 
-/** Tells whether all `sockets` are in the directory. Programs that clean /run may delete them. */
+/**
+ * Checks whether all `sockets` exist in the directory. Programs that clean /run may delete them.
+ */
 export async function hasSockets(directory: string, sockets: readonly string[]): Promise<boolean> {
   return await Promise.all(sockets.map((socket) => access(join(directory, socket)))).then(
     () => true,

@@ -12,60 +12,82 @@ import {
   SOCKETS_INTERVAL_MS,
 } from './peer-socket.ts';
 
-/** etcd waits for 1.75 s before it gives a connection up (etcdserver/config.go, peerDialTimeout). */
+/**
+ * Timeout for connecting to a peer. etcd's own timeout is 1.75 s (etcdserver/config.go,
+ * peerDialTimeout).
+ */
 const CONNECT_TIMEOUT_MS = 1_000;
-/** etcd tries again 10 times a second, on each of several connections: most of them fail here then. */
+/**
+ * Minimum delay between attempts to reach an unreachable peer. etcd retries 10 times per second on
+ * each of several connections. Attempts within the delay fail locally.
+ */
 const RETRY_MS = 250;
-/** etcd has no use for one direction alone: when one has ended, the other does soon, or never. */
+/**
+ * Timeout for a half-closed connection. etcd never uses one direction alone, so the other direction
+ * closes soon or never.
+ */
 const HALF_OPEN_MS = 5_000;
 /**
- * A connection that etcd has made, and on which nothing comes or goes for so long, is dead: on each that is in use there
- * is a heartbeat three times as often. etcd gives it up itself where it uses TCP, and not on a unix socket (rafthttp,
- * ConnReadTimeout). A peer that is back after a cut would be missed until TCP has sent anew what was lost.
+ * Timeout for an idle outgoing connection. Active connections carry three heartbeats in this time.
+ * etcd applies this timeout to TCP but not to Unix sockets (rafthttp, ConnReadTimeout). Without the
+ * timeout, a peer would stay unreachable after a partition until TCP retransmits.
  */
 const SILENCE_MS = 5_000;
-/** Time for which etcd may refuse changes after a peer was down: HealthInterval (etcdserver/server.go), and 3 s. */
+/**
+ * Maximum time that etcd should refuse membership changes after a peer was down: HealthInterval
+ * (etcdserver/server.go) plus 3 s.
+ */
 const UNHEALTHY_MS = 8_000;
-/** etcd has some six with each of at most eight peers (embed/etcd.go, reservedInternalFDNum). */
+/**
+ * Maximum number of connections. etcd uses about six for each of at most eight peers
+ * (embed/etcd.go, reservedInternalFDNum).
+ */
 const CONNECTIONS_MAX = 128;
-/** Those of two pipelines, beside those of TLS and HTTP. */
+/** Maximum number of event listeners per stream: enough for two pipelines, TLS and HTTP. */
 const LISTENERS_MAX = 40;
 
 export interface PeerTunnelsOptions {
   /** The working directory of this host's member of etcd. */
   readonly socketDirectory: string;
-  /** Of this host's member. */
+  /** Name of this host's member. */
   readonly name: string;
-  /** Connects to another manager, which gives what it gets to {@link PeerTunnels.accept}. */
+  /** Connects to another manager, which passes the stream to its {@link PeerTunnels.accept}. */
   readonly connect: (peer: string) => Promise<Duplex>;
   readonly log: Log;
 }
 
-/** The socket on which etcd finds one peer. */
+/** Local Unix socket through which etcd reaches one peer. */
 interface Entrance {
   readonly server: Server;
-  /** As far as the last connection has shown. */
+  /** True unless the last connection attempt failed. */
   isReachable: boolean;
-  /** When to try again if it is not. */
+  /** Earliest time for the next attempt while the peer is unreachable. */
   retryAtMs: number;
 }
 
 /**
- * Carries etcd's connections from one manager to the other. etcd finds each peer at a unix socket beside its own,
- * and knows nothing of addresses and certificates. A peer that cannot be reached breaks the connection off.
+ * Tunnels for etcd's peer connections between managers. etcd reaches each peer through a local Unix
+ * socket, so it needs no addresses or certificates. If a peer is unreachable, the tunnel closes
+ * etcd's connection.
  */
 export class PeerTunnels {
   readonly #options: PeerTunnelsOptions;
   readonly #entrances = new Map<string, Entrance>();
-  /** Both ends of all that is open. BOUNDED by CONNECTIONS_MAX for each peer, and for all that come in. */
+  /**
+   * Local and remote streams of all open tunnels. BOUNDED by CONNECTIONS_MAX per peer, plus
+   * CONNECTIONS_MAX for all incoming connections.
+   */
   readonly #streams = new Set<Duplex>();
   /** Connections of this host's member to its peers. */
   readonly #outgoing = new Set<Socket>();
   #accepted = 0;
-  /** Time of the first refusal since the last change: see {@link PeerTunnels.noteHealth}. */
+  /**
+   * Time of the first refused membership change since the last successful change. See
+   * {@link PeerTunnels.noteHealth}.
+   */
   #unhealthySinceMs: number | undefined;
   #change: Promise<void> = Promise.resolve();
-  /** The members of the last {@link PeerTunnels.setPeers}. */
+  /** Member names from the last call of {@link PeerTunnels.setPeers}. */
   #peers: readonly string[] = [];
   readonly #timer: NodeJS.Timeout;
   #isClosed = false;
@@ -76,21 +98,22 @@ export class PeerTunnels {
   }
 
   /**
-   * Says which members there are; this host's own may be among them. Connections to others go on until they end.
+   * Sets the member names, which may include this host's member. Open connections to removed
+   * members stay open.
    *
-   * @throws {RangeError} if `socketDirectory` is too long for the address of a socket
-   * @throws {Error} of the system if a socket cannot be made
+   * @throws {RangeError} if `socketDirectory` is too long for a Unix socket address
+   * @throws {Error} if the system cannot create a socket
    */
   setPeers(names: readonly string[]): Promise<void> {
     this.#peers = names;
     const done = this.#change.then(() => this.#setPeers(names));
-    this.#change = done.catch(() => {}); // its caller is told
+    this.#change = done.catch(() => {}); // The caller receives the error from `done`.
     return done;
   }
 
-  /** Takes a connection that another manager's tunnels have made. */
+  /** Accepts a tunnel from another manager and connects it to the local member. */
   accept(stream: Duplex): void {
-    stream.on('error', () => {}); // it closes then
+    stream.on('error', () => {}); // A 'close' event follows.
     if (this.#isClosed || this.#accepted >= CONNECTIONS_MAX) {
       stream.destroy();
       return;
@@ -104,9 +127,10 @@ export class PeerTunnels {
   }
 
   /**
-   * Notes that etcd has changed its members, or has refused to because it counts a peer as down. If etcd goes on
-   * refusing, this method ends its connections to the peers, and etcd makes new ones. Only a new connection clears the
-   * mark of a peer that works: a message that fails late can set the mark after the last one (rafthttp, `peerStatus`).
+   * Records that etcd applied a membership change, or refused a change because it considers a peer
+   * down. If the refusals persist, closes the outgoing connections so that etcd reconnects. A
+   * message that fails late can mark a working peer as down. Only a new connection clears that mark
+   * (rafthttp, `peerStatus`).
    */
   noteHealth(isHealthy: boolean): void {
     if (isHealthy) {
@@ -121,7 +145,7 @@ export class PeerTunnels {
     for (const socket of this.#outgoing) socket.destroy();
   }
 
-  /** Ends all connections, and removes the sockets: to etcd the peers are down. */
+  /** Closes all connections and removes the sockets. etcd then considers all peers down. */
   async close(): Promise<void> {
     this.#isClosed = true;
     clearInterval(this.#timer);
@@ -129,7 +153,7 @@ export class PeerTunnels {
     await this.setPeers([]);
   }
 
-  /** Makes sockets again that somebody has deleted: etcd would not find its peers. Never rejects. */
+  /** Recreates deleted socket files, without which etcd cannot reach its peers. Never rejects. */
   async #restore(): Promise<void> {
     const { socketDirectory: directory, name: own, log } = this.#options;
     const peers = this.#peers.filter((name) => name !== own);
@@ -155,7 +179,7 @@ export class PeerTunnels {
     for (const name of wanted) if (!this.#entrances.has(name)) await this.#listen(name);
   }
 
-  /** Removes what an agent that was killed has left. */
+  /** Removes stale socket files that a killed agent left behind. */
   async #removeStale(): Promise<void> {
     const { socketDirectory, name } = this.#options;
     const used = new Set([name, ...this.#entrances.keys()].map(peerSocket).concat(CLIENT_SOCKET));
@@ -176,11 +200,11 @@ export class PeerTunnels {
     this.#entrances.set(name, entrance);
   }
 
-  /** Never rejects. */
+  /** Forwards a connection from etcd to the named peer. Never rejects. */
   async #carry(socket: Socket, name: string, entrance: Entrance): Promise<void> {
     const { log } = this.#options;
     const nowMs = SYSTEM_CLOCK.nowMs();
-    socket.on('error', () => {}); // it closes then
+    socket.on('error', () => {}); // A 'close' event follows.
     if (!entrance.isReachable && nowMs < entrance.retryAtMs) {
       socket.destroy();
       return;
@@ -202,7 +226,7 @@ export class PeerTunnels {
     }
   }
 
-  /** Connects to a peer, or gives it up before etcd does. */
+  /** Connects to a peer, with a timeout shorter than etcd's dial timeout. */
   async #reach(name: string): Promise<Duplex> {
     const { promise: late, reject } = Promise.withResolvers<never>();
     let isLate = false;
@@ -211,7 +235,7 @@ export class PeerTunnels {
       reject(new Error(`No connection within ${CONNECT_TIMEOUT_MS} ms`));
     }, CONNECT_TIMEOUT_MS);
     const connecting = this.#options.connect(name).then((stream) => {
-      stream.on('error', () => {}); // it closes then
+      stream.on('error', () => {}); // A 'close' event follows.
       if (isLate) stream.destroy();
       return stream;
     });
@@ -222,7 +246,10 @@ export class PeerTunnels {
     }
   }
 
-  /** Makes one connection of two: each direction ends by itself, and both do when one is broken. */
+  /**
+   * Pipes two streams into each other. Each direction can close separately, and an error closes
+   * both.
+   */
   #join(one: Duplex, other: Duplex): void {
     for (const stream of [one, other]) this.#hold(stream);
     let timer: NodeJS.Timeout | undefined;
