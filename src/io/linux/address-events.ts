@@ -2,21 +2,21 @@ import { readSync } from 'node:fs';
 import { bind, check, close, onceReadable, socket } from './ffi.ts';
 import { NETLINK_ROUTE, netlinkAddress } from './netlink.ts';
 
-// linux/netlink.h, linux/rtnetlink.h and sys/socket.h
+// Constants from linux/netlink.h, linux/rtnetlink.h and sys/socket.h.
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
 const RTMGRP_IPV4_IFADDR = 0x10;
 const RTMGRP_IPV6_IFADDR = 0x100;
 const MESSAGE_HEADER_BYTES = 16;
-/** Offset of `ifa_scope` behind the header. */
+/** Offset of `ifa_scope` from the end of the netlink header. */
 const SCOPE_OFFSET = 3;
 const RT_SCOPE_LINK = 253;
 
 const BUFFER_BYTES = 32 * 1024;
 
 /**
- * Notices changes of the addresses of this network namespace, by rtnetlink(7). The kernel keeps the messages
- * until the caller takes them.
+ * Subscription to address changes in this network namespace, through rtnetlink(7). The kernel
+ * queues the messages until the caller reads them.
  */
 export class AddressEvents {
   readonly #buffer = new Uint8Array(BUFFER_BYTES);
@@ -27,7 +27,11 @@ export class AddressEvents {
     this.#fd = fd;
   }
 
-  /** @throws {SyscallError} if the kernel refuses */
+  /**
+   * Opens the subscription.
+   *
+   * @throws {SyscallError} if the kernel refuses
+   */
   static open(): AddressEvents {
     const family = NETLINK_ROUTE;
     const fd = check(
@@ -45,7 +49,10 @@ export class AddressEvents {
     return new AddressEvents(fd);
   }
 
-  /** Returns whether an address, other than a link-local one, has come or gone since the last call. */
+  /**
+   * Reads all queued messages. Returns true if an address was added or removed, ignoring link-local
+   * addresses.
+   */
   take(): boolean {
     let hasChanged = false;
     while (this.#fd >= 0) {
@@ -56,13 +63,16 @@ export class AddressEvents {
         const { code } = error as NodeJS.ErrnoException;
         if (code === 'EAGAIN') break;
         hasChanged = true;
-        if (code !== 'ENOBUFS') throw error; // ENOBUFS: the kernel dropped messages
+        if (code !== 'ENOBUFS') throw error; // ENOBUFS: the kernel dropped messages.
       }
     }
     return hasChanged;
   }
 
-  /** Calls `onMessage` once, when a message waits for {@link AddressEvents.take}. Replaces an earlier wait. */
+  /**
+   * Calls `onMessage` once, when a message is ready for {@link AddressEvents.take}. Replaces any
+   * earlier callback.
+   */
   wait(onMessage: () => void): void {
     this.#cancelWait?.();
     this.#cancelWait = onceReadable(this.#fd, onMessage);

@@ -13,37 +13,45 @@ import {
 
 const PAGE_BYTES = 65_536;
 const ALIGNMENT_BYTES = 64;
-// asm-generic/mman-common.h, linux/memfd.h
+// Constants from asm-generic/mman-common.h and linux/memfd.h.
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 0x1;
 const MAP_FIXED = 0x10;
 const MAP_FIXED_NOREPLACE = 0x10_0000;
 const MFD_CLOEXEC = 1;
-/** Where arenas are looked for room: V8 keeps integers below 2^31 without a heap object. */
+/**
+ * Address range in which arenas are mapped. V8 stores integers below 2^31 without a heap
+ * allocation.
+ */
 const LOW_START = 0x4000_0000;
 const LOW_END = 0x8000_0000;
 
 /**
- * One fixed piece of memory in which frames, headers, iovecs and msghdrs live, so that the kernel and
- * the checksum kernel reach them without a copy and the packet loop allocates nothing.
- *
- * Offsets are relative to the arena; `base` turns them into addresses. V8 puts a WebAssembly memory
- * high up, where every address that a system call takes would become a heap object of 16 bytes. So
- * the memory's pages are those of a file in memory, which is mapped below 2 GiB as well: `base` is
- * its address there. The arena lasts as long as the process.
+ * Fixed memory region for frames, headers, iovecs and msghdrs. The kernel and the checksum routine
+ * access the region without a copy, and the packet loop allocates nothing.
+ *  Offsets are relative to the arena; add `base` to get an address. V8 places WebAssembly memory at
+ *  high addresses, and each such system call argument would allocate 16 bytes. The arena is
+ *  therefore backed by a memfd, which is also mapped below 2 GiB, at `base`. The arena is never
+ *  freed.
  */
 export class Arena {
   readonly memory: WebAssembly.Memory;
   readonly bytes: Uint8Array;
-  /** Network byte order by default: pass `true` for the kernel's little-endian structures. */
+  /**
+   * View of the arena. The default is network byte order; pass `true` for the kernel's
+   * little-endian structures.
+   */
   readonly view: DataView;
-  /** Address of the first byte, below 2^31 like those of all other bytes: a small integer to V8. */
+  /**
+   * Address of the first byte. All arena addresses are below 2^31, so V8 treats them as small
+   * integers.
+   */
   readonly base: number;
-  #next = ALIGNMENT_BYTES; // offset 0 stays unused: it means "nothing"
+  #next = ALIGNMENT_BYTES; // Offset 0 is reserved and means "none".
 
   /**
-   * @param capacityBytes - Rounded up to whole WebAssembly pages.
-   * @throws {SyscallError} if the kernel has no memory, or none below 2 GiB
+   * @param capacityBytes - Size, rounded up to whole WebAssembly pages.
+   * @throws {SyscallError} if the kernel is out of memory, or no range below 2 GiB is free
    */
   constructor(capacityBytes: number) {
     const pages = Math.ceil(capacityBytes / PAGE_BYTES);
@@ -53,7 +61,7 @@ export class Arena {
     this.base = mapLow(addressOf(this.bytes), this.bytes.length);
   }
 
-  /** Reserves `length` zeroed bytes for good; the result is 64-byte aligned. */
+  /** Reserves `length` zeroed bytes permanently. Returns their offset, which is 64-byte aligned. */
   allocate(length: number): number {
     const start = this.#next;
     this.#next = Math.ceil((start + length) / ALIGNMENT_BYTES) * ALIGNMENT_BYTES;
@@ -83,10 +91,10 @@ export class Arena {
 export const IOVEC_BYTES = 16;
 
 /**
- * Puts a file in memory in place of the `length` bytes at `address`, and maps it a second time below
- * 2 GiB.
+ * Replaces the `length` bytes at `address` with a zeroed memfd, and maps the memfd again below 2
+ * GiB.
  *
- * @returns the second address of the same bytes, which are zero now
+ * @returns the address of the low mapping
  * @throws {SyscallError} if the kernel refuses
  */
 function mapLow(address: number, length: number): number {

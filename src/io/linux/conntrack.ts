@@ -10,7 +10,7 @@ import {
   withNetlink,
 } from './netlink.ts';
 
-// linux/netfilter/nfnetlink.h and nfnetlink_conntrack.h
+// Constants from linux/netfilter/nfnetlink.h and nfnetlink_conntrack.h.
 const NFNL_SUBSYS_CTNETLINK = 1 << 8;
 const IPCTNL_MSG_CT_GET = 1;
 const IPCTNL_MSG_CT_DELETE = 2;
@@ -37,7 +37,7 @@ const AF_INET6 = 10;
 const IPPROTO_UDP = 17;
 const NOTHING = new Uint8Array();
 
-/** One direction of a connection. */
+/** Conntrack tuple: the addresses and ports of one direction of a flow. */
 export interface FlowEnds {
   readonly source: Ip;
   readonly sourcePort: number;
@@ -45,20 +45,22 @@ export interface FlowEnds {
   readonly destinationPort: number;
 }
 
-/** A UDP flow as the kernel's connection tracking has it. */
+/** Conntrack entry of a UDP flow. */
 export interface TrackedFlow {
-  /** The client's packets before translation. */
+  /** Tuple of the client's packets before NAT. */
   readonly original: FlowEnds;
-  /** The expected answers: their source is where the client's packets are sent to. */
+  /**
+   * Tuple of the expected replies. Its source is the destination of the client's packets after NAT.
+   */
   readonly reply: FlowEnds;
 }
 
 /**
- * Removes entries of UDP flows from connection tracking, so that the rules decide about their next packet.
+ * Deletes conntrack entries of UDP flows, so that the NAT rules apply again to their next packet.
  *
- * @param ports - Destination ports of the clients' packets; entries of other ports stay. Undefined for all ports.
- * @param isStale - Selects entries of these ports.
- * @returns the number of removed entries
+ * @param ports - Original destination ports to consider. Undefined selects all ports.
+ * @param isStale - Selects the entries to delete among the flows to these ports.
+ * @returns the number of deleted entries
  * @throws {SyscallError} if the kernel refuses to list entries
  */
 export async function forgetUdpFlows(
@@ -81,7 +83,7 @@ export async function forgetUdpFlows(
         const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_DELETE;
         const isRemoved = await socket.ask({ what: 'forget a connection', type, body }).then(
           () => true,
-          () => false, // It has expired meanwhile.
+          () => false, // The entry expired after the dump.
         );
         if (isRemoved) removed += 1;
       }
@@ -90,7 +92,10 @@ export async function forgetUdpFlows(
   });
 }
 
-/** Reads an entry; undefined if it is not about UDP to one of `ports`, where they are given. */
+/**
+ * Parses a conntrack entry. Returns undefined if the flow is not UDP, or its destination port is
+ * outside the optional `ports`.
+ */
 export function parseUdpFlow(
   body: Uint8Array,
   ports?: ReadonlySet<number>,
@@ -102,7 +107,7 @@ export function parseUdpFlow(
   return reply === undefined ? undefined : { original, reply };
 }
 
-/** Asks Linux 5.8 and later for UDP alone. Older kernels ignore the filter. */
+/** Builds a dump filter that selects UDP entries. Kernels before Linux 5.8 ignore the filter. */
 function udpOnly(): readonly Uint8Array[] {
   const protocol = nested(CTA_TUPLE_PROTO, [
     attribute(CTA_PROTO_NUM, new Uint8Array([IPPROTO_UDP])),
@@ -114,7 +119,10 @@ function udpOnly(): readonly Uint8Array[] {
   return [nested(CTA_TUPLE_ORIG, [protocol]), nested(CTA_FILTER, flags)];
 }
 
-/** The attributes that name one entry. A deletion without the tuple would remove all entries. */
+/**
+ * Returns the attributes that identify one entry. A delete request without a tuple would flush the
+ * whole table.
+ */
 function identityOf({ body }: NetlinkMessage): readonly Uint8Array[] {
   const attributes = attributesOf(body, NFGENMSG_BYTES);
   const tuple = attributes.get(CTA_TUPLE_ORIG);
@@ -131,7 +139,10 @@ function header(family: number): Uint8Array {
   return new Uint8Array([family, 0, 0, 0]);
 }
 
-/** @param ports - Leaves out other destination ports, before addresses are read. */
+/**
+ * Parses a UDP tuple. Returns undefined for a destination port outside `ports`, before parsing the
+ * addresses.
+ */
 function endsOf(tuple: Uint8Array | undefined, ports?: ReadonlySet<number>): FlowEnds | undefined {
   const parts = attributesOf(tuple ?? NOTHING);
   const protocol = attributesOf(parts.get(CTA_TUPLE_PROTO) ?? NOTHING);

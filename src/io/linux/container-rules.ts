@@ -3,40 +3,49 @@ import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { runInNetns } from './netns.ts';
 
-/** Tables of routes for answers: this one for `eth0`, the next one for `eth1`, and so on. */
+/**
+ * Number of the routing table for replies through `eth0`. `eth1` uses the next number, and so on.
+ */
 export const ANSWER_TABLE = 4_789;
 
 /** Address of Docker's embedded DNS server, in the network namespace of each container (libnetwork `resolver.go`). */
 export const ENGINE_RESOLVER = '127.0.0.11';
-/** Mark of weft's own queries to {@link ENGINE_RESOLVER}, which are not redirected. */
+/** Firewall mark that exempts weft's own queries to {@link ENGINE_RESOLVER} from redirection. */
 export const ENGINE_RESOLVER_MARK = 0x7765_6674;
-/** Timeout for an answer of weft, after which containers ask the engine. A running agent answers earlier in any case. */
+/**
+ * Timeout for a DNS response from weft, after which containers query the engine. A running agent
+ * always responds sooner.
+ */
 const UNANSWERED_SECONDS = 10;
-/** Interval after which containers try weft again. An agent that starts ends it at once, as it loads the rules anew. */
+/**
+ * Interval after which containers query weft again. A starting agent reloads the rules, which ends
+ * the interval early.
+ */
 const UNANSWERED_RETRY_SECONDS = 120;
 
-/** The interface of a container on a network of the cluster, when the engine has set it up. */
+/** Container interface on an overlay network, after the engine has configured it. */
 export interface ContainerInterface {
-  /** Such as `eth0`. */
+  /** Interface name, such as `eth0`. */
   readonly name: string;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
-  /** Of the network. */
+  /** Gateway address of the network. */
   readonly gateway: Ipv4;
   readonly gateway6?: Ipv6;
-  /** Whether it is a TAP of several queues, for which it gets no queueing discipline. */
+  /** True for a multiqueue TAP, which gets no qdisc. */
   readonly hasManyQueues: boolean;
 }
 
 /** Redirection of a container's DNS queries to the gateway of a network. */
 export interface NameRedirect {
   /**
-   * Queries that are redirected:
-   * - addresses: those that Docker's embedded DNS server sends to these servers, in the container's namespace
-   * - `container`: those that the container sends to Docker's embedded DNS server
+   * Queries to redirect:
+   * - a list of addresses: queries from Docker's embedded DNS server to these resolvers, within the
+   *   container's namespace
+   * - `container`: queries from the container to Docker's embedded DNS server
    */
   readonly queries: readonly Ip[] | 'container';
-  /** Interface on the network. */
+  /** Name of the container's interface on the network. */
   readonly device: string;
   readonly gateway: Ipv4;
   readonly gateway6?: Ipv6;
@@ -46,11 +55,12 @@ export interface NameRedirect {
 }
 
 /**
- * Sets up what the engine leaves out of a container's namespace: answers to whoever came by the network leave by it, too,
- * whatever the default route is. Repeatable.
+ * Adds the policy routing and sysctls that the engine does not set in a container's namespace.
+ * Replies then leave through the network that the request arrived on, regardless of the default
+ * route. Idempotent.
  *
- * @param netnsPath - Of the container.
- * @throws {CommandError} if the namespace or the interface is gone
+ * @param netnsPath - Path of the container's network namespace.
+ * @throws {CommandError} if the namespace or the interface no longer exists
  */
 export async function setUpContainer(
   netnsPath: string,
@@ -60,7 +70,10 @@ export async function setUpContainer(
   await runInNetns(netnsPath, run)(['sh', '-ec', setUpScript(link)]);
 }
 
-/** Takes back what {@link setUpContainer} has done for an interface that leaves its container. */
+/**
+ * Removes the routing rules that {@link setUpContainer} added, when an interface leaves its
+ * container.
+ */
 export async function clearContainer(
   netnsPath: string,
   { address, address6 }: Pick<ContainerInterface, 'address' | 'address6'>,
@@ -73,10 +86,11 @@ export async function clearContainer(
 }
 
 /**
- * Redirects DNS queries in a container's namespace to the network's gateway, and ends an earlier redirection.
+ * Redirects DNS queries in a container's namespace to the network's gateway. Replaces any earlier
+ * redirection.
  *
- * @param redirect - Undefined: queries go where the engine and the container send them.
- * @throws {CommandError} if the namespace is gone
+ * @param redirect - New redirection. Undefined only removes the earlier one.
+ * @throws {CommandError} if the namespace no longer exists
  */
 export async function redirectNames(
   netnsPath: string,
@@ -91,21 +105,23 @@ export async function redirectNames(
 function preparations(redirect: NameRedirect | undefined): readonly string[] {
   if (redirect === undefined) return [];
   const { queries, device, gateway, gateway6 } = redirect;
-  // Queries of the container come from 127.0.0.1, which leaves by no other interface than lo without this setting.
+  // The container's queries have the source 127.0.0.1. Without `route_localnet`, they can only be
+  // routed to lo.
   if (queries === 'container') return [`echo 1 >/proc/sys/net/ipv4/conf/${device}/route_localnet`];
   return queries.flatMap((server) => {
     const via = isIpv6(server) ? gateway6 : formatIpv4(gateway);
     if (via === undefined) return [];
     const ip = isIpv6(server) ? 'ip -6' : 'ip';
     const to = formatIp(server);
-    // Without a route the query would fail before the rules see it. Link-local servers have a route already.
+    // Without a route, the query would fail before it reaches the NAT rules. Link-local resolvers
+    // already have a route.
     return [`${ip} route get ${to} >/dev/null 2>&1 || ${ip} route add ${to} via ${via} || :`];
   });
 }
 
-/** Writes the ruleset for `nft` that {@link redirectNames} loads. */
+/** Renders the nftables ruleset that {@link redirectNames} loads. */
 export function renderRedirect(redirect: NameRedirect | undefined): string {
-  // `add` first: nft 1.0.6 has no `destroy`, and deleting what is missing is an error.
+  // Add the table first, because deleting a missing table fails and nft 1.0.6 has no `destroy`.
   const cleared = 'add table inet weft\ndelete table inet weft\n';
   if (redirect === undefined) return cleared;
   const { queries } = redirect;
@@ -120,7 +136,10 @@ function chain(name: string, hook: string, rules: readonly string[]): string {
   return `  chain ${name} {\n${lines.join('')}  }\n`;
 }
 
-/** Renders chains for what Docker's embedded DNS server sends to `servers`; undefined if nothing can be redirected. */
+/**
+ * Renders the chains that redirect queries from Docker's embedded DNS server to `servers`. Returns
+ * undefined if no server can be redirected.
+ */
 function ofEngine(
   { gateway, gateway6, address, address6 }: NameRedirect,
   servers: readonly Ip[],
@@ -146,11 +165,11 @@ function ofEngine(
 }
 
 /**
- * Renders chains for what the container sends to Docker's embedded DNS server. Docker's own rules have priority -100;
- * the first NAT rule that fits a connection wins.
- *
- * While weft does not answer, queries go to Docker's server again. The kernel notices that by itself: `asked` holds the
- * server's address from the first unanswered query on, `recent` for the first seconds of that.
+ * Renders the chains that redirect the container's queries to Docker's embedded DNS server. They
+ * run before Docker's rules (priority -100), and the first matching NAT rule wins.
+ *  While weft does not respond, the kernel sends queries to Docker's server again. The set `asked`
+ *  holds the server's address from the first unanswered query until a response arrives. The set
+ *  `recent` holds the address for the first {@link UNANSWERED_SECONDS} seconds of that period.
  */
 function ofContainer({ device, gateway, address }: NameRedirect): string {
   const [to, from] = [formatIpv4(gateway), formatIpv4(address)];
@@ -175,7 +194,7 @@ function ofContainer({ device, gateway, address }: NameRedirect): string {
     chain('input', 'filter hook input priority 0', [
       `ip saddr ${to} meta l4proto { tcp, udp } th sport 53 delete @asked { ct original ip daddr }`,
     ]),
-    // The setting `route_localnet` would let others on the network reach services on 127.0.0.1.
+    // Without this rule, `route_localnet` would expose services on 127.0.0.1 to the network.
     chain('prerouting', 'filter hook prerouting priority -300', [
       `iifname "${device}" ip daddr 127.0.0.0/8 drop`,
     ]),
@@ -183,7 +202,7 @@ function ofContainer({ device, gateway, address }: NameRedirect): string {
 }
 
 interface Family {
-  /** The command. */
+  /** Command for this address family: `ip` or `ip -6`. */
   readonly ip: string;
   readonly from: string;
   readonly gateway: string | undefined;
@@ -204,7 +223,8 @@ function setUpScript(link: ContainerInterface): string {
   const { name, address6, hasManyQueues } = link;
   const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
   const settings = [
-    // Packets of clients come by this interface, while the default route may be by another one.
+    // Disable reverse-path filtering, because client packets arrive here while the default route
+    // may use another interface.
     ['ipv4/conf/all/rp_filter', 0],
     [`ipv4/conf/${name}/rp_filter`, 0],
     ...(address6 === undefined
@@ -220,7 +240,7 @@ function setUpScript(link: ContainerInterface): string {
       : [
           `${ip} route replace default via ${gateway} dev ${name} table ${table}`,
           `while ${ip} rule del from ${from} 2>/dev/null; do :; done`,
-          // What is near is reached as before: only the default route is another one.
+          // Specific routes of the main table still apply. Only the default route is overridden.
           `${ip} rule add from ${from} lookup main suppress_prefixlength 0 priority ${ANSWER_TABLE}`,
           `${ip} rule add from ${from} lookup ${table} priority ${ANSWER_TABLE + 1}`,
         ],

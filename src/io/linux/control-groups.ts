@@ -2,34 +2,37 @@ import { mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 
-/** The group that all of weft's are in. */
+/** Name of the parent cgroup of all weft cgroups. */
 const PARENT = 'weft';
-/** Kernel's default period of processor time, in microseconds (Documentation/scheduler/sched-bwc.rst). */
+/**
+ * Default CFS bandwidth period of the kernel, in microseconds
+ * (Documentation/scheduler/sched-bwc.rst).
+ */
 const CPU_PERIOD_US = 100_000;
-/** Smallest quota that the kernel takes. */
+/** Minimum CPU quota that the kernel accepts. */
 const CPU_QUOTA_US_MIN = 1_000;
-/** A process that was killed stays in its group for moments. */
+/** Maximum number of attempts to remove a cgroup. A killed process stays in its cgroup briefly. */
 const REMOVE_ROUNDS_MAX = 100;
 const REMOVE_ROUND_MS = 20;
 
-/** What weft limits; each may be in a hierarchy of its own (cgroups(7), version 1). */
+/** Controllers that weft uses. With cgroup v1, each may have a separate hierarchy (cgroups(7)). */
 export type Controller = 'cpu' | 'memory' | 'pids';
 
-/** What the processes of a group may use together; what is absent has no limit. */
+/** Combined resource limits of the processes in a cgroup. An absent field means no limit. */
 export interface GroupLimits {
-  /** 10^9 is one processor. */
+  /** CPU limit, where 10^9 equals one CPU. */
   readonly nanoCpus?: number;
   readonly memoryBytes?: number;
   readonly pids?: number;
 }
 
-/** Where a controller is. */
+/** Mount point and cgroup version of a controller. */
 interface Hierarchy {
   readonly path: string;
   readonly version: 1 | 2;
 }
 
-/** This machine has no such controller, or does not let weft use it. */
+/** Error for a cgroup controller that this host lacks or does not let weft use. */
 export class ControllerError extends Error {
   override readonly name = 'ControllerError';
   readonly controller: Controller;
@@ -50,18 +53,19 @@ const WORDS: Readonly<Record<Controller, string>> = {
 };
 
 /**
- * Control groups of one machine, of version 1, 2 or both side by side. A group lies below `weft/` of
- * every hierarchy that it has a limit in; it needs no file of ours to be found again.
+ * Access to this host's cgroups in v1, v2 or hybrid mode. Each cgroup is created under `weft/` in
+ * every hierarchy where it has a limit. A later agent finds the cgroup by name, without a state
+ * file.
  */
 export class ControlGroups {
   readonly #hierarchies: ReadonlyMap<Controller, Hierarchy>;
 
-  /** @param mountinfo - As in proc(5): what is mounted where. */
+  /** @param mountinfo - Contents of /proc/self/mountinfo (proc(5)). */
   constructor(mountinfo: string, controllersOf: (path: string) => string) {
     this.#hierarchies = findHierarchies(mountinfo, controllersOf);
   }
 
-  /** Looks for the controllers of this machine. */
+  /** Discovers the cgroup controllers of this host. */
   static async find(): Promise<ControlGroups> {
     const mountinfo = await readFile('/proc/self/mountinfo', 'utf8');
     const paths = parseMounts(mountinfo).filter(({ type }) => type === 'cgroup2');
@@ -76,11 +80,12 @@ export class ControlGroups {
   }
 
   /**
-   * Makes a group, or sets the limits of the one that there is.
+   * Creates a cgroup, or updates the limits of an existing cgroup.
    *
-   * @param name - A word.
-   * @returns the files that a process writes `0` to, to be in it
-   * @throws {ControllerError} if a limit cannot be set; what was made stays, for {@link ControlGroups.remove}
+   * @param name - Name of the cgroup: a single path component.
+   * @returns the `cgroup.procs` files; a process joins the cgroup by writing `0` to each
+   * @throws {ControllerError} if a limit cannot be set; created directories remain until
+   *   {@link ControlGroups.remove}
    */
   async create(name: string, limits: GroupLimits): Promise<readonly string[]> {
     for (const controller of controllersFor(limits)) {
@@ -102,13 +107,19 @@ export class ControlGroups {
     return this.files(name, limits);
   }
 
-  /** The files that a process writes `0` to, to be in a group with these limits. */
+  /**
+   * Returns the `cgroup.procs` files of a cgroup with these limits. A process joins by writing `0`
+   * to each file.
+   */
   files(name: string, limits: GroupLimits): readonly string[] {
     const paths = controllersFor(limits).flatMap((one) => this.#hierarchies.get(one)?.path ?? []);
     return [...new Set(paths)].map((path) => join(path, PARENT, name, 'cgroup.procs'));
   }
 
-  /** Lets groups below have a controller: it must be handed down step by step (cgroup v2). */
+  /**
+   * Enables a controller for weft's cgroups. cgroup v2 requires this at each level of the
+   * hierarchy.
+   */
   async #enable(root: string, controller: Controller): Promise<void> {
     await mkdir(join(root, PARENT), { recursive: true });
     for (const directory of [root, join(root, PARENT)]) {
@@ -118,7 +129,7 @@ export class ControlGroups {
     }
   }
 
-  /** Whether a process of the group was killed because there was no more memory for it. */
+  /** Checks whether the OOM killer has killed a process of the cgroup. */
   async wasOutOfMemory(name: string): Promise<boolean> {
     const hierarchy = this.#hierarchies.get('memory');
     if (hierarchy === undefined) return false;
@@ -128,7 +139,7 @@ export class ControlGroups {
     return Number(/^oom_kill (\d+)$/m.exec(text)?.[1] ?? 0) > 0;
   }
 
-  /** The processes of a group; none if there is no such group. */
+  /** Returns the PIDs in a cgroup. The list is empty if the cgroup does not exist. */
   async processes(name: string): Promise<readonly number[]> {
     const texts = await Promise.all(
       this.#directories(name).map((directory) =>
@@ -138,27 +149,27 @@ export class ControlGroups {
     return [...new Set(texts.flatMap((text) => text.split('\n').filter(Boolean).map(Number)))];
   }
 
-  /** Lets the processes of a group make no more of their like, so that they can be killed one by one. */
+  /** Stops the processes of a cgroup from forking, so that they can be killed one by one. */
   async freezeNumber(name: string): Promise<void> {
     const hierarchy = this.#hierarchies.get('pids');
     if (hierarchy === undefined) return;
     const path = join(hierarchy.path, PARENT, name, 'pids.max');
-    await writeFile(path, '0', { flag: 'r+' }).catch(() => {}); // no such group
+    await writeFile(path, '0', { flag: 'r+' }).catch(() => {}); // The cgroup is missing.
   }
 
   /**
-   * Removes a group whose processes have ended. Does nothing if there is none.
+   * Removes a cgroup whose processes have exited. Does nothing if the cgroup does not exist.
    *
-   * @throws {Error} the operating system's error, such as EBUSY if processes stay in it
+   * @throws {Error} the operating system's error, such as EBUSY if processes remain in the cgroup
    */
   async remove(name: string): Promise<void> {
     for (const directory of this.#directories(name)) {
       await removeGroup(directory);
-      await rmdir(dirname(directory)).catch(() => {}); // unless it holds others
+      await rmdir(dirname(directory)).catch(() => {}); // Fails while other cgroups remain.
     }
   }
 
-  /** Names of weft's groups on this machine, whoever's they are. */
+  /** Returns the names of all weft cgroups on this host, including those of other agents. */
   async list(): Promise<readonly string[]> {
     const lists = await Promise.all(
       this.#directories('').map((directory) =>
@@ -197,7 +208,7 @@ function controllersFor(limits: GroupLimits): readonly Controller[] {
   ];
 }
 
-/** Where each controller is: in a hierarchy of version 1 if it has one, otherwise in the unified one. */
+/** Finds the hierarchy of each controller. Prefers a v1 hierarchy over the unified hierarchy. */
 function findHierarchies(
   mountinfo: string,
   controllersOf: (path: string) => string,
@@ -218,7 +229,9 @@ function findHierarchies(
   return found;
 }
 
-/** Lines of proc(5)'s mountinfo: the type and options of the file system come after a lone hyphen. */
+/**
+ * Parses mountinfo (proc(5)). In each line, the filesystem type and options follow a single hyphen.
+ */
 function parseMounts(mountinfo: string): readonly {
   readonly path: string;
   readonly type: string;
@@ -253,20 +266,23 @@ async function setLimit(
   await setMemoryLimit(put, version, limits.memoryBytes ?? 0);
 }
 
-/** As much again may be swapped out, as Docker has it where it is not told (moby `daemon_unix.go`). */
+/**
+ * Sets the memory limit and allows the same amount of swap, as Docker does by default (moby
+ * `daemon_unix.go`).
+ */
 async function setMemoryLimit(
   put: (file: string, value: string) => Promise<void>,
   version: 1 | 2,
   bytes: number,
 ): Promise<void> {
   const ifThere = (error: NodeJS.ErrnoException): void => {
-    if (error.code !== 'ENOENT') throw error; // a kernel that does not count swap has no such file
+    if (error.code !== 'ENOENT') throw error; // The file is missing without swap accounting.
   };
   if (version === 2) {
     await put('memory.max', String(bytes));
     return await put('memory.swap.max', String(bytes)).catch(ifThere);
   }
-  // Both together may never be less than memory alone, so a limit that there is goes first.
+  // The memory+swap limit may never be below the memory limit, so lift the memory+swap limit first.
   await put('memory.memsw.limit_in_bytes', '-1').catch(ifThere);
   await put('memory.limit_in_bytes', String(bytes));
   await put('memory.memsw.limit_in_bytes', String(2 * bytes)).catch(ifThere);

@@ -19,45 +19,51 @@ import {
   UDP_SEGMENTS_MAX,
 } from './udp-socket.ts';
 
-/** Messages that wait at most; each is one datagram or a run of equal ones. */
+/**
+ * Maximum number of queued messages. A message is one datagram or a run of equal-sized datagrams.
+ */
 const MESSAGES_MAX = 64;
-/** Iovecs of all waiting messages. */
+/** Maximum number of iovecs in all queued messages. */
 const IOVECS_MAX = 1024;
 const NAME_BYTES = 32;
 const CONTROL_BYTES = 32;
-/** A control message with one 16-bit value, padded to 8 bytes. */
+/** Size of a control message with one 16-bit value, padded to 8 bytes. */
 const SEGMENT_CONTROL_BYTES = CMSGHDR_BYTES + 8;
 
-/** Maximum number of pieces of memory that one datagram lies in. */
+/** Maximum number of buffers per datagram. */
 const PIECES_MAX = 2;
 
-/** Where datagrams go. The same destination is the same object. */
+/**
+ * Destination address and port of datagrams. The queue compares destinations by object identity.
+ */
 export interface Destination {
   readonly words: AddressWords;
   readonly port: number;
   /**
-   * The error by which the kernel refused `UDP_SEGMENT` on the way there; 0 or absent if it did not. Set by
-   * {@link DatagramQueue}, which sends each datagram by itself from then on.
+   * Errno with which the kernel refused `UDP_SEGMENT` for this destination; otherwise 0 or absent.
+   * {@link DatagramQueue} sets the field and then sends datagrams individually.
    */
   segmentError?: number;
 }
 
-/** Told about a send that the kernel took. */
+/** Callback for datagrams that the kernel accepted. */
 export type SendReport = (destination: Destination, datagrams: number, bytes: number) => void;
-/** Told about datagrams that the kernel refused; EMSGSIZE if one of them was too large for its path. */
+/**
+ * Callback for datagrams that the kernel refused. `error` is EMSGSIZE if any datagram exceeded the
+ * path MTU.
+ */
 export type SendFailure = (destination: Destination, datagrams: number, error: number) => void;
 
-/** System calls that send. An argument, so that tests can refuse what some kernels refuse. */
+/** System calls for sending. Tests replace them to simulate the errors of some kernels. */
 export interface SendCalls {
   readonly sendmsg: (fd: number, message: number, flags: number) => number;
   readonly sendmmsg: (fd: number, messages: number, count: number, flags: number) => number;
-  /** The error of the last call that returned a negative number. */
+  /** Returns the errno of the last failed call. */
   readonly errno: () => number;
 }
 
 const LINUX_CALLS: SendCalls = { sendmsg, sendmmsg, errno };
 
-/** Options of a {@link DatagramQueue}. */
 export interface DatagramQueueOptions {
   readonly onFailure: SendFailure;
   readonly onSent?: SendReport;
@@ -67,16 +73,16 @@ export interface DatagramQueueOptions {
 }
 
 /**
- * Datagrams that wait to leave through one socket. Consecutive ones of equal size to one destination
- * become one `UDP_SEGMENT` send (the last may be shorter, which ends the run), and all messages
- * leave by one `sendmmsg`. The bytes are not copied: they must stay until {@link DatagramQueue.flush}.
- *
- * The kernel refuses `UDP_SEGMENT` with EIO where IPsec protects the route and, before Linux 6.11, where the
- * device has no checksum offload. The datagrams of a refused send leave at once, one by one.
+ * Send queue of one UDP socket. Consecutive equal-sized datagrams to one destination form a run,
+ * which becomes one `UDP_SEGMENT` message. A shorter datagram ends the run. One `sendmmsg` call
+ * sends all messages. The queue does not copy data, so buffers must stay unchanged until
+ * {@link DatagramQueue.flush}.
+ *  The kernel refuses `UDP_SEGMENT` with EIO on IPsec routes and, before Linux 6.11, on devices
+ *  without checksum offload. The queue then immediately resends the datagrams individually.
  */
 export class DatagramQueue {
   readonly fd: number;
-  /** What went out since the start, for the owner's counters. */
+  /** Total numbers of send calls, sent datagrams and sent bytes, for the owner's metrics. */
   sends = 0;
   datagrams = 0;
   bytes = 0;
@@ -90,24 +96,26 @@ export class DatagramQueue {
   readonly #names: number;
   readonly #controls: number;
   readonly #iovecs: number;
-  /** Iovecs of one datagram of a run that is sent singly. */
+  /**
+   * Arena offset of the iovecs for one datagram, used when a refused run is resent individually.
+   */
   readonly #pieces: number;
   readonly #destinations: (Destination | undefined)[] = new Array(MESSAGES_MAX).fill(undefined);
   readonly #counts = new Int32Array(MESSAGES_MAX);
   readonly #sizes = new Int32Array(MESSAGES_MAX);
   #messageCount = 0;
   #iovecCount = 0;
-  // The last message, to which more may be joined.
+  // Destination of the last message, while further datagrams may join that message.
   #tail: Destination | undefined;
   #tailSegmentBytes = 0;
   #tailSegments = 0;
   #tailBytes = 0;
   #tailIovecs = 0;
-  /** Where its last piece ends, and how long that is. */
+  /** End offset and length of the last iovec of the last message. */
   #tailEnd = 0;
   #tailLength = 0;
 
-  /** @param isIpv6 - The family of the socket `fd`. */
+  /** @param isIpv6 - True if `fd` is an IPv6 socket. */
   constructor(arena: Arena, fd: number, isIpv6: boolean, options: DatagramQueueOptions) {
     const { onFailure, onSent = () => {}, segmentation = true, calls = LINUX_CALLS } = options;
     this.#arena = arena;
@@ -132,7 +140,7 @@ export class DatagramQueue {
     else this.#addIovec(start, length);
   }
 
-  /** Queues one datagram that lies in two pieces. */
+  /** Queues one datagram that consists of two arena ranges. */
   addTwo(
     destination: Destination,
     first: number,
@@ -145,7 +153,7 @@ export class DatagramQueue {
     this.#addIovec(second, secondBytes);
   }
 
-  /** Sends all that waits. */
+  /** Sends all queued datagrams. */
   flush(): void {
     const count = this.#messageCount;
     if (count === 0) return;
@@ -156,7 +164,7 @@ export class DatagramQueue {
     else this.#sendAll(count);
   }
 
-  /** Makes room for a datagram of `bytes` in the last message or in a new one. */
+  /** Reserves space for a datagram of `bytes` in the last message, or starts a new message. */
   #begin(destination: Destination, bytes: number, iovecs: number): void {
     const joins =
       this.#tail === destination &&
@@ -212,7 +220,7 @@ export class DatagramQueue {
     this.#tailLength = length;
   }
 
-  /** Adds what lies right behind the last piece to it. */
+  /** Extends the last iovec over the `length` bytes that directly follow it. */
   #extendIovec(length: number): void {
     const vector = this.#iovecs + (this.#iovecCount - 1) * IOVEC_BYTES;
     this.#tailEnd += length;
@@ -253,13 +261,16 @@ export class DatagramQueue {
     const datagrams = this.#counts[index] ?? 0;
     const error = this.#calls.errno();
     if (destination === undefined) return;
-    // Before Linux 6.14 a run of datagrams that are too large for the path is refused as invalid.
+    // Before Linux 6.14, a run of datagrams that exceed the path MTU fails with EINVAL.
     const isRefused = error === EIO || error === EINVAL || error === EMSGSIZE;
     if (datagrams > 1 && isRefused) this.#sendSingly(index, destination, error);
     else this.#onFailure(destination, datagrams, error);
   }
 
-  /** Sends the datagrams of the run in message `index`, which the kernel refused with `error`, one by one. */
+  /**
+   * Resends the datagrams of message `index` individually, after the kernel refused the run with
+   * `error`.
+   */
   #sendSingly(index: number, destination: Destination, error: number): void {
     const { base, view } = this.#arena;
     const message = this.#messages + index * MMSGHDR_BYTES;
@@ -303,7 +314,7 @@ export class DatagramQueue {
     if (sent > 0 && !isTooLarge) destination.segmentError = error;
   }
 
-  /** What never changes in a message. */
+  /** Initializes the constant fields of a message. */
   #prepare(index: number): void {
     const { view } = this.#arena;
     const message = this.#messages + index * MMSGHDR_BYTES;

@@ -4,19 +4,22 @@ import { close, getsockopt, socket } from './ffi.ts';
 import { readNftRules } from './nft-reader.ts';
 
 /**
- * Docker drops what is forwarded and not a container's (moby, libnetwork/firewall_linux.go), and asks this
- * chain before: it is there for others' rules, and outlives restarts of the engine.
+ * Name of Docker's chain for third-party rules, which survives engine restarts. Docker evaluates
+ * the chain before it drops forwarded non-container traffic (moby, libnetwork/firewall_linux.go).
  */
 const CHAIN = 'DOCKER-USER';
-/** Docker's own tool, for whichever of nftables and the older kernel interface it writes; `nft` family of each. */
+/**
+ * Firewall programs that Docker uses, with the nftables family of each. They select the same
+ * backend as for Docker: nftables or legacy.
+ */
 const TOOLS = [
   { program: 'iptables', family: 'ip' },
   { program: 'ip6tables', family: 'ip6' },
 ] as const;
-/** Another process may hold the lock of the tables for a moment. */
+/** Arguments to wait for the xtables lock, which another process may hold briefly. */
 const WAIT = ['--wait', '5'];
 
-/** What of Docker's firewall has to do with an interface that packets are forwarded over. */
+/** Rules in Docker's `DOCKER-USER` chain that allow forwarding through one interface. */
 export class DockerUserChain {
   readonly #device: string;
   readonly #rules: readonly (readonly string[])[];
@@ -30,10 +33,10 @@ export class DockerUserChain {
   }
 
   /**
-   * Lets packets from and to the interface through, where Docker has its chain: it has none without an
-   * engine, nor for IPv6 unless that is told to.
+   * Inserts rules that accept packets from and to the interface. Skips families without the chain.
+   * The chain exists only with an engine, and for IPv6 only if Docker's IPv6 support is enabled.
    *
-   * @returns the chains that do not drop them any more, as `ip filter FORWARD`
+   * @returns the chains that no longer drop the packets, such as `ip filter FORWARD`
    */
   async letThrough(): Promise<readonly string[]> {
     const passed: string[] = [];
@@ -50,7 +53,7 @@ export class DockerUserChain {
   }
 
   /**
-   * Lists chains that lack rules about the interface. Starts no process.
+   * Describes each `DOCKER-USER` chain that lacks the interface's rules. Starts no process.
    *
    * @throws {SyscallError} if the kernel refuses to list rules
    */
@@ -68,7 +71,7 @@ export class DockerUserChain {
     return found;
   }
 
-  /** Takes its rules out of the chain again. */
+  /** Deletes the interface's rules from the chain. */
   async remove(): Promise<void> {
     for (const { program } of TOOLS) {
       const known = await this.#list(program);
@@ -79,7 +82,7 @@ export class DockerUserChain {
     }
   }
 
-  /** Rules of the chain; undefined if there is no such chain, or nobody who could look. */
+  /** Lists the rules of the chain. Returns undefined if the chain or the program is missing. */
   async #list(program: string): Promise<readonly string[] | undefined> {
     try {
       return (await this.#run([program, ...WAIT, '-S', CHAIN])).split('\n');
@@ -89,7 +92,8 @@ export class DockerUserChain {
   }
 }
 
-// linux/netfilter_ipv4/ip_tables.h, linux/netfilter_ipv6/ip6_tables.h and sys/socket.h
+// Constants from linux/netfilter_ipv4/ip_tables.h, linux/netfilter_ipv6/ip6_tables.h and
+// sys/socket.h.
 const SOCK_RAW_CLOEXEC = 0x8_0003;
 const IPPROTO_RAW = 255;
 const SO_GET_INFO = 64;
@@ -104,10 +108,11 @@ const FAMILIES = {
 } as const;
 
 /**
- * Counts the rules about an interface in table `filter` of iptables-legacy, which is no part of nftables.
+ * Counts the rules that name an interface in the `filter` table of iptables-legacy, which nftables
+ * cannot see.
  *
- * @param chain - Returns undefined if the table is not in use, or has no chain of this name.
  * @param device - Name of the interface.
+ * @returns undefined if the table is not loaded or does not contain `chain`
  */
 export function countLegacyRules(
   family: keyof typeof FAMILIES,
@@ -115,7 +120,7 @@ export function countLegacyRules(
   device: string,
 ): number | undefined {
   const { domain, level, names } = FAMILIES[family];
-  // The kernel would create a table that is asked for.
+  // Check /proc first, because querying a missing table would create the table.
   if (!linesOf(names).includes('filter')) return undefined;
   const fd = socket(domain, SOCK_RAW_CLOEXEC, IPPROTO_RAW);
   if (fd < 0) return undefined;
@@ -130,7 +135,10 @@ export function countLegacyRules(
   }
 }
 
-/** Reads one structure about table `filter`; undefined if the kernel refuses. */
+/**
+ * Reads a structure of the `filter` table with getsockopt(2). Returns undefined if the kernel
+ * refuses.
+ */
 function read(
   fd: number,
   level: number,
@@ -150,6 +158,6 @@ function linesOf(path: string): readonly string[] {
   try {
     return readFileSync(path, 'utf8').split('\n');
   } catch {
-    return []; // the kernel has no such tables
+    return []; // The kernel has no iptables-legacy support loaded.
   }
 }

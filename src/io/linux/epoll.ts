@@ -13,19 +13,22 @@ import {
   writeBuffer,
 } from './ffi.ts';
 
-// sys/epoll.h, sys/eventfd.h
+// Constants from sys/epoll.h and sys/eventfd.h.
 const EPOLL_CLOEXEC = 0x8_0000;
 const EPOLL_CTL_ADD = 1;
 const EPOLL_CTL_DEL = 2;
 const EPOLLIN = 1;
 const EFD_NONBLOCK = 0x800;
 const EFD_CLOEXEC = 0x8_0000;
-/** `struct epoll_event` is packed on x86-64: u32 events, u64 data. */
+/** Size of `struct epoll_event` (u32 events, u64 data), which is packed on x86-64. */
 const EVENT_BYTES = process.arch === 'x64' ? 12 : 16;
 const EVENT_DATA_OFFSET = EVENT_BYTES - 8;
 const EVENTS_MAX = 64;
 
-/** Waits until descriptors become readable (level-triggered). Each has a number of the caller's. */
+/**
+ * Level-triggered epoll(7) instance that waits for readable descriptors. The caller identifies each
+ * descriptor by a token.
+ */
 export class Epoll {
   readonly #arena: Arena;
   readonly #fd: number;
@@ -37,7 +40,11 @@ export class Epoll {
     this.#events = arena.allocate(EVENT_BYTES * EVENTS_MAX);
   }
 
-  /** @param token - A non-negative integer below 2^32, returned by {@link Epoll.token}. */
+  /**
+   * Starts watching `fd`.
+   *
+   * @param token - Non-negative integer below 2^32, returned by {@link Epoll.token}.
+   */
   add(fd: number, token: number): void {
     const event = new Uint8Array(EVENT_BYTES);
     const view = new DataView(event.buffer);
@@ -46,16 +53,17 @@ export class Epoll {
     check(epollCtl(this.#fd, EPOLL_CTL_ADD, fd, event), 'epoll_ctl', `watch descriptor ${fd}`);
   }
 
-  /** Forgets `fd`. A descriptor that is closed already is no error. */
+  /** Stops watching `fd`. An already closed descriptor is not an error. */
   remove(fd: number): void {
     epollCtl(this.#fd, EPOLL_CTL_DEL, fd, null);
   }
 
   /**
-   * Blocks until something is readable.
+   * Blocks until a descriptor is readable.
    *
-   * @param timeoutMs - -1 waits for good.
-   * @returns how many tokens {@link Epoll.token} now gives; 0 after the timeout or a signal
+   * @param timeoutMs - Timeout, or -1 to wait indefinitely.
+   * @returns the number of readable descriptors for {@link Epoll.token}; 0 after the timeout or a
+   *   signal
    */
   wait(timeoutMs: number): number {
     const ready = epollWait(this.#fd, this.#arena.base + this.#events, EVENTS_MAX, timeoutMs);
@@ -65,7 +73,7 @@ export class Epoll {
     throw new SyscallError('epoll_wait', 'wait for packets', reason);
   }
 
-  /** The token of the `index`th readable descriptor of the last {@link Epoll.wait}. */
+  /** Returns the token of the `index`th readable descriptor of the last {@link Epoll.wait}. */
   token(index: number): number {
     return this.#arena.view.getUint32(this.#events + index * EVENT_BYTES + EVENT_DATA_OFFSET, true);
   }
@@ -77,9 +85,11 @@ export class Epoll {
 
 const ONE = new Uint8Array(new BigUint64Array([1n]).buffer);
 
-/** A descriptor by which one thread wakes another that blocks in {@link Epoll.wait}. */
+/**
+ * Event descriptor (eventfd(2)) with which one thread wakes another thread from {@link Epoll.wait}.
+ */
 export class WakeUp {
-  /** Give it to the other thread as a number. */
+  /** Descriptor number, to pass to the waiting thread. */
   readonly fd: number;
 
   constructor() {
@@ -96,7 +106,7 @@ export class WakeUp {
   }
 }
 
-/** Makes a {@link WakeUp}'s descriptor unreadable again, on the thread that waits on it. */
+/** Resets the descriptor of a {@link WakeUp}. Call this function on the waiting thread. */
 export function clearWakeUp(arena: Arena, fd: number, scratch: number): void {
   readAt(fd, arena.base + scratch, 8);
 }

@@ -1,7 +1,7 @@
 import { Arena, IOVEC_BYTES } from './arena.ts';
 import { check, close, recvmsg, sendmsg, setsockopt, socketpair } from './ffi.ts';
 
-// asm-generic/socket.h, linux/socket.h
+// Constants from asm-generic/socket.h and linux/socket.h.
 const AF_UNIX = 1;
 const SOCK_SEQPACKET = 5;
 const SOCK_NONBLOCK = 0x800;
@@ -10,7 +10,7 @@ const SOL_SOCKET = 1;
 const SO_SNDBUFFORCE = 32;
 const SCM_RIGHTS = 1;
 const MSG_CMSG_CLOEXEC = 0x4000_0000;
-// struct msghdr and struct cmsghdr on 64 bits
+// Layout of `struct msghdr` and `struct cmsghdr` on 64-bit systems.
 const MSGHDR_BYTES = 56;
 const MSG_IOV = 16;
 const MSG_IOV_COUNT = 24;
@@ -20,23 +20,25 @@ const CMSG_BYTES = 20;
 const CMSG_SPACE_BYTES = 24;
 const CMSG_DATA = 16;
 
-/** A message counts for a kilobyte or less: room for thousands of descriptors. */
+/**
+ * Size of the send buffer. Each message uses at most a kilobyte, so thousands of descriptors fit.
+ */
 const SEND_BUFFER_BYTES = 8 * 1024 * 1024;
-/** Longest name of a descriptor. */
+/** Maximum length of a descriptor's name. */
 export const FD_NAME_BYTES_MAX = 255;
 
-/** A descriptor and what it was called when it was sent. */
+/** File descriptor, with the name under which it was queued. */
 export interface NamedFd {
   readonly name: string;
   readonly fd: number;
 }
 
 /**
- * Descriptors in a socket: what was sent and not received yet belongs to no process, and is kept open
- * by the socket alone (unix(7), `SCM_RIGHTS`). Whoever has the socket can take them out.
+ * Queue of file descriptors in a Unix socket pair (unix(7), `SCM_RIGHTS`). The socket keeps queued
+ * descriptors open, although no process owns them. Any process with the socket can receive them.
  */
 export class FdQueue {
-  /** The two ends: what is sent into `inlet` comes out of `outlet`. */
+  /** Ends of the socket pair. Descriptors are sent to `inlet` and received from `outlet`. */
   readonly inlet: number;
   readonly outlet: number;
   readonly #arena = new Arena(1);
@@ -45,7 +47,7 @@ export class FdQueue {
   readonly #control: number;
   readonly #message: number;
 
-  /** Takes both ends over: {@link FdQueue.close} closes them. */
+  /** Takes ownership of both ends, which {@link FdQueue.close} closes. */
   constructor(inlet: number, outlet: number) {
     this.inlet = inlet;
     this.outlet = outlet;
@@ -59,7 +61,11 @@ export class FdQueue {
     arena.setPointer(this.#message + MSG_CONTROL, this.#control);
   }
 
-  /** @throws {SyscallError} if there is no socket to be had */
+  /**
+   * Creates an empty queue.
+   *
+   * @throws {SyscallError} if the socket pair cannot be created
+   */
   static create(): FdQueue {
     const [inlet, outlet] = socketPair();
     const size = new Uint8Array(4);
@@ -69,10 +75,10 @@ export class FdQueue {
   }
 
   /**
-   * Puts a copy of `fd` in.
+   * Enqueues a duplicate of `fd`.
    *
-   * @returns whether there was room
-   * @throws {RangeError} if the name is longer than {@link FD_NAME_BYTES_MAX}, or empty
+   * @returns false if the queue is full
+   * @throws {RangeError} if the name is empty or longer than {@link FD_NAME_BYTES_MAX}
    */
   send({ name, fd }: NamedFd): boolean {
     const text = new TextEncoder().encode(name);
@@ -92,7 +98,7 @@ export class FdQueue {
     return sendmsg(this.inlet, arena.base + this.#message, 0) >= 0;
   }
 
-  /** Takes the descriptor out that was put in first; undefined when there is none. */
+  /** Dequeues the oldest descriptor. Returns undefined if the queue is empty. */
   receive(): NamedFd | undefined {
     const arena = this.#arena;
     arena.setIovec(this.#vector, this.#name, FD_NAME_BYTES_MAX);
@@ -103,14 +109,17 @@ export class FdQueue {
     return { name, fd: arena.view.getInt32(this.#control + CMSG_DATA, true) };
   }
 
-  /** Takes all out. */
+  /** Dequeues all descriptors. */
   receiveAll(): readonly NamedFd[] {
     const all: NamedFd[] = [];
     for (let one = this.receive(); one !== undefined; one = this.receive()) all.push(one);
     return all;
   }
 
-  /** Closes this process's ends; what is in the queue stays while another process has them. */
+  /**
+   * Closes this process's ends of the socket pair. Queued descriptors stay open while another
+   * process holds the ends.
+   */
   close(): void {
     close(this.inlet);
     close(this.outlet);
@@ -118,7 +127,7 @@ export class FdQueue {
 }
 
 /**
- * Two connected unix sockets that keep messages apart, non-blocking.
+ * Creates a pair of connected, non-blocking `SOCK_SEQPACKET` Unix sockets.
  *
  * @throws {SyscallError} if the kernel refuses
  */

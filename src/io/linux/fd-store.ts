@@ -5,26 +5,30 @@ import { FdQueue, socketPair } from './fd-queue.ts';
 import { check, close, pidfdGetfd, pidfdOpen } from './ffi.ts';
 
 const SHELL = '/bin/sh';
-/** What `ps` shows of a keeper, followed by the directory that it serves. */
+/** Name of the keeper process in `ps`, followed there by the agent's run directory. */
 const KEEPER_NAME = 'weft-keeper';
-/** Waits for a line that nobody writes: its standard input's other end is its standard output. */
+/**
+ * Shell script of the keeper process. It blocks forever, because its stdin is connected to its own
+ * stdout.
+ */
 const KEEPER_SCRIPT = 'read -r never';
-/** Descriptors of the keeper. */
+/** Descriptor numbers of the queue's ends in the keeper process. */
 const KEEPER_INLET = 3;
 const KEEPER_OUTLET = 4;
 
 /**
- * Keeps descriptors open while no agent runs, so that a TAP keeps its carrier and a port its socket,
- * and what arrives meanwhile waits in their queues. They lie in an {@link FdQueue} whose ends belong to
- * a process that does nothing; the next agent takes them out of it.
- *
- * An agent that cannot get at the last one's keeper does without, and opens everything anew.
+ * Store that keeps file descriptors open while no agent runs. TAPs keep their carrier, ports stay
+ * bound, and the kernel queues arriving packets. An idle keeper process holds the descriptors in an
+ * {@link FdQueue}, from which the next agent retrieves them.
+ *  An agent that cannot access the previous keeper opens new descriptors instead.
  */
 export class FdStore {
   readonly #queue: FdQueue;
   readonly #pid: number;
   readonly #file: string;
-  /** What the last agent kept and nobody asked for yet. BOUNDED by the ports that it had. */
+  /**
+   * Descriptors from the previous agent that are still unclaimed. BOUNDED by that agent's ports.
+   */
   readonly #offered: Map<string, number>;
 
   private constructor(
@@ -40,11 +44,12 @@ export class FdStore {
   }
 
   /**
-   * Finds the keeper of the last agent, or starts one. No other agent may run on the same directory.
+   * Attaches to the previous agent's keeper process, or starts a new keeper. No other agent may use
+   * the same directory.
    *
-   * @param directory - The agent's run directory. The keeper's process id is written there, to be
-   *   found at once; without that it is looked for by its command line.
-   * @throws {Error} if a process cannot be made
+   * @param directory - Run directory of the agent, which holds the keeper's PID file. Without the
+   *   PID file, the keeper is found by its command line.
+   * @throws {Error} if the keeper cannot be started
    */
   static async open(log: Log, directory: string): Promise<FdStore> {
     const file = `${directory}/keeper.pid`;
@@ -55,7 +60,7 @@ export class FdStore {
       return new FdStore(found, pid, file, offer(found));
     }
     if (pid !== undefined) {
-      // What it holds would be in the way of what is opened anew.
+      // The old keeper's descriptors would prevent reopening the same TAPs and ports.
       log.warn({ pid }, 'the descriptors of the last agent are out of reach, and are given up');
       killProcess(pid);
     }
@@ -65,7 +70,10 @@ export class FdStore {
     return new FdStore(queue, started, file, new Map());
   }
 
-  /** The descriptor that the last agent kept under `name`; from now on it is the caller's as well. */
+  /**
+   * Claims the descriptor that the previous agent stored under `name`. The caller owns the result,
+   * and the store keeps a duplicate.
+   */
   take(name: string): number | undefined {
     const fd = this.#offered.get(name);
     this.#offered.delete(name);
@@ -73,18 +81,18 @@ export class FdStore {
   }
 
   /**
-   * Keeps a copy of `fd`, until {@link drop}, even if the caller closes it.
+   * Stores a duplicate of `fd` until {@link drop}, even if the caller closes `fd`.
    *
-   * @returns whether there was room
+   * @returns false if the store is full
    */
   keep(name: string, fd: number): boolean {
     return this.#queue.send({ name, fd });
   }
 
   /**
-   * The descriptors that the last agent kept as a group, in order.
+   * Claims the descriptors that the previous agent stored as a group, in order.
    *
-   * @param count - Most that are wanted; what there is more is given up.
+   * @param count - Maximum number to claim. Further descriptors of the group are closed.
    */
   takeGroup(name: string, count: number): readonly number[] {
     const fds: number[] = [];
@@ -100,9 +108,10 @@ export class FdStore {
   }
 
   /**
-   * Keeps copies of `fds` as a group, from number `first` on: those before it are kept already.
+   * Stores duplicates of `fds` as a group, starting at index `first`. Earlier indexes are already
+   * stored.
    *
-   * @returns whether there was room
+   * @returns false if the store is full
    */
   keepGroup(name: string, fds: readonly number[], first: number): boolean {
     return fds
@@ -111,14 +120,14 @@ export class FdStore {
       .every((isKept) => isKept);
   }
 
-  /** Closes the copies of a group's descriptors from number `first` to the one before `end`. */
+  /** Closes the stored duplicates of a group's descriptors with indexes in [first, end). */
   dropGroup(name: string, first: number, end: number): void {
     const names = new Set<string>();
     for (let index = first; index < end; index += 1) names.add(memberName(name, index));
     if (names.size > 0) this.drop(names);
   }
 
-  /** Closes the copies of the descriptors with these names. */
+  /** Closes the stored duplicates of the named descriptors. */
   drop(names: ReadonlySet<string>): void {
     for (const one of this.#queue.receiveAll()) {
       if (!names.has(one.name)) this.#queue.send(one);
@@ -130,19 +139,22 @@ export class FdStore {
     }
   }
 
-  /** Gives up what the last agent kept and nobody asked for. Call it when all is attached again. */
+  /**
+   * Closes the previous agent's unclaimed descriptors. Call this method after all ports are
+   * reattached.
+   */
   dropOffered(): void {
     if (this.#offered.size > 0) this.drop(new Set(this.#offered.keys()));
   }
 
-  /** Lets go; what is kept stays for the next agent. */
+  /** Detaches from the keeper. Stored descriptors stay open for the next agent. */
   close(): void {
     this.#queue.close();
     for (const fd of this.#offered.values()) close(fd);
     this.#offered.clear();
   }
 
-  /** Ends the keeper, and all that it kept with it. */
+  /** Kills the keeper process, which closes all stored descriptors. */
   async end(): Promise<void> {
     this.close();
     killProcess(this.#pid);
@@ -150,12 +162,12 @@ export class FdStore {
   }
 }
 
-/** What a member of a group is kept as; the first one has the group's name. */
+/** Returns the stored name of a group's `index`th descriptor. Index 0 uses the group's name. */
 function memberName(name: string, index: number): string {
   return index === 0 ? name : `${name}, ${index}`;
 }
 
-/** Copies of all that is in the queue, which stays there. */
+/** Returns duplicates of all queued descriptors, and leaves the descriptors in the queue. */
 function offer(queue: FdQueue): ReadonlyMap<string, number> {
   const all = queue.receiveAll();
   for (const one of all) queue.send(one);
@@ -183,7 +195,10 @@ function keeperArguments(directory: string): readonly string[] {
   return ['-c', KEEPER_SCRIPT, KEEPER_NAME, directory];
 }
 
-/** Gets hold of the queue of a keeper; undefined if it just ended, or this process may not. */
+/**
+ * Duplicates a keeper's queue into this process. Returns undefined if the keeper has exited or
+ * access is denied.
+ */
 function reach(pid: number): FdQueue | undefined {
   const pidfd = pidfdOpen(pid);
   if (pidfd < 0) return undefined;

@@ -1,9 +1,9 @@
 import koffi from 'koffi';
 
 /**
- * The only module that loads native code: the system calls that Node does not offer. Pointers that
- * cross on a hot path are numbers (`uintptr_t`); whoever passes one keeps the buffer behind it alive
- * from a JavaScript object, because an address alone does not.
+ * Handle of libc, for the system calls that Node does not offer. No other module loads native code.
+ * Hot paths pass pointers as numbers (`uintptr_t`). The caller must keep a reference to the buffer,
+ * because an address does not prevent garbage collection.
  */
 const libc = koffi.load('libc.so.6');
 
@@ -17,7 +17,7 @@ const openFile: Syscall<[path: string, flags: number, mode: number]> = declare(
   'int open(const char *path, int flags, int mode)',
 );
 
-/** open(2). `mode` matters only when a file is made. */
+/** Calls open(2). `mode` applies only when the call creates a file. */
 export function open(path: string, flags: number, mode = 0): number {
   return openFile(path, flags, mode);
 }
@@ -56,19 +56,19 @@ export const mount: Syscall<
 export const umount2: Syscall<[target: string, flags: number]> = declare(
   'int umount2(const char *target, int flags)',
 );
-/** chroot(2): the root of the calling thread, if it shares it with no other. */
+/** chroot(2). Affects only the calling thread if that thread has unshared `CLONE_FS`. */
 export const chroot: Syscall<[path: string]> = declare('int chroot(const char *path)');
-/** chdir(2): as above; Node's own is refused on worker threads. */
+/** chdir(2). Node's `process.chdir` is unavailable on worker threads. */
 export const chdir: Syscall<[path: string]> = declare('int chdir(const char *path)');
 /** socket(2). */
 export const socket: Syscall<[domain: number, type: number, protocol: number]> = declare(
   'int socket(int domain, int type, int protocol)',
 );
-/** pipe2(2); `pair` takes two 32-bit descriptors. */
+/** pipe2(2); `pair` receives two 32-bit descriptors. */
 export const pipe2: Syscall<[pair: Uint8Array, flags: number]> = declare(
   'int pipe2(void *pair, int flags)',
 );
-/** socketpair(2); `pair` takes two 32-bit descriptors. */
+/** socketpair(2); `pair` receives two 32-bit descriptors. */
 export const socketpair: Syscall<
   [domain: number, type: number, protocol: number, pair: Uint8Array]
 > = declare('int socketpair(int domain, int type, int protocol, void *pair)');
@@ -156,26 +156,30 @@ export const recvmmsg: Syscall<
 export const recvmsg: Syscall<[fd: number, message: number, flags: number]> = declare(
   'int64_t recvmsg(int fd, uintptr_t message, int flags)',
 );
-/** malloc_trim(3): gives free memory of all arenas back to the system. */
+/** malloc_trim(3): returns the free memory of all malloc arenas to the kernel. */
 export const mallocTrim: Syscall<[keepBytes: number]> = declare('int malloc_trim(size_t pad)');
 /** mallopt(3). */
 export const mallopt: Syscall<[parameter: number, value: number]> = declare(
   'int mallopt(int param, int value)',
 );
 
-// The same on all architectures (asm-generic/unistd.h); libc has no functions for them before 2.36.
+// System call numbers, identical on all architectures (asm-generic/unistd.h). glibc has no wrappers
+// before 2.36.
 const SYS_PIDFD_OPEN = 434;
 const SYS_PIDFD_GETFD = 438;
 const syscall3: Syscall<[number: number, a: number, b: number, c: number]> = declare(
   'long syscall(long number, long a, long b, long c)',
 );
 
-/** pidfd_open(2), Linux 5.3. */
+/** Calls pidfd_open(2), available since Linux 5.3. */
 export function pidfdOpen(pid: number): number {
   return syscall3(SYS_PIDFD_OPEN, pid, 0, 0);
 }
 
-/** pidfd_getfd(2), Linux 5.6: a copy of another process's descriptor. It needs CAP_SYS_PTRACE. */
+/**
+ * Duplicates another process's descriptor with pidfd_getfd(2). Requires Linux 5.6 and
+ * CAP_SYS_PTRACE.
+ */
 export function pidfdGetfd(pidfd: number, fd: number): number {
   return syscall3(SYS_PIDFD_GETFD, pidfd, fd, 0);
 }
@@ -185,17 +189,20 @@ export const madvise: Syscall<[address: number, length: number, advice: number]>
   'int madvise(uintptr_t address, size_t length, int advice)',
 );
 
-/** The address of the first byte of `bytes`. It stays valid only while `bytes` is referenced. */
+/**
+ * Returns the address of the first byte of `bytes`. The address is valid only while `bytes` is
+ * referenced.
+ */
 export function addressOf(bytes: Uint8Array): number {
   return Number(koffi.address(bytes));
 }
 
-/** The errno of the last failed call on this thread. */
+/** Returns the errno of the last failed call on this thread. */
 export function errno(): number {
   return koffi.errno();
 }
 
-/** memfd_create(2): a file in memory, without a name in any directory. */
+/** memfd_create(2): creates an anonymous file in memory. */
 export const memfdCreate: Syscall<[name: string, flags: number]> = declare(
   'int memfd_create(const char *name, unsigned int flags)',
 );
@@ -210,11 +217,11 @@ const mmap = libc.func(
   fd: number,
   offset: number,
 ) => bigint;
-/** What mmap(2) returns on failure: (void *) -1. */
+/** Return value of mmap(2) on failure: (void *) -1. */
 const MAP_FAILED = 0xffff_ffff_ffff_ffffn;
 
 /**
- * mmap(2) of a whole file; the mapping lasts as long as the process.
+ * Maps a whole file with mmap(2). The mapping lasts until the process exits.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -230,9 +237,9 @@ export function mapShared(
 }
 
 /**
- * mmap(2) of a whole file at the address `at`, for those who need only the address.
+ * Maps a whole file at the address `at` with mmap(2), without creating a JavaScript view.
  *
- * @returns whether the kernel mapped it there; if not, {@link errno} says why
+ * @returns true if the kernel mapped the file there; otherwise {@link errno} returns the reason
  */
 export function mapAt(
   at: number,
@@ -244,9 +251,12 @@ export function mapAt(
   return mmap(at, length, protection, flags, fd, 0) === BigInt(at);
 }
 
-/** The part of OpenSSL's EVP interface that seals and opens records. Contexts and buffers are addresses. */
+/**
+ * Subset of OpenSSL's EVP interface for encrypting and decrypting records. Contexts and buffers are
+ * passed as addresses.
+ */
 export interface Evp {
-  /** EVP_aes_256_gcm(3): the cipher. */
+  /** EVP_aes_256_gcm(3): returns the address of the cipher. */
   readonly aes256Gcm: () => number;
   /** EVP_CIPHER_CTX_new(3); 0 on failure. */
   readonly newContext: () => number;
@@ -270,15 +280,15 @@ export interface Evp {
 }
 
 /**
- * EVP as some loaded or loadable library has it.
+ * Loads the EVP functions from a library.
  *
- * @param library - A shared object, or null for what the running program itself exports: Node's binary
- *   has OpenSSL within it.
- * @returns undefined if it is not there or has no EVP of OpenSSL 3
+ * @param library - Shared object to load, or null for the OpenSSL that is built into Node's binary.
+ * @returns undefined if the library is missing or lacks the EVP functions of OpenSSL 3
  */
 export function loadEvp(library: string | null): Evp | undefined {
   try {
-    // Node exports the same names: without `deep`, a library's calls to itself would land in Node's.
+    // Node exports the same symbols. Without `deep`, the library's internal calls would bind to
+    // Node's OpenSSL.
     const code = library === null ? koffi.load(null) : koffi.load(library, { deep: true });
     const functions = {
       aes256Gcm: code.func('uintptr_t EVP_aes_256_gcm()'),
@@ -297,11 +307,11 @@ export function loadEvp(library: string | null): Evp | undefined {
     };
     return functions as unknown as Evp;
   } catch {
-    return undefined; // Koffi's only word for a library or a symbol that is missing.
+    return undefined; // Koffi throws if the library or a symbol is missing.
   }
 }
 
-/** errno values that weft tells apart (asm-generic/errno*.h). */
+/** Values of errno that weft distinguishes (asm-generic/errno*.h). */
 export const EINTR = 4;
 export const EIO = 5;
 export const EAGAIN = 11;
@@ -316,12 +326,15 @@ const ERRNO_NAMES: ReadonlyMap<number, string> = new Map(
   Object.entries(koffi.os.errno).map(([name, code]) => [code, name]),
 );
 
-/** The name of an errno value, such as `EIO`. */
+/** Returns the name of an errno value, such as `EIO`. */
 export function errorName(error: number): string {
   return ERRNO_NAMES.get(error) ?? `errno ${error}`;
 }
 
-/** A system call that failed where it must not. `code` is the errno's name, as in Node's errors. */
+/**
+ * Error for a system call that failed unexpectedly. `code` is the errno's name, as in Node's
+ * errors.
+ */
 export class SyscallError extends Error {
   override readonly name = 'SyscallError';
   readonly code: string;
@@ -336,11 +349,11 @@ export class SyscallError extends Error {
 }
 
 /**
- * Passes a system call's result through.
+ * Returns the result of a system call, or throws if the call failed.
  *
- * @param result - What the call returned.
- * @param syscall - Its name.
- * @param detail - What was being done, to complete "Cannot …".
+ * @param result - Return value of the call.
+ * @param syscall - Name of the call.
+ * @param detail - Attempted operation, which completes the message "Cannot …".
  * @throws {SyscallError} if `result` is negative
  */
 export function check(result: number, syscall: string, detail: string): number {
@@ -349,16 +362,17 @@ export function check(result: number, syscall: string, detail: string): number {
 }
 
 /**
- * Calls `onReadable` once, when a socket has data, a connection or an error. Reads nothing, and keeps no process alive.
+ * Calls `onReadable` once, when a socket has data, a connection or an error. Reads nothing, and
+ * does not keep the process alive.
  *
- * @returns a function that cancels the watch. Keep the function: the garbage collector ends a watch without a reference.
- *   Call the function before the socket is closed.
+ * @returns a function that cancels the watch. Call it before closing the socket. Keep a reference
+ *   to it, or the garbage collector cancels the watch.
  */
 export function onceReadable(fd: number, onReadable: () => void): () => void {
   let pending: NodeJS.Immediate | undefined;
   const handle = koffi.node.poll(fd, { readable: true }, () => {
     handle.close();
-    // Node runs no microtasks after a callback of koffi.
+    // Defer the call, because Node runs no microtasks after a koffi callback.
     pending = setImmediate(onReadable);
   });
   handle.unref();

@@ -1,11 +1,13 @@
 import { stat, statfs } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/** File systems that are in memory (linux/magic.h). */
+/** Magic numbers of in-memory filesystems (linux/magic.h). */
 const TMPFS_MAGIC = 0x0102_1994;
 const RAMFS_MAGIC = 0x8584_58f6;
 
-/** Whether a directory is on a file system in memory; false if there is no such directory. */
+/**
+ * Checks whether a directory is on tmpfs or ramfs. Returns false if the directory does not exist.
+ */
 export async function isInMemory(directory: string): Promise<boolean> {
   const type = await statfs(directory).then(
     (stats) => stats.type,
@@ -14,7 +16,7 @@ export async function isInMemory(directory: string): Promise<boolean> {
   return type === TMPFS_MAGIC || type === RAMFS_MAGIC;
 }
 
-/** Whether another file system than its parent's begins at a directory. */
+/** Checks whether a directory is on a different filesystem than its parent. */
 export async function isMountPoint(directory: string): Promise<boolean> {
   const [own, parent] = await Promise.all([stat(directory), stat(dirname(directory))]);
   return own.dev !== parent.dev;

@@ -2,33 +2,36 @@ import { CommandError, type RunCommand, runCommand } from '../process.ts';
 
 /** An address of an interface, as `ip -j addr` shows it. */
 export interface InterfaceAddress {
-  /** `a.b.c.d`, or IPv6 in the form of RFC 5952. */
+  /** Address text: `a.b.c.d`, or IPv6 in the form of RFC 5952. */
   readonly address: string;
   /** Prefix length in bits. */
   readonly prefix: number;
 }
 
-/** What weft looks at of an interface. */
+/** Properties of a network interface that weft uses. */
 export interface InterfaceState {
   readonly name: string;
-  /** `aa:bb:cc:dd:ee:ff`. */
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
   readonly mac: string;
   readonly mtuBytes: number;
   readonly isUp: boolean;
   readonly addresses: readonly InterfaceAddress[];
 }
 
-/** A command that `ip` did not carry out. */
+/** Batch command that `ip` rejected, with the error message. */
 export interface RefusedCommand {
   readonly command: string;
   readonly reason: string;
 }
 
-/** iproute2's `ip`. Failures are `CommandError`s that hold what `ip` said. */
+/**
+ * Wrapper for iproute2's `ip` command. Failures throw a `CommandError` that contains the error
+ * output.
+ */
 export class IpCommand {
   readonly #run: RunCommand;
 
-  /** @param run - Runs the program; give one with a prefix to work in another namespace. */
+  /** @param run - Runs the program. Pass a prefixed runner to work in another namespace. */
   constructor(run: RunCommand = runCommand) {
     this.#run = run;
   }
@@ -36,21 +39,21 @@ export class IpCommand {
   /**
    * Runs one command.
    *
-   * @param args - What follows `ip`.
-   * @returns what it printed
-   * @throws {CommandError} if `ip` is missing or refuses
+   * @param args - Arguments of `ip`.
+   * @returns the standard output
+   * @throws {CommandError} if `ip` is missing or fails
    */
   command(args: readonly string[]): Promise<string> {
     return this.#run(['ip', ...args]);
   }
 
   /**
-   * Runs several commands in one process, in order, up to the first that fails; what came before it
-   * stays done, so use verbs that may be repeated (`replace`, `set`).
+   * Runs several commands in one process, in order, and stops at the first failure. Earlier
+   * commands are not rolled back, so use idempotent verbs (`replace`, `set`).
    *
-   * @param netns - Name or path of the network namespace to work in; undefined for this one.
-   * @param lines - One command each, as in `ip -batch`: words without blanks in them.
-   * @param family - Which one the commands are about, where their words do not tell.
+   * @param netns - Name or path of the network namespace. Undefined selects the current namespace.
+   * @param lines - One command per line, as for `ip -batch`. Arguments must not contain spaces.
+   * @param family - Address family, for commands that do not imply a family.
    * @throws {CommandError} naming the line that failed (`Command failed -:2`)
    */
   async batch(netns: string | undefined, lines: readonly string[], family?: 4 | 6): Promise<void> {
@@ -60,11 +63,11 @@ export class IpCommand {
   }
 
   /**
-   * Runs several commands in one process, in order, and goes on after one that fails.
+   * Runs several commands in one process, in order, and continues after failures.
    *
    * @param lines - See {@link IpCommand.batch}.
-   * @param family - Which one the commands are about, where their words do not tell.
-   * @returns the commands that were refused, and what `ip` said
+   * @param family - Address family, for commands that do not imply a family.
+   * @returns the failed commands, with their error messages
    * @throws {CommandError} if `ip` is missing
    */
   async batchAll(lines: readonly string[], family: 4 | 6): Promise<readonly RefusedCommand[]> {
@@ -82,10 +85,10 @@ export class IpCommand {
   }
 
   /**
-   * The interfaces with their lasting addresses: deprecated ones are left out, and IPv6 link-local and
-   * temporary ones.
+   * Lists interfaces with their stable addresses. Omits deprecated addresses, and link-local and
+   * temporary IPv6 addresses.
    *
-   * @param netns - Name or path of the network namespace to look in; undefined for this one.
+   * @param netns - Name or path of the network namespace. Undefined selects the current namespace.
    */
   async interfaces(netns?: string): Promise<readonly InterfaceState[]> {
     const text = await this.#run([...ipIn(netns), '-j', 'addr', 'show']);
@@ -93,7 +96,10 @@ export class IpCommand {
   }
 }
 
-/** Reads `REASON` and `Command failed -:NUMBER`, which `ip -force` prints for each refusal. */
+/**
+ * Parses the lines `REASON` and `Command failed -:NUMBER` that `ip -force` prints for each failed
+ * command.
+ */
 function refusedCommands(lines: readonly string[], text: string): readonly RefusedCommand[] {
   return Array.from(
     text.matchAll(/([^\n]*)\nCommand failed -:(\d+)/g),
@@ -104,7 +110,10 @@ function refusedCommands(lines: readonly string[], text: string): readonly Refus
   );
 }
 
-/** `ip` in a namespace. It takes names, and `nsenter` takes paths. */
+/**
+ * Returns the command prefix that runs `ip` in a namespace: `ip -n` for a name, `nsenter` for a
+ * path.
+ */
 function ipIn(netns: string | undefined): readonly string[] {
   if (netns === undefined) return ['ip'];
   return netns.includes('/') ? ['nsenter', `--net=${netns}`, '--', 'ip'] : ['ip', '-n', netns];
@@ -121,16 +130,16 @@ interface IpAddrJson {
     readonly local: string;
     readonly prefixlen: number;
     readonly scope?: string;
-    /** RFC 8981: changes every day. */
+    /** True for a temporary address (RFC 8981), which changes daily. */
     readonly temporary?: boolean;
     readonly deprecated?: boolean;
   }[];
 }
 
 /**
- * Reads what `ip -j addr show` printed.
+ * Parses the output of `ip -j addr show`.
  *
- * @throws {SyntaxError} if it is not JSON
+ * @throws {SyntaxError} if the output is not JSON
  */
 export function parseInterfaces(text: string): readonly InterfaceState[] {
   // `ip -j` prints nothing at all, not `[]`, when there is nothing to show.

@@ -7,12 +7,15 @@ import {
   OWN_CHANGES_PORT_ID,
 } from './netlink.ts';
 
-// linux/netlink.h, rtnetlink.h, netfilter/nfnetlink.h and sys/socket.h
+// Constants from linux/netlink.h, rtnetlink.h, netfilter/nfnetlink.h and sys/socket.h.
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
 const SOL_SOCKET = 1;
 const SO_RCVBUF = 8;
-/** Links, addresses, routes and rules of both families: RTMGRP_* values, and groups 8 and 19 as bits. */
+/**
+ * Multicast groups for links, and for IPv4 and IPv6 addresses, routes and rules: RTMGRP_* masks,
+ * plus groups 8 and 19.
+ */
 const ROUTE_GROUPS = 0x1 | 0x10 | 0x40 | 0x80 | 0x100 | 0x400 | 0x4_0000;
 const NFNLGRP_NFTABLES = 7;
 /** Size of `nlmsghdr`, and offset of its port id. */
@@ -20,7 +23,7 @@ const HEADER_BYTES = 16;
 const PORT_ID_OFFSET = 12;
 /** Size of the receive buffer. Only the headers of events are read. */
 const RECEIVE_BYTES = 4_096;
-/** Maximum number of reads from a socket at a time. */
+/** Maximum number of reads per socket in one {@link KernelChanges.take}. */
 const READS_MAX = 256;
 
 /** A source of the kernel's events. `route` covers interfaces, addresses, routes and rules. */
@@ -33,8 +36,8 @@ interface EventSocket {
 }
 
 /**
- * Notices changes of interfaces, addresses, routes and nftables in the network namespace of the calling thread.
- * Needs no thread and no process: it looks at sockets that the kernel writes to.
+ * Detector of changes to interfaces, addresses, routes and nftables in the calling thread's network
+ * namespace. It polls netlink sockets, so it needs no thread or child process.
  */
 export class KernelChanges {
   readonly #sockets: readonly EventSocket[];
@@ -44,7 +47,10 @@ export class KernelChanges {
     this.#sockets = sockets;
   }
 
-  /** Opens the sockets. Where the kernel refuses one, its changes are not noticed here. */
+  /**
+   * Opens the netlink sockets. If the kernel refuses a socket, changes of that subsystem go
+   * undetected.
+   */
   static open(log: Log): KernelChanges {
     const groups = [
       ['route', NETLINK_ROUTE, ROUTE_GROUPS],
@@ -62,12 +68,16 @@ export class KernelChanges {
     );
   }
 
-  /** Returns the subsystems that have changed since the last call. This process's changes of elements do not count. */
+  /**
+   * Returns the subsystems that have changed since the last call. Ignores this process's own
+   * changes to nftables elements.
+   */
   take(): ReadonlySet<KernelSubsystem> {
     const changed = new Set<KernelSubsystem>();
     for (const { subsystem, fd } of this.#sockets) {
       for (let reads = 0; reads < READS_MAX; reads++) {
-        // A message that does not fit is cut. ENOBUFS says that there were more than the kernel could keep.
+        // The read truncates each message to its header. ENOBUFS means that the kernel dropped
+        // messages, which counts as a change.
         const bytes = readAt(fd, addressOf(this.#header), HEADER_BYTES);
         if (bytes < 0 && errno() === EAGAIN) break;
         const isOwn =
@@ -78,7 +88,6 @@ export class KernelChanges {
     return changed;
   }
 
-  /** Closes the sockets. */
   close(): void {
     for (const { fd } of this.#sockets) close(fd);
   }

@@ -11,7 +11,7 @@ import {
   textOf,
 } from './netlink.ts';
 
-// linux/netlink.h, linux/rtnetlink.h, linux/if_link.h, linux/if.h and sys/socket.h
+// Constants from linux/netlink.h, linux/rtnetlink.h, linux/if_link.h, linux/if.h and sys/socket.h.
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC = 0x8_0003;
 const RTMGRP_LINK = 1;
@@ -25,17 +25,17 @@ const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
 const LINK_HEADER_BYTES = 16;
 
-/** The kernel's messages of links are some 1.5 KiB; it never puts more than this into one read. */
+/** Maximum size of one read from the kernel. A link message takes about 1.5 KiB. */
 const BUFFER_BYTES = 32 * 1024;
-/** How long a read waits before it is looked whether anybody still waits. */
+/** Timeout of each read, after which the loop checks whether any waiter remains. */
 const READ_MS = 1_000;
 
 const read = promisify(readCallback);
 
-/** An interface, as it has become. */
+/** New state of a network interface. */
 export interface LinkChange {
   readonly name: string;
-  /** `aa:bb:cc:dd:ee:ff`. */
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
   readonly mac: string;
   readonly isUp: boolean;
 }
@@ -46,12 +46,12 @@ interface Waiting {
 }
 
 /**
- * Waits for interfaces of this network namespace, and of those that interfaces have been moved to from here, to
- * become something. The kernel tells by rtnetlink(7); nothing is open while nobody waits.
+ * Watcher of interface changes through rtnetlink(7). It covers this network namespace and the
+ * namespaces that interfaces were moved to from here. The socket is open only while a caller waits.
  */
 export class LinkEvents {
   readonly #log: Log;
-  /** BOUNDED by the callers: one for each endpoint that is being set up. */
+  /** Pending waits. BOUNDED by the callers: one wait per endpoint that is being set up. */
   readonly #waiting = new Set<Waiting>();
   #isReading = false;
 
@@ -60,9 +60,10 @@ export class LinkEvents {
   }
 
   /**
-   * Resolves when a link has become what is waited for. What happens after the call is not missed.
+   * Waits for an interface change that satisfies `matches`. Sees every change that happens after
+   * the call.
    *
-   * @returns false if the signal was aborted before, or the kernel does not tell
+   * @returns false if the signal is aborted first, or the netlink socket fails
    */
   wait(matches: (link: LinkChange) => boolean, signal: AbortSignal): Promise<boolean> {
     return new Promise((resolve) => {
@@ -106,7 +107,10 @@ export class LinkEvents {
   }
 }
 
-/** EAGAIN: nothing came. ENOBUFS: more came than the kernel could keep, and whoever waits goes on waiting. */
+/**
+ * Treats a timeout (EAGAIN) and a receive buffer overflow (ENOBUFS) as empty reads. Rethrows other
+ * errors.
+ */
 function mayFail(error: NodeJS.ErrnoException): { readonly bytesRead: number } {
   if (error.code === 'EAGAIN' || error.code === 'ENOBUFS') return { bytesRead: 0 };
   throw error;
@@ -137,7 +141,7 @@ function openLinkSocket(): number {
   }
 }
 
-/** Reads messages of rtnetlink(7) about links that are there. */
+/** Parses the `RTM_NEWLINK` messages in a buffer of rtnetlink(7) messages. */
 export function parseLinks(bytes: Uint8Array): readonly LinkChange[] {
   return parseMessages(bytes).flatMap(({ type, body }) => {
     if (type !== RTM_NEWLINK || body.length < LINK_HEADER_BYTES) return [];

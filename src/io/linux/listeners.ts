@@ -4,22 +4,25 @@ import { withNetlink } from './netlink.ts';
 
 /** A socket that holds a port on this host. */
 export interface Listener {
-  /** `a.b.c.d`, or an IPv6 address in eight groups. */
+  /** Local address: `a.b.c.d`, or an IPv6 address in eight groups. */
   readonly address: string;
   readonly port: number;
-  /** Inode of the socket: links it to the processes that have it open. */
+  /** Inode of the socket, used to find the processes that have the socket open. */
   readonly inode: number;
 }
 
-/** Socket states in /proc/net (include/net/tcp_states.h); an unconnected UDP socket is "closed". */
+/**
+ * States of server sockets in /proc/net (include/net/tcp_states.h). An unconnected UDP socket has
+ * the state TCP_CLOSE.
+ */
 const HOLDING_STATE = { tcp: '0A', udp: '07' } as const;
 
 /**
- * Reads /proc/net/tcp, tcp6, udp or udp6 and keeps the sockets that wait for clients: listening TCP
- * sockets, and UDP sockets without a peer.
+ * Parses /proc/net/tcp, tcp6, udp or udp6. Returns listening TCP sockets and unconnected UDP
+ * sockets.
  *
- * @param text - The file: a heading, then one socket per line (proc(5)). Addresses are hexadecimal
- *   words in the machine's byte order; little-endian is assumed, as on every platform of Node.
+ * @param text - File contents: a heading, then one socket per line (proc(5)). Addresses are
+ *   hexadecimal words in host byte order, which is assumed to be little-endian.
  */
 export function parseListeners(protocol: 'tcp' | 'udp', text: string): readonly Listener[] {
   const listeners: Listener[] = [];
@@ -36,20 +39,18 @@ export function parseListeners(protocol: 'tcp' | 'udp', text: string): readonly 
   return listeners;
 }
 
-/** A connection that this end has not closed. */
+/** TCP connection that the local side has not closed. */
 export interface Connection {
   readonly localPort: number;
-  /** Its client has not confirmed it yet; it may never do so. */
+  /** True if the client has not completed the handshake (SYN_RECV), and possibly never will. */
   readonly isHalfOpen: boolean;
 }
 
-/** ESTABLISHED, SYN_RECV and CLOSE_WAIT, of which this end has something left to do. */
+/** TCP states in which the local side is still open: ESTABLISHED, SYN_RECV and CLOSE_WAIT. */
 const SYN_RECV = '03';
 const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08']);
 
-/**
- * Reads /proc/net/tcp or tcp6 and keeps the connections that this end has not closed.
- */
+/** Parses /proc/net/tcp or tcp6. Returns the connections that the local side has not closed. */
 export function parseConnections(text: string): readonly Connection[] {
   return text
     .split('\n')
@@ -73,12 +74,13 @@ function formatHexAddress(hex: string): string {
 }
 
 /**
- * Names the processes that hold ports of this host, so that a refusal can name the process. Reads the
- * socket tables once, however many ports are given.
+ * Finds the processes that hold ports of this host, for use in error messages. Reads the socket
+ * tables once for all ports.
  *
- * @param isExempt - Tells sockets that do not count: what comes for them is not for a published port.
- * @param readTable - Reads the tables; tests count its calls.
- * @returns such as `nginx (pid 123)`, for each port that is not free
+ * @param isExempt - Selects sockets to ignore because their traffic does not conflict with a
+ *   published port.
+ * @param readTable - Reads a socket table. Tests count the calls.
+ * @returns a description such as `nginx (pid 123)` for each port in use
  */
 export async function portHolders(
   ports: readonly PortName[],
@@ -104,7 +106,10 @@ export async function portHolders(
   );
 }
 
-/** Leaves out the TCP ports that nothing listens on, at a fraction of the cost of {@link portHolders}. */
+/**
+ * Filters out the TCP ports without a listener. This check is much cheaper than
+ * {@link portHolders}.
+ */
 export async function possiblyHeld(ports: readonly PortName[]): Promise<readonly PortName[]> {
   if (!ports.some((name) => name.startsWith('tcp'))) return ports;
   const listening = await tcpListeningPorts().catch(() => undefined);
@@ -113,7 +118,7 @@ export async function possiblyHeld(ports: readonly PortName[]): Promise<readonly
   return ports.filter((name) => held.has(name) || !name.startsWith('tcp'));
 }
 
-/** Ports of this host that something listens on. */
+/** Returns the ports of this host that have a listening socket. */
 export async function listeningPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlySet<number>> {
   return new Set((await allListeners(protocol)).map(({ port }) => port));
 }
@@ -121,7 +126,10 @@ export async function listeningPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlyS
 /** Reads a file of /proc/net, such as `tcp6`. */
 type ReadTable = (name: string) => Promise<string>;
 
-/** A host without IPv6 has no tcp6. */
+/**
+ * Reads a socket table from /proc/net. Returns an empty string for a missing table, such as tcp6
+ * without IPv6.
+ */
 async function readSocketTable(name: string): Promise<string> {
   return await readFile(`/proc/net/${name}`, 'utf8').catch(() => '');
 }
@@ -134,10 +142,12 @@ async function allListeners(
   return texts.flatMap((text) => parseListeners(protocol, text));
 }
 
-/** As a kernel is set that says nothing (moby `daemon/libnetwork/portallocator`, RFC 6335 section 6). */
+/**
+ * Fallback range of ephemeral ports (moby `daemon/libnetwork/portallocator`, RFC 6335 section 6).
+ */
 const DYNAMIC_PORTS = { first: 49_153, last: 65_535 };
 
-/** Where this host takes ports from that nobody chooses (`ip_local_port_range` in Linux's ip-sysctl). */
+/** Returns this host's range of ephemeral ports (`ip_local_port_range` in Linux's ip-sysctl). */
 export async function dynamicPortRange(): Promise<{ first: number; last: number }> {
   const file = '/proc/sys/net/ipv4/ip_local_port_range';
   const text = await readFile(file, 'utf8').catch(() => '');
@@ -146,7 +156,7 @@ export async function dynamicPortRange(): Promise<{ first: number; last: number 
   return { first: Number(first), last: Number(last) };
 }
 
-/** Names a process for each of these sockets that one has open. */
+/** Maps each socket inode to the name and PID of a process that has the socket open. */
 async function processesWithSockets(
   inodes: ReadonlySet<number>,
 ): Promise<ReadonlyMap<number, string>> {
@@ -155,7 +165,7 @@ async function processesWithSockets(
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
   // The lowest process id is the likeliest owner: workers inherit the socket of their parent.
   for (const pid of pids.sort((a, b) => Number(a) - Number(b))) {
-    // Processes and descriptors come and go meanwhile.
+    // Processes may exit and descriptors may close during the scan.
     const descriptors = await readdir(`/proc/${pid}/fd`).catch(() => []);
     const links = await Promise.all(
       descriptors.map((fd) => readlink(`/proc/${pid}/fd/${fd}`).catch(() => '')),
@@ -171,7 +181,7 @@ async function processesWithSockets(
   return found;
 }
 
-// linux/netlink.h, sock_diag.h, inet_diag.h and net/tcp_states.h
+// Constants from linux/netlink.h, sock_diag.h, inet_diag.h and net/tcp_states.h.
 const NETLINK_SOCK_DIAG = 4;
 const SOCK_DIAG_BY_FAMILY = 20;
 const AF_INET = 2;
@@ -185,7 +195,8 @@ const STATES_OFFSET = 4;
 const PORT_OFFSET = 4;
 
 /**
- * Lists the ports of listening TCP sockets by sock_diag(7). A read of /proc/net/tcp walks all connections as well.
+ * Lists the ports of listening TCP sockets through sock_diag(7). Reading /proc/net/tcp would also
+ * scan all connections.
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */

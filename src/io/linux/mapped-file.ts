@@ -10,7 +10,7 @@ import {
   SyscallError,
 } from './ffi.ts';
 
-// asm-generic/fcntl.h, asm-generic/mman-common.h
+// Constants from asm-generic/fcntl.h and asm-generic/mman-common.h.
 const O_RDWR = 0x2;
 const O_CREAT = 0x40;
 const O_CLOEXEC = 0x8_0000;
@@ -19,13 +19,14 @@ const MAP_SHARED = 1;
 const MADV_REMOVE = 9;
 
 /**
- * Maps a file into memory for the life of the process: what is written there is in the file at once and
- * outlives a SIGKILL. The file is made, or brought to `length`, as needed; new bytes are zero.
+ * Maps a file into memory for the life of the process. Writes reach the file immediately and
+ * survive a SIGKILL. Creates or resizes the file as needed; new bytes are zero.
  *
- * @param path - Best on a tmpfs such as /run: nothing is then written to a disk.
- * @param length - Bytes to map. A write to one for which the file system has no room ends the process (SIGBUS).
- * @param reserved - Bytes at the start that get their room now.
- * @throws {SyscallError} if the file cannot be made or mapped, or has no room for what is reserved
+ * @param path - Path of the file. A tmpfs such as /run avoids disk writes.
+ * @param length - Bytes to map. A write to an unallocated page on a full filesystem kills the
+ *   process with SIGBUS.
+ * @param reserved - Bytes to preallocate at the start of the file.
+ * @throws {SyscallError} if the file cannot be created, mapped or preallocated
  */
 export function mapFile(path: string, length: number, reserved = 0): Uint8Array {
   const fd = check(open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0o600), 'open', `open ${path}`);
@@ -40,12 +41,12 @@ export function mapFile(path: string, length: number, reserved = 0): Uint8Array 
 }
 
 /**
- * Makes a hole in a mapped file: its memory, and its disk if it has one, go back to the system, and the
- * bytes read as zero from now on. Where the file system makes no holes (tmpfs, ext4, XFS and Btrfs do)
- * nothing happens.
+ * Punches a hole in a mapped file, which frees its memory and disk blocks. The range then reads as
+ * zeros. Does nothing on filesystems without hole support; tmpfs, ext4, XFS and Btrfs have it.
  *
- * @param file - As {@link mapFile} gave it.
- * @param offset - Of the first byte, a multiple of the page size, as is `length`; otherwise nothing happens.
+ * @param file - Mapping returned by {@link mapFile}.
+ * @param offset - Start of the hole. `offset` and `length` must be multiples of the page size, or
+ *   the call has no effect.
  */
 export function releaseMapped(file: Uint8Array, offset: number, length: number): void {
   madvise(addressOf(file) + offset, length, MADV_REMOVE);

@@ -1,6 +1,6 @@
 import { check, close, EINVAL, errno, mount, open, SyscallError, umount2 } from './ffi.ts';
 
-// linux/mount.h
+// Constants from linux/mount.h.
 const MS_RDONLY = 1;
 const MS_NOSUID = 2;
 const MS_NODEV = 4;
@@ -10,16 +10,16 @@ const MS_MOVE = 8_192;
 const MS_REC = 16_384;
 const MS_SLAVE = 1 << 19;
 const MNT_DETACH = 2;
-// fcntl.h
+// Constants from fcntl.h.
 const O_NOFOLLOW = 0o400_000;
 const O_CLOEXEC = 0o2_000_000;
 const O_PATH = 0o10_000_000;
 
-/** What a tmpfs may hold. */
+/** Limits and permissions of a tmpfs. */
 export interface TmpfsSize {
   readonly bytes: number;
   readonly files: number;
-  /** Permission bits of its root. */
+  /** Permission bits of the root directory. */
   readonly mode: number;
 }
 
@@ -37,7 +37,7 @@ function require(error: number, detail: string): void {
 }
 
 /**
- * Mounts an empty tmpfs. Where the kernel can (Linux 6.4), what is in it is never swapped out.
+ * Mounts an empty tmpfs. On Linux 6.4 and later, its contents are never swapped out.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -50,8 +50,8 @@ export function mountTmpfs(target: string, size: TmpfsSize): void {
 }
 
 /**
- * Makes mounts and unmounts of this namespace unseen by the one that it was copied from. Those of that
- * one still come here: what the host unmounts is not kept in use.
+ * Stops mount events in this namespace from propagating to the host (`MS_SLAVE`). The host's events
+ * still propagate here, so this namespace does not keep unmounted filesystems busy.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -60,8 +60,8 @@ export function hideMounts(): void {
 }
 
 /**
- * Makes `source` visible at `target`, with all that is mounted below it. A symbolic link at `source` is
- * not followed: its owner may have put it there to see what it leads to.
+ * Bind-mounts `source` recursively at `target`. Does not follow a symbolic link at `source`,
+ * because its owner could use the link to reach other files.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -72,9 +72,9 @@ export function bindMount(source: string, target: string): void {
 }
 
 /**
- * Makes a file or directory visible at `target`, not to be changed there.
+ * Bind-mounts a file or directory read-only at `target`.
  *
- * @param name - What leads to the same place once it is covered.
+ * @param name - Path that resolves to the new mount, for the read-only remount.
  * @throws {SyscallError} if the kernel refuses
  */
 export function bindReadOnly(source: string, target: string, name: string = target): void {
@@ -84,8 +84,8 @@ export function bindReadOnly(source: string, target: string, name: string = targ
 }
 
 /**
- * The same, but where `target` is a symbolic link it is the link that is covered, and what it leads to stays
- * as it is: whatever becomes of that, the cover stays.
+ * Bind-mounts `source` read-only over `target` without following a symbolic link at `target`. The
+ * mount covers the link itself, so changes to the link's destination do not affect the mount.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -94,10 +94,10 @@ export function coverReadOnly(source: string, target: string): void {
 }
 
 /**
- * Finds a file or directory once, for several calls: `action` gets a path that leads to that very file,
- * whatever is renamed or replaced meanwhile. A symbolic link at `path` is not followed.
+ * Resolves `path` once and calls `action` with a pinned path. The pinned path refers to the same
+ * file despite concurrent renames or replacements. Does not follow a symbolic link at `path`.
  *
- * @throws {SyscallError} if there is nothing at `path`
+ * @throws {SyscallError} if `path` does not exist
  */
 export function withPath<Result>(path: string, action: (pinned: string) => Result): Result {
   const fd = check(open(path, O_PATH | O_NOFOLLOW | O_CLOEXEC), 'open', `find ${path}`);
@@ -109,7 +109,7 @@ export function withPath<Result>(path: string, action: (pinned: string) => Resul
 }
 
 /**
- * Moves the mount at `source` to `target`, which it covers.
+ * Moves the mount at `source` on top of `target`.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -117,7 +117,10 @@ export function moveMount(source: string, target: string): void {
   require(call(source, target, { flags: MS_MOVE }), `move the mount ${source} to ${target}`);
 }
 
-/** Takes the topmost mount at `target` out of sight, whoever uses it. @returns whether there was one */
+/**
+ * Lazily unmounts the topmost mount at `target`, even if it is busy. Returns true if a mount was
+ * detached.
+ */
 export function detachMount(target: string): boolean {
   return umount2(target, MNT_DETACH) === 0;
 }

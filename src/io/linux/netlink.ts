@@ -3,7 +3,7 @@ import { promisify } from 'node:util';
 import { type Ip, ipFromWords } from '../../core/ip.ts';
 import { bind, check, close, SyscallError, setsockopt, socket, writeBuffer } from './ffi.ts';
 
-// linux/netlink.h and sys/socket.h
+// Constants from linux/netlink.h and sys/socket.h.
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC = 0x8_0003;
 const SOL_SOCKET = 1;
@@ -18,7 +18,7 @@ const NLMSG_ERROR = 2;
 const NLMSG_DONE = 3;
 const MESSAGE_HEADER_BYTES = 16;
 const ATTRIBUTE_HEADER_BYTES = 4;
-/** Flags of an attribute's type: nested, and network byte order. */
+/** Mask that removes the flags for nesting and network byte order from an attribute's type. */
 const ATTRIBUTE_TYPE_MASK = 0x3fff;
 const NLA_F_NESTED = 0x8000;
 
@@ -27,22 +27,28 @@ export const NETLINK_ROUTE = 0;
 export const NETLINK_NETFILTER = 12;
 
 /**
- * Port id of the socket by which this process changes nftables. Events name the port id of their cause.
- * The kernel chooses process ids, which are below 2^22, and ids from 2^31 on.
+ * Netlink port ID of the socket through which this process changes nftables. Each event carries the
+ * port ID of its originator. This value cannot collide with kernel-assigned IDs, which are below
+ * 2^22 or at least 2^31.
  */
 export const OWN_CHANGES_PORT_ID: number = 2 ** 30 + process.pid;
 
 /** Size of a read buffer. The kernel fills at most 32 KiB per read of a dump. */
 const BUFFER_BYTES = 64 * 1024;
-/** Timeout of a read. The kernel answers within the system call that sends a request. */
+/**
+ * Timeout of a read. The kernel normally responds during the system call that sends the request.
+ */
 const READ_TIMEOUT_S = 5;
-/** Maximum number of attempts at a dump that changes of the table interrupt. */
+/** Maximum number of attempts at a dump that concurrent changes interrupt (`NLM_F_DUMP_INTR`). */
 const DUMP_ATTEMPTS_MAX = 5;
-/** Maximum number of reads of one answer on the calling thread: a short answer and its end. The thread pool reads the rest. */
+/**
+ * Maximum number of synchronous reads per response, enough for a short response and its terminator.
+ * The thread pool reads the rest.
+ */
 const DIRECT_READS_MAX = 2;
 
 const read = promisify(readCallback);
-/** Buffer of the reads on the calling thread. Each answer is copied out at once. */
+/** Buffer for synchronous reads. The data is copied out immediately after each read. */
 const directBuffer = new Uint8Array(BUFFER_BYTES);
 
 /** One message without its netlink header. */
@@ -52,21 +58,23 @@ export interface NetlinkMessage {
   readonly body: Uint8Array;
 }
 
-/** A question or a command for the kernel. */
+/** Netlink request to the kernel. */
 export interface NetlinkRequest {
-  /** Completes "Cannot …" in an error. */
+  /** Description of the operation, which completes the error message "Cannot …". */
   readonly what: string;
   readonly type: number;
-  /** Asks for all entries of a table instead of one. */
+  /** True to request all entries of a table instead of one entry. */
   readonly isDump?: boolean;
-  /** The header of the family, and attributes. */
+  /** Family-specific header, followed by attributes. */
   readonly body: readonly Uint8Array[];
 }
 
 /** A netlink(7) socket in the network namespace of the calling thread. One request at a time. */
 export class NetlinkSocket {
   readonly #fd: number;
-  /** Buffer of the reads in the thread pool, which few answers need. */
+  /**
+   * Buffer for reads in the thread pool. Allocated on demand, because few responses are that long.
+   */
   #poolBuffer: Uint8Array | undefined;
   #sequence = 1;
 
@@ -102,9 +110,9 @@ export class NetlinkSocket {
   }
 
   /**
-   * Sends a request and returns the answer's messages.
+   * Sends a request and returns the messages of the response.
    *
-   * @throws {SyscallError} with the errno of the kernel's refusal
+   * @throws {SyscallError} with the kernel's errno if the request fails
    */
   async ask(request: NetlinkRequest): Promise<readonly NetlinkMessage[]> {
     let messages: readonly NetlinkMessage[] = [];
@@ -115,7 +123,6 @@ export class NetlinkSocket {
     return messages;
   }
 
-  /** Closes the socket. */
   close(): void {
     close(this.#fd);
   }
@@ -150,7 +157,7 @@ export class NetlinkSocket {
 }
 
 /**
- * Opens a socket for some requests, and closes it afterwards.
+ * Opens a netlink socket, runs `work` with it, and closes the socket.
  *
  * @throws {SyscallError} if the kernel refuses a request
  */
@@ -166,7 +173,7 @@ export async function withNetlink<Result>(
   }
 }
 
-/** Makes a `sockaddr_nl`. With port id 0 the kernel chooses one. */
+/** Encodes a `sockaddr_nl`. With port ID 0, the kernel assigns an ID. */
 export function netlinkAddress(portId = 0, groups = 0): Uint8Array {
   const view = new DataView(new ArrayBuffer(12));
   view.setUint16(0, AF_NETLINK, true);
@@ -175,7 +182,7 @@ export function netlinkAddress(portId = 0, groups = 0): Uint8Array {
   return new Uint8Array(view.buffer);
 }
 
-/** Makes an attribute with its padding. */
+/** Encodes an attribute, including its padding. */
 export function attribute(type: number, value: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(align(ATTRIBUTE_HEADER_BYTES + value.length));
   const view = new DataView(bytes.buffer);
@@ -185,24 +192,24 @@ export function attribute(type: number, value: Uint8Array): Uint8Array {
   return bytes;
 }
 
-/** Makes an attribute that holds other ones. */
+/** Encodes a nested attribute. */
 export function nested(type: number, attributes: readonly Uint8Array[]): Uint8Array {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
 }
 
-/** Makes an attribute of a 32-bit number in the machine's byte order. */
+/** Encodes a 32-bit attribute in host byte order. */
 export function attribute32(type: number, value: number): Uint8Array {
   const bytes = new Uint8Array(4);
   new DataView(bytes.buffer).setUint32(0, value, true);
   return attribute(type, bytes);
 }
 
-/** Makes an attribute of a text that ends with a zero byte. */
+/** Encodes a null-terminated string attribute. */
 export function attributeText(type: number, text: string): Uint8Array {
   return attribute(type, new TextEncoder().encode(`${text}\0`));
 }
 
-/** Calls `take` for each attribute from `first` on. Malformed ones end the list. */
+/** Calls `take` for each attribute, starting at offset `first`. Stops at a malformed attribute. */
 export function eachAttribute(
   bytes: Uint8Array,
   first: number,
@@ -219,25 +226,31 @@ export function eachAttribute(
   }
 }
 
-/** Collects the attributes from `first` on by their type. */
+/** Returns the attributes that start at offset `first`, keyed by type. */
 export function attributesOf(bytes: Uint8Array, first = 0): ReadonlyMap<number, Uint8Array> {
   const found = new Map<number, Uint8Array>();
   eachAttribute(bytes, first, (type, value) => found.set(type, value));
   return found;
 }
 
-/** Reads a 32-bit number in the machine's byte order; undefined if the attribute is absent or too short. */
+/**
+ * Decodes a 32-bit attribute in host byte order. Returns undefined if the attribute is absent or
+ * too short.
+ */
 export function number32(value: Uint8Array | undefined): number | undefined {
   if (value === undefined || value.length < 4) return undefined;
   return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true);
 }
 
-/** Reads a text that ends with a zero byte. */
+/** Decodes a null-terminated string attribute. */
 export function textOf(value: Uint8Array | undefined): string {
   return value === undefined ? '' : new TextDecoder().decode(value).replace(/\0.*$/s, '');
 }
 
-/** Reads an address of either family; undefined if the attribute is absent or has another length. */
+/**
+ * Decodes an IPv4 or IPv6 address. Returns undefined if the attribute is absent or has another
+ * length.
+ */
 export function ipIn(value: Uint8Array | undefined): Ip | undefined {
   if (value === undefined) return undefined;
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
@@ -252,9 +265,9 @@ export function macIn(value: Uint8Array | undefined): string {
 }
 
 /**
- * Splits what one read returned into messages.
+ * Splits the data of one read into netlink messages.
  *
- * @param sequence - Leaves out answers to other requests.
+ * @param sequence - If given, only messages with this sequence number are returned.
  */
 export function parseMessages(bytes: Uint8Array, sequence?: number): readonly NetlinkMessage[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -291,7 +304,7 @@ function message(
   return Buffer.concat([header, ...body]);
 }
 
-/** The errno in an acknowledgement or at the end of a dump. */
+/** Returns the errno in an `NLMSG_ERROR` or `NLMSG_DONE` message, or 0 for success. */
 function errorOf(body: Uint8Array): number {
   if (body.length < 4) return 0;
   return -new DataView(body.buffer, body.byteOffset, 4).getInt32(0, true);

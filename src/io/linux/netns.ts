@@ -6,18 +6,27 @@ import type { Ipv6 } from '../../core/ip.ts';
 import { type RunCommand, runCommand, withPrefix } from '../process.ts';
 import { IpCommand } from './ip-command.ts';
 
-/** Where iproute2 keeps named network namespaces (ip-netns(8)). */
+/** Directory in which iproute2 keeps named network namespaces (ip-netns(8)). */
 export const NETNS_DIRECTORY = '/run/netns';
 
-/** Every namespace that weft makes starts with this, and weft touches no other one. */
+/**
+ * Name prefix of the network namespaces that weft creates. weft never creates or deletes other
+ * namespaces.
+ */
 export const NETNS_PREFIX = 'weft-';
 
-/** The path that `nsenter --net=` and `setns` take. @param name - A path stays as it is. */
+/**
+ * Returns the path of a named namespace, for `nsenter --net=` and `setns`. Returns a path argument
+ * unchanged.
+ */
 export function netnsPath(name: string): string {
   return name.includes('/') ? name : `${NETNS_DIRECTORY}/${name}`;
 }
 
-/** A {@link RunCommand} that works inside the namespace `name`, or at that path. /sys stays the host's. */
+/**
+ * Returns a {@link RunCommand} that runs in the network namespace with this name or path. /sys
+ * still shows the host.
+ */
 export function runInNetns(name: string, run: RunCommand = runCommand): RunCommand {
   return withPrefix(run, ['nsenter', `--net=${netnsPath(name)}`, '--']);
 }
@@ -25,31 +34,32 @@ export function runInNetns(name: string, run: RunCommand = runCommand): RunComma
 /** Kernel settings by path below /proc/sys, such as `net/ipv4/ip_forward`. */
 export type Sysctls = Readonly<Record<string, string>>;
 
-/**
- * What a task's namespace needs that the kernel's defaults do not give.
- */
+/** Sysctls for a task's network namespace that override the kernel's defaults. */
 const TASK_SYSCTLS: Sysctls = {
-  // The stack is the task's own: its user may serve port 80 and ping, as in a Docker container.
+  // The task has its own network stack, so its user may bind port 80 and ping, as in Docker.
   'net/ipv4/ip_unprivileged_port_start': '0',
   'net/ipv4/ping_group_range': '0 2147483647',
-  // A task on several networks gets packets by one interface whose answer leaves by another. `all`
-  // and `default`, because the stricter of `all` and the interface wins, and a new namespace copies
-  // the host's.
+  // A task on several networks may receive a request on one interface and reply on another. Set
+  // both `all` and `default`: a new namespace inherits the host's values, and the higher of `all`
+  // and the interface's value applies.
   'net/ipv4/conf/all/rp_filter': '0',
   'net/ipv4/conf/default/rp_filter': '0',
   'net/ipv4/conf/all/forwarding': '0',
   'net/ipv6/conf/all/forwarding': '0',
-  // Most networks are IPv4: no router solicitations and duplicate address detection into the switch.
-  // configureInterface() switches IPv6 on where a network has it.
+  // Most networks are IPv4-only and need no router solicitations or duplicate address detection.
+  // configureInterface() enables IPv6 on dual-stack networks.
   'net/ipv6/conf/default/disable_ipv6': '1',
 };
 
-/** Smallest MTU of an interface with IPv6 (RFC 8200 section 5): the kernel takes it off smaller ones. */
+/**
+ * Minimum MTU for IPv6 (RFC 8200 section 5). The kernel disables IPv6 on interfaces with a smaller
+ * MTU.
+ */
 const IPV6_MTU_MIN_BYTES = 1_280;
 
 /**
- * Whether an interface of this MTU can have IPv6 on this host, whose kernel may be without it or have
- * been booted with `ipv6.disable=1`. What is `disable_ipv6` for single interfaces is no obstacle.
+ * Checks whether an interface with this MTU can use IPv6 on this host. The kernel may lack IPv6 or
+ * have booted with `ipv6.disable=1`. The per-interface `disable_ipv6` sysctl does not matter.
  */
 export async function canHaveIpv6(mtuBytes: number): Promise<boolean> {
   if (mtuBytes < IPV6_MTU_MIN_BYTES) return false;
@@ -57,8 +67,9 @@ export async function canHaveIpv6(mtuBytes: number): Promise<boolean> {
 }
 
 /**
- * IPv6 on an interface into the switch: its address is given, and nothing else is there that it could
- * find out. It has no link-local address: nothing on the network is reached by one.
+ * Returns the sysctls for static IPv6 on an overlay interface. Autoconfiguration is off, because
+ * weft assigns the address. The interface gets no link-local address, because the overlay does not
+ * use any.
  */
 function ipv6Sysctls(device: string): Sysctls {
   const conf = `net/ipv6/conf/${device}`;
@@ -68,7 +79,7 @@ function ipv6Sysctls(device: string): Sysctls {
     [`${conf}/router_solicitations`]: '0',
     [`${conf}/accept_dad`]: '0',
     [`${conf}/addr_gen_mode`]: '1', // IN6_ADDR_GEN_MODE_NONE (linux/if_link.h)
-    [`${conf}/disable_ipv6`]: '0', // last: what it does when it comes up depends on the others
+    [`${conf}/disable_ipv6`]: '0', // Must be last: enabling IPv6 applies the settings above.
   };
 }
 
@@ -90,7 +101,7 @@ export async function readSysctl(key: string, run: RunCommand = runCommand): Pro
  */
 export function readOwnSysctl(key: string): string | undefined {
   try {
-    // On this thread: others may be in another namespace.
+    // Read synchronously, because thread pool threads may be in another namespace.
     return readFileSync(`/proc/sys/${key}`, 'utf8').trim();
   } catch {
     return undefined;
@@ -98,10 +109,10 @@ export function readOwnSysctl(key: string): string | undefined {
 }
 
 /**
- * Writes kernel settings, skipping those that this kernel does not have (IPv6 may be switched off).
+ * Writes kernel settings. Skips settings that this kernel lacks, for example with IPv6 disabled.
  *
- * @param run - Give {@link runInNetns} to write those of a namespace.
- * @throws {CommandError} if one is refused
+ * @param run - Command runner. Pass {@link runInNetns} to write the settings of another namespace.
+ * @throws {CommandError} if the kernel refuses a value
  */
 export async function writeSysctls(sysctls: Sysctls, run: RunCommand = runCommand): Promise<void> {
   const script =
@@ -111,8 +122,8 @@ export async function writeSysctls(sysctls: Sysctls, run: RunCommand = runComman
 }
 
 /**
- * Whether the namespace exists. A plain file of that name, left by a machine that went down, is not
- * one: a namespace's file is a mount of its own.
+ * Checks whether a named namespace exists. A namespace file is a mount point, so a plain file left
+ * by a host crash does not count.
  */
 export async function netnsExists(name: string): Promise<boolean> {
   const [file, directory] = await Promise.all([
@@ -123,10 +134,10 @@ export async function netnsExists(name: string): Promise<boolean> {
 }
 
 /**
- * Makes sure that the namespace exists, with its loopback up and the settings of a task.
+ * Creates the namespace if it is missing, brings up its loopback, and applies the task sysctls.
  *
- * @param name - Starts with {@link NETNS_PREFIX}.
- * @throws {CommandError} if `ip` refuses
+ * @param name - Namespace name, starting with {@link NETNS_PREFIX}.
+ * @throws {CommandError} if `ip` fails
  */
 export async function createNetns(name: string): Promise<void> {
   requireOwnName(name);
@@ -145,11 +156,11 @@ export async function createNetns(name: string): Promise<void> {
 }
 
 /**
- * Makes sure that the namespace has no name any more; the kernel frees it with its last process and
- * descriptor, and its interfaces with it.
+ * Deletes the name of a namespace, if it exists. The kernel frees the namespace and its interfaces
+ * after the last process and descriptor are gone.
  *
- * @param name - Starts with {@link NETNS_PREFIX}.
- * @throws {CommandError} if `ip` refuses
+ * @param name - Namespace name, starting with {@link NETNS_PREFIX}.
+ * @throws {CommandError} if `ip` fails
  */
 export async function deleteNetns(name: string): Promise<void> {
   requireOwnName(name);
@@ -157,19 +168,21 @@ export async function deleteNetns(name: string): Promise<void> {
   await new IpCommand().command(['netns', 'delete', name]);
 }
 
-/** Names of the namespaces (and of stale files in their directory) that start with `prefix`. */
+/** Lists the namespaces whose names start with `prefix`, including stale namespace files. */
 export async function listNetns(prefix: string = NETNS_PREFIX): Promise<readonly string[]> {
   const names = await readdir(NETNS_DIRECTORY).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT') return []; // no namespace was ever made on this host
+    if (error.code === 'ENOENT') return []; // This host has never had a named namespace.
     throw error;
   });
   return names.filter((name) => name.startsWith(prefix)).sort();
 }
 
 /**
- * Deletes the namespaces whose name starts with `prefix`, except `keep`: what a killed agent left.
+ * Deletes namespaces that a killed agent left behind: all with the name prefix `prefix`, except
+ * those in `keep`.
  *
- * @param prefix - Starts with {@link NETNS_PREFIX}; agents on one host need distinct ones.
+ * @param prefix - Name prefix, starting with {@link NETNS_PREFIX}. Agents on one host need distinct
+ *   prefixes.
  * @returns the deleted names
  */
 export async function sweepNetns(
@@ -190,9 +203,10 @@ function requireOwnName(name: string): void {
 }
 
 /**
- * The processes whose network namespace is `name`, whatever session or group they moved to.
+ * Lists the processes in the network namespace `name`, regardless of their session or process
+ * group.
  *
- * @returns process ids; empty when there is no such namespace
+ * @returns the PIDs; empty if the namespace does not exist
  */
 export async function processesInNetns(name: string): Promise<readonly number[]> {
   if (!(await netnsExists(name))) return [];
@@ -200,7 +214,7 @@ export async function processesInNetns(name: string): Promise<readonly number[]>
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
   const inside = await Promise.all(
     pids.map(async (pid) => {
-      // A process may end while we look, and a zombie has no namespace left.
+      // A process may exit during the scan, and a zombie has no namespace.
       const netns = await stat(`/proc/${pid}/ns/net`).catch(() => undefined);
       return netns?.ino === wanted.ino && netns.dev === wanted.dev;
     }),
@@ -208,29 +222,29 @@ export async function processesInNetns(name: string): Promise<readonly number[]>
   return pids.filter((_, index) => inside[index]).map(Number);
 }
 
-/** How an interface is to be. */
+/** Desired configuration of a network interface. */
 export interface InterfaceConfig {
-  /** Such as `eth0`. It must exist. */
+  /** Name of an existing interface, such as `eth0`. */
   readonly name: string;
   readonly address: Ipv4;
   /** Prefix length in bits. */
   readonly prefix: number;
   readonly mac?: Mac;
   readonly mtuBytes?: number;
-  /** Largest superframe that the stack hands over, headers included. */
+  /** Maximum size of a GSO packet from the network stack, including headers. */
   readonly gsoMaxBytes?: number;
   /**
-   * Whether it is a TAP of several queues. Linux makes room for 256 of them, each with a queueing discipline
-   * of its own, megabytes in all. Such an interface gets none: a TAP's own queues drop what is too much.
+   * True for a multiqueue TAP, which gets no qdisc. Linux would allocate a qdisc for each of 256
+   * possible queues, which takes megabytes. The TAP's own queues already drop excess packets.
    */
   readonly hasManyQueues?: boolean;
-  /** Next hop of the default route, which then leaves by this interface. */
+  /** Next hop of a default route through this interface. */
   readonly gateway?: Ipv4;
-  /** On a dual-stack network, where {@link canHaveIpv6}. */
+  /** IPv6 configuration. Set only on a dual-stack network, and only if {@link canHaveIpv6}. */
   readonly ipv6?: InterfaceIpv6;
 }
 
-/** The IPv6 side of an interface. */
+/** IPv6 configuration of an interface. */
 export interface InterfaceIpv6 {
   readonly address: Ipv6;
   /** Prefix length in bits. */
@@ -240,11 +254,13 @@ export interface InterfaceIpv6 {
 }
 
 /**
- * Gives an interface its addresses and sets it up. Repeatable: another lasting address that it had is
- * removed, what is right already stays. IPv6 is left as it is without `config.ipv6`.
+ * Assigns addresses to an interface and brings it up. Idempotent: keeps correct addresses and
+ * removes other stable addresses. Leaves the IPv6 sysctls and routes unchanged without
+ * `config.ipv6`.
  *
- * @param netns - Name or path of the namespace that holds it; undefined for this one.
- * @throws {CommandError} if there is no such interface, or `ip` refuses a value
+ * @param netns - Name or path of the interface's namespace. Undefined selects the current
+ *   namespace.
+ * @throws {CommandError} if the interface does not exist, or `ip` refuses a value
  */
 export async function configureInterface(
   netns: string | undefined,
@@ -262,7 +278,7 @@ export async function configureInterface(
     .filter((entry) => entry !== address && entry !== address6);
   const lines = others.map((other) => `addr del ${other} ${dev}`);
   const mac = config.mac === undefined ? known?.mac : formatMac(config.mac);
-  // Even the same one, set again, makes the kernel forget its neighbours.
+  // Setting a MAC address flushes the neighbor cache, even if the address is unchanged.
   if (mac !== known?.mac) lines.push(`link set ${dev} address ${mac}`);
   if (config.mtuBytes !== undefined) lines.push(`link set ${dev} mtu ${config.mtuBytes}`);
   if (config.gsoMaxBytes !== undefined) {

@@ -12,7 +12,7 @@ import {
 } from './netlink.ts';
 import type { ElementChange } from './published-port-elements.ts';
 
-// linux/netlink.h, netfilter/nfnetlink.h, netfilter/nf_tables.h and sys/socket.h
+// Constants from linux/netlink.h, netfilter/nfnetlink.h, netfilter/nf_tables.h and sys/socket.h.
 const AF_NETLINK = 16;
 const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
 const NLM_F_REQUEST = 1;
@@ -22,7 +22,7 @@ const NFPROTO_INET = 1;
 const NFNL_SUBSYS_NFTABLES = 10;
 const NFNL_MSG_BATCH_BEGIN = 16;
 const NFNL_MSG_BATCH_END = 17;
-/** Types of NFT_MSG_NEWSETELEM and NFT_MSG_DELSETELEM. */
+/** Message types NFT_MSG_NEWSETELEM and NFT_MSG_DELSETELEM. */
 const MESSAGE_TYPES = { add: 12, delete: 14 } as const;
 const NFTA_SET_ELEM_LIST_TABLE = 1;
 const NFTA_SET_ELEM_LIST_SET = 2;
@@ -31,18 +31,22 @@ const NFTA_LIST_ELEM = 1;
 const NFTA_SET_ELEM_KEY = 1;
 const NFTA_SET_ELEM_DATA = 2;
 const NFTA_DATA_VALUE = 1;
-/** Alignment of the parts of a concatenation. */
+/** Alignment of each field in an nftables concatenation. */
 const REGISTER_BYTES = 4;
 const WHAT = 'change elements of nftables';
 
-/** Maximum number of elements in one transaction: they must fit an attribute of 64 KiB. */
+/**
+ * Maximum number of elements per transaction. The elements must fit in a netlink attribute of 64
+ * KiB.
+ */
 export const ELEMENTS_MAX = 512;
 
 /**
- * Changes elements of a table of family `inet` in one transaction, without starting a process.
+ * Adds and deletes set elements of an `inet` table in one netlink transaction, without starting a
+ * process.
  *
- * @param changes - At most {@link ELEMENTS_MAX} elements, made of ports and addresses.
- * @throws {Error} if the kernel refuses; nothing changes then
+ * @param changes - At most {@link ELEMENTS_MAX} elements, which consist of ports and addresses.
+ * @throws {Error} if the kernel refuses; the table is then unchanged
  */
 export async function changeNftElements(
   table: string,
@@ -59,7 +63,8 @@ export async function changeNftElements(
     WHAT,
   );
   const address = netlinkAddress(OWN_CHANGES_PORT_ID);
-  // A failed bind does no harm: the events of this change then cause one needless comparison.
+  // A failed bind is harmless. This change then looks like another program's, which causes one
+  // extra table comparison.
   bind(fd, address, address.length);
   // Writing and closing can wait for a transaction of another program, so both run in the thread pool.
   try {
@@ -70,7 +75,10 @@ export async function changeNftElements(
   }
 }
 
-/** Throws the first refusal. The kernel handles a batch within the write, and answers errors alone. */
+/**
+ * Throws the first error that the kernel reported. The kernel processes a batch during the write
+ * and responds only to errors.
+ */
 function requireNoRefusal(fd: number): void {
   const answer = Buffer.alloc(NLMSG_HEADER_BYTES + 4);
   const bytes = readAt(fd, addressOf(answer), answer.length);
@@ -95,7 +103,11 @@ function changeMessage(table: string, { verb, set, elements }: ElementChange): U
   ]);
 }
 
-/** Encodes a key or its data. @param text - In nft's syntax, such as `10.0.0.2 . 80`. */
+/**
+ * Encodes the key or the data of an element.
+ *
+ * @param text - Value in nft syntax, such as `10.0.0.2 . 80`.
+ */
 function value(type: number, text: string): Uint8Array {
   const parts = text.split(' . ').map(portOrAddress);
   const aligned =

@@ -13,7 +13,7 @@ import {
 } from './netlink.ts';
 import type { ElementSet } from './published-port-elements.ts';
 
-// linux/netfilter/nf_tables.h and nfnetlink.h
+// Constants from linux/netfilter/nf_tables.h and nfnetlink.h.
 const NFNL_SUBSYS_NFTABLES = 10 << 8;
 const NFT_MSG_GETTABLE = 1;
 const NFT_MSG_GETCHAIN = 4;
@@ -23,7 +23,10 @@ const NFT_MSG_GETSETELEM = 13;
 const NFT_MSG_GETGEN = 16;
 const NFT_MSG_GETOBJ = 19;
 const NFGENMSG_BYTES = 4;
-/** The same number in messages of tables, chains, rules, sets, elements and objects. */
+/**
+ * Attribute type of the table name, identical in messages for tables, chains, rules, sets, elements
+ * and objects.
+ */
 const NFTA_TABLE = 1;
 const NFTA_GEN_ID = 1;
 const NFTA_CHAIN_NAME = 3;
@@ -35,7 +38,10 @@ const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
 const NFTA_SET_ELEM_KEY = 1;
 const NFTA_SET_ELEM_DATA = 2;
 const NFTA_DATA_VALUE = 1;
-/** Attributes that say what something does. Others are handles and counts, which differ after each load. */
+/**
+ * Attribute types that define the behavior of each nftables object. Other attributes, such as
+ * handles and counters, change with each load.
+ */
 const ESSENCE = {
   chain: [3, 4, 5, 7], // name, hook, policy, type
   rule: [2, 4], // chain, expressions
@@ -45,18 +51,24 @@ const ESSENCE = {
 const FAMILIES = { inet: 1, ip: 2, ip6: 10 } as const;
 const NOTHING = new Uint8Array();
 
-/** A family of nftables. */
+/** Address family of an nftables table. */
 export type NftFamily = keyof typeof FAMILIES;
 
-/** A table as the kernel has it. */
+/** Snapshot of an nftables table, read from the kernel. */
 export interface NftTableState {
-  /** Chains, rules, objects and the definitions of sets. Equal texts mean equal tables. */
+  /**
+   * Serialized chains, rules, objects and set definitions. Equal strings mean equal tables, apart
+   * from the elements of named sets.
+   */
   readonly structure: string;
-  /** Elements of a named map or set in nft's syntax, in any order. */
+  /** Returns the elements of a named map or set in nft syntax, in any order. */
   readonly elements: (set: Pick<ElementSet, 'name' | 'type'>) => readonly string[];
 }
 
-/** Reads the number that the kernel raises at every change of nftables in this network namespace. */
+/**
+ * Reads the ruleset generation, which the kernel increments at every nftables change in this
+ * network namespace.
+ */
 export async function readNftGeneration(): Promise<number> {
   return await withNetlink(NETLINK_NETFILTER, async (socket) => {
     const [answer] = (await find(socket, NFT_MSG_GETGEN, [headerOf('inet')], false)) ?? [];
@@ -66,7 +78,7 @@ export async function readNftGeneration(): Promise<number> {
 }
 
 /**
- * Reads a table.
+ * Reads an nftables table through netlink.
  *
  * @returns undefined if there is no such table
  * @throws {SyscallError} if the kernel refuses
@@ -94,7 +106,7 @@ export async function readNftTable(
       const name = textOf(attributesOf(body, NFGENMSG_BYTES).get(NFTA_SET_NAME));
       const lists = await dump(NFT_MSG_GETSETELEM, attributeText(NFTA_SET_ELEM_LIST_SET, name));
       const found = elementsIn(lists);
-      // The kernel names sets that are written into a rule: they are part of the rule.
+      // Names that start with `__` denote anonymous sets, which are part of a rule.
       if (name.startsWith('__')) structure.push(...found.map(rawText).sort());
       else elements.set(name, found);
     }
@@ -108,7 +120,7 @@ export async function readNftTable(
 /**
  * Reads the rules of a chain.
  *
- * @returns the expressions of each rule as the kernel writes them; undefined if there is no such chain
+ * @returns the raw netlink expressions of each rule; undefined if there is no such chain
  * @throws {SyscallError} if the kernel refuses
  */
 export async function readNftRules(
@@ -126,7 +138,7 @@ export async function readNftRules(
   });
 }
 
-/** Asks the kernel; undefined if the table or chain does not exist. */
+/** Sends an nftables read request. Returns undefined if the table or chain does not exist. */
 async function find(
   socket: NetlinkSocket,
   type: number,
@@ -156,7 +168,11 @@ function elementsIn(lists: readonly NetlinkMessage[]): Uint8Array[] {
   return elements;
 }
 
-/** @param type - Such as `inet_service : ipv4_addr . inet_service`. */
+/**
+ * Formats a set element in nft syntax.
+ *
+ * @param type - Type of the set, such as `inet_service : ipv4_addr . inet_service`.
+ */
 function elementText(element: Uint8Array, type: string): string {
   const attributes = attributesOf(element);
   const [keyType = '', dataType] = type.split(' : ');
@@ -165,7 +181,7 @@ function elementText(element: Uint8Array, type: string): string {
   return `${key} : ${dataText(attributes.get(NFTA_SET_ELEM_DATA), dataType)}`;
 }
 
-/** Values of a concatenation begin at multiples of 4 bytes. */
+/** Formats the key or data of an element. The fields of a concatenation are aligned to 4 bytes. */
 function dataText(data: Uint8Array | undefined, type: string): string {
   const value = attributesOf(data ?? NOTHING).get(NFTA_DATA_VALUE) ?? NOTHING;
   let at = 0;

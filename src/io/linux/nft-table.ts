@@ -5,10 +5,13 @@ import { changeNftElements, ELEMENTS_MAX } from './nft-elements.ts';
 import { readNftGeneration, readNftTable } from './nft-reader.ts';
 import { type ElementChange, type ElementSet, renderChanges } from './published-port-elements.ts';
 
-/** A difference between a table of the kernel and the table as it was loaded. */
+/** Difference between the kernel's current table and the table that weft loaded. */
 export type TableDifference = 'missing' | 'changed';
 
-/** Maximum number of loads in a row: after each one another program has changed nftables meanwhile. */
+/**
+ * Maximum number of load attempts. A load is repeated if another program changed nftables at the
+ * same time.
+ */
 const LOADS_MAX = 3;
 
 /** A table of family `inet` that belongs to weft alone. */
@@ -16,12 +19,12 @@ export class NftTable {
   readonly name: string;
   readonly #file: string;
   readonly #run: RunCommand;
-  /** Everything but the elements of named sets, as the kernel had it after the last load. */
+  /** Snapshot of the table after the last load, without the elements of named sets. */
   #structure: string | undefined;
-  /** The kernel's generation of rules in which this table was right; undefined if nobody knows. */
+  /** Last ruleset generation at which the table was known to be correct. Undefined if unknown. */
   #generation: number | undefined;
 
-  /** @param file - Path of the file that `nft` reads. It stays there. */
+  /** @param file - Path of the input file for `nft`. The file is not deleted afterwards. */
   constructor(name: string, file: string, run: RunCommand = runCommand) {
     this.name = name;
     this.#file = file;
@@ -29,9 +32,9 @@ export class NftTable {
   }
 
   /**
-   * Loads a ruleset that makes this table and touches no other one.
+   * Loads a ruleset, which must define this table and affect no other table.
    *
-   * @throws {CommandError} if `nft` refuses; nothing changes then
+   * @throws {CommandError} if `nft` fails; the table is then unchanged
    */
   async load(ruleset: string): Promise<void> {
     for (let attempt = 1; attempt <= LOADS_MAX; attempt++) {
@@ -46,8 +49,9 @@ export class NftTable {
   /**
    * Changes elements of the table. A small change starts no process.
    *
-   * @param untouched - Other tables. The change gives no reason to compare those tables with the kernel again.
-   * @throws {Error} if the kernel refuses; nothing changes then
+   * @param untouched - Other tables that this change does not affect. They stay verified without a
+   *   new comparison.
+   * @throws {Error} if the kernel refuses; the table is then unchanged
    */
   async change(changes: readonly ElementChange[], untouched: readonly NftTable[]): Promise<void> {
     const before = this.#generation;
@@ -62,10 +66,11 @@ export class NftTable {
   }
 
   /**
-   * Compares the table with what was loaded. Reads one number unless another program has changed nftables.
+   * Compares the kernel's table with the loaded table. Reads only the generation number unless
+   * another program has changed nftables.
    *
-   * @param elements - Of the named maps and sets.
-   * @returns undefined if they are equal, or none was loaded
+   * @param elements - Expected elements of the named maps and sets.
+   * @returns undefined if the tables are equal, or no table was loaded
    */
   async difference(elements: readonly ElementSet[]): Promise<TableDifference | undefined> {
     if (this.#structure === undefined) return undefined;
@@ -82,17 +87,20 @@ export class NftTable {
   }
 
   /**
-   * Removes the table. Does nothing when there is none.
+   * Removes the table if it exists.
    *
-   * @throws {CommandError} if `nft` refuses
+   * @throws {CommandError} if `nft` fails
    */
   async remove(): Promise<void> {
     this.#structure = undefined;
-    // `add` first: nft 1.0.6 has no `destroy`, and deleting what is missing is an error.
+    // Add the table first, because deleting a missing table fails and nft 1.0.6 has no `destroy`.
     await this.#run(['nft', `add table inet ${this.name}; delete table inet ${this.name}`]);
   }
 
-  /** Runs `nft` on a file: it opens /dev/stdin anew for `-`, which fails on the socket that Node gives it. */
+  /**
+   * Runs `nft` on a file. `nft -f -` reopens /dev/stdin, which fails because Node passes a socket
+   * as stdin.
+   */
   async #runFile(text: string): Promise<void> {
     await mkdir(dirname(this.#file), { recursive: true, mode: 0o755 });
     await writeFile(this.#file, text, { mode: 0o600 });

@@ -9,45 +9,48 @@ import {
   toPort,
 } from './published-port-elements.ts';
 
-/** The interface by which the host reaches VIPs. */
+/** Host interface through which the host reaches VIPs. */
 export interface Uplink {
-  /** Such as `weft0`. */
+  /** Interface name, such as `weft0`. */
   readonly device: string;
-  /** Its own address: clients on loopback are seen under it. */
+  /** IPv4 address of the interface. Loopback clients are source-NATed to this address. */
   readonly address: Ipv4;
-  /** Absent on a host without IPv6, which then publishes nothing by it. */
+  /**
+   * IPv6 address of the interface. Absent on a host without IPv6, which then publishes ports only
+   * on IPv4.
+   */
   readonly address6?: Ipv6;
-  /** UDP port of the tunnel that is behind it. */
+  /** UDP port of the VXLAN overlay. */
   readonly tunnelPort: number;
-  /** Where this host's programs ask for names; absent: nowhere. */
+  /** Address of weft's stub resolver for this host's programs. Absent if the stub is disabled. */
   readonly stub?: { readonly address: Ip; readonly port: number };
 }
 
-/** NF_IP_PRI_NAT_DST (linux/netfilter_ipv4.h). Older nft knows its name in prerouting only. */
+/**
+ * Value of NF_IP_PRI_NAT_DST (linux/netfilter_ipv4.h). Older nft versions accept the name `dstnat`
+ * only in prerouting.
+ */
 const DSTNAT_PRIORITY = -100;
 
 /**
- * The whole ruleset as `nft -f` takes it: it replaces table `inet weft` and touches no other.
+ * Renders the ruleset for `nft -f`. The ruleset replaces table `inet weft` and affects no other
+ * table.
+ *  DNAT uses one map per protocol and family, so the lookup cost does not grow with the number of
+ *  ports. Client addresses are preserved, except 127.0.0.0/8 and ::1, which cannot leave loopback
+ *  (RFC 1122 section 3.2.1.3 g; RFC 4291 section 2.5.3). Those clients are source-NATed to the
+ *  uplink's address. Link-local clients are not served, because their packets must not be routed
+ *  (RFC 4291 section 2.5.6).
+ *  The NAT rules enable connection tracking for the whole host. VXLAN datagrams are exempt, because
+ *  tracking them would waste time and entries.
+ *  The host does not route between or into overlays. It forwards only connections to published
+ *  ports through the uplink. Only the host and the uplink may reach the gateway addresses, so
+ *  underlay neighbors cannot query weft's DNS server.
+ *  Every table must accept a packet. If another table drops forwarded packets, as Docker's FORWARD
+ *  policy does, that table must allow the uplink. {@link forwardDropChains} finds such tables, and
+ *  docker-user-chain.ts handles Docker's table.
  *
- * Destinations are looked up in one map per protocol and family, so thousands of ports cost what one
- * does. Client addresses are kept, with one exception: 127.0.0.0/8 and ::1 cannot leave loopback (RFC
- * 1122, section 3.2.1.3 g; RFC 4291, section 2.5.3), so such clients appear under the uplink's address.
- * A client with a link-local address is not served: nothing of it may pass a router (RFC 4291, section
- * 2.5.6).
- *
- * The tunnel's own datagrams are exempt from connection tracking, which the rules above switch on for the
- * whole host: it would cost time for each, and entries that say nothing.
- *
- * The host is no router between networks, nor into them: what it forwards by the uplink are connections
- * by published ports. So that no neighbour asks the host's network for names, gateways' addresses are there
- * for the host and the uplink alone.
- *
- * A packet must be accepted by every table: where another one drops forwarded packets (Docker sets its FORWARD
- * policy to drop), its owner must let the uplink through. {@link forwardDropChains} finds such tables;
- * docker-user-chain.ts is about Docker's.
- *
- * @param ports - In any order; the text does not depend on it.
- * @param gateways - Addresses of gateways that the uplink has.
+ * @param ports - Published ports. Their order does not affect the result.
+ * @param gateways - Gateway addresses assigned to the uplink.
  * @throws {RangeError} if a port or address is invalid, or a port is published twice
  */
 export function renderPublishedPorts(
@@ -108,7 +111,10 @@ ${dnat}
 `;
 }
 
-/** Where names are asked for: that is never a published port, though the number may be the same. */
+/**
+ * Renders the rules that exempt weft's DNS addresses from DNAT, even if a published port has the
+ * same number.
+ */
 function renderExempt({ address6, stub }: Uplink): string[] {
   const gateways6 = address6 === undefined ? [] : ['    ip6 daddr @gateways6 return'];
   const gateways = ['    ip daddr @gateways return', ...gateways6];
@@ -125,11 +131,11 @@ function renderDnat({ protocol, family, name }: PortMap): string {
 }
 
 /**
- * Chains outside table `inet weft` that drop forwarded packets by policy: clients from outside cannot
- * reach published ports there, until the uplink is let through.
+ * Finds chains outside table `inet weft` whose policy drops forwarded packets. External clients
+ * cannot reach published ports until those chains allow the uplink.
  *
- * @param json - What `nft -j list chains` printed.
- * @returns such as `ip filter FORWARD`
+ * @param json - Output of `nft -j list chains`.
+ * @returns chain names such as `ip filter FORWARD`
  */
 export function forwardDropChains(json: string): readonly string[] {
   const { nftables } = JSON.parse(json) as { nftables: readonly { chain?: NftChainJson }[] };
@@ -140,7 +146,7 @@ export function forwardDropChains(json: string): readonly string[] {
   });
 }
 
-/** libnftables-json(5). */
+/** Chain object of libnftables-json(5). */
 interface NftChainJson {
   readonly family: string;
   readonly table: string;

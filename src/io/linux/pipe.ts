@@ -1,17 +1,16 @@
 import { check, pipe2 } from './ffi.ts';
 
-// fcntl.h
+// Constant from fcntl.h.
 const O_CLOEXEC = 0o2_000_000;
 
-/** The descriptors of a pipe. */
+/** Descriptors of a pipe: `outlet` is the read end, and `inlet` is the write end. */
 export interface Pipe {
   readonly outlet: number;
   readonly inlet: number;
 }
 
 /**
- * Makes a pipe: what is written to its inlet is read from its outlet. Node's own "pipes" are sockets, which
- * a program cannot open again as /dev/stdout.
+ * Creates a real pipe. Node's "pipes" are sockets, which a program cannot reopen as /dev/stdout.
  *
  * @throws {SyscallError} if the kernel refuses
  */

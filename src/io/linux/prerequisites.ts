@@ -5,34 +5,36 @@ import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 import { ENOSYS, errno, pidfdGetfd } from './ffi.ts';
 import { isOlder, parseVersion, type Version } from './versions.ts';
 
-/** Something that this host lacks, said so that an operator can act on it. */
+/** Requirement that this host does not meet, with instructions for the operator. */
 export interface MissingPrerequisite {
-  /** Such as `CAP_NET_ADMIN`, `/dev/net/tun` or `nft`. */
+  /** Missing item, such as `CAP_NET_ADMIN`, `/dev/net/tun` or `nft`. */
   readonly what: string;
-  /** What weft needs it for. */
+  /** Reason why weft needs the item. */
   readonly why: string;
-  /** The command that fixes it on Debian and its kin. */
+  /** Command that fixes the problem on Debian and its derivatives. */
   readonly fix: string;
 }
 
-/** What {@link missingPrerequisites} asks the host. Injected, so that every answer can be tested. */
+/**
+ * Host checks that {@link missingPrerequisites} runs. Tests replace them to simulate every result.
+ */
 export interface HostProbes {
-  /** Effective capabilities as a bit set (capabilities(7)). */
+  /** Returns the effective capabilities as a bit set (capabilities(7)). */
   capabilities(): Promise<bigint>;
-  /** Opens /dev/net/tun; `undefined` when that works, else the errno's name. */
+  /** Opens /dev/net/tun. Returns undefined on success, otherwise the errno's name. */
   openTun(): string | undefined;
   hasProgram(name: string): Promise<boolean>;
-  /** Release of the kernel, such as `6.1.0-38-amd64`. */
+  /** Returns the kernel release, such as `6.1.0-38-amd64`. */
   kernelRelease(): string;
-  /** Tells if the kernel has `pidfd_getfd`. */
+  /** Checks whether the kernel has `pidfd_getfd`. */
   hasPidfdGetfd(): boolean;
-  /** The output of `nft --version`, such as `nftables v1.0.6 (Lester Gooch #5)`. */
+  /** Returns the output of `nft --version`, such as `nftables v1.0.6 (Lester Gooch #5)`. */
   nftVersion(): Promise<string>;
-  /** Tells if `nft` and the kernel accept the kind of rules that weft publishes ports by. */
+  /** Checks whether `nft` and the kernel accept the kind of rules that publish ports. */
   canPublishPorts(): Promise<boolean>;
 }
 
-// linux/capability.h
+// Constants from linux/capability.h.
 const CAP_NET_ADMIN = 12n;
 const CAP_SYS_ADMIN = 21n;
 
@@ -46,15 +48,18 @@ const PROGRAMS = [
   { name: 'timeout', why: 'it ends health checks', package: 'coreutils' },
 ] as const;
 
-/** The oldest kernel with `pidfd_getfd`; NAT in tables of family `inet` came with 5.2. */
+/** Minimum kernel version: the first with `pidfd_getfd`. NAT in `inet` tables needs only 5.2. */
 const KERNEL_MIN: Version = [5, 6];
-/** The oldest nftables that translates a port to an address and a port by one map. */
+/**
+ * Minimum nftables version: the first in which one map can translate a port to an address and a
+ * port.
+ */
 const NFTABLES_MIN: Version = [0, 9, 5];
 const DISTRIBUTIONS = 'Debian 11, Ubuntu 22.04, RHEL 9 and newer ones have it';
 
 /**
- * Rules of the kind that weft publishes ports by. `nft` checks them with the kernel (`--check`), and nothing of
- * them stays.
+ * Sample of the rules that publish ports. `nft --check` validates them against the kernel without
+ * installing them.
  */
 const PROBE_RULES = `table inet weft-probe {
   map targets { type inet_service : ipv4_addr . inet_service; }
@@ -65,9 +70,9 @@ const PROBE_RULES = `table inet weft-probe {
 }`;
 
 /**
- * Looks for everything that an agent needs of its host.
+ * Checks everything that an agent requires of its host.
  *
- * @returns all that is missing, not only the first; empty when the agent can start
+ * @returns all missing prerequisites; empty if the agent can start
  */
 export async function missingPrerequisites(
   probes: HostProbes = LINUX_PROBES,
@@ -111,8 +116,8 @@ export async function missingPrerequisites(
 }
 
 /**
- * Compares the versions of the kernel and of nftables with the oldest ones that weft works with. Some distributions
- * have newer features in older versions, so an old version counts only if a feature is missing.
+ * Checks the kernel and nftables against their minimum versions. Some distributions backport
+ * features, so an old version fails only if a feature is missing.
  */
 async function outdated(probes: HostProbes, hasNft: boolean): Promise<MissingPrerequisite[]> {
   const kernel = probes.kernelRelease();
@@ -140,7 +145,7 @@ async function outdated(probes: HostProbes, hasNft: boolean): Promise<MissingPre
 }
 
 function tunFix(code: string): string {
-  // The node is there and no driver answers it.
+  // The device node exists, but its driver is not loaded.
   if (code === 'ENODEV' || code === 'ENXIO') return 'modprobe tun';
   if (code === 'ENOENT') {
     return 'modprobe tun; mkdir -p /dev/net; mknod -m 666 /dev/net/tun c 10 200';
@@ -148,7 +153,7 @@ function tunFix(code: string): string {
   return 'run weft as root: sudo weft … (in a container: --device /dev/net/tun)';
 }
 
-/** Probes of the machine that this process runs on. */
+/** Probes of the real host. */
 export const LINUX_PROBES: HostProbes = {
   async capabilities() {
     const status = await readFile('/proc/self/status', 'utf8');
@@ -173,7 +178,7 @@ export const LINUX_PROBES: HostProbes = {
       await runCommand(['nft', '--check', PROBE_RULES]);
       return true;
     } catch {
-      return false; // whatever the reason: the version that was found is too old
+      return false; // The caller then reports the outdated version as the cause.
     }
   },
 };

@@ -1,33 +1,33 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { madvise } from './ffi.ts';
 
-/** Of madvise(2). */
+/** Advice value for madvise(2). */
 const MADV_DONTNEED = 4;
 
-/** A part of this process's memory. */
+/** Memory mapping of this process. */
 export interface Mapping {
   readonly address: number;
   readonly bytes: number;
 }
 
 /**
- * Unmaps the pages of the program's own file that this process has read: what it needs again comes back
- * from the page cache, 64 KiB with each fault, and what only its start needed does not count as its memory
- * any more, so that the kernel drops it first. Of Node's binary that is more than half: V8's snapshot, the
- * parser and compilers, ICU's tables.
+ * Drops the resident pages of the Node binary from this process. Pages that are needed again fault
+ * back in from the page cache, 64 KiB at a time. Pages used only at startup stop counting as
+ * resident, so the kernel evicts them first. They are more than half of the binary: V8's snapshot,
+ * the parser and compilers, and ICU's tables.
  */
 export function releaseProgramPages(): void {
   const smaps = readFileSync('/proc/self/smaps', 'utf8');
   for (const { address, bytes } of programMappings(smaps, readlinkSync('/proc/self/exe'))) {
-    madvise(address, bytes, MADV_DONTNEED); // Where it is refused, the pages just stay.
+    madvise(address, bytes, MADV_DONTNEED); // On failure, the pages stay resident.
   }
 }
 
 /**
- * The mappings of `program` whose pages are the file's, all of them: nothing would be lost of them.
- * Relocated data is read-only, too, and is not among them.
+ * Returns the read-only mappings of `program` that have only clean, file-backed pages and are safe
+ * to drop. Relocated data is read-only but modified, so it is excluded.
  *
- * @param smaps - What /proc/PID/smaps holds (proc_pid_smaps(5)).
+ * @param smaps - Contents of /proc/PID/smaps (proc_pid_smaps(5)).
  */
 export function programMappings(smaps: string, program: string): Mapping[] {
   return smaps.split(/\n(?=[0-9a-f]+-[0-9a-f]+ )/).flatMap((text) => {

@@ -1,18 +1,23 @@
 import { formatIpv4, parseIpv4 } from '../../core/address.ts';
 import { parseIpv6 } from '../../core/ip.ts';
 
-/** A port that this host answers on behalf of a service. */
+/** Port of this host that forwards to a service. */
 export interface PublishedPort {
   readonly protocol: 'tcp' | 'udp';
   readonly publishedPort: number;
   /** The service's VIP on the ingress network, `a.b.c.d`. */
   readonly vip: string;
-  /** Its IPv6 one; without it the port is not answered on this host's IPv6 addresses. */
+  /**
+   * IPv6 VIP of the service. If absent, the port is not published on this host's IPv6 addresses.
+   */
   readonly vip6?: string;
   readonly targetPort: number;
 }
 
-/** A protocol and a family: each has its map, since the values of a map are of one type. */
+/**
+ * DNAT map for one protocol and address family. Each family needs its own map, because a map has
+ * one value type.
+ */
 export interface PortMap {
   readonly protocol: PublishedPort['protocol'];
   readonly family: 'ipv4' | 'ipv6';
@@ -31,20 +36,20 @@ const PORT_MAPS: readonly PortMap[] = [
 export interface ElementSet {
   readonly kind: 'map' | 'set';
   readonly name: string;
-  /** The data type as nft(8) writes it. */
+  /** Data type in nft(8) syntax. */
   readonly type: string;
-  /** In nft's syntax, sorted. */
+  /** Elements in nft syntax, sorted. */
   readonly elements: readonly string[];
 }
 
-/** Maps of published ports on a host with or without IPv6. */
+/** Returns the DNAT maps for a host with or without IPv6. */
 export function portMaps(hasIpv6: boolean): readonly PortMap[] {
   return PORT_MAPS.filter(({ family }) => family === 'ipv4' || hasIpv6);
 }
 
 /**
- * Lists the maps and sets of table `inet weft` with their elements. The order of the arguments' items does
- * not matter.
+ * Lists the maps and sets of table `inet weft` with their elements. The order of `ports` and
+ * `gateways` does not affect the result.
  *
  * @throws {RangeError} if a port or address is invalid, or a port is published twice
  */
@@ -70,18 +75,18 @@ export function renderElementSet({ kind, name, type, elements }: ElementSet): st
   return `  ${kind} ${name} {\n    type ${type}${given}\n  }`;
 }
 
-/** Elements to add to one map or set, or to delete from one. */
+/** Elements to add to or delete from one map or set. */
 export interface ElementChange {
   readonly verb: 'add' | 'delete';
   readonly set: string;
-  /** In nft's syntax. */
+  /** Elements in nft syntax. */
   readonly elements: readonly string[];
 }
 
 /**
- * Lists the changes that turn the elements of `before` into those of `after`.
+ * Lists the changes that turn the elements of `before` into the elements of `after`.
  *
- * @param before - The same maps and sets, in the same order.
+ * @param before - Previous contents of the same maps and sets as `after`, in the same order.
  */
 export function elementChanges(
   before: readonly ElementSet[],
@@ -91,7 +96,7 @@ export function elementChanges(
     .flatMap(({ name, elements }, index): ElementChange[] => {
       const old = new Set(before[index]?.elements);
       const added = elements.filter((element) => !old.delete(element));
-      // Deletions come first: a key can have another value afterwards.
+      // Deletions come first, so that a key can be added again with a new value.
       return [
         { verb: 'delete', set: name, elements: [...old] },
         { verb: 'add', set: name, elements: added },
@@ -134,7 +139,11 @@ function vipOf({ vip, vip6 }: PublishedPort, family: PortMap['family']): string 
   return vip6 === undefined ? undefined : parseIpv6(vip6);
 }
 
-/** Checks a port number. @throws {RangeError} if it is none */
+/**
+ * Validates a port number and returns it.
+ *
+ * @throws {RangeError} if the number is not an integer from 1 to 65535
+ */
 export function toPort(port: number): number {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) {
     throw new RangeError(`Cannot use ${port} as a port: expected an integer in [1, 65535]`);

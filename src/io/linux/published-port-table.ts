@@ -16,31 +16,32 @@ import {
 } from './published-port-elements.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
 
-/** Options of a {@link PublishedPortTable}. */
 export interface PublishedPortTableOptions {
   readonly uplink: Uplink;
-  /** Networks that published ports lead to, and in which no program of the host has an address. */
+  /**
+   * Subnets that published ports are translated to. No host program has an address in these
+   * subnets.
+   */
   readonly targets: readonly IpCidr[];
-  /** Path of the file that `nft` reads: the last large change, or the whole ruleset. */
+  /** Path of the input file for `nft`, which holds the last large change or the whole ruleset. */
   readonly file: string;
 }
 
-/** Dependencies of a {@link PublishedPortTable}. */
 export interface PublishedPortTableDeps {
   readonly log: Log;
-  /** Runs `nft` and the settings' shell. */
+  /** Runs `nft` and the shell commands that change sysctls. */
   readonly run?: RunCommand;
 }
 
-/** The ports and gateways that the rules are about. */
+/** Published ports and gateway addresses that the table contains. */
 interface Published {
   readonly ports: readonly PublishedPort[];
   readonly gateways: readonly string[];
-  /** The same as elements of the table. */
+  /** The ports and gateways, converted to nftables elements. */
   readonly elements: readonly ElementSet[];
 }
 
-/** A setting that the kernel needs for forwarding, and that something else has changed. */
+/** Forwarding sysctl whose value another program has changed. */
 export interface SettingDifference {
   /** Path below /proc/sys. */
   readonly setting: string;
@@ -50,10 +51,10 @@ export interface SettingDifference {
 const LOOPBACK = parseCidr('127.0.0.0/8');
 
 /**
- * This host's published ports: the table `inet weft` and the kernel settings that it needs.
- *
- * An established TCP connection keeps the destination that its first packet got. So does a UDP flow whose
- * destination is still the right one; other UDP flows go by the rules again.
+ * Published ports of this host: the nftables table `inet weft` and the sysctls that it needs.
+ *  After a change, an established TCP connection keeps its original destination. A UDP flow keeps
+ *  its destination only if that destination is still correct. Other UDP flows lose their conntrack
+ *  entries, so the new rules apply.
  */
 export class PublishedPortTable {
   readonly #log: Log;
@@ -64,7 +65,7 @@ export class PublishedPortTable {
   readonly #timeouts: NftTable;
   /** The last successful change; undefined while the kernel's table is unknown. */
   #published: Published | undefined;
-  /** The last change asked for; the next waits for it, so that the latest one wins. */
+  /** Last queued operation. Operations run one at a time, so the latest change wins. */
   #tail: Promise<void> = Promise.resolve();
 
   constructor(
@@ -81,11 +82,11 @@ export class PublishedPortTable {
   }
 
   /**
-   * Lets the kernel forward, and answer loopback clients through the uplink, which must exist.
-   * Forwarding stays on afterwards: by then something else may rely on it.
+   * Enables IP forwarding and the routing of loopback clients through the uplink, which must exist.
+   * weft never disables forwarding again, because other software may have come to rely on it.
    *
-   * @param passed - Chains that drop what is forwarded, but not what the uplink carries.
-   * @throws {CommandError} if a setting is refused
+   * @param passed - Chains with a drop policy that already allow the uplink. They cause no warning.
+   * @throws {CommandError} if the kernel refuses a setting
    */
   async enableForwarding(passed: readonly string[] = []): Promise<void> {
     const { device, address6 } = this.#uplink;
@@ -101,7 +102,9 @@ export class PublishedPortTable {
     );
   }
 
-  /** Lists settings of {@link enableForwarding} that have other values. Starts no process. */
+  /**
+   * Lists the sysctls whose values have changed since {@link enableForwarding}. Starts no process.
+   */
   settingDifferences(): readonly SettingDifference[] {
     const wanted: Sysctls = {
       [FORWARDING]: '1',
@@ -114,7 +117,7 @@ export class PublishedPortTable {
     });
   }
 
-  /** Lists weft's tables that differ from what was loaded. Starts no process. */
+  /** Describes each weft table that differs from the loaded version. Starts no process. */
   async tableDifferences(): Promise<readonly string[]> {
     const found: string[] = [];
     await this.#serially(async () => {
@@ -131,7 +134,8 @@ export class PublishedPortTable {
   }
 
   /**
-   * Keeps half-closed connections through the uplink alive. A kernel without timeout policies is no error.
+   * Extends the conntrack timeouts of half-closed connections through the uplink. Only warns if the
+   * kernel lacks timeout policies.
    */
   async extendTimeouts(): Promise<void> {
     await this.#serially(async () => {
@@ -143,13 +147,13 @@ export class PublishedPortTable {
   }
 
   /**
-   * Makes `ports` the published ports, all at once: no packet ever meets half a table. Only elements that
-   * differ from the last change are sent to the kernel; `nft` runs for large differences alone.
+   * Atomically replaces the set of published ports. Sends only the changed elements to the kernel,
+   * and runs `nft` only for large changes.
    *
-   * @param ports - All of them; the ones that are missing are no longer published.
+   * @param ports - Complete list of published ports. Ports not in the list are unpublished.
    * @param gateways - See {@link renderPublishedPorts}.
-   * @throws {RangeError} if one is invalid or appears twice; nothing changes then
-   * @throws {CommandError} if `nft` refuses; nothing changes then
+   * @throws {RangeError} if a port is invalid or appears twice; the table is then unchanged
+   * @throws {CommandError} if `nft` fails; the table is then unchanged
    */
   async replace(ports: readonly PublishedPort[], gateways: readonly string[] = []): Promise<void> {
     const elements = elementSets(this.#uplink.address6 !== undefined, ports, gateways);
@@ -163,9 +167,9 @@ export class PublishedPortTable {
   }
 
   /**
-   * Loads the tables again that differ from what was loaded.
+   * Reloads the tables that another program has changed or deleted.
    *
-   * @throws {CommandError} if `nft` refuses
+   * @throws {CommandError} if `nft` fails
    */
   async restore(): Promise<void> {
     await this.#serially(async () => {
@@ -184,7 +188,7 @@ export class PublishedPortTable {
     this.#published = wanted;
   }
 
-  /** Changes elements of the table that is there. @returns whether that was possible */
+  /** Updates the elements of the existing table. Returns false if a full load is necessary. */
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
@@ -200,9 +204,9 @@ export class PublishedPortTable {
   }
 
   /**
-   * Removes the tables; does nothing when there are none.
+   * Removes the tables if they exist.
    *
-   * @throws {CommandError} if `nft` refuses
+   * @throws {CommandError} if `nft` fails
    */
   async remove(): Promise<void> {
     await this.#serially(async () => {
@@ -220,15 +224,16 @@ export class PublishedPortTable {
   }
 
   async #enableIpv6Forwarding(): Promise<void> {
-    // A router ignores router advertisements, and forgets the default route that it had of one, on
-    // interfaces with accept_ra = 1 (linux ip-sysctl): a host that lives by them must go on.
+    // With forwarding on, interfaces with accept_ra = 1 ignore router advertisements and lose their
+    // learned default route (Linux ip-sysctl). Switch them to accept_ra = 2, so that the host keeps
+    // its IPv6 connectivity.
     const keepRa = `for file in /proc/sys/net/ipv6/conf/*/accept_ra; do
       if [ "$(cat "$file")" = 1 ]; then printf 2 >"$file" || exit; fi; done`;
     if ((await readSysctl(FORWARDING6, this.#run)) !== '1') await this.#run(['sh', '-c', keepRa]);
     await this.#setForwarding(FORWARDING6);
   }
 
-  /** @param ports - Those to look at; undefined for all. */
+  /** Deletes the conntrack entries of stale UDP flows to `ports`, or to all ports if undefined. */
   async #forgetStaleFlows(ports: ReadonlySet<number> | undefined): Promise<void> {
     const isStale = staleFlowTest(this.#targets, this.#published, localAddresses());
     try {
@@ -241,7 +246,7 @@ export class PublishedPortTable {
 
   #serially(change: () => Promise<void>): Promise<void> {
     const done = this.#tail.then(change);
-    this.#tail = done.catch(() => {}); // its caller is told, the next one is not held up
+    this.#tail = done.catch(() => {}); // A failure reaches its caller and does not block the queue.
     return done;
   }
 }
@@ -249,7 +254,7 @@ export class PublishedPortTable {
 const FORWARDING = 'net/ipv4/ip_forward';
 const FORWARDING6 = 'net/ipv6/conf/all/forwarding';
 
-/** Lists the settings of the uplink alone. A write to `conf/all` can change them, too. */
+/** Returns the per-interface sysctls of the uplink. A write to `conf/all` can also change them. */
 function settingsOf({ device, address6 }: Uplink): Sysctls {
   return {
     [`net/ipv4/conf/${device}/forwarding`]: '1',
@@ -258,7 +263,10 @@ function settingsOf({ device, address6 }: Uplink): Sysctls {
   };
 }
 
-/** UDP ports whose destination is another one now; undefined if nobody knows what was before. */
+/**
+ * Returns the published UDP ports whose destination has changed. Returns undefined if the previous
+ * state is unknown.
+ */
 function changedUdpPorts(
   before: readonly PublishedPort[] | undefined,
   now: readonly PublishedPort[],
@@ -281,10 +289,11 @@ function changedUdpPorts(
 }
 
 /**
- * Makes the test for UDP flows that do not go where a new client's would go. Flows that an administrator's
- * rules lead elsewhere are not stale, and neither are flows that this host forwards for others.
+ * Returns a predicate for stale UDP flows, whose destination differs from the destination of a new
+ * flow. Flows redirected by the operator's rules and flows that this host merely routes are never
+ * stale.
  *
- * @param targets - Networks that published ports lead to.
+ * @param targets - Subnets that published ports are translated to.
  * @param local - Addresses of this host.
  */
 export function staleFlowTest(

@@ -15,7 +15,8 @@ import {
   withNetlink,
 } from './netlink.ts';
 
-// linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h, fib_rules.h, if.h and sys/socket.h
+// Constants from linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h, fib_rules.h, if.h and
+// sys/socket.h.
 const RTM_GETLINK = 18;
 const RTM_GETADDR = 22;
 const RTM_GETROUTE = 26;
@@ -40,7 +41,7 @@ const RTA_METRICS = 8;
 const RTA_TABLE = 15;
 const RTAX_MTU = 2;
 const RTN_LOCAL = 2;
-/** Types of routes to this host's own addresses and to groups: local, broadcast, anycast and multicast. */
+/** Route types that are not ordinary unicast routes: local, broadcast, anycast and multicast. */
 const OTHER_ROUTES: readonly number[] = [RTN_LOCAL, 3, 4, 5];
 const RTM_F_CLONED = 0x200;
 const NEIGHBOUR_BYTES = 12;
@@ -57,39 +58,42 @@ const AF_INET = 2;
 const AF_INET6 = 10;
 const FAMILIES = [AF_INET, AF_INET6] as const;
 
-/** The table that packets are routed by unless a rule says otherwise (linux/rtnetlink.h: RT_TABLE_MAIN). */
+/**
+ * Number of the main routing table, which applies unless a rule selects another table
+ * (RT_TABLE_MAIN).
+ */
 export const MAIN_TABLE = 254;
 const LOOPBACK6 = parseIpv6('::1');
 const LINK_LOCAL = /^(fe80|ff00):/i;
 
-/** A route of unicast packets. */
+/** Unicast route. */
 export interface RouteState {
   readonly subnet: IpCidr;
   readonly table: number;
-  /** Absent for a route with several next hops, or with none. */
+  /** Outgoing interface. Absent for a route with several next hops or no next hop. */
   readonly device?: string;
   readonly via?: Ip;
-  /** Source address of packets whose sender has not chosen one. */
+  /** Preferred source address, used if the sender has not bound an address. */
   readonly source?: Ip;
   readonly metric: number;
   readonly mtuBytes?: number;
 }
 
-/** A rule that sends packets to a table, by their source address or by the interface that they came in by. */
+/** Policy routing rule that selects a table by source address or incoming interface. */
 export interface RoutingRule {
   readonly family: 4 | 6;
   readonly from?: Ip;
-  /** `lo` stands for packets of this host. */
+  /** Incoming interface. `lo` matches locally generated packets. */
   readonly input?: string;
   readonly table: number;
   readonly priority: number;
 }
 
-/** An address of this host's. */
+/** Address assigned to an interface of this host. */
 export interface InterfaceAddress {
   readonly device: string;
   readonly address: Ip;
-  /** What is on the link by it. */
+  /** On-link subnet of the address. */
   readonly subnet: IpCidr;
 }
 
@@ -97,36 +101,40 @@ export interface InterfaceAddress {
 export interface LinkState {
   readonly device: string;
   readonly mtuBytes: number;
-  /** `aa:bb:cc:dd:ee:ff`. */
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
   readonly mac: string;
   readonly isUp: boolean;
 }
 
-/** A neighbour that an administrator or a program has entered. */
+/** Static neighbor entry (`NUD_PERMANENT`), added by the operator or a program. */
 export interface PermanentNeighbor {
   readonly device: string;
   readonly address: Ip;
-  /** `aa:bb:cc:dd:ee:ff`. */
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
   readonly mac: string;
 }
 
 /** Interfaces, addresses, routes and rules of this host. */
 export interface RoutingState {
   readonly links: readonly LinkState[];
-  /** Of all interfaces; IPv6 link-local ones are left out. */
+  /** Addresses of all interfaces, except IPv6 link-local addresses. */
   readonly addresses: readonly InterfaceAddress[];
-  /** Of all tables but those of local addresses; IPv6 link-local and multicast ones are left out. */
+  /**
+   * Unicast routes of all tables, except local routes and IPv6 link-local and multicast prefixes.
+   */
   readonly routes: readonly RouteState[];
   readonly rules: readonly RoutingRule[];
   readonly neighbours: readonly PermanentNeighbor[];
-  /** Interfaces that answers to a client on ::1 may come in by. */
+  /**
+   * Interfaces with a local route to ::1, on which replies to an IPv6 loopback client can arrive.
+   */
   readonly loopbacks6: readonly string[];
 }
 
 /**
- * Reads the kernel's tables by rtnetlink(7).
+ * Reads interfaces, addresses, routes, rules and neighbors through rtnetlink(7).
  *
- * @param device - Leaves out what belongs to other interfaces. A host may have a million routes.
+ * @param device - If given, limits the result to this interface. A host may have a million routes.
  * @throws {SyscallError} if the kernel refuses
  */
 export async function readRoutingState(device?: string): Promise<RoutingState> {
@@ -148,7 +156,7 @@ export async function readRoutingState(device?: string): Promise<RoutingState> {
   });
 }
 
-/** The state of a host without any interface. */
+/** Routing state of a host without interfaces. */
 export const NOTHING: RoutingState = {
   links: [],
   addresses: [],
@@ -159,7 +167,8 @@ export const NOTHING: RoutingState = {
 };
 
 /**
- * Reads the neighbours that somebody has entered for an interface. Costs little, however many routes there are.
+ * Reads the permanent neighbor entries of an interface. The cost does not depend on the number of
+ * routes.
  *
  * @returns undefined if there is no such interface
  * @throws {SyscallError} if the kernel refuses
@@ -174,15 +183,17 @@ export async function readNeighbours(
   });
 }
 
-/** Reads tables whose entries belong to interfaces. */
+/**
+ * Reader of the kernel's address, route and neighbor tables, for one interface or all interfaces.
+ */
 class TableReader {
   readonly #socket: NetlinkSocket;
   readonly #names: ReadonlyMap<number, string>;
   readonly #only: number | undefined;
 
   /**
-   * @param names - Names of interfaces by their index.
-   * @param only - Index of the one interface to read; undefined for all.
+   * @param names - Interface names, keyed by index.
+   * @param only - Index of the only interface to read. Undefined selects all interfaces.
    */
   constructor(socket: NetlinkSocket, names: ReadonlyMap<number, string>, only: number | undefined) {
     this.#socket = socket;
@@ -247,7 +258,10 @@ class TableReader {
     return this.#only === undefined ? [] : [attribute32(attribute, this.#only)];
   }
 
-  /** Undefined for other interfaces than those that are read: older kernels do not filter. */
+  /**
+   * Returns the name of an interface, or undefined for an unselected interface. Older kernels do
+   * not filter dumps.
+   */
   #nameOf(index: number | undefined): string | undefined {
     return index === undefined ? undefined : this.#names.get(index);
   }
@@ -257,7 +271,7 @@ class TableReader {
   }
 }
 
-/** Links by their index; only `device`, if it is given and exists. */
+/** Reads the interfaces, keyed by index. If `device` is given, reads only that interface. */
 async function readLinks(
   socket: NetlinkSocket,
   device: string | undefined,
@@ -310,7 +324,10 @@ async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
   });
 }
 
-/** Dumps a table of both families. A kernel without IPv6 answers with other families' entries. */
+/**
+ * Dumps a kernel table for IPv4 and IPv6. Filters by family, because a kernel without IPv6 returns
+ * entries of other families.
+ */
 async function dumpFamilies(
   socket: NetlinkSocket,
   type: number,

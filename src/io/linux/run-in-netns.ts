@@ -8,18 +8,18 @@ import {
   SOL_SOCKET,
 } from './udp-socket.ts';
 
-// asm-generic/fcntl.h, linux/sched.h
+// Constants from asm-generic/fcntl.h and linux/sched.h.
 const O_RDONLY = 0;
 const O_CLOEXEC = 0x8_0000;
 const CLONE_NEWNET = 0x4000_0000;
 
 /**
- * Runs a function in another network namespace. The calling thread enters the namespace and returns before this
- * function does, so no other code runs there.
+ * Runs a function in another network namespace. The calling thread switches back before returning,
+ * so no other code runs in that namespace.
  *
- * @param netnsPath - For instance `/run/netns/weft-x` or `/proc/123/ns/net`.
- * @param work - Must not wait for anything.
- * @throws {SyscallError} if the namespace is gone
+ * @param netnsPath - Path of the namespace, such as `/run/netns/weft-x` or `/proc/123/ns/net`.
+ * @param work - Function to run. Must be synchronous.
+ * @throws {SyscallError} if the namespace no longer exists
  */
 export function runInNetns<Result>(netnsPath: string, work: () => Result): Result {
   const home = openNamespace('/proc/thread-self/ns/net');
@@ -40,7 +40,10 @@ export function runInNetns<Result>(netnsPath: string, work: () => Result): Resul
   }
 }
 
-/** Ends the thread if that fails: whatever it did next would happen in the wrong namespace. */
+/**
+ * Switches back to the original namespace. Crashes the thread on failure, because later code would
+ * run in the wrong namespace.
+ */
 function returnTo(home: number): void {
   try {
     check(setns(home, CLONE_NEWNET), 'setns', 'return to the own network namespace');
@@ -56,17 +59,17 @@ function openNamespace(path: string): number {
   return check(open(path, O_RDONLY | O_CLOEXEC), 'open', `open the network namespace ${path}`);
 }
 
-// asm-generic/socket.h
+// Constants from asm-generic/socket.h.
 const SOCK_STREAM = 1;
 const SO_MARK = 36;
 
 /**
  * Opens an IPv4 socket in another network namespace.
  *
- * @param netnsPath - For instance `/proc/123/ns/net`.
- * @param mark - Mark of the socket's packets, for rules of that namespace.
+ * @param netnsPath - Path of the namespace, such as `/proc/123/ns/net`.
+ * @param mark - Firewall mark (`SO_MARK`) that rules in that namespace can match.
  * @returns a non-blocking socket, neither bound nor connected
- * @throws {SyscallError} if the namespace is gone
+ * @throws {SyscallError} if the namespace no longer exists
  */
 export function openSocketIn(netnsPath: string, transport: 'udp' | 'tcp', mark: number): number {
   return runInNetns(netnsPath, () => openMarked(transport, mark));

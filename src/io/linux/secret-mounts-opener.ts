@@ -9,26 +9,32 @@ interface Waiting {
   readonly reject: (error: Error) => void;
 }
 
-/** A thread that has had nothing to do for so long ends. Tasks often start a few at a time. */
+/**
+ * Timeout after which the idle thread exits. Tasks often start in bursts, which reuse the thread.
+ */
 const IDLE_MS = 3_000;
 
 /**
- * Makes mount namespaces with files of their own, on a thread that exists for nothing else: it is
- * elsewhere meanwhile. The thread takes some 10 MB: it starts with a request, and ends when it is idle.
+ * Creator of mount namespaces that contain a task's secrets and configs. It uses a dedicated
+ * thread, because the thread temporarily enters the new namespace. The thread takes about 10 MB, so
+ * it starts on demand and exits when idle.
  */
 export class SecretMountsOpener {
   #worker: Worker | undefined;
   #idle: NodeJS.Timeout | undefined;
-  /** In the order of their answers. BOUNDED by the callers: one entry per task that is prepared. */
+  /**
+   * Pending requests, in the order of their responses. BOUNDED by the callers: one entry per task
+   * that is being prepared.
+   */
   #waiting: Waiting[] = [];
 
   /**
-   * Makes a namespace, as {@link makePrivateFiles} does.
+   * Creates a mount namespace with {@link makePrivateFiles}.
    *
-   * @param scratch - An existing directory, used meanwhile; the host sees nothing in it.
-   * @returns a descriptor of the namespace, to be closed by the caller: the namespace lives as long as
-   *   it, or a process in it
-   * @throws {PrivateFileError} if a file cannot be where it is to be
+   * @param scratch - Existing directory for temporary use. The host sees no files in it.
+   * @returns a descriptor of the namespace, which the caller must close. The namespace exists while
+   *   the descriptor is open or a process runs in it.
+   * @throws {PrivateFileError} if a file cannot be placed at its path
    * @throws {Error} if the kernel refuses
    */
   open(scratch: string, view: SecretMounts): Promise<number> {
@@ -39,7 +45,7 @@ export class SecretMountsOpener {
     });
   }
 
-  /** Ends the thread. Requests under way are refused. */
+  /** Stops the thread and rejects pending requests. */
   async close(): Promise<void> {
     await this.#end();
     this.#fail(new Error('Cannot make a mount namespace: the agent stops'));
@@ -57,7 +63,7 @@ export class SecretMountsOpener {
     });
     worker.on('error', (error: Error) => {
       if (this.#worker !== worker) return;
-      this.#worker = undefined; // the next request has a thread of its own
+      this.#worker = undefined; // The next request starts a new thread.
       this.#fail(error);
     });
     this.#worker = worker;
@@ -76,7 +82,7 @@ export class SecretMountsOpener {
     const worker = this.#worker;
     this.#worker = undefined;
     await worker?.terminate();
-    mallocTrim(0); // what the thread had allocated is free, and nobody else would ask for it
+    mallocTrim(0); // Returns the thread's unused heap to the kernel.
   }
 
   #fail(error: Error): void {

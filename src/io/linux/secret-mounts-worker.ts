@@ -2,18 +2,21 @@ import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
 import { makePrivateFiles, PrivateFileError, type SecretMounts } from './secret-mounts.ts';
 
-/** What the opener asks of its thread. Answers come in the order of requests. */
+/** Request to create a mount namespace. The thread responds in request order. */
 export interface SecretMountsRequest {
   readonly scratch: string;
   readonly view: SecretMounts;
 }
 
-/** The namespace, or why there is none; `path` is that of the file at fault. */
+/**
+ * Descriptor of the new namespace, or an error message. `path` names the file that caused the
+ * error.
+ */
 export type SecretMountsResponse =
   | { readonly namespace: number }
   | { readonly message: string; readonly path?: string };
 
-// The thread is terminated when it is idle, which keeps nothing of what was compiled for the next one.
+// Save the compile cache now, because an idle thread is terminated without saving it.
 flushCompileCache();
 parentPort?.on('message', (request: SecretMountsRequest) => {
   parentPort?.postMessage(answer(request));

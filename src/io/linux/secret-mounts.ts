@@ -28,9 +28,9 @@ import {
   withPath,
 } from './mount.ts';
 
-/** A file that the processes of a namespace are to see. */
+/** File that is visible only inside a task's mount namespace. */
 export interface SecretFile {
-  /** Absolute. */
+  /** Absolute path in the namespace. */
   readonly path: string;
   readonly uid: number;
   readonly gid: number;
@@ -38,20 +38,25 @@ export interface SecretFile {
   readonly mode: number;
   readonly data: Uint8Array;
   /**
-   * Where `path` is a symbolic link, it is the link that is covered, not what it leads to. The host may
-   * replace that, as it does with the target of /etc/resolv.conf, and then the cover would be gone.
+   * True to mount over a symbolic link at `path` instead of over its target. The host may replace
+   * the target, as with /etc/resolv.conf, which would remove the mount.
    */
   readonly overLink?: true;
 }
 
-/** What a namespace shows otherwise than the host. */
+/** Differences between a task's mount namespace and the host's filesystem. */
 export interface SecretMounts {
   readonly files: readonly SecretFile[];
-  /** Directories that are empty here. Those that the host does not have are left out. */
+  /**
+   * Directories that appear empty in the namespace. Directories missing on the host are ignored.
+   */
   readonly hidden?: readonly string[];
 }
 
-/** A file that cannot be put where it is to be. `reason` goes on after "Cannot put … at PATH: ". */
+/**
+ * Error for a file that cannot be placed at its path. `reason` completes the message "Cannot put …
+ * at PATH: ".
+ */
 export class PrivateFileError extends Error {
   override readonly name = 'PrivateFileError';
   readonly path: string;
@@ -64,22 +69,28 @@ export class PrivateFileError extends Error {
   }
 }
 
-/** A directory that holds the scratch one is copied once as itself, and once in the root. */
+/**
+ * Maximum number of stacked mounts at the scratch directory: the original, plus copies from a
+ * rebuilt ancestor and the rebuilt root.
+ */
 const COPIES_MAX = 3;
 
 const CLONE_NEWNS = 0x2_0000;
 const O_CLOEXEC = 0o2_000_000;
-/** That of the calling thread. */
+/** Path of the calling thread's mount namespace. */
 const NAMESPACE = '/proc/thread-self/ns/mnt';
 
-/** Room in memory for what a task itself makes in directories that are rebuilt. */
+/** Extra tmpfs capacity for files that the task creates in rebuilt directories. */
 const SPARE_BYTES = 16 * 1024 * 1024;
 const SPARE_FILES = 8_192;
 const PAGE_BYTES = 4_096;
-/** Entries of a directory that can be rebuilt: each is a mount. */
+/** Maximum number of entries in a rebuilt directory. Each entry needs its own bind mount. */
 const ENTRIES_MAX = 4_096;
 
-/** File systems in which nothing can be rebuilt, since the kernel makes their entries (linux/magic.h). */
+/**
+ * Magic numbers of pseudo-filesystems (linux/magic.h). Their directories cannot be rebuilt, because
+ * the kernel generates the entries.
+ */
 const KERNEL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x9fa0, // procfs
   0x6265_6572, // sysfs
@@ -88,34 +99,34 @@ const KERNEL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x0000_1cd1, // devpts
 ]);
 
-/** Something that becomes visible at `at`: a file, or a directory with files that had no place so far. */
+/** File or new directory tree on the tmpfs, to be mounted at `at`. */
 interface Tree {
-  /** Where it lies on the tmpfs. */
+  /** Path on the tmpfs. */
   readonly source: string;
   readonly at: string;
 }
 
-/** What has to be mounted where. */
+/** Plan of the mounts for a namespace. */
 interface Placement {
-  /** Files over existing ones. */
+  /** Files to mount over existing files. */
   readonly covers: Tree[];
-  /** New entries, by the directory that is to have them. */
+  /** New entries, keyed by their existing parent directory. */
   readonly additions: Map<string, Tree[]>;
 }
 
 /**
- * Gives the calling thread a mount namespace of its own in which the files of `view` exist, read-only, and
- * nothing else is changed. Outside of it there is no trace of them. Where a file has no place on the host, its
- * nearest existing directory is rebuilt on a tmpfs: each entry that it has is mounted into it, the new
- * ones beside them. So what is written below entries that exist goes to the host as ever; entries that
- * are made, replaced or removed in that very directory later are seen on their own side alone.
+ * Creates a mount namespace that adds the files of `view`, read-only, to the host's filesystem. The
+ * files are invisible outside the namespace.
+ *  If a path does not exist on the host, its nearest existing directory is rebuilt on a tmpfs. The
+ *  rebuilt directory has a bind mount for each existing entry, plus the new entries. Writes below
+ *  existing entries still reach the host. Entries later created, replaced or removed directly in
+ *  that directory are not shared between host and namespace.
+ *  The calling thread temporarily enters the namespace, so it must have no other work. All calls
+ *  are synchronous, because Node's other threads stay in the host's namespace.
  *
- * The calling thread is elsewhere meanwhile, so it must be used for nothing else, and all is done
- * synchronously: Node's other threads stay where they are.
- *
- * @param scratch - A directory that a tmpfs is mounted on meanwhile.
- * @returns a descriptor of the namespace, valid on all threads, which keeps it alive
- * @throws {PrivateFileError} if a file cannot be where it is to be
+ * @param scratch - Directory that serves as the temporary mount point of the tmpfs.
+ * @returns a descriptor that keeps the namespace alive and is valid on all threads
+ * @throws {PrivateFileError} if a file cannot be placed at its path
  * @throws {SyscallError} if the kernel refuses
  */
 export function makePrivateFiles(scratch: string, view: SecretMounts): number {
@@ -132,12 +143,15 @@ export function makePrivateFiles(scratch: string, view: SecretMounts): number {
   }
 }
 
-/** The calling thread's. Not by Node, which would close it with the thread. */
+/**
+ * Opens the calling thread's mount namespace. Bypasses Node's `fs`, which would close the
+ * descriptor when the thread exits.
+ */
 function openNamespace(): number {
   return check(open(NAMESPACE, O_CLOEXEC), 'open', 'open a mount namespace');
 }
 
-/** Arranges all in the namespace that the thread is in. @returns a descriptor of it */
+/** Sets up all mounts in the thread's current namespace. Returns a descriptor of that namespace. */
 function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number {
   hideMounts();
   const pages = files.map(({ data }) => Math.ceil(data.length / PAGE_BYTES));
@@ -147,7 +161,7 @@ function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number 
   const { covers, additions } = placeAll(scratch, files);
   for (const { source, at } of covers) named(at, () => coverReadOnly(source, at));
   hideAll(join(scratch, 'empty'), hidden);
-  // The deepest first, so that what holds it is rebuilt with it.
+  // Rebuild the deepest directories first, so that a rebuilt parent includes its rebuilt children.
   const directories = [...additions.keys()].sort((a, b) => b.length - a.length);
   const copyOf = (index: number): string => join(scratch, `rebuilt-${index}`);
   for (const [index, directory] of directories.entries()) {
@@ -157,12 +171,12 @@ function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number 
   const namespace = openNamespace();
   const root = directories.indexOf('/');
   if (root >= 0) enterRoot(scratch, copyOf(root));
-  // Where it was copied with a directory that holds it, the copy goes, too.
+  // Detach the scratch tmpfs, including the copies that rebuilding an ancestor created.
   for (let copies = 0; copies < COPIES_MAX && detachMount(scratch); copies += 1);
   return namespace;
 }
 
-/** Shows an empty directory in place of each of `directories` that is there. */
+/** Mounts an empty directory over each of `directories` that exists. */
 function hideAll(empty: string, directories: readonly string[]): void {
   mkdirSync(empty, { mode: 0o755 });
   for (const directory of directories) {
@@ -171,7 +185,7 @@ function hideAll(empty: string, directories: readonly string[]): void {
   }
 }
 
-/** Names the file at fault in whatever goes wrong. */
+/** Runs `action` and converts any error to a {@link PrivateFileError} for `path`. */
 function named<T>(path: string, action: () => T): T {
   try {
     return action();
@@ -195,11 +209,11 @@ function reasonOf(code: string): string {
   return code;
 }
 
-/** Writes all files to the tmpfs, each in the tree that will be mounted for it. */
+/** Writes all files to the tmpfs, grouped into the trees to mount. Returns the mount plan. */
 function placeAll(scratch: string, files: readonly SecretFile[]): Placement {
   const covers: Tree[] = [];
   const additions = new Map<string, Tree[]>();
-  /** By where they will be. */
+  /** Trees, keyed by mount point. */
   const trees = new Map<string, Tree>();
   for (const file of files) {
     named(file.path, () => {
@@ -227,16 +241,16 @@ function add(additions: Map<string, Tree[]>, directory: string, tree: Tree): voi
 }
 
 /**
- * Finds the part of a path that exists, through symbolic links.
+ * Finds the longest existing prefix of a path, following symbolic links.
  *
- * @returns its true path, and the names that are missing below it; none if it is a file, which then is
- *   what `directory` names
+ * @returns the resolved prefix as `directory`, and the missing components below it. If the file
+ *   exists, `directory` is the file's path and `missing` is empty.
  */
 function nearest({ path, overLink }: SecretFile): {
   readonly directory: string;
   readonly missing: readonly string[];
 } {
-  // As Docker cleans it (Go's filepath.Clean): by the text, not by where links lead.
+  // Clean the path lexically, without resolving links, as Docker does (Go's filepath.Clean).
   const clean = normalize(path).replace(/(.)\/+$/, '$1');
   if (!clean.startsWith('/')) {
     throw new PrivateFileError({ path, reason: 'it is no absolute path' });
@@ -269,23 +283,22 @@ function resolveLinks(path: string, known: string): string {
   }
 }
 
-/** Writes a file, with the directories between `root` and it. */
+/** Writes a file and creates its parent directories up to `root`. */
 function write(path: string, root: string, file: SecretFile): void {
   if (path !== root) mkdirSync(dirname(path), { recursive: true });
-  // By hand: a umask must not keep the task's user out.
+  // Set the modes explicitly, so that the umask cannot lock out the task's user.
   for (let above = dirname(path); above.length >= root.length; above = dirname(above)) {
     chmodSync(above, 0o755);
   }
   writeFileSync(path, file.data, { flag: 'wx', mode: 0o600 });
   chownSync(path, file.uid, file.gid);
-  chmodSync(path, file.mode); // last: a change of owner takes bits away
+  chmodSync(path, file.mode); // Must follow chown, which clears setuid and setgid.
 }
 
 /**
- * Puts a directory of the same entries in place of `directory`, with `trees` beside them.
- *
- * The task's user may own the directory above, and replace `directory` at any moment by a link to a
- * directory that the user may not enter. So its path is looked up once.
+ * Mounts a copy of `directory` over the original, with the same entries plus `trees`.
+ *  The path is resolved only once. The task's user may own the parent and could swap `directory`
+ *  for a link to a forbidden directory.
  */
 function rebuild(directory: string, copy: string, trees: readonly Tree[]): void {
   withPath(directory, (pinned) => {
@@ -309,7 +322,7 @@ function rebuildAt(
   mkdirSync(copy);
   chownSync(copy, uid, gid);
   chmodSync(copy, mode & 0o7777);
-  if (directory === '/') bindMount(copy, copy); // a mount of its own, to be moved
+  if (directory === '/') bindMount(copy, copy); // Only a mount point can be moved to /.
   for (const entry of entries) copyEntry(entry, pinned, copy);
   for (const { source, at } of trees) {
     const place = join(copy, basename(at));
@@ -319,12 +332,15 @@ function rebuildAt(
   if (directory !== '/') bindMount(copy, pinned);
 }
 
-/** Shows one entry of a directory in its copy. One that is gone by then is left out. */
+/**
+ * Recreates one directory entry in the copy, as a symbolic link or a bind mount. Skips an entry
+ * that no longer exists.
+ */
 function copyEntry(entry: Dirent, directory: string, copy: string): void {
   const from = join(directory, entry.name);
   const to = join(copy, entry.name);
   try {
-    // The entry itself may be a link that a file covers.
+    // Check with lstat too, because a file may be mounted over the link.
     if (entry.isSymbolicLink() && lstatSync(from).isSymbolicLink()) {
       const { uid, gid } = lstatSync(from);
       symlinkSync(readlinkSync(from), to);
@@ -343,10 +359,10 @@ function makeMountPoint(path: string, isDirectory: boolean): void {
   else closeSync(openSync(path, 'wx', 0o600));
 }
 
-/** Makes the rebuilt root the namespace's: whoever enters it starts from there. */
+/** Installs the rebuilt root as the root of the namespace, for all processes that enter later. */
 function enterRoot(scratch: string, root: string): void {
   check(chdir(root), 'chdir', `enter ${root}`);
   moveMount('.', '/');
-  detachMount(scratch); // the one below the root that is covered now
+  detachMount(scratch); // This path still resolves below the old root.
   check(chroot('.'), 'chroot', 'change the root');
 }

@@ -2,32 +2,36 @@ import { type Ip, isIpv6 } from '../../core/ip.ts';
 import { addressOf, check, close, setsockopt } from './ffi.ts';
 import { openUdp, SOL_SOCKET, sharePort, udpPort } from './udp-socket.ts';
 
-// asm-generic/socket.h
+// Constant from asm-generic/socket.h.
 const SO_ATTACH_REUSEPORT_CBPF = 51;
-// linux/filter.h: a program of struct sock_filter, and struct sock_fprog (64-bit) around it
+// Classic BPF opcodes, and the 64-bit sizes of `struct sock_filter` and `struct sock_fprog`
+// (linux/filter.h).
 const BPF_LOAD_HALF_ABSOLUTE = 0x28;
 const BPF_MODULO = 0x94;
 const BPF_RETURN_ACCUMULATOR = 0x16;
 const SOCK_FILTER_BYTES = 8;
 const SOCK_FPROG_BYTES = 16;
-/** Loads count from the network header when they are this much below zero. */
+/** Base offset for BPF loads relative to the network header. */
 const SKF_NET_OFF = -0x10_0000;
-/** Where UDP's source port is behind an IPv4 or IPv6 header without options. */
+/** Offset of the UDP source port from the start of an IPv4 or IPv6 header without options. */
 const IPV4_SOURCE_PORT = 20;
 const IPV6_SOURCE_PORT = 40;
 
-/** Attempts to get a source port that suits. One in as many as there are senders does. */
+/**
+ * Maximum number of attempts to get a source port with the required remainder. With N senders, one
+ * attempt in N succeeds.
+ */
 const ATTEMPTS_MAX = 1_000;
 
 /**
- * Opens the sockets of one UDP port, over which the kernel spreads what arrives: a datagram goes to socket
- * number (source port modulo `count`), so a flow of a sender stays in one. The first socket is bound
- * alone: another process that has the port is not joined by accident.
+ * Opens an `SO_REUSEPORT` group of sockets on one UDP port. The kernel delivers each datagram to
+ * socket (source port modulo `count`), so a flow stays on one socket. The first socket binds
+ * without `SO_REUSEPORT`, so it cannot join another process's group by accident.
  *
- * @param count - How many, at least 1.
- * @param kept - Sockets of the port that an earlier process left: up to `count`, and there are no others.
- * @returns all of them, those that were kept first
- * @throws {SyscallError} if the port is taken
+ * @param count - Number of sockets, at least 1.
+ * @param kept - All sockets of the port that an earlier agent left open, at most `count`.
+ * @returns all sockets, starting with `kept`
+ * @throws {SyscallError} if the port is in use
  */
 export function openSharedPort(
   address: Ip,
@@ -51,30 +55,34 @@ export function openSharedPort(
 }
 
 /**
- * Opens sending socket `index` of `count`, with a source port that leaves `index` when divided by `count`.
- * So a receiver of {@link openSharedPort} with `count` sockets, or half or a quarter of them, gets an even
- * share in each; and a flow whose number is `index` stays in one of them, whichever thread it leaves by.
+ * Opens sending socket `index` of `count`, on a source port that equals `index` modulo `count`. A
+ * receiver with `count` sockets, or half or a quarter as many, then gets an even load (see
+ * {@link openSharedPort}). Flows with the same `index` reach the same receiving socket from every
+ * sending thread.
  *
- * @throws {SyscallError} if the address is not this host's
+ * @throws {SyscallError} if the address does not belong to this host
  */
 export function openSender(address: Ip, index: number, count: number): number {
   for (let attempt = 1; ; attempt += 1) {
     const fd = openUdp(address, 0);
     const suits = udpPort(fd) % count === index;
-    // Any other port serves as well, but for an uneven share of the receiver's sockets.
+    // Any other port also works, but loads the receiver's sockets unevenly.
     if (suits || attempt === ATTEMPTS_MAX) return fd;
     close(fd);
   }
 }
 
-/** Gives the group of `fd` the program that chooses among its `count` sockets. */
+/**
+ * Attaches the BPF program that selects one of the `count` sockets in the `SO_REUSEPORT` group of
+ * `fd`.
+ */
 function spread(fd: number, sourcePortAt: number, count: number): void {
   const program = [
     [BPF_LOAD_HALF_ABSOLUTE, SKF_NET_OFF + sourcePortAt],
     [BPF_MODULO, count],
     [BPF_RETURN_ACCUMULATOR, 0],
   ] as const;
-  // The header points to the program behind it, in one buffer that lives through the call.
+  // `sock_fprog` and the instructions share one buffer, so both stay referenced during the call.
   const bytes = new Uint8Array(SOCK_FPROG_BYTES + program.length * SOCK_FILTER_BYTES);
   const view = new DataView(bytes.buffer);
   view.setUint16(0, program.length, true);

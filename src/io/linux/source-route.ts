@@ -2,22 +2,22 @@ import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
 import { CommandError } from '../process.ts';
 import { IpCommand } from './ip-command.ts';
 
-/** The way of what is sent by one address of an interface. */
+/** Default route for packets with one specific source address. */
 export interface SourceRoute {
   readonly device: string;
   readonly address: Ip;
-  /** On the link of `device`, of the address's family. */
+  /** Next hop on the link of `device`, in the same family as `address`. */
   readonly gateway: Ip;
-  /** The routing table for it: no other interface's. */
+  /** Number of the routing table, which must be unique to the interface. */
   readonly table: number;
 }
 
 /**
- * Makes what is sent by an address leave by the gateway of its own network, whichever interface the default
- * route has: an answer must not come from another network. Repeatable.
+ * Routes packets from an address through the gateway of its own network, regardless of the default
+ * route. Replies must leave through the network of their source address. Idempotent.
  *
- * @param netns - Name or path of the namespace that holds the interface.
- * @throws {CommandError} if `ip` refuses
+ * @param netns - Name or path of the interface's namespace.
+ * @throws {CommandError} if `ip` fails
  */
 export async function setSourceRoute(
   netns: string,

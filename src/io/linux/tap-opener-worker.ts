@@ -3,7 +3,7 @@ import { parentPort } from 'node:worker_threads';
 import { SyscallError } from './ffi.ts';
 import { openTapIn, type TapQueues } from './tap.ts';
 
-/** What the opener asks of its thread. */
+/** Request to open a TAP in a network namespace. */
 export interface TapRequest {
   readonly id: number;
   readonly netnsPath: string;
@@ -11,7 +11,7 @@ export interface TapRequest {
   readonly queues: number;
 }
 
-/** The open TAP, or the reason why there is none. */
+/** Response with the open TAP, or with an error message and code. */
 export interface TapAnswer {
   readonly id: number;
   readonly tap?: TapQueues;
@@ -19,7 +19,7 @@ export interface TapAnswer {
   readonly code?: string;
 }
 
-// The thread is terminated when it is idle, which keeps nothing of what was compiled for the next one.
+// Save the compile cache now, because an idle thread is terminated without saving it.
 flushCompileCache();
 parentPort?.on('message', (request: TapRequest) => {
   parentPort?.postMessage(answer(request));

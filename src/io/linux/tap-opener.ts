@@ -18,43 +18,59 @@ interface Waiting {
   readonly reject: (error: Error) => void;
 }
 
-/** A thread that has had nothing to do for so long ends. Tasks often start a few at a time. */
+/**
+ * Timeout after which the idle thread exits. Tasks often start in bursts, which reuse the thread.
+ */
 const IDLE_MS = 3_000;
 
-/** Path of the agent's own network namespace. A TAP there needs no thread. */
+/**
+ * Path of the agent's own network namespace. TAPs in this namespace are opened without the helper
+ * thread.
+ */
 export const OWN_NETNS = '/proc/self/ns/net';
 
 /** An open TAP. */
 export interface OpenedTap {
-  /** One per queue: as many as were wanted, or one. Valid on every thread of this process. */
+  /**
+   * One descriptor per queue: the requested number, or one for a single-queue device. Valid on
+   * every thread.
+   */
   readonly fds: readonly number[];
-  /** Superframes that the kernel exchanges with this TAP. */
+  /** Segmentation offloads negotiated for this TAP. */
   readonly offloads: TapOffloads;
-  /** Whether the last agent had it open, and it stayed so: its interface is set up and in use. */
+  /**
+   * True if the TAP stayed open since the previous agent, so its interface is already configured
+   * and in use.
+   */
   readonly isKept: boolean;
 }
 
 /**
- * Opens TAPs in other network namespaces, on a thread that exists for nothing else: `setns` changes
- * the namespace of the whole thread, and neither the control nor the packet thread may ever be
- * elsewhere. The thread takes some 10 MB: it starts with a request, and ends when it is idle. A TAP that
- * the last agent's keeper still has open is taken from there: it never lost its carrier, and what its
- * task sent meanwhile waits in it.
+ * Opener of TAPs in other network namespaces. It uses a dedicated thread, because `setns` moves the
+ * whole thread, and the control and packet threads must never move. The thread takes about 10 MB,
+ * so it starts on demand and exits when idle.
+ *  A TAP that the previous agent left in the {@link FdStore} is adopted instead. That TAP never
+ *  lost its carrier and still holds the packets that its task sent.
  */
 export class TapOpener {
   readonly #idleMs: number;
   #worker: Worker | undefined;
   #idle: NodeJS.Timeout | undefined;
   #nextId = 1;
-  /** BOUNDED by the callers: one entry per attachment being made. */
+  /**
+   * Pending requests, keyed by ID. BOUNDED by the callers: one entry per attachment in progress.
+   */
   readonly #waiting = new Map<number, Waiting>();
   readonly #keeper: FdStore | undefined;
-  /** What open TAPs are kept as, by their first descriptor. BOUNDED by the callers: one entry per port. */
+  /**
+   * Names of open TAPs in the descriptor store, keyed by their first descriptor. BOUNDED by the
+   * callers: one entry per port.
+   */
   readonly #kept = new Map<number, string>();
 
   /**
-   * @param keeper - Keeps what is opened, for the next agent.
-   * @param idleMs - How long the thread outlives the last request, in milliseconds.
+   * @param keeper - Store that keeps opened TAPs open for the next agent.
+   * @param idleMs - Timeout after which the idle thread exits, in milliseconds.
    */
   constructor(keeper?: FdStore, idleMs: number = IDLE_MS) {
     this.#keeper = keeper;
@@ -62,11 +78,13 @@ export class TapOpener {
   }
 
   /**
-   * Opens (or makes) the persistent TAP `device` in the namespace at `netnsPath`.
+   * Opens or creates the persistent TAP `device` in the namespace at `netnsPath`.
    *
-   * @param queues - How many are wanted: one per packet thread. A device has one for good, or any number.
-   * @param keptAs - Names it for the next agent, if it may be moved and renamed; no other TAP ever has that name.
-   * @throws {Error} if the namespace or the device cannot be opened, saying which and why
+   * @param queues - Number of queues: one per packet thread. An existing single-queue device always
+   *   has one queue.
+   * @param keptAs - Name in the descriptor store, for a TAP that may be moved or renamed. Must
+   *   never be reused.
+   * @throws {Error} naming the namespace or device that cannot be opened, and the reason
    */
   async open(
     netnsPath: string,
@@ -94,16 +112,19 @@ export class TapOpener {
   }
 
   /**
-   * Takes the TAP over that the last agent kept under a name, wherever it is by now.
+   * Adopts the TAP that the previous agent stored under `keptAs`, in whichever namespace the device
+   * is now.
    *
-   * @returns undefined if it kept none, or the device is gone
+   * @returns undefined if no TAP is stored under that name, or the device no longer exists
    */
   adopt(keptAs: string, queues: number): OpenedTap | undefined {
     const adopted = this.#adopt(keptAs, undefined, queues);
     return adopted === undefined ? undefined : this.#opened(keptAs, adopted, true);
   }
 
-  /** Closes a TAP for good: it is not kept for the next agent. The device itself stays. */
+  /**
+   * Closes a TAP and removes its descriptors from the descriptor store. The device itself remains.
+   */
   discard(fds: readonly number[]): void {
     const [first = -1] = fds;
     const name = this.#kept.get(first);
@@ -119,9 +140,9 @@ export class TapOpener {
   }
 
   /**
-   * Takes up to `queues` queues of the device over from the last agent.
+   * Adopts up to `queues` queues of a device from the previous agent.
    *
-   * @returns undefined if that agent kept none, or the device is gone
+   * @returns undefined if no queue is stored, or the device no longer exists
    */
   #adopt(
     name: string,
@@ -133,7 +154,8 @@ export class TapOpener {
     const [first] = adopted;
     if (first !== undefined && !adopted.includes(undefined)) return { fds, ...first };
     if (fds.length === 0) return undefined;
-    // The device is gone or has another name, under which it would keep its addresses and routes.
+    // The device was deleted or renamed. Release a renamed device, which would otherwise keep its
+    // addresses and routes.
     for (const fd of fds) if (device !== undefined && tapName(fd) !== device) releaseTap(fd);
     closeTap(fds);
     this.#keeper?.dropGroup(name, 0, fds.length);
@@ -150,7 +172,7 @@ export class TapOpener {
     });
   }
 
-  /** Ends the thread. Requests under way are refused. */
+  /** Stops the thread and rejects pending requests. */
   async close(): Promise<void> {
     await this.#end();
     this.#fail(new Error('Cannot open a TAP: the opener was closed'));
@@ -159,9 +181,9 @@ export class TapOpener {
   async #end(): Promise<void> {
     clearTimeout(this.#idle);
     const worker = this.#worker;
-    this.#worker = undefined; // the next request has a thread of its own
+    this.#worker = undefined; // The next request starts a new thread.
     await worker?.terminate();
-    mallocTrim(0); // what the thread had allocated is free, and nobody else would ask for it
+    mallocTrim(0); // Returns the thread's unused heap to the kernel.
   }
 
   #start(): Worker {

@@ -11,7 +11,7 @@ import {
 } from './ffi.ts';
 import { runInNetns } from './run-in-netns.ts';
 
-// linux/if_tun.h and asm-generic/fcntl.h
+// Constants from linux/if_tun.h and asm-generic/fcntl.h.
 const O_RDWR = 0x2;
 const O_NONBLOCK = 0x800;
 const O_CLOEXEC = 0x8_0000;
@@ -36,7 +36,7 @@ const IFNAME_BYTES_MAX = 15;
 /** Size of the `struct virtio_net_hdr` in front of every frame of a TAP that weft opened. */
 export const VNET_HEADER_BYTES = 10;
 
-/** Protocols of which the kernel exchanges superframes with the reader of a TAP. */
+/** Protocols for which the kernel and the TAP's reader exchange GSO packets (superframes). */
 export interface TapOffloads {
   readonly tcp: boolean;
   readonly udp: boolean;
@@ -49,8 +49,8 @@ export interface TapQueues {
 }
 
 /**
- * Sets of offloads for TUNSETOFFLOAD, the best one first. USO came with Linux 6.2; some distributions have it in
- * older kernels. The kernel accepts USO for both families or for none.
+ * Offload combinations for TUNSETOFFLOAD, best first. USO requires Linux 6.2 or a backport. The
+ * kernel accepts USO only for both address families together.
  */
 const OFFLOAD_SETS: readonly (TapOffloads & { readonly flags: number })[] = [
   {
@@ -64,15 +64,16 @@ const OFFLOAD_SETS: readonly (TapOffloads & { readonly flags: number })[] = [
 ];
 
 /**
- * Opens the TAP `device` in the calling thread's network namespace, makes it when it does not exist,
- * and makes it persistent: it survives this process, and the next one gets it back by name.
- * Frames carry a virtio-net header; checksums and segmentation (TSO, USO) are left to the reader.
+ * Opens or creates the TAP `device` in the calling thread's network namespace. The TAP is
+ * persistent, so the next agent can reopen it by name. Frames carry a virtio-net header, and the
+ * reader handles checksums and segmentation (TSO, USO).
  *
  * @param device - Interface name, at most 15 bytes.
- * @param queues - How many descriptors to open, at least 1; the kernel spreads flows over them. A device
- *   that was made for one of them has one for good, and is opened so.
+ * @param queues - Number of queues, at least 1. The kernel spreads flows over them. An existing
+ *   single-queue device is opened with one queue.
  * @returns the non-blocking descriptors, one per queue; valid on every thread
- * @throws {SyscallError} if the device is held by another process (EBUSY) or cannot be made
+ * @throws {SyscallError} if another process holds the device (EBUSY) or the device cannot be
+ *   created
  */
 export function openTap(device: string, queues: number): TapQueues {
   if (device.length === 0 || Buffer.byteLength(device) > IFNAME_BYTES_MAX) {
@@ -82,7 +83,8 @@ export function openTap(device: string, queues: number): TapQueues {
   }
   const isMulti = queues > 1;
   const first = openQueue(device, isMulti);
-  // The kernel refuses the other kind of an existing device.
+  // The kernel refuses a multiqueue flag that differs from the existing device, so retry with the
+  // other value.
   const { fd, offloads } = first ?? mustOpenQueue(device, !isMulti);
   const fds = [fd];
   if (first === undefined) return { fds, offloads };
@@ -114,8 +116,8 @@ function mustOpenQueue(device: string, isMulti: boolean): TapQueue {
 /**
  * Opens one queue of the TAP `device`.
  *
- * @param isMulti - Whether it is, or is to be, a device with several queues.
- * @returns undefined if there is a device that is not of this kind
+ * @param isMulti - True to open or create a multiqueue device.
+ * @returns undefined if the device exists with a different type or queue mode
  */
 function openQueue(device: string, isMulti: boolean): TapQueue | undefined {
   const fd = check(
@@ -155,38 +157,42 @@ function setUpQueue(fd: number, device: string): TapOffloads {
 }
 
 /**
- * Takes over a queue of the TAP `device` that an earlier agent had open. It is then set up as {@link openTap}
- * would, whatever that agent's version was.
+ * Adopts a TAP queue that an earlier agent opened. Reapplies the settings of {@link openTap},
+ * because that agent may have been another version.
  *
- * @param device - Undefined: whichever it is of, since it may have been renamed.
- * @returns undefined if `fd` is not of that device
+ * @param device - Expected interface name. Undefined accepts any name, for a device that may have
+ *   been renamed.
+ * @returns undefined if `fd` does not belong to that device
  * @throws {SyscallError} if the kernel refuses the settings
  */
 export function adoptTap(fd: number, device: string | undefined): AdoptedQueue | undefined {
   const interfaceOf = readInterface(fd);
-  if (interfaceOf === undefined) return undefined; // the device is gone: EBADFD
+  if (interfaceOf === undefined) return undefined; // EBADFD: the device was deleted.
   const { name, flags } = interfaceOf;
   if (device !== undefined && name !== device) return undefined;
   return { offloads: setUpQueue(fd, name), isSingle: (flags & IFF_MULTI_QUEUE) === 0 };
 }
 
-/** Facts about a queue that {@link adoptTap} took over. */
+/** Properties of a queue that {@link adoptTap} adopted. */
 export interface AdoptedQueue {
   readonly offloads: TapOffloads;
-  /** True if the device has one queue for good. */
+  /** True if the device was created without multiqueue support. */
   readonly isSingle: boolean;
 }
 
-/** What the TAP of `fd` is called now, in whichever namespace it is; undefined if it is gone. */
+/**
+ * Returns the current name of the TAP of `fd`, in any namespace. Returns undefined if the device
+ * was deleted.
+ */
 export function tapName(fd: number): string | undefined {
   return readInterface(fd)?.name;
 }
 
 /**
- * Opens the network namespace that the TAP of `fd` is in, wherever it has been moved (Linux 5.5). The caller closes
- * the descriptor.
+ * Opens the network namespace that currently holds the TAP of `fd` (Linux 5.5). The caller must
+ * close the descriptor.
  *
- * @throws {SyscallError} if the TAP is gone
+ * @throws {SyscallError} if the TAP was deleted
  */
 export function openTapNamespace(fd: number): number {
   return check(ioctlNumber(fd, TUNGETDEVNETNS, 0), 'TUNGETDEVNETNS', 'find the namespace of a TAP');
@@ -200,11 +206,13 @@ function readInterface(fd: number): { readonly name: string; readonly flags: num
 }
 
 /**
- * Turns on the offloads that the kernel has for a TAP. Without them packets arrive segmented, which is slower.
+ * Enables the best set of TAP offloads that the kernel supports. Without offloads, packets arrive
+ * segmented, which is slower.
  *
- * @param ioctl - An argument, so that tests can refuse what some kernels refuse.
- * @returns superframes that the TAP takes, too: its writer must still expect EINVAL from some releases
- * @throws {SyscallError} if the kernel refuses even none
+ * @param ioctl - System call, which tests replace to simulate older kernels.
+ * @returns the enabled offloads, which also apply to writes. Some kernel releases still refuse such
+ *   writes with EINVAL.
+ * @throws {SyscallError} if the kernel refuses even the empty set
  */
 export function negotiateOffloads(
   fd: number,
@@ -218,22 +226,25 @@ export function negotiateOffloads(
 }
 
 /**
- * Opens a TAP in another network namespace. Blocks and moves the calling thread there and back: run
- * it on a thread of its own ({@link file://./tap-opener.ts}).
+ * Opens a TAP in another network namespace. Blocks and temporarily moves the calling thread, so use
+ * a dedicated thread ({@link file://./tap-opener.ts}).
  *
- * @param netnsPath - For instance `/run/netns/weft-x` or `/proc/123/ns/net`.
+ * @param netnsPath - Path of the namespace, such as `/run/netns/weft-x` or `/proc/123/ns/net`.
  * @throws {SyscallError} if the namespace or the device cannot be opened
  */
 export function openTapIn(netnsPath: string, device: string, queues: number): TapQueues {
   return runInNetns(netnsPath, () => openTap(device, queues));
 }
 
-/** Lets the TAP of `fd` go when the last descriptor of it is closed, wherever it has been moved. */
+/**
+ * Clears the persistent flag of the TAP of `fd`. The kernel deletes the device when its last
+ * descriptor closes.
+ */
 export function releaseTap(fd: number): void {
-  ioctlNumber(fd, TUNSETPERSIST, 0); // it fails if the device is gone already
+  ioctlNumber(fd, TUNSETPERSIST, 0); // Fails harmlessly if the device was already deleted.
 }
 
-/** Closes the descriptors of a TAP that this module opened. The device stays: it is persistent. */
+/** Closes the descriptors of a TAP. The device remains, because it is persistent. */
 export function closeTap(fds: readonly number[]): void {
   for (const fd of fds) close(fd);
 }

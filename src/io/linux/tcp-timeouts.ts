@@ -1,13 +1,16 @@
 import { readOwnSysctl } from './netns.ts';
 
 /**
- * Timeout of connections of which one end has closed its side, in seconds. The kernel's default is 60, and an
- * answer that takes longer is lost. The kernel keeps connections in this state for hosts that never answer,
- * so this is not the timeout of established connections.
+ * Timeout for half-closed connections in conntrack, in seconds. With the kernel's default of 60,
+ * slower responses are lost. The value is below the timeout of established connections, because
+ * connections to dead hosts linger in this state.
  */
 const HALF_CLOSED_S = 3_600;
 
-/** States of nft(8)'s timeout policies, and the host's settings for them (linux nf_conntrack-sysctl). */
+/**
+ * TCP states of nft(8)'s timeout policies, each with the matching sysctl of the host (Linux
+ * nf_conntrack-sysctl).
+ */
 const STATES: readonly (readonly [state: string, setting: string])[] = [
   ['syn_sent', 'timeout_syn_sent'],
   ['syn_recv', 'timeout_syn_recv'],
@@ -21,14 +24,15 @@ const STATES: readonly (readonly [state: string, setting: string])[] = [
   ['unack', 'timeout_unacknowledged'],
 ];
 
-/** Name of the table that {@link renderTcpTimeouts} makes. */
+/** Name of the table that {@link renderTcpTimeouts} defines. */
 export const TCP_TIMEOUTS_TABLE = 'weft-timeouts';
 
 /**
- * Renders the ruleset that keeps half-closed connections through `device` alive. The table is one of its own
- * and is never replaced: the kernel takes a policy from all connections when the policy is deleted.
+ * Renders the ruleset that keeps half-closed connections through `device` alive. The ruleset uses a
+ * separate table that is never replaced. Deleting a timeout policy would remove it from all
+ * existing connections.
  *
- * @param device - Name of the interface by which the host reaches services.
+ * @param device - Name of the host interface.
  */
 export function renderTcpTimeouts(device: string, settings: TcpSettings = readSettings()): string {
   const policy = STATES.flatMap(([state, setting]) => {
@@ -65,10 +69,15 @@ ${rules.join('\n')}
 `;
 }
 
-/** Seconds by the part of the setting's name after `nf_conntrack_tcp_`. */
+/**
+ * Conntrack timeouts in seconds, keyed by the sysctl name without the prefix `nf_conntrack_tcp_`.
+ */
 export type TcpSettings = Readonly<Record<string, number>>;
 
-/** Reads this host's settings: a policy replaces all of them, not only one. */
+/**
+ * Reads this host's conntrack TCP timeouts. A policy overrides all timeouts, so it must repeat the
+ * host's values.
+ */
 function readSettings(): TcpSettings {
   const known = STATES.flatMap(([, setting]) => {
     const value = Number(readOwnSysctl(`net/netfilter/nf_conntrack_tcp_${setting}`));

@@ -13,7 +13,7 @@ import {
   socket,
 } from './ffi.ts';
 
-// asm-generic/socket.h, linux/udp.h, linux/in.h, linux/in6.h
+// Constants from asm-generic/socket.h, linux/udp.h, linux/in.h and linux/in6.h.
 export const AF_INET = 2;
 export const AF_INET6 = 10;
 export const SOCK_DGRAM = 2;
@@ -43,7 +43,7 @@ const UDP_NO_CHECK6_RX = 102;
 /** Sizes of `struct sockaddr_in` and `struct sockaddr_in6`. */
 export const SOCKADDR_IN_BYTES = 16;
 export const SOCKADDR_IN6_BYTES = 28;
-/** Size of `struct msghdr` (64-bit), and where its fields are. */
+/** Size and field offsets of `struct msghdr` on 64-bit systems. */
 export const MSGHDR_BYTES = 56;
 export const MSG_NAME_LENGTH = 8;
 export const MSG_IOV = 16;
@@ -59,20 +59,26 @@ export const MMSGHDR_BYTES = 64;
 /** Size of `struct cmsghdr`, whose fields are length (64 bits), level and type. */
 export const CMSGHDR_BYTES = 16;
 
-/** Room for the bursts of several senders; the kernel doubles it for its own bookkeeping. */
+/**
+ * Size of the socket buffers, enough for bursts from several senders. The kernel doubles the value
+ * for its bookkeeping.
+ */
 const SOCKET_BUFFER_BYTES = 8 * 1024 * 1024;
 /**
- * Maximum number of segments in one send. The kernel allows 64 (`UDP_MAX_SEGMENTS`, 128 from Linux 6.9 on), but
- * before 5.16 it counts the headers of the whole as payload, so that 64 full segments are refused.
+ * Maximum number of segments in one send. The kernel allows 64 (`UDP_MAX_SEGMENTS`, 128 since Linux
+ * 6.9). Kernels before 5.16 count the headers as payload and therefore refuse 64 full segments.
  */
 export const UDP_SEGMENTS_MAX = 63;
-/** Most payload bytes of one datagram before it is segmented, IPv4's limit being the smaller one. */
+/**
+ * Maximum UDP payload of one send before segmentation. This is the IPv4 limit, which is lower than
+ * the IPv6 limit.
+ */
 export const UDP_PAYLOAD_BYTES_MAX = 65_507;
 
-/** Turns a socket option on. */
+/** Value that enables a boolean socket option. */
 export const ON: Uint8Array = option(1);
 
-/** The value of an integer option. */
+/** Encodes an integer value for setsockopt(2). */
 export function option(value: number): Uint8Array {
   const bytes = new Uint8Array(4);
   new DataView(bytes.buffer).setInt32(0, value, true);
@@ -80,24 +86,24 @@ export function option(value: number): Uint8Array {
 }
 
 /**
- * What becomes of a datagram that is larger than the path's MTU:
- * - `refused`: the send fails, if the kernel knows that MTU
- * - `tried`: it leaves whole if the interface takes it, whatever the kernel knows of the path
- * - `fragmented`: it leaves in fragments as the kernel knows the path; IPv4 may also be cut on its way,
- *   IPv6 never is (RFC 8200 section 5)
+ * Handling of a datagram that exceeds the path MTU:
+ * - `refused`: the send fails if the kernel knows the path MTU
+ * - `tried`: the datagram is sent unfragmented if it fits the interface MTU, ignoring the path MTU
+ * - `fragmented`: the kernel fragments to the known path MTU; routers may also fragment IPv4, but
+ *   never IPv6 (RFC 8200 section 5)
  */
 export type Oversize = 'refused' | 'tried' | 'fragmented';
 
 /**
- * Opens a non-blocking UDP socket of the underlay and binds it.
+ * Opens and binds a non-blocking UDP socket on the underlay.
  *
- * @param address - Its family is the socket's; an IPv6 socket takes IPv6 alone.
- * @param port - 0 lets the kernel choose.
- * @param options.shared - Whether other sockets of this process share the port, so that the kernel spreads
- *   flows over them (`SO_REUSEPORT`).
- * @param options.oversize - `refused` unless said otherwise: an outer packet is never fragmented
- *   (RFC 7348 section 4.3).
- * @throws {SyscallError} if the port is taken
+ * @param address - Local address, which determines the family. An IPv6 socket accepts only IPv6.
+ * @param port - Port number. With 0, the kernel chooses a free port.
+ * @param options.shared - True to share the port with other sockets of this process
+ *   (`SO_REUSEPORT`).
+ * @param options.oversize - Defaults to `refused`, because a VTEP must not fragment (RFC 7348
+ *   section 4.3).
+ * @throws {SyscallError} if the port is in use
  */
 export function openUdp(
   address: Ip,
@@ -136,20 +142,21 @@ function setOversize(fd: number, family: number, oversize: Oversize): void {
     return;
   }
   setsockopt(fd, IPPROTO_IPV6, IPV6_MTU_DISCOVER, value, 4);
-  // Without it the kernel would make fragments where for IPv4 it refuses.
+  // Without IPV6_DONTFRAG, the kernel would fragment IPv6 datagrams in cases where it refuses IPv4
+  // datagrams.
   if (oversize !== 'fragmented') setsockopt(fd, IPPROTO_IPV6, IPV6_DONTFRAG, ON, 4);
 }
 
 /**
- * What the kernel takes for the MTU of the path to `address`, from its routes and the ICMP errors that it
- * believed; undefined where there is no route.
+ * Returns the kernel's path MTU to `address`, based on routes and accepted ICMP errors. Returns
+ * undefined without a route.
  */
 export function kernelPathMtu(address: Ip): number | undefined {
   const isV6 = isIpv6(address);
   const fd = socket(isV6 ? AF_INET6 : AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
   if (fd < 0) return undefined;
   try {
-    const name = socketAddress(address, 9); // no datagram is sent: any port will do
+    const name = socketAddress(address, 9); // Any port works, because nothing is sent.
     if (connect(fd, name, name.length) < 0) return undefined;
     const value = option(0);
     const [level, mtu] = isV6 ? [IPPROTO_IPV6, IPV6_MTU] : [IPPROTO_IP, IP_MTU];
@@ -160,12 +167,12 @@ export function kernelPathMtu(address: Ip): number | undefined {
   }
 }
 
-/** Lets other sockets of this user have the port of `fd` too (`SO_REUSEPORT`). */
+/** Allows other sockets of the same user to bind the port of `fd` (`SO_REUSEPORT`). */
 export function sharePort(fd: number): void {
   check(setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, ON, 4), 'setsockopt', 'share a UDP port');
 }
 
-/** The port that the socket `fd` is bound to. */
+/** Returns the local port of the socket `fd`. */
 export function udpPort(fd: number): number {
   const name = new Uint8Array(SOCKADDR_IN6_BYTES);
   const length = Uint8Array.of(SOCKADDR_IN6_BYTES, 0, 0, 0);
@@ -173,7 +180,7 @@ export function udpPort(fd: number): number {
   return new DataView(name.buffer).getUint16(2);
 }
 
-/** A `struct sockaddr_in` or `sockaddr_in6`. */
+/** Encodes a `struct sockaddr_in` or `sockaddr_in6`. */
 export function socketAddress(address: Ip, port: number): Uint8Array {
   const isV6 = isIpv6(address);
   const name = new Uint8Array(isV6 ? SOCKADDR_IN6_BYTES : SOCKADDR_IN_BYTES);

@@ -1,17 +1,18 @@
-/** Numbers of a version, the most significant one first. */
+/** Components of a version number, most significant first. */
 export type Version = readonly number[];
 
 /**
- * Reads the first version in a text: `6.1.0-38-amd64`, `5.14.0-503.el9`, `6.18.0-rc3+`, `nftables v1.0.6 (…)`.
+ * Parses the first version number in a text, such as `6.1.0-38-amd64`, `5.14.0-503.el9`,
+ * `6.18.0-rc3+` or `nftables v1.0.6 (…)`.
  *
- * @returns undefined if there is none
+ * @returns undefined if the text has no version number
  */
 export function parseVersion(text: string): Version | undefined {
   const found = /\d+(\.\d+)+/.exec(text)?.[0];
   return found?.split('.').map(Number);
 }
 
-/** Compares two versions; missing numbers count as 0. */
+/** Checks whether `version` is older than `than`. Missing components count as 0. */
 export function isOlder(version: Version, than: Version): boolean {
   for (let index = 0; index < Math.max(version.length, than.length); index += 1) {
     const difference = (version[index] ?? 0) - (than[index] ?? 0);

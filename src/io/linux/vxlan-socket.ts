@@ -21,28 +21,31 @@ import {
 } from './udp-socket.ts';
 
 const RECEIVE_BYTES = 65_536;
-/** Messages that one call brings at most, when the last one was no larger than this. */
+/**
+ * Maximum number of messages per `recvmmsg` call. Batching applies only after a message of at most
+ * `SMALL_BYTES`.
+ */
 const BATCH = 8;
 const SMALL_BYTES = 2048;
-/** Distances between the parts of the messages of a batch. */
+/** Strides of the per-message buffers, addresses and control data in a batch. */
 const BUFFER_STRIDE = RECEIVE_BYTES + 64;
 const NAME_STRIDE = 32;
 const CONTROL_STRIDE = 64;
 
 /**
- * The socket on which VXLAN arrives. A message brings many datagrams of one flow, if the kernel has `UDP_GRO`.
- * While messages are small, as those that the kernel could not join, one call brings several of them (`recvmmsg`).
+ * Receiver of a VXLAN socket. With `UDP_GRO`, one message holds many datagrams of one flow. While
+ * messages are small because the kernel could not coalesce them, one `recvmmsg` call reads several.
  */
 export class VxlanReceiver {
   readonly fd: number;
-  /** False if the kernel has no `UDP_GRO`: each message is one datagram then. */
+  /** True if the kernel supports `UDP_GRO`. Otherwise each message is one datagram. */
   readonly hasGro: boolean;
-  /** Where the bytes of the last {@link VxlanReceiver.receive} are, in the arena. */
+  /** Arena offset of the data from the last {@link VxlanReceiver.receive}. */
   buffer: number;
-  /** The sender of the last {@link VxlanReceiver.receive}. */
+  /** Source address of the message from the last {@link VxlanReceiver.receive}. */
   readonly source: AddressWords = new AddressWords();
   sourcePort = 0;
-  /** The size of each datagram of the last {@link VxlanReceiver.receive} but its last one. */
+  /** Size of each datagram in the last received message. The final datagram may be shorter. */
   segmentBytes = 0;
   readonly #arena: Arena;
   readonly #isIpv6: boolean;
@@ -50,15 +53,15 @@ export class VxlanReceiver {
   readonly #names: number;
   readonly #controls: number;
   readonly #buffers: number;
-  /** Messages of the last call, and how many of them have been handed out. */
+  /** Number of messages from the last `recvmmsg` call, and index of the next message to return. */
   #count = 0;
   #next = 0;
   #isSmall = false;
 
   /**
-   * @param fd - A bound UDP socket; it stays the caller's.
-   * @param isIpv6 - The family of the socket, and so of the underlay.
-   * @param setOption - `setsockopt`. An argument, so that tests can refuse `UDP_GRO`.
+   * @param fd - Bound UDP socket. The caller keeps ownership.
+   * @param isIpv6 - True if the socket, and therefore the underlay, uses IPv6.
+   * @param setOption - `setsockopt`, which tests replace to simulate a kernel without `UDP_GRO`.
    */
   constructor(
     arena: Arena,
@@ -70,7 +73,7 @@ export class VxlanReceiver {
     this.#isIpv6 = isIpv6;
     this.fd = fd;
     this.hasGro = setOption(this.fd, SOL_UDP, UDP_GRO, ON, 4) >= 0;
-    this.#buffers = arena.allocate(BUFFER_STRIDE * BATCH) + 2; // inner IP headers start on 4 bytes
+    this.#buffers = arena.allocate(BUFFER_STRIDE * BATCH) + 2; // Aligns inner IP headers to 4 bytes.
     this.#names = arena.allocate(NAME_STRIDE * BATCH);
     this.#controls = arena.allocate(CONTROL_STRIDE * BATCH);
     this.#messages = arena.allocate(MMSGHDR_BYTES * BATCH);
@@ -87,12 +90,12 @@ export class VxlanReceiver {
     }
   }
 
-  /** Whether messages of the last call wait in the arena: their socket may be empty by now. */
+  /** True if messages of the last batch are still unread, even though the socket may be empty. */
   get hasMore(): boolean {
     return this.#next < this.#count;
   }
 
-  /** @returns the bytes received, or a negative number when there is nothing to receive */
+  /** Receives the next message. Returns its size, or a negative number if no message is pending. */
   receive(): number {
     if (this.hasMore) return this.#take(this.#next++);
     const wanted = this.#isSmall ? BATCH : 1;
@@ -135,21 +138,24 @@ export class VxlanReceiver {
 }
 
 /**
- * The sockets from which VXLAN leaves: several, so that the outer source port carries some flow
- * entropy (RFC 7348 section 5), each bound to the node's own VTEP address. Datagrams wait in a queue per
- * socket until {@link VxlanSender.flush}.
+ * Sockets that send VXLAN datagrams, all bound to the node's VTEP address. Several sockets give the
+ * outer source port some flow entropy (RFC 7348 section 5). Each socket queues its datagrams until
+ * {@link VxlanSender.flush}.
  */
 export class VxlanSender {
-  /** All queues, for counting: those of flows, and {@link VxlanSender.fragmenting}. */
+  /** All send queues, for metrics: the flow queues and {@link VxlanSender.fragmenting}. */
   readonly queues: readonly DatagramQueue[];
-  /** For datagrams that may travel in fragments. They must not become a run: flush after each. */
+  /**
+   * Queue for datagrams that may be fragmented. Flush after each datagram, so that `UDP_SEGMENT` is
+   * never used.
+   */
   readonly fragmenting: DatagramQueue;
   readonly #flowMask: number;
 
   /**
-   * @param address - The node's VTEP address, the source of every datagram.
-   * @param sockets - How many source ports flows have: a power of two.
-   * @param options - For all queues.
+   * @param address - VTEP address of the node, the source of every datagram.
+   * @param sockets - Number of source ports for flows. Must be a power of two.
+   * @param options - Options for all queues.
    */
   constructor(arena: Arena, address: Ip, sockets: number, options: DatagramQueueOptions) {
     const queue = (fd: number): DatagramQueue =>
@@ -162,12 +168,16 @@ export class VxlanSender {
     this.#flowMask = sockets - 1;
   }
 
-  /** @param entropy - Any integer; equal for packets of one flow, which must stay in order. */
+  /**
+   * Returns the send queue for a flow.
+   *
+   * @param entropy - Flow hash. Must be equal for all packets of a flow, to keep them in order.
+   */
   queue(entropy: number): DatagramQueue {
     return this.queues[entropy & this.#flowMask] as DatagramQueue;
   }
 
-  /** Sends all that waits. */
+  /** Sends all queued datagrams. */
   flush(): void {
     for (let index = 0; index < this.queues.length; index += 1) this.queues[index]?.flush();
   }
