@@ -1,26 +1,26 @@
 import { newerFormat } from '../../core/migration.ts';
 
-/** Why a backup cannot be restored. */
+/** Reason why a backup cannot be restored. */
 export type BackupErrorDetail =
   /** The file is missing, or the system refuses to read the file. */
   | { readonly code: 'BACKUP_UNREADABLE'; readonly path: string; readonly reason: string }
-  /** The file is no backup, or its beginning is damaged. */
+  /** The file is not a backup, or its header is damaged. */
   | { readonly code: 'BACKUP_FOREIGN'; readonly path: string }
-  /** A later weft wrote it. */
+  /** A newer weft version wrote the backup. */
   | {
       readonly code: 'BACKUP_VERSION';
       readonly path: string;
       readonly found: number;
       readonly expected: number;
     }
-  /** It is not as it was written: cut short, or changed. */
+  /** The backup was truncated or modified. */
   | { readonly code: 'BACKUP_DAMAGED'; readonly path: string; readonly reason: string }
-  /** It is locked by an unlock key or a passphrase, and none was given. */
+  /** The backup needs an unlock key or a passphrase, and none was given. */
   | { readonly code: 'BACKUP_LOCKED'; readonly path: string; readonly lock: BackupLock }
-  /** What was given does not open it. */
+  /** The given unlock key or passphrase is wrong. */
   | { readonly code: 'BACKUP_KEY_WRONG'; readonly path: string; readonly lock: BackupLock };
 
-/** What a locked backup asks for. */
+/** Kind of secret that protects a locked backup. */
 export type BackupLock = 'unlock-key' | 'passphrase';
 
 const LOCK_WORDS: Readonly<Record<BackupLock, string>> = {
@@ -28,7 +28,7 @@ const LOCK_WORDS: Readonly<Record<BackupLock, string>> = {
   passphrase: 'the passphrase that it was made with',
 };
 
-/** A backup that cannot be restored. Match on `detail.code`, never on `message`. */
+/** Error for a backup that cannot be restored. Match on `detail.code`, never on `message`. */
 export class BackupError extends Error {
   override readonly name = 'BackupError';
   readonly detail: BackupErrorDetail;

@@ -5,27 +5,33 @@ import { invariant } from '../../core/invariant.ts';
 import { BackupError } from './backup-error.ts';
 import { type WrappedKey, wrappedKeySchema } from './wrapped-key.ts';
 
-// A backup has lines of JSON, each with an end:
+// A backup consists of newline-terminated JSON lines:
 //
 //   {"format":"weft backup","version":1,"time":"2026-01-02T03:04:05.678Z","clusterId":"...","revision":7,
 //    "stateKey":{"lock":"none","key":"..."}}
-//   ["KEY","VALUE"]           for each entry, in the order of keys; VALUE as the SealedStore has it
+//   ["KEY","VALUE"]           one per entry, sorted by key; VALUE is encrypted by the SealedStore
 //   {"entries":1,"sha256":"...","mac":"..."}
 //
-// The last line tells of all bytes before it: how many entries, their hash, and that whoever wrote them had
+// The trailer holds the entry count and the hash of all earlier bytes. Its MAC proves that the writer had
 // the state key.
 
 const FORMAT = 'weft backup';
-/** Counted up with every change that an earlier weft would not understand. */
+/**
+ * Version of the backup format. Increment it with every change that older weft versions cannot
+ * read.
+ */
 const BACKUP_VERSION = 1;
 
 const NEWLINE = 0x0a;
-/** More than a value may have: a file without lines is refused before it fills the memory. */
+/**
+ * Maximum length of a line, larger than any value. The limit stops a file without newlines from
+ * exhausting memory.
+ */
 const LINE_BYTES_MAX = 16 * 1024 * 1024;
 const READ_BYTES = 256 * 1024;
 const MAC_KEY_BYTES = 32;
 
-/** The first line of a backup, as it is written. */
+/** First line of a backup, as stored in the file. */
 interface HeaderLine extends BackupHeader {
   readonly format: typeof FORMAT;
   readonly version: typeof BACKUP_VERSION;
@@ -43,17 +49,17 @@ const anyHeaderSchema = z.object({ format: z.literal(FORMAT), version: z.int() }
 const entrySchema = z.tuple([z.string(), z.string()]);
 const trailerSchema = z.object({ entries: z.int(), sha256: z.string(), mac: z.string() });
 
-/** What a backup begins with. */
+/** Metadata at the start of a backup. */
 export interface BackupHeader {
-  /** ISO 8601. */
+  /** Creation time in ISO 8601. */
   readonly time: string;
   readonly clusterId: string;
-  /** Of the store. */
+  /** Revision of the store at the time of the backup. */
   readonly revision: number;
   readonly stateKey: WrappedKey;
 }
 
-/** The first line of a backup. */
+/** Formats the first line of a backup. */
 export function formatHeader(header: BackupHeader): string {
   return toLine({ format: FORMAT, version: BACKUP_VERSION, ...header });
 }
@@ -67,51 +73,55 @@ function parseHeader(path: string, line: Buffer): BackupHeader {
   throw new BackupError({ code: 'BACKUP_VERSION', path, found, expected: BACKUP_VERSION });
 }
 
-/** What the last line tells of those before it. */
+/** Entry count and hash of all lines before the trailer. */
 export interface BackupSum {
   readonly entries: number;
   readonly sha256: string;
 }
 
-/** Makes a {@link BackupSum}. */
+/** Accumulator that computes a {@link BackupSum} line by line. */
 export class BackupDigest {
   readonly #hash: Hash = createHash('sha256');
-  #entries = -1; // The header is no entry.
+  #entries = -1; // The header line does not count as an entry.
 
   add(line: string | Uint8Array): void {
     this.#hash.update(line);
     this.#entries += 1;
   }
 
-  /** Call once, at the end. */
+  /** Returns the sum. Call once, after the last entry. */
   finish(): BackupSum {
     return { entries: this.#entries, sha256: this.#hash.digest('hex') };
   }
 }
 
-/** The line of an entry. */
+/** Formats an entry as a backup line. */
 export function formatEntry(key: string, value: string): string {
   const line = toLine([key, value]);
   invariant(line.length <= LINE_BYTES_MAX, 'values are shorter than a line of a backup may be');
   return line;
 }
 
-/** Reads the line of an entry. @throws {BackupError} BACKUP_DAMAGED if it is none */
+/**
+ * Parses an entry line.
+ *
+ * @throws {BackupError} BACKUP_DAMAGED if the line is not an entry
+ */
 export function parseEntry(path: string, json: Buffer): { key: string; value: string } {
   const entry = entrySchema.safeParse(parseJson(json)).data;
   if (entry !== undefined) return { key: entry[0], value: entry[1] };
   throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'a line is no entry' });
 }
 
-/** The last line of a backup. */
+/** Formats the trailer, which is the last line of a backup. */
 export function formatTrailer(sum: BackupSum, stateKey: Uint8Array): string {
-  // A key for this purpose alone (RFC 5869).
+  // Derive a separate key for the MAC with HKDF (RFC 5869).
   const macKey = hkdfSync('sha256', stateKey, '', FORMAT, MAC_KEY_BYTES);
   const mac = createHmac('sha256', new Uint8Array(macKey)).update(sum.sha256).digest('hex');
   return toLine({ ...sum, mac });
 }
 
-/** A line of a backup. When `end` comes, all before it is as it was written. */
+/** Parsed line of a backup. An `end` line means that all earlier lines match the trailer's hash. */
 export type BackupLine =
   | { readonly kind: 'header'; readonly header: BackupHeader }
   | { readonly kind: 'entry'; readonly json: Buffer }
@@ -120,7 +130,8 @@ export type BackupLine =
 /**
  * Reads a backup line by line.
  *
- * @throws {BackupError} BACKUP_FOREIGN or BACKUP_VERSION at the first line; BACKUP_DAMAGED in place of the end
+ * @throws {BackupError} BACKUP_FOREIGN or BACKUP_VERSION at the first line; BACKUP_DAMAGED instead
+ *   of yielding `end`
  */
 export async function* readBackupLines(path: string): AsyncGenerator<BackupLine> {
   const digest = new BackupDigest();
@@ -149,7 +160,10 @@ export async function* readBackupLines(path: string): AsyncGenerator<BackupLine>
   yield { kind: 'end', sum, line };
 }
 
-/** The lines of a file, each with its end. One that is too long is the last, and cut. */
+/**
+ * Yields the lines of a file, including their newlines. Stops after an overlong line, which is
+ * truncated.
+ */
 async function* readLines(path: string): AsyncGenerator<Buffer> {
   let begun: Buffer[] = [];
   let begunBytes = 0;
@@ -170,7 +184,7 @@ async function* readLines(path: string): AsyncGenerator<Buffer> {
   if (begun.length > 0) yield Buffer.concat(begun);
 }
 
-/** Reasons for the usual errors of the system. */
+/** Explanations of common errno codes. */
 const READ_FAULTS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such file',
   EISDIR: 'it is a directory',
@@ -192,7 +206,7 @@ function toLine(value: unknown): string {
   return `${JSON.stringify(value)}\n`;
 }
 
-/** @returns undefined if it is no JSON */
+/** Parses a line as JSON. Returns undefined for invalid JSON. */
 function parseJson(line: Buffer): unknown {
   try {
     return JSON.parse(line.toString());

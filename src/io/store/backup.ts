@@ -16,32 +16,33 @@ import { ValueSealing } from './sealed.ts';
 import type { StateKeyFile } from './state-key.ts';
 import { unwrapKey, wrapKey } from './wrapped-key.ts';
 
-/** Lines are gathered to about so many characters for one write. */
+/** Approximate number of characters to buffer for each write. */
 const CHUNK_CHARS = 64 * 1024;
 
-/** What a backup is made of. */
+/** Inputs for creating a backup. */
 export interface BackupSource {
-  /** The one underneath the {@link SealedStore}: values leave it as they lie there. */
+  /** Store underneath the {@link SealedStore}. Its values go into the backup still encrypted. */
   readonly store: Store;
-  /** 32 bytes, which open the values. */
+  /** 32-byte key that decrypts the values. */
   readonly stateKey: Uint8Array;
   readonly clusterId: string;
   /** Wall-clock time. */
   readonly nowMs: number;
   /**
-   * What opens the backup: the unlock key of managers that are locked, or a passphrase. Without one the state
-   * key lies in it as it is, as in a copy of a manager's state directory: whoever has the backup can read all
-   * secrets of the cluster, and those of later in any copy of the store.
+   * Unlock key of an autolocked cluster, or a passphrase, that encrypts the state key in the
+   * backup. Without a secret, the backup contains the state key in plaintext, like a manager's
+   * state directory. Anyone with such a backup can read all cluster secrets, including future
+   * secrets in any copy of the store.
    */
   readonly secret?: string;
 }
 
 /**
- * The text of a backup, in parts: for a file ({@link writeBackup}) or whoever fetches it. Each entry is opened
- * before it is written, so that a backup that comes to its end can be restored.
+ * Yields the text of a backup in chunks, for a file ({@link writeBackup}) or a download. Verifies
+ * that each entry decrypts, so a completed backup can be restored.
  *
- * @throws {StoreError} STORE_SEALED if the state key does not open an entry; UNLOCK_KEY_MALFORMED;
- *   STORE_UNFINISHED; and as the store does
+ * @throws {StoreError} STORE_SEALED if the state key does not decrypt an entry;
+ *   UNLOCK_KEY_MALFORMED; STORE_UNFINISHED; or any error of the store
  */
 export async function* formatBackup(source: BackupSource): AsyncGenerator<string> {
   const { store, stateKey, clusterId, nowMs, secret } = source;
@@ -65,40 +66,40 @@ export async function* formatBackup(source: BackupSource): AsyncGenerator<string
 }
 
 /**
- * Writes a backup to a file for its owner alone, which is whole and durable when this resolves. Before, there is
- * no file, or the one that was there.
+ * Writes a backup atomically to a file that only its owner can read. The file is complete and
+ * durable when the promise resolves.
  *
  * @throws {StoreError} as {@link formatBackup}
- * @throws {Error} of the system
+ * @throws {Error} if a file operation fails
  */
 export async function writeBackup(path: string, source: BackupSource): Promise<void> {
   await replaceFile(path, formatBackup(source));
 }
 
-/** A backup that was read to its end and is as it was written. */
+/** Backup that has been read completely and verified. */
 export interface Backup extends Omit<BackupHeader, 'stateKey'> {
   readonly path: string;
   readonly stateKey: Uint8Array;
-  /** The unlock key that opened it: the managers of this cluster are locked. */
+  /** Unlock key that decrypted the backup. Present only if the cluster uses autolock. */
   readonly unlockKey?: string;
   readonly entries: number;
-  /** Its last line: that of no other backup. */
+  /** Trailer line, which uniquely identifies the backup. */
   readonly end: string;
 }
 
 /**
- * Reads a backup, and verifies every byte of it. What comes from a stream is saved to a file first
- * ({@link replaceFile}): it is read again when it is restored.
+ * Reads a backup and verifies every byte. The restore reads the file again, so save a stream to a
+ * file first ({@link replaceFile}).
  *
- * @param secret - As it was for {@link BackupSource}. Not looked at if the backup is not locked.
- * @throws {BackupError} with any code; the message says what to do
+ * @param secret - Secret from {@link BackupSource}. Ignored if the backup is not locked.
+ * @throws {BackupError} with any code; the message includes advice for the operator
  */
 export async function readBackup(path: string, secret?: string): Promise<Backup> {
   let header: BackupHeader | undefined;
   for await (const line of readBackupLines(path)) {
     if (line.kind === 'header') header = line.header;
     if (line.kind !== 'end' || header === undefined) continue;
-    // Only now is a key that does not open certainly the wrong one.
+    // The hash has now ruled out file damage, so a decryption failure must mean a wrong secret.
     const stateKey = await openKey(path, header, secret);
     if (line.line !== formatTrailer(line.sum, stateKey)) {
       const reason = 'somebody without its state key has changed it';
@@ -120,25 +121,25 @@ export async function readBackup(path: string, secret?: string): Promise<Backup>
   throw new BackupError({ code: 'BACKUP_FOREIGN', path });
 }
 
-/** Where a backup is restored to. */
+/** Destination of a restore. */
 export interface RestoreTarget {
-  /** Empty, and to be the one underneath the {@link SealedStore}. */
+  /** Empty store, which will be placed underneath the {@link SealedStore}. */
   readonly store: Store;
-  /** Gets the backup's state key, locked if the backup's managers were. */
+  /** File that receives the backup's state key. The key is locked if the cluster used autolock. */
   readonly stateKeyFile: StateKeyFile;
 }
 
 /**
- * Restores a backup. After a failure or a crash it can be done again, and {@link checkFinished} refuses the store
- * until then.
+ * Restores a backup. After a failure or a crash, {@link checkFinished} refuses the store until the
+ * restore is repeated.
  *
- * @throws {StoreError} STORE_NOT_EMPTY, or STATE_KEY_UNUSABLE if the file has another key
- * @throws {BackupError} BACKUP_DAMAGED if the file is not the same any more
+ * @throws {StoreError} STORE_NOT_EMPTY, or STATE_KEY_UNUSABLE if the key file holds a different key
+ * @throws {BackupError} BACKUP_DAMAGED if the backup file has changed since it was verified
  */
 export async function restoreBackup(backup: Backup, target: RestoreTarget): Promise<void> {
   const { stateKey: key, unlockKey } = backup;
   const entries = async function* (): AsyncGenerator<CopiedEntry> {
-    // The store is empty and marked as unfinished by now: no other key can have belonged to it.
+    // The store is now empty and marked as unfinished, so it holds no data that needs another key.
     await target.stateKeyFile.create({ key, ...(unlockKey !== undefined && { unlockKey }) });
     yield* readEntries(backup);
   };

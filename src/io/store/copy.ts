@@ -3,25 +3,29 @@ import { StoreError } from '../../core/store-error.ts';
 import { encodeValue } from './transaction.ts';
 
 /**
- * What a store has as long as it is being filled. It comes first and goes last: the machine may stop at any
- * moment, and nobody is there to clean up then.
+ * Key that marks a store as being filled. It is written first and deleted last, so a crash at any
+ * point is detectable.
  */
 const UNFINISHED_KEY = 'unfinished-copy';
 
-/** Bounds of a transaction: etcd refuses requests of more than 1.5 MiB (`--max-request-bytes`). */
+/**
+ * Maximum operations and bytes per transaction. etcd refuses requests above 1.5 MiB
+ * (`--max-request-bytes`).
+ */
 const OPS_MAX = 500;
 const BYTES_MAX = 512 * 1024;
 
-/** What is copied: revisions belong to a store. */
+/** Entry to copy, without revisions. Revisions are specific to each store. */
 export type CopiedEntry = Pick<StoreEntry, 'key' | 'value'>;
 
 /**
- * Copies all entries of one store, as they were at one revision, into an empty one. What is written to the
- * source meanwhile is not copied: whoever moves a cluster stops its manager first. Both may be stores
- * underneath a {@link SealedStore}: what is sealed is copied as it is, and opens with the same state key.
+ * Copies a snapshot of one store into an empty store. Later writes to the source are not copied, so
+ * stop the manager before a migration. Encrypted values underneath a {@link SealedStore} are copied
+ * unchanged and keep the same state key.
  *
- * @returns the source's revision
- * @throws {StoreError} STORE_UNFINISHED if the source was not filled to its end; as {@link fillStore}
+ * @returns the revision of the snapshot
+ * @throws {StoreError} STORE_UNFINISHED if the source is itself an incomplete copy; otherwise as
+ *   {@link fillStore}
  */
 export async function copyStore(source: Store, target: Store): Promise<number> {
   const { entries, revision } = await source.list('');
@@ -31,12 +35,13 @@ export async function copyStore(source: Store, target: Store): Promise<number> {
 }
 
 /**
- * Puts entries into an empty store, in transactions of bounded size. After a failure or a crash the store is
- * unfinished: {@link checkFinished} refuses it, and the next call empties it and starts anew.
+ * Writes entries into an empty store, in transactions of bounded size. After a failure or a crash,
+ * {@link checkFinished} refuses the store. The next call then empties the store and starts over.
  *
- * @param entries - Are asked for once the store is known to be empty, and marked as unfinished.
- * @throws {StoreError} STORE_NOT_EMPTY if the store has entries of its own, or somebody else fills it; and
- *   whatever the store or `entries` throw
+ * @param entries - Entries to write. Iteration starts only after the store is empty and marked as
+ *   unfinished.
+ * @throws {StoreError} STORE_NOT_EMPTY if the store already has entries or another caller is
+ *   filling it; or any error of the store or of `entries`
  */
 export async function fillStore(
   store: Store,
@@ -52,9 +57,10 @@ export async function fillStore(
 }
 
 /**
- * To be asked before a cluster's state is read from a store that may have been filled.
+ * Checks that no copy or restore into the store was interrupted. Call before loading the cluster
+ * state.
  *
- * @throws {StoreError} STORE_UNFINISHED if that did not come to its end
+ * @throws {StoreError} STORE_UNFINISHED if the store is incomplete
  */
 export async function checkFinished(store: Store): Promise<void> {
   const { entries } = await store.list(UNFINISHED_KEY);
@@ -62,7 +68,7 @@ export async function checkFinished(store: Store): Promise<void> {
 }
 
 /**
- * Checks that a new cluster can have the store.
+ * Checks that the store is empty, as a new cluster requires.
  *
  * @throws {StoreError} STORE_NOT_EMPTY, or STORE_UNFINISHED
  */
@@ -72,7 +78,11 @@ export async function checkEmpty(store: Store): Promise<void> {
   if (first !== undefined) throw new StoreError({ code: 'STORE_NOT_EMPTY', key: first.key });
 }
 
-/** Empties a store that was left unfinished. @returns the condition that nobody else fills it */
+/**
+ * Marks the store as unfinished and deletes the entries of an interrupted fill.
+ *
+ * @returns a condition that fails if another caller starts to fill the store
+ */
 async function markUnfinished(store: Store): Promise<StoreCondition> {
   const { entries } = await store.list('');
   const left = entries.find(isMark);
@@ -92,11 +102,13 @@ async function markUnfinished(store: Store): Promise<StoreCondition> {
   return mark;
 }
 
-/** Writes that are done together once there are enough of them. */
+/** Buffer that groups writes into transactions of bounded size. */
 class Batch {
   readonly #store: Store;
   readonly #condition: StoreCondition;
-  /** BOUNDED by OPS_MAX and, but for a single larger one, by BYTES_MAX. */
+  /**
+   * Buffered operations. BOUNDED by OPS_MAX and BYTES_MAX; a single operation may exceed BYTES_MAX.
+   */
   #ops: StoreOp[] = [];
   #bytes = 0;
 

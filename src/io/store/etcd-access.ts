@@ -4,24 +4,27 @@ import { EtcdError, type EtcdRefusal } from '../etcd/etcd-error.ts';
 import type { KeyValue, RangeResponse, UnaryMethods } from '../etcd/etcd-protocol.ts';
 import { type EtcdLayout, type Head, toHead } from './etcd-layout.ts';
 
-/** Operations of one transaction that the store needs etcd to take: `--max-txn-ops`, which is 128 by default. */
+/** Minimum value of etcd's `--max-txn-ops` that the store requires. etcd's default is 128. */
 export const ETCD_TXN_OPS = 10_240;
 
-/** Entries that are read at once. */
+/** Number of entries per page of a range request. */
 const PAGE_ENTRIES = 1_000;
 
-/** The head, and etcd's revision when it was read: it did not change between the two. */
+/**
+ * Head key of the store, with the etcd revision at which it was read. No store transaction lies
+ * between the two.
+ */
 export interface HeadReading {
   readonly head: Head;
   readonly atRevision: number;
 }
 
-/** The same with entries of that moment, in the order of their keys. */
+/** Head key and entries of the store at one revision. Entries are sorted by key. */
 export interface Listing extends HeadReading {
   readonly kvs: readonly KeyValue[];
 }
 
-/** etcd as a store asks it: what it refuses is an error of the store. */
+/** Wrapper of the etcd client for one store. It converts etcd's refusals to store errors. */
 export class EtcdAccess {
   readonly client: EtcdClient;
   readonly layout: EtcdLayout;
@@ -32,9 +35,10 @@ export class EtcdAccess {
   }
 
   /**
-   * See {@link EtcdClient.call}.
+   * Calls {@link EtcdClient.call} and converts its errors.
    *
-   * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED, or STORE_UNAVAILABLE if etcd refuses it
+   * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED, or STORE_UNAVAILABLE if etcd refuses the
+   *   request
    */
   async call<M extends keyof UnaryMethods>(
     method: M,
@@ -54,10 +58,10 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the head: linearizable.
+   * Reads the head key with a linearizable read.
    *
-   * @param revision - As it was then, instead of now.
-   * @returns undefined if there is none: nobody has made the store yet
+   * @param revision - Revision of etcd at which to read. Defaults to the latest.
+   * @returns undefined if the store has not been created yet
    * @throws {StoreError} as {@link EtcdAccess.call}
    */
   async readHead(revision = 0): Promise<HeadReading | undefined> {
@@ -66,7 +70,8 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the entries whose keys start with `prefix`, all at one revision: linearizable.
+   * Reads the entries whose keys start with `prefix`. The read is linearizable, and all pages have
+   * the same revision.
    *
    * @throws {StoreError} as {@link EtcdAccess.call}
    */
@@ -89,7 +94,10 @@ export class EtcdAccess {
     }
   }
 
-  /** @returns `first` and what comes after it; undefined if etcd was compacted meanwhile */
+  /**
+   * Reads the pages after `first` and returns all entries. Returns undefined if etcd has compacted
+   * `revision` meanwhile.
+   */
   async #readOn(
     first: RangeResponse,
     rangeEnd: Buffer,
@@ -113,7 +121,7 @@ export class EtcdAccess {
   }
 }
 
-/** What etcd had against a request that failed with `error`. */
+/** Returns the etcd refusal that caused a store error, if any. */
 export function refusalOf(error: unknown): EtcdRefusal | undefined {
   const cause = error instanceof StoreError ? error.cause : undefined;
   return cause instanceof EtcdError ? cause.detail.code : undefined;

@@ -7,58 +7,65 @@ import { toHead } from './etcd-layout.ts';
 import { decodeEntry, decodeLater, type StoredEntry } from './transaction.ts';
 import { Watchers } from './watchers.ts';
 
-/** Between attempts to find out what was missed, while etcd does not answer. */
+/** Delay between attempts to reload the store while etcd is unavailable. */
 const RESYNC_PAUSE_MS = 500;
 
 export interface FollowerDeps {
   readonly access: EtcdAccess;
   readonly log: Log;
-  /** By how much etcd's revisions are ahead of the store's. */
+  /** Difference between etcd's revisions and the store's revisions. */
   readonly offset: number;
 }
 
-/** A transaction as etcd tells of it. */
+/** Store transaction, as received from the etcd watch. */
 interface Change {
-  /** etcd's. */
+  /** Revision in etcd's numbering. */
   readonly revision: number;
   readonly events: readonly StoreEvent[];
 }
 
-/** From which revision on a watcher is told: not known before the writes in front of it are done. */
+/**
+ * Revision after which a watcher receives events. It is unknown until all writes issued before the
+ * watch have finished.
+ */
 interface Start {
   readonly afterWrite: number;
   revision: number;
 }
 
 /**
- * What watchers of a store in etcd hear: all changes from one watch of etcd, also the store's own. Calls take
- * effect in their order, so a watcher hears nothing of a write that was called for before it: while a write is
- * under way, later changes wait for its outcome. All revisions are etcd's, but those of {@link watch}'s events.
+ * Source of events for the watchers of an etcd store. One etcd watch delivers all changes,
+ * including this store's own writes. A watcher must not see writes that were issued before its
+ * watch. Changes are therefore held back while a write's outcome is unknown. All revisions here are
+ * etcd's, except those in the events of {@link watch}.
  */
 export class EtcdFollower {
   readonly #deps: FollowerDeps;
   readonly #watchers: Watchers;
   /**
-   * All entries as they were received, for what events say was there before: to ask etcd for that takes 3.4 half a
-   * millisecond for each key. BOUNDED by what the store holds.
+   * Cache of all entries, which supplies the previous value in events. Requesting previous values
+   * from etcd 3.4 costs 0.5 ms per key. BOUNDED by the size of the store.
    */
   #entries: Map<string, StoredEntry>;
   #endWatch: () => void = () => {};
-  /** Of the last transaction that was received. */
+  /** Revision of the last received transaction. */
   #received: number;
-  /** Received and not told yet. BOUNDED by what is written while one write waits for its outcome. */
+  /**
+   * Changes received but not yet delivered. BOUNDED by the changes that arrive while one write is
+   * pending.
+   */
   #changes: Change[] = [];
   #told: number;
-  /** Everything up to it came before the next write of this store. */
+  /** Revision up to which all changes are known to precede this store's next write. */
   #settled: number;
   #writesCalled = 0;
   #writesDone = 0;
-  /** BOUNDED by the callers, as are writes. */
+  /** Watches that wait for earlier writes to finish. BOUNDED by the callers. */
   #starts: Start[] = [];
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #isClosed = false;
 
-  /** @param listing - Of the whole store. */
+  /** @param listing - Listing of the whole store. */
   constructor(deps: FollowerDeps, listing: Listing) {
     const { head, atRevision } = listing;
     this.#deps = deps;
@@ -70,7 +77,7 @@ export class EtcdFollower {
     this.#follow(atRevision);
   }
 
-  /** The last transaction that is known of. */
+  /** Revision of the last received transaction. */
   get received(): number {
     return this.#received;
   }
@@ -99,12 +106,19 @@ export class EtcdFollower {
     });
   }
 
-  /** A write was called for: its outcome will be told to {@link settle}. Writes are done one after the other. */
+  /**
+   * Registers a new write, whose outcome must later be passed to {@link settle}. Writes run one at
+   * a time.
+   */
   expect(): void {
     this.#writesCalled += 1;
   }
 
-  /** The oldest write is done. @param revision - etcd's by then, as far as it is known. */
+  /**
+   * Records that the oldest pending write has finished.
+   *
+   * @param revision - Revision of etcd when the write finished, or 0 if unknown.
+   */
   settle(revision: number): void {
     this.#settled = Math.max(this.#settled, revision);
     this.#writesDone += 1;
@@ -114,13 +128,13 @@ export class EtcdFollower {
     this.#tell();
   }
 
-  /** Resolves when watchers have heard of the transaction of `revision`. */
+  /** Resolves when watchers have received the transaction of `revision`. */
   reached(revision: number): Promise<void> {
     if (this.#told >= revision) return Promise.resolve();
     return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
   }
 
-  /** Ends all watches, and lets go who waits: nothing will come any more. */
+  /** Cancels all watches and resolves all pending {@link reached} calls. */
   close(): void {
     this.#isClosed = true;
     this.#endWatch();
@@ -148,7 +162,8 @@ export class EtcdFollower {
   #receive(revision: number, raw: readonly WatchEvent[]): void {
     const { layout } = this.#deps.access;
     const head = raw.find(({ kv }) => layout.isHead(kv.key));
-    // Every transaction writes the head, and says which one it came after.
+    // Each transaction writes the head key and names its predecessor, so a mismatch means missed
+    // changes.
     if (head === undefined || toHead(head.kv).value.after !== this.#received) {
       void this.#resync();
       return;
@@ -173,7 +188,7 @@ export class EtcdFollower {
     return previous === undefined ? [] : [{ kind: 'delete', key, revision, previous }];
   }
 
-  /** Tells what may be told by now. */
+  /** Delivers the queued changes that no pending write holds back. */
   #tell(): void {
     const isWriting = (): boolean => this.#writesDone < this.#writesCalled;
     for (let next = this.#changes[0]; next !== undefined; next = this.#changes[0]) {
@@ -193,7 +208,10 @@ export class EtcdFollower {
     for (const { resolve } of reached) resolve();
   }
 
-  /** etcd was compacted to `revision`: that is no gap if nobody has written to the store before. Never rejects. */
+  /**
+   * Resumes the watch after a compaction at `revision`. Resynchronizes only if a store transaction
+   * was missed. Never rejects.
+   */
   async #goOnFrom(revision: number): Promise<void> {
     this.#endWatch();
     const reading = await this.#deps.access.readHead(revision).catch(() => undefined);
@@ -202,7 +220,9 @@ export class EtcdFollower {
     else await this.#resync();
   }
 
-  /** Changes are missing: starts anew from now, and tells watchers. Never rejects. */
+  /**
+   * Reloads the whole store after missed changes, and reports a gap to the watchers. Never rejects.
+   */
   async #resync(): Promise<void> {
     this.#endWatch();
     let listing: Listing | undefined;

@@ -2,26 +2,26 @@ import type { KeyValue } from '../etcd/etcd-protocol.ts';
 import { prefixEnd } from './keys.ts';
 import type { StoredEntry } from './transaction.ts';
 
-/** Sorts before {@link ENTRIES}, so that one watch has both and nothing else. */
+/** Name of the head key. It sorts just before {@link ENTRIES}, so one watch range covers both. */
 const HEAD = 'head';
 const ENTRIES = 'keys/';
 
 /** The value of the head key, which every transaction writes. */
 export interface HeadValue {
-  /** The revision before the first transaction. */
+  /** Store revision before the first transaction. */
   readonly base: number;
-  /** Of the last transaction: nobody else's. */
+  /** Unique ID of the last transaction. */
   readonly id: string;
-  /** etcd's revision of the transaction before it; 0 if there is none. */
+  /** Revision in etcd of the previous transaction, or 0 if there is none. */
   readonly after: number;
 }
 
-/** The head key as it was read. */
+/** Value and revisions of the head key. */
 export interface Head {
   readonly value: HeadValue;
-  /** etcd's revision of the last transaction. */
+  /** Revision in etcd of the last transaction. */
   readonly modRevision: number;
-  /** etcd's revision when the store was made. */
+  /** Revision in etcd at which the store was created. */
   readonly createRevision: number;
 }
 
@@ -31,10 +31,13 @@ export interface KeyRange {
   readonly rangeEnd: Buffer;
 }
 
-/** Which keys of etcd a store has: `PREFIXhead` and `PREFIXkeys/KEY`. The rest of its prefix is free. */
+/**
+ * Layout of a store in etcd: `PREFIXhead` and `PREFIXkeys/KEY`. Other keys under the prefix are
+ * free for other uses.
+ */
 export class EtcdLayout {
   readonly head: Buffer;
-  /** Head and entries. */
+  /** Range that covers the head key and all entries. */
   readonly all: KeyRange;
   readonly #entries: string;
   readonly #entriesBytes: number;
@@ -46,14 +49,14 @@ export class EtcdLayout {
     this.all = { key: this.head, rangeEnd: this.range('').rangeEnd };
   }
 
-  /** etcd's key of an entry. */
+  /** Returns the etcd key of an entry. */
   key(key: string): Buffer {
     return Buffer.from(this.#entries + key);
   }
 
-  /** The entries whose keys start with `prefix`. */
+  /** Returns the etcd range of the entries whose keys start with `prefix`. */
   range(prefix: string): KeyRange {
-    // There is an end: whatever `prefix` is, the slash of ENTRIES can be counted up.
+    // The range end always exists, because the slash in ENTRIES can be incremented.
     const end = prefixEnd(this.#entries + prefix) as string;
     return { key: this.key(prefix), rangeEnd: Buffer.from(end) };
   }
@@ -62,7 +65,11 @@ export class EtcdLayout {
     return key.equals(this.head);
   }
 
-  /** The entry that etcd has as `kv`. @param offset - By how much etcd's revisions are ahead. */
+  /**
+   * Converts an etcd key-value pair to a store entry.
+   *
+   * @param offset - Difference between etcd's revisions and the store's revisions.
+   */
   entry(kv: KeyValue, offset: number): StoredEntry {
     return {
       key: kv.key.toString('utf8', this.#entriesBytes),
@@ -73,7 +80,7 @@ export class EtcdLayout {
   }
 }
 
-/** The head from its key. */
+/** Parses the head key. */
 export function toHead(kv: KeyValue): Head {
   return {
     value: JSON.parse(kv.value.toString()) as HeadValue,

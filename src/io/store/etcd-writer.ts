@@ -15,57 +15,60 @@ import { type Head, type HeadValue, toHead } from './etcd-layout.ts';
 import { checkTransaction, encodeValue } from './transaction.ts';
 
 /**
- * How much longer a transaction may take for each of its operations. 10,000 of them take etcd half a second on two
- * idle cores, and whoever asks again too early doubles that.
+ * Extra timeout per operation of a transaction. etcd needs 0.5 s for 10,000 operations on two idle
+ * cores, and an early retry doubles that time.
  */
 const OPERATION_MS = 1;
 
 export interface WriterDeps {
   readonly access: EtcdAccess;
   readonly follower: EtcdFollower;
-  /** By how much etcd's revisions are ahead of the store's. */
+  /** Difference between etcd's revisions and the store's revisions. */
   readonly offset: number;
   /** See {@link HeadValue}. */
   readonly base: number;
 }
 
-/** A transaction as it was called for. */
+/** Transaction that a caller has requested, prepared for etcd. */
 interface Write {
-  /** Nobody else's. */
+  /** Unique ID of the transaction. */
   readonly id: string;
   readonly conditions: readonly StoreCondition[];
   readonly fence: Term | undefined;
   readonly ops: readonly RequestOp[];
-  /** The keys, if it only deletes what may not be there: then it may be no change at all. */
+  /**
+   * Keys to delete, if the transaction only deletes keys that may not exist. Such a transaction may
+   * change nothing.
+   */
   readonly doubtful: readonly Buffer[];
 }
 
-/** What a write looks at, all of one moment. */
+/** State in etcd that decides the outcome of a write, read at one revision. */
 interface Situation {
   readonly head: Head;
-  /** etcd's. */
+  /** Revision of etcd at the time of the read. */
   readonly atRevision: number;
   readonly isFenced: boolean;
-  /** The first key whose condition does not hold. */
+  /** First key whose condition fails. */
   readonly conflict: string | undefined;
-  /** Whether one of {@link Write.doubtful} exists. */
+  /** True if any key in {@link Write.doubtful} exists. */
   readonly isChange: boolean;
 }
 
-/** An outcome, and etcd's revision by then. */
+/** Result of a write, with etcd's revision at that time. */
 interface Outcome {
   readonly result: StoreResult;
   readonly atRevision: number;
 }
 
 /**
- * Writes to a store in etcd, one transaction after the other. Each says after which one it comes, by the
- * revision of the head, and leaves its id there: so it happens once at most, however often it is sent, and an
- * answer that was lost can be had again.
+ * Writer that sends a store's transactions to etcd one at a time. Each transaction compares the
+ * head key's revision and writes its own ID there. A resent transaction therefore applies at most
+ * once, and a lost response can be reconstructed.
  */
 export class EtcdWriter {
   readonly #deps: WriterDeps;
-  /** The last transaction that this writer knows of. */
+  /** Revision in etcd of the last transaction that this writer knows. */
   #head = 0;
   #last: Promise<unknown> = Promise.resolve();
   #fence: Term | undefined;
@@ -79,13 +82,13 @@ export class EtcdWriter {
     return this.#fence;
   }
 
-  /** What later writes depend on. */
+  /** Sets the leadership term that later writes require. */
   set fence(fence: Term | undefined) {
     this.#fence = fence;
     this.#isFenced = false;
   }
 
-  /** See `Store.transact`. */
+  /** Runs a transaction, as specified by `Store.transact`. */
   async transact(
     conditions: readonly StoreCondition[],
     ops: readonly StoreOp[],
@@ -129,11 +132,14 @@ export class EtcdWriter {
     for (;;) {
       const outcome = (await this.#withoutChange(write)) ?? (await this.#change(write));
       if (outcome !== undefined) return outcome;
-      // Another writer was faster, with something else.
+      // Another writer committed an unrelated transaction first, so retry.
     }
   }
 
-  /** @returns undefined if there is something to write */
+  /**
+   * Completes a transaction that changes nothing, using only reads. Returns undefined if a write is
+   * necessary.
+   */
   async #withoutChange(write: Write): Promise<Outcome | undefined> {
     if (write.ops.length > write.doubtful.length) return undefined;
     const request = { compare: [], success: this.#reads(write), failure: [] };
@@ -145,7 +151,7 @@ export class EtcdWriter {
     return { result: { ok: true, revision: head.modRevision - this.#deps.offset }, atRevision };
   }
 
-  /** @returns undefined if another transaction came first */
+  /** Sends the transaction to etcd. Returns undefined if another transaction committed first. */
   async #change(write: Write): Promise<Outcome | undefined> {
     const after = this.#head;
     let isLost = false;
@@ -170,7 +176,11 @@ export class EtcdWriter {
     return { result: { ok: true, revision }, atRevision: modRevision };
   }
 
-  /** @throws {StoreError} STORE_FENCED */
+  /**
+   * Returns the outcome for a failed condition, or undefined if all conditions hold.
+   *
+   * @throws {StoreError} STORE_FENCED if the write's leadership term has ended
+   */
   #refusal(write: Write, { head, atRevision, isFenced, conflict }: Situation): Outcome | undefined {
     this.#head = head.modRevision;
     if (isFenced) {
@@ -207,7 +217,7 @@ export class EtcdWriter {
     };
   }
 
-  /** What {@link EtcdWriter.#read} needs to know. */
+  /** Builds the range requests whose responses {@link EtcdWriter.#read} interprets. */
   #reads({ conditions, fence, doubtful }: Write): RequestOp[] {
     const { layout } = this.#deps.access;
     const keys = [
@@ -240,10 +250,11 @@ export class EtcdWriter {
   }
 
   /**
-   * Looks for a write whose answer was lost, from the `last` one back to the one that it was to follow.
+   * Searches the head key's history for a write whose response was lost, from `last` back to
+   * revision `after`.
    *
-   * @returns its revision; undefined if it did not happen, and it never will: another one has its place, or its
-   *   conditions do not hold
+   * @returns the write's revision, or undefined if the write was not applied. It then never will
+   *   be, because another transaction took its place or its conditions fail.
    */
   async #find(id: string, last: Head, after: number): Promise<number | undefined> {
     let head: Head | undefined = last;

@@ -19,22 +19,24 @@ import { EtcdWriter } from './etcd-writer.ts';
 import { decodeEntry } from './transaction.ts';
 
 export interface EtcdStoreOptions {
-  /** Stays open when the store is closed. */
+  /** Client to use. Closing the store does not close the client. */
   readonly client: EtcdClient;
-  /** Keys of etcd that start with `PREFIXhead` or `PREFIXkeys/` belong to the store. */
+  /** Key prefix. The store owns the etcd keys that start with `PREFIXhead` or `PREFIXkeys/`. */
   readonly prefix: string;
   readonly log: Log;
-  /** The revision before the first transaction, if nobody has made the store yet: 0, or another store's last one. */
+  /**
+   * Initial revision of a newly created store: 0, or the last revision of the store that it
+   * replaces.
+   */
   readonly baseRevision?: number;
 }
 
 /**
- * The state of a cluster with several managers, in etcd. Managers write one at a time as a rule: a transaction
- * that meets another one is sent again.
- *
- * Its revisions are etcd's, less those from before it was made: they grow by one with each transaction, and by
- * more if others write to the same etcd. A call that fails with STORE_NO_QUORUM may yet have been done, and says
- * so.
+ * Cluster store in etcd, for clusters with several managers. Normally one manager writes at a time.
+ * A transaction that races with another transaction is resent.
+ *  Store revisions are etcd revisions minus a fixed offset. They grow by one per transaction, or by
+ *  more if other clients write to the same etcd. A call that fails with STORE_NO_QUORUM may still
+ *  have been applied; the error message states this.
  */
 export class EtcdStore implements Store {
   readonly #access: EtcdAccess;
@@ -44,10 +46,10 @@ export class EtcdStore implements Store {
   #isClosed = false;
 
   /**
-   * Opens the store, and makes it if there is none.
+   * Opens the store, and creates it if it does not exist.
    *
-   * @throws {StoreError} STORE_NO_QUORUM, or STORE_UNAVAILABLE if this etcd is not fit for it; the message says
-   *   what to do
+   * @throws {StoreError} STORE_NO_QUORUM, or STORE_UNAVAILABLE if etcd is unsuitable; the message
+   *   includes advice
    */
   static async open(options: EtcdStoreOptions): Promise<EtcdStore> {
     const { client, prefix, log, baseRevision = 0 } = options;
@@ -67,8 +69,8 @@ export class EtcdStore implements Store {
   }
 
   /**
-   * The term for which this manager leads: `Leadership` tells it. A transaction that is called for while
-   * it is set fails with STORE_FENCED, and writes nothing, if somebody else leads by then; so do all later ones
+   * Leadership term of this manager, from `Leadership`. A transaction issued under this term fails
+   * with STORE_FENCED and writes nothing if the term has ended. All later transactions also fail
    * until another term is set.
    */
   get fence(): Term | undefined {
@@ -79,14 +81,17 @@ export class EtcdStore implements Store {
     this.#writer.fence = fence;
   }
 
-  /** The revision of the last transaction of anybody: who waits for it has seen all that was written before. */
+  /**
+   * Returns the revision of the last transaction by any manager. A caller that waits for this
+   * revision sees all earlier writes.
+   */
   async head(): Promise<number> {
     this.#checkOpen();
     const reading = await this.#access.readHead();
     return (reading?.head.modRevision ?? this.#offset) - this.#offset;
   }
 
-  /** Resolves when the watchers of this store have heard of the transaction of `revision`. */
+  /** Resolves when this store's watchers have received the transaction of `revision`. */
   async reached(revision: number): Promise<void> {
     this.#checkOpen();
     await this.#follower.reached(revision + this.#offset);
@@ -136,7 +141,10 @@ export class EtcdStore implements Store {
   }
 }
 
-/** Asks for a transaction of that many conditions without a key: etcd counts them before it looks. */
+/**
+ * Checks that etcd accepts {@link ETCD_TXN_OPS} operations. The probe uses empty keys, which etcd
+ * rejects only after it has counted the operations.
+ */
 async function checkTransactionSize(access: EtcdAccess): Promise<void> {
   const nothing = { target: 'MOD', key: Buffer.alloc(0), modRevision: 0 } as const;
   const compare = Array.from({ length: ETCD_TXN_OPS }, () => nothing);
@@ -147,7 +155,7 @@ async function checkTransactionSize(access: EtcdAccess): Promise<void> {
   }
 }
 
-/** Makes the store, unless another manager is faster. */
+/** Creates the store's head key, unless another manager has already created the key. */
 async function makeHead(access: EtcdAccess, base: number): Promise<void> {
   const { head } = access.layout;
   const value: HeadValue = { base, id: randomUUID(), after: 0 };

@@ -3,7 +3,7 @@ const SURROGATE_LAST = 0xdfff;
 const CODE_POINT_MAX = 0x10_ffff;
 
 /**
- * Refuses keys that have no UTF-8 form of their own: stores order and compare keys by their bytes.
+ * Rejects keys without a unique UTF-8 encoding, because stores compare keys by their bytes.
  *
  * @throws {RangeError} if `key` is empty or has a lone surrogate
  */
@@ -16,24 +16,24 @@ export function checkKey(key: string): void {
 }
 
 /**
- * Orders keys by their UTF-8 bytes, as `sort()` wants it. JavaScript's own `<` orders by UTF-16
- * units, which puts U+10000 before U+FFFF.
+ * Compares keys by their UTF-8 bytes, for `sort()`. JavaScript's `<` compares UTF-16 units, which
+ * puts U+10000 before U+FFFF.
  */
 export function compareKeys(a: string, b: string): number {
   const length = Math.min(a.length, b.length);
   for (let at = 0; at < length; at += 1) {
     if (a.charCodeAt(at) === b.charCodeAt(at)) continue;
-    // Where the second halves of two surrogate pairs differ, their order is that of the pairs.
+    // If only the low surrogates differ, their order equals the order of the full code points.
     return codePointAt(a, at) - codePointAt(b, at);
   }
   return a.length - b.length;
 }
 
 /**
- * The lowest text above all those that start with `prefix`, in UTF-8 byte order: `prefix` with its
- * last code point counted up.
+ * Returns the smallest string that sorts after all strings with `prefix`, in UTF-8 byte order.
+ * Increments the last code point of `prefix`.
  *
- * @returns undefined if there is none: everything at or above `prefix` starts with it
+ * @returns undefined if no such string exists, so the range has no upper bound
  */
 export function prefixEnd(prefix: string): string | undefined {
   const codePoints = Array.from(prefix, (char) => codePointAt(char, 0));

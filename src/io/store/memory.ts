@@ -12,9 +12,9 @@ import { compareKeys } from './keys.ts';
 import { decodeEntry, planTransaction, type StoredEntry } from './transaction.ts';
 import { Watchers } from './watchers.ts';
 
-/** A store that is gone when the process ends: for tests and simulations. */
+/** In-memory store for tests and simulations. */
 export class MemoryStore implements Store {
-  /** Unordered. BOUNDED by what the caller puts. */
+  /** Entries in no particular order. BOUNDED by the caller's writes. */
   readonly #entries = new Map<string, StoredEntry>();
   readonly #watchers: Watchers;
   #revision = 0;

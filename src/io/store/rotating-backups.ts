@@ -3,42 +3,51 @@ import { join } from 'node:path';
 import { unfinishedPath } from '../replace-file.ts';
 import { type BackupSource, writeBackup } from './backup.ts';
 
-/** How many backups are kept, and how far apart they are. */
+/** Retention and intervals of automatic backups. */
 export interface BackupSchedule {
-  /** At least 1. */
+  /** Number of backups to keep, at least 1. */
   readonly keep: number;
   /** Maximum interval. */
   readonly intervalMs: number;
-  /** Interval between the first two backups of a cluster, which doubles with each further one. Default the maximum. */
+  /**
+   * Interval between a cluster's first two backups. Later intervals double up to `intervalMs`,
+   * which is also the default.
+   */
   readonly firstIntervalMs?: number;
 }
 
-/** What the name of a backup says of it. */
+/** Fields encoded in the file name of a backup. */
 export interface BackupName {
   readonly clusterId: string;
   readonly atMs: number;
   readonly revision: number;
 }
 
-/** What to do now. */
+/** Actions for one run of the backup rotation. */
 export interface BackupPlan {
   /** The name of the backup to write; undefined if none is due. */
   readonly write: string | undefined;
-  /** Names to remove once that is done. */
+  /** Names of the backups to remove after the write. */
   readonly remove: readonly string[];
 }
 
 const SUFFIX = '.weft-backup';
-/** As in `q1w2e3-20260102T030405Z-7.weft-backup`: by name they are in the order of time. */
+/**
+ * Pattern of backup names such as `q1w2e3-20260102T030405Z-7.weft-backup`. A cluster's backups sort
+ * chronologically by name.
+ */
 const NAME = /^(?<id>.+)-(?<date>\d{8})T(?<time>\d{6})Z-(?<revision>\d+)\.weft-backup$/;
 
-/** The name of a backup's file. */
+/** Formats the file name of a backup. */
 export function formatBackupName({ clusterId, atMs, revision }: BackupName): string {
   const time = new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '');
   return `${clusterId}-${time}-${revision}${SUFFIX}`;
 }
 
-/** Reads what {@link formatBackupName} returned, to the second; undefined for any other name. */
+/**
+ * Parses a name from {@link formatBackupName}, with one-second precision. Returns undefined for
+ * other names.
+ */
 export function parseBackupName(name: string): BackupName | undefined {
   const { id = '', date = '', time = '', revision } = NAME.exec(name)?.groups ?? {};
   const atMs = Date.parse(
@@ -48,18 +57,18 @@ export function parseBackupName(name: string): BackupName | undefined {
 }
 
 /**
- * Decides whether a backup is due: if the state has changed since the newest one, and that is an interval ago. A young
- * cluster changes most, and has the shortest intervals.
+ * Plans the next write and removals. A backup is due if the state has changed and the newest backup
+ * is at least one interval old. A new cluster changes most, so it has the shortest intervals.
  *
- * @param now - What a backup that is written now would be called.
- * @param names - All files of the directory. Those of other clusters and programs are left alone.
+ * @param now - Name fields of a backup written now.
+ * @param names - All file names in the directory. Files of other clusters and programs are ignored.
  */
 export function planBackup(
   { keep, intervalMs, firstIntervalMs = intervalMs }: BackupSchedule,
   now: BackupName,
   names: readonly string[],
 ): BackupPlan {
-  // One from the future was written before the clock was set back: the first to go.
+  // A backup dated in the future predates a backward clock change, so it is removed first.
   const order = ({ atMs }: BackupName): number => (atMs <= now.atMs ? atMs : 0);
   const existing = names
     .flatMap((name) => {
@@ -80,7 +89,7 @@ export function planBackup(
   };
 }
 
-/** The backups of one cluster in a directory: the newest ones, as a {@link BackupSchedule} says. */
+/** Rotating set of one cluster's backups in a directory, following a {@link BackupSchedule}. */
 export class RotatingBackups {
   readonly #directory: string;
   readonly #schedule: BackupSchedule;
@@ -91,13 +100,13 @@ export class RotatingBackups {
   }
 
   /**
-   * Writes a backup if one is due, and removes the oldest ones after that. To be called from time to time, more
-   * often than the interval; calls must not overlap.
+   * Writes a backup if one is due, then removes the oldest backups. Call more often than the backup
+   * interval, and never concurrently.
    *
-   * @param revision - The store's, as the caller knows it.
+   * @param revision - Latest store revision known to the caller.
    * @returns the path of the new backup; undefined if none was due
-   * @throws {StoreError} as {@link writeBackup}; all backups are left then
-   * @throws {Error} of the system, the same
+   * @throws {StoreError} as {@link writeBackup}; no backup is removed in that case
+   * @throws {Error} if a file operation fails; no backup is removed after a failed write
    */
   async run(revision: number, source: BackupSource): Promise<string | undefined> {
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });
@@ -106,7 +115,8 @@ export class RotatingBackups {
     const plan = planBackup(this.#schedule, { clusterId, atMs, revision }, names);
     const path = plan.write && join(this.#directory, plan.write);
     if (path !== undefined) await writeBackup(path, source);
-    // What a crash left of a backup that was being written has a name that never comes again.
+    // Remove partial backups left by a crash. Their names never recur, so no later write replaces
+    // them.
     const unfinished = names.filter((name) => isUnfinished(name, clusterId));
     for (const name of [...plan.remove, ...unfinished]) await rm(join(this.#directory, name));
     return path;

@@ -12,20 +12,24 @@ import { StoreError } from '../../core/store-error.ts';
 import { XaesGcm } from '../xaes-gcm.ts';
 import { encodeValue } from './transaction.ts';
 
-/** Formats of the values of a store: reads any version, and writes the latest. */
+/** Versioned encoding of store values. Reads every known version and writes the latest. */
 export interface ValueFormats {
-  /** @throws {NewerFormatError} if the value is of a version that this weft does not know */
+  /**
+   * Decodes a stored value.
+   *
+   * @throws {NewerFormatError} if the value has a version that this weft does not know
+   */
   read(key: string, value: Json): Json;
   write(key: string, value: Json): Json;
 }
 
-/** Values that have one version only. */
+/** Identity encoding, for values without versions. */
 const PLAIN_VALUES: ValueFormats = { read: (_, value) => value, write: (_, value) => value };
 
 /**
- * A store whose values nobody reads without the state key: the one underneath has them encrypted. Keys stay
- * readable, and how long values are. A value is authentic where it was put: it cannot be changed, nor moved
- * to another key. That an earlier value of the same key was put back is not noticed.
+ * Store wrapper that encrypts values with the state key. Keys and value lengths remain visible in
+ * the underlying store. Values are authenticated, so they cannot be modified or moved to another
+ * key undetected. A rollback to an earlier value of the same key is not detected.
  */
 export class SealedStore implements Store {
   readonly #store: Store;
@@ -33,8 +37,9 @@ export class SealedStore implements Store {
   readonly #formats: ValueFormats;
 
   /**
-   * @param store - Is closed with this one. Nobody else may put values into it.
-   * @param stateKey - 32 bytes.
+   * @param store - Underlying store, which closes with this store. No other writer may put values
+   *   into it.
+   * @param stateKey - 32-byte encryption key.
    */
   constructor(store: Store, stateKey: Uint8Array, formats: ValueFormats = PLAIN_VALUES) {
     this.#store = store;
@@ -42,13 +47,21 @@ export class SealedStore implements Store {
     this.#sealing = new ValueSealing(stateKey);
   }
 
-  /** @throws {StoreError} STORE_SEALED if the state key does not open the entry, RECORD_VERSION */
+  /**
+   * Reads and decrypts an entry.
+   *
+   * @throws {StoreError} STORE_SEALED if the state key does not decrypt the entry, RECORD_VERSION
+   */
   async get(key: string): Promise<StoreEntry | undefined> {
     const entry = await this.#store.get(key);
     return entry && this.#open(entry);
   }
 
-  /** @throws {StoreError} STORE_SEALED if the state key does not open one of the entries, RECORD_VERSION */
+  /**
+   * Lists and decrypts entries.
+   *
+   * @throws {StoreError} STORE_SEALED if the state key does not decrypt an entry, RECORD_VERSION
+   */
   async list(prefix: string): Promise<{ entries: StoreEntry[]; revision: number }> {
     const { entries, revision } = await this.#store.list(prefix);
     return { entries: entries.map((entry) => this.#open(entry)), revision };
@@ -65,8 +78,9 @@ export class SealedStore implements Store {
   }
 
   /**
-   * As of any store. `previous` of an event is opened when its value is read, which throws STORE_SEALED if
-   * that fails. A new value that does not open is a gap: whoever lists anew is told which one it is.
+   * Watches a prefix and decrypts the events. An event's `previous` value is decrypted on first
+   * access, which may throw STORE_SEALED. A new value that fails to decrypt is reported as a gap.
+   * The next `list` then names the bad key.
    */
   watch(
     prefix: string,
@@ -90,7 +104,9 @@ export class SealedStore implements Store {
     return this.#store.close();
   }
 
-  /** @returns undefined if one does not open and `mayFail` */
+  /**
+   * Decrypts events. If `mayFail` is true, returns undefined instead of throwing a `StoreError`.
+   */
   #openEvents(events: readonly StoreEvent[], mayFail: boolean): StoreEvent[] | undefined {
     try {
       return events.map((event) => this.#openEvent(event));
@@ -127,7 +143,9 @@ export class SealedStore implements Store {
     return this.#sealing.seal(key, this.#formats.write(key, value));
   }
 
-  /** The same of an entry that nobody may ask for. */
+  /**
+   * Returns an entry whose value is decrypted on first access, because most callers never read it.
+   */
   #openLater(entry: StoreEntry): StoreEntry {
     const { key, revision, createRevision } = entry;
     const open = (): StoreEntry => this.#open(entry);
@@ -144,30 +162,45 @@ export class SealedStore implements Store {
   }
 }
 
-/** Values as text that is XAES-256-GCM in base64, with the key of their entry as associated data. */
+/**
+ * Encryption of store values with XAES-256-GCM, encoded in base64. The entry's key is the
+ * associated data.
+ */
 export class ValueSealing {
   readonly #cipher: XaesGcm;
 
-  /** @param stateKey - 32 bytes. */
+  /** @param stateKey - 32-byte encryption key. */
   constructor(stateKey: Uint8Array) {
     this.#cipher = new XaesGcm(stateKey);
   }
 
-  /** @throws {TypeError} if `value` cannot be JSON */
+  /**
+   * Encrypts a value for the entry `key`.
+   *
+   * @throws {TypeError} if `value` cannot be serialized as JSON
+   */
   seal(key: string, value: Json): string {
     const plaintext = Buffer.from(encodeValue(key, value));
     return this.#cipher.seal(plaintext, Buffer.from(key)).toString('base64');
   }
 
-  /** @throws {StoreError} STORE_SEALED if `sealed` is not what {@link seal} returned for `key` */
+  /**
+   * Decrypts the value of the entry `key`.
+   *
+   * @throws {StoreError} STORE_SEALED if `sealed` is not a result of {@link seal} for `key`
+   */
   open(key: string, sealed: Json): Json {
     return JSON.parse(this.#decrypt(key, sealed).toString());
   }
 
-  /** `sealed` itself, if it can be opened. @throws {StoreError} STORE_SEALED as {@link open} */
+  /**
+   * Verifies that `sealed` decrypts, and returns it unchanged.
+   *
+   * @throws {StoreError} STORE_SEALED as {@link open}
+   */
   check(key: string, sealed: Json): string {
     this.#decrypt(key, sealed);
-    return sealed as string; // nothing else can be decrypted
+    return sealed as string; // Only a string can pass decryption.
   }
 
   #decrypt(key: string, sealed: Json): Buffer {

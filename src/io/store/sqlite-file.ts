@@ -14,21 +14,24 @@ import { DatabaseSync } from 'node:sqlite';
 import { StoreError } from '../../core/store-error.ts';
 import { diskFault } from '../file-error.ts';
 
-/** `weft` in ASCII: SQLite's header field for whose file it is. */
+/** SQLite application ID that marks a file as a weft store: `weft` in ASCII. */
 const APPLICATION_ID = 0x77_65_66_74;
 /**
- * Statements that bring the schema from one version to the next; the first ones lead to version 2. A new store is made
- * by {@link SCHEMA} and all of them.
+ * Schema migrations in order. The first entry upgrades version 1 to 2. A new store runs
+ * {@link SCHEMA} and then all migrations.
  */
 const MIGRATIONS: readonly string[] = [];
 const SCHEMA_VERSION = MIGRATIONS.length + 1;
 
-/** The store has the only data of a cluster, join tokens among it: root's alone. */
+/**
+ * Permissions that restrict the store to root. It holds the only copy of the cluster state,
+ * including join tokens.
+ */
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 
-// A table with row ids, unlike most key-value tables in SQLite: values of many kilobytes (the pool
-// of a large network) make a WITHOUT ROWID tree slow.
+// Schema of version 1. `entries` is a rowid table, because large values such as address pools make
+// WITHOUT ROWID tables slow.
 const SCHEMA = `
   CREATE TABLE entries (
     key TEXT NOT NULL PRIMARY KEY,
@@ -45,28 +48,31 @@ const SCHEMA = `
   PRAGMA user_version = 1;
 `;
 
-/** Primary result codes of SQLite (sqlite3.h) that are not bugs of ours. */
+/** Primary result codes of SQLite (sqlite3.h) that do not indicate a bug in weft. */
 const SQLITE_BUSY = 5;
 const SQLITE_CORRUPT = 11;
 const SQLITE_NOTADB = 26;
-/** PERM, NOMEM, READONLY, IOERR, FULL, CANTOPEN, PROTOCOL, NOLFS, AUTH. */
+/**
+ * Result codes for an unavailable file: PERM, NOMEM, READONLY, IOERR, FULL, CANTOPEN, PROTOCOL,
+ * NOLFS, AUTH.
+ */
 const SQLITE_UNAVAILABLE: ReadonlySet<number> = new Set([3, 7, 8, 10, 13, 14, 15, 22, 23]);
 
 /** Options for opening the file of a store. */
 export interface StoreFileOptions {
-  /** Missing directories are made. */
+  /** Path of the database file. Missing directories are created. */
   readonly path: string;
-  /** Time to wait, blocking, until another process has closed the file. */
+  /** Timeout for the blocking wait until another process releases the file. */
   readonly busyTimeoutMs: number;
-  /** Refuses a missing or empty file, which otherwise becomes a new store. */
+  /** True to refuse a missing or empty file instead of creating a new store. */
   readonly mustExist: boolean;
 }
 
 /**
- * Opens the database of a store for this process alone. A file that is not a sound store of this
- * version is left as it is.
+ * Opens the database of a store with an exclusive lock. Does not modify a file that is corrupt,
+ * foreign or from a newer version.
  *
- * @throws {StoreError} with any code but STORE_CLOSED
+ * @throws {StoreError} with any code except STORE_CLOSED
  */
 export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptions): DatabaseSync {
   if (!mustExist) makeFile(path);
@@ -74,14 +80,14 @@ export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptio
   return withStoreErrors(path, () => {
     const database = new DatabaseSync(path, { timeout: busyTimeoutMs });
     try {
-      // One writer only: watchers would not hear of what another process writes.
+      // Lock the file exclusively, because watchers would miss writes from another process.
       database.exec('PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL');
       prepareSchema(path, database, mustExist);
       database.exec('PRAGMA journal_mode = WAL');
       checkIntegrity(path, database);
       if ((statSync(path).mode & 0o777) !== FILE_MODE) chmodSync(path, FILE_MODE);
-      // The log is written at each commit and synced by whoever waits for it (sqlite.org/wal.html):
-      // from here on SQLite itself syncs around checkpoints only.
+      // From here on, SQLite syncs only at checkpoints (sqlite.org/wal.html). Each commit still
+      // writes the WAL, and `GroupSync` makes the WAL durable.
       database.exec('PRAGMA synchronous = NORMAL');
       return database;
     } catch (error) {
@@ -92,9 +98,9 @@ export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptio
 }
 
 /**
- * Runs `work` on the database at `path`.
+ * Runs `work` and converts its SQLite and system errors for the database at `path`.
  *
- * @throws {StoreError} for each failure that is no bug
+ * @throws {StoreError} for each failure that is not a bug
  */
 export function withStoreErrors<T>(path: string, work: () => T): T {
   try {
@@ -104,13 +110,13 @@ export function withStoreErrors<T>(path: string, work: () => T): T {
   }
 }
 
-/** Makes the file by hand, since SQLite would make it readable for all. */
+/** Creates the database file with mode 0600. SQLite would create a world-readable file. */
 function makeFile(path: string): void {
   withStoreErrors(path, () => {
     const directory = dirname(resolve(path));
     const firstMade = mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
     closeSync(openSync(path, 'a', FILE_MODE));
-    // SQLite syncs the file's directory, not those that were made above it.
+    // SQLite syncs only the file's own directory, so sync the newly created ancestors here.
     const top = firstMade === undefined ? directory : dirname(firstMade);
     for (let made = directory; made !== top; made = dirname(made)) syncDirectory(dirname(made));
   });
@@ -125,7 +131,10 @@ function syncDirectory(path: string): void {
   }
 }
 
-/** Decides under a lock whether the file is ours, empty or foreign. */
+/**
+ * Creates or migrates the schema under an exclusive lock. Refuses the database of another program
+ * or a newer version.
+ */
 function prepareSchema(path: string, database: DatabaseSync, mustExist: boolean): void {
   database.exec('BEGIN EXCLUSIVE');
   try {
@@ -156,14 +165,17 @@ function prepareSchema(path: string, database: DatabaseSync, mustExist: boolean)
   }
 }
 
-/** Part of the transaction that has read the version: after a crash the old schema is there, whole. */
+/**
+ * Applies the migrations after `version`. Runs in the transaction that read the version, so a crash
+ * leaves the old schema intact.
+ */
 function migrateSchema(database: DatabaseSync, version: number): void {
   if (version === SCHEMA_VERSION) return;
   for (const step of MIGRATIONS.slice(version - 1)) database.exec(step);
   database.exec(`PRAGMA user_version = ${SCHEMA_VERSION}`);
 }
 
-/** Reads every page: a damaged file must be found now and not in the middle of a failover. */
+/** Checks every page, so that corruption is found at startup and not during a failover. */
 function checkIntegrity(path: string, database: DatabaseSync): void {
   const row = database.prepare('PRAGMA quick_check(1)').get();
   const outcome = String(row?.quick_check);
@@ -174,7 +186,10 @@ function readNumber(database: DatabaseSync, query: string): number {
   return Number(database.prepare(query).get()?.value);
 }
 
-/** The {@link StoreError} that `error` is a case of; bugs stay what they are. */
+/**
+ * Converts an SQLite or system error to a {@link StoreError}. Returns other errors, which are bugs,
+ * unchanged.
+ */
 export function toStoreError(path: string, error: unknown): unknown {
   if (!(error instanceof Error) || error instanceof StoreError) return error;
   const reason = error.message;
@@ -182,11 +197,11 @@ export function toStoreError(path: string, error: unknown): unknown {
   if ('syscall' in error) {
     return new StoreError({ code: 'STORE_UNAVAILABLE', path, reason }, options);
   }
-  // Only values of the store are parsed here, all of which were written by JSON.stringify.
+  // JSON.stringify wrote every stored value, so a parse error means corruption.
   if (error instanceof SyntaxError) {
     return new StoreError({ code: 'STORE_CORRUPT', path, reason }, options);
   }
-  // Extended result codes carry the primary one in their low byte.
+  // The low byte of an extended result code is the primary code.
   const code = 'errcode' in error ? Number(error.errcode) & 0xff : 0;
   if (code === SQLITE_BUSY) return new StoreError({ code: 'STORE_BUSY', path }, options);
   if (code === SQLITE_CORRUPT) {
@@ -204,7 +219,10 @@ export function toStoreError(path: string, error: unknown): unknown {
   return new StoreError(detail, options);
 }
 
-/** Returns the fault of a read-only file system, which SQLite reports as an I/O error. */
+/**
+ * Describes why the store's directory is not writable, if so. SQLite reports a read-only filesystem
+ * only as an I/O error.
+ */
 function readOnlyFault(path: string): string | undefined {
   try {
     accessSync(dirname(path), constants.W_OK);

@@ -22,28 +22,32 @@ import {
 } from './transaction.ts';
 import { Watchers } from './watchers.ts';
 
-/** How long an agent waits for its predecessor to let go of the file. Blocks: only at the start. */
+/**
+ * Timeout for the previous agent to release the file. The wait blocks the thread, but only at
+ * startup.
+ */
 const BUSY_TIMEOUT_MS_DEFAULT = 5_000;
 
 const COLUMNS = 'key, value AS text, revision, create_revision AS createRevision';
 
 export interface SqliteStoreOptions {
-  /** Made with its directories if it does not exist and need not; SQLite keeps a `-wal` file beside it. */
+  /**
+   * Path of the database, created with its directories unless `mustExist` is set. SQLite keeps a
+   * `-wal` file beside it.
+   */
   readonly path: string;
   readonly log: Log;
   readonly busyTimeoutMs?: number;
-  /** Refuses a missing or empty file, which otherwise becomes a new store. */
+  /** True to refuse a missing or empty file instead of creating a new store. */
   readonly mustExist?: boolean;
 }
 
 /**
- * The state of a cluster with one manager, in one SQLite file that this process has for itself.
- *
- * Every call does its work before it returns the promise, so calls take effect in the order in
- * which they are made; promises resolve when what they tell of is durable. The disk is waited for
- * without blocking, and transactions that come meanwhile share the next sync. Where the disk fails,
- * calls reject with a {@link StoreError} from then on, and whether the last transactions survive is
- * known only after the store was opened again.
+ * Cluster store in one exclusively locked SQLite file, for clusters with one manager.
+ *  Each call runs synchronously, so calls take effect in call order. Its promise resolves once the
+ *  result is durable. Syncs do not block, and concurrent transactions share the next sync. After a
+ *  failed sync, all calls reject with a {@link StoreError}. Only reopening the store shows whether
+ *  the last transactions survived.
  */
 export class SqliteStore implements Store {
   readonly #path: string;
@@ -89,8 +93,8 @@ export class SqliteStore implements Store {
         end === undefined
           ? this.#statements.listFrom.iterate(prefix)
           : this.#statements.listRange.iterate(prefix, end);
-      // The statements select the fields of StoredEntry, and the table is STRICT. Row by row, so that no
-      // more than one is in memory as text and as a value.
+      // The cast is safe: the statements select the fields of StoredEntry, and the table is STRICT.
+      // Decoding row by row avoids holding all rows both as text and as values.
       const entries = Array.from(rows as Iterable<unknown> as Iterable<StoredEntry>, decodeEntry);
       return { entries, revision: this.#revision() };
     });
@@ -121,7 +125,10 @@ export class SqliteStore implements Store {
     this.#database.close();
   }
 
-  /** Waits until all is durable that was committed before; there is something new if `isWritten`. */
+  /**
+   * Waits until all earlier commits are durable. `isWritten` is true if the caller has just
+   * committed a change.
+   */
   async #durable(isWritten = false): Promise<void> {
     if (!isWritten && this.#sync.isSettled) return;
     try {
@@ -134,7 +141,7 @@ export class SqliteStore implements Store {
   #commit(conditions: readonly StoreCondition[], ops: readonly StoreOp[]): TransactionPlan {
     this.#database.exec('BEGIN IMMEDIATE');
     try {
-      // A key that is written is a condition, too, as a rule: it is read once.
+      // Cache the reads, because most written keys also appear in a condition.
       const known = new Map<string, StoredEntry | undefined>();
       const snapshot = {
         revision: this.#revision(),
@@ -149,7 +156,7 @@ export class SqliteStore implements Store {
       this.#database.exec('COMMIT');
       return plan;
     } catch (error) {
-      // SQLite has rolled back by itself where the disk is full or failing.
+      // SQLite rolls back automatically if the disk is full or failing.
       if (this.#database.isTransaction) this.#database.exec('ROLLBACK');
       throw error;
     }
@@ -187,7 +194,9 @@ interface Statements {
   readonly setRevision: StatementSync;
 }
 
-/** SQLite compares and orders TEXT by its UTF-8 bytes (collation BINARY). */
+/**
+ * Prepares the store's SQL statements. SQLite orders TEXT by its UTF-8 bytes (collation BINARY).
+ */
 function prepareStatements(database: DatabaseSync): Statements {
   return {
     get: database.prepare(`SELECT ${COLUMNS} FROM entries WHERE key = ?`),
@@ -211,32 +220,36 @@ interface Waiter {
 }
 
 /**
- * Makes durable what was written to a file, without blocking (fdatasync(2) on a thread of libuv): one sync
- * serves all that was written before it starts. Once a sync has failed, all later ones do: the kernel may
- * have dropped what it could not write, and says so only once.
+ * Group commit for one file, using fdatasync(2) on a libuv thread. One sync covers all writes made
+ * before it starts. After one sync fails, all later syncs fail. The kernel may have dropped the
+ * dirty pages and reports that only once.
  */
 export class GroupSync {
   readonly #path: string;
   #descriptor: number | undefined;
-  /** BOUNDED by the callers that wait for {@link GroupSync.sync}. */
+  /**
+   * Callers that wait for the next sync. BOUNDED by the pending calls of {@link GroupSync.sync}.
+   */
   #waiting: Waiter[] = [];
   #loop: Promise<void> | undefined;
   #failure: { readonly reason: unknown } | undefined;
 
-  /** @param path - Of a file that exists by the first sync, and is not replaced by another. */
+  /**
+   * @param path - Path of the file, which must exist by the first sync and must never be replaced.
+   */
   constructor(path: string) {
     this.#path = path;
   }
 
-  /** Whether all that anybody wanted to be durable is. */
+  /** True if all requested syncs have succeeded. */
   get isSettled(): boolean {
     return this.#loop === undefined && this.#failure === undefined;
   }
 
   /**
-   * Resolves when all that was written before the call is durable; calls resolve in their order.
+   * Resolves when all writes before the call are durable. Calls resolve in order.
    *
-   * @throws {Error} of the system, if this sync or an earlier one failed
+   * @throws {Error} the system's error, if this sync or an earlier sync failed
    */
   sync(): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure.reason);
@@ -246,14 +259,14 @@ export class GroupSync {
     return promise;
   }
 
-  /** Waits for syncs under way and closes the file. No sync may follow. */
+  /** Waits for pending syncs and closes the file. Do not call `sync` afterwards. */
   async close(): Promise<void> {
     await this.#loop;
     if (this.#descriptor !== undefined) await promisify(close)(this.#descriptor);
     this.#descriptor = undefined;
   }
 
-  /** Never rejects: failures go to those who wait. */
+  /** Syncs until no caller waits. Passes failures to the waiting callers, and never rejects. */
   async #run(): Promise<void> {
     while (this.#waiting.length > 0) {
       const group = this.#waiting;

@@ -12,29 +12,29 @@ import {
   wrappedKeySchema,
 } from './wrapped-key.ts';
 
-/** What a manager has of its state key after a start. */
+/** State key as a manager loads it at startup: usable or locked. */
 export type StateKey =
   | { readonly kind: 'open'; readonly key: Uint8Array }
-  /** Only whoever has the unlock key can open it. */
+  /** The state key is encrypted, and only the unlock key decrypts it. */
   | { readonly kind: 'locked' };
 
-/** Version 1 of the format, which has no room for a version. */
+/** Schema of version 1 of the key file, which has no version field. */
 const fileSchema = z.strictObject({ stateKey: wrappedKeySchema, sha256: z.string() });
 
 const versionSchema = z.object({ version: z.int() });
 
 /**
- * The file with the key that a manager's {@link SealedStore} has. Where managers are not locked, the key is in
- * it as it is, and protects what leaves the machine without this file. Where they are (`docker swarm update
- * --autolock`), an unlock key seals it. Whenever the machine stops, the file has the old or the new form.
- *
- * A lock does not change the state key: a disk may keep blocks of the file as it was before.
+ * File with the state key of a manager's {@link SealedStore}. Without autolock, the key is in
+ * plaintext and protects only store copies that leave the host without this file. With autolock
+ * (`docker swarm update --autolock`), the unlock key encrypts the state key. Updates are atomic,
+ * even across a crash.
+ *  Locking does not rotate the state key, so old disk blocks may still contain the plaintext key.
  */
 export class StateKeyFile {
   readonly #path: string;
-  /** Once it is known, so that locks can be changed without the unlock key of before. */
+  /** Decrypted state key, cached so that the lock can change without the previous unlock key. */
   #key: Uint8Array | undefined;
-  /** Settles when the last write has. */
+  /** Promise that settles when the last queued write has finished. */
   #writing: Promise<void> = Promise.resolve();
 
   constructor(path: string) {
@@ -42,12 +42,12 @@ export class StateKeyFile {
   }
 
   /**
-   * Writes the file of a manager that has none. Again with the same `key` it does nothing.
+   * Creates the key file. Does nothing if the file already holds the same `key`.
    *
-   * @param options - `key` is that of a cluster which exists, else a new one is made; `unlockKey` locks it
-   *   from the first moment.
-   * @throws {StoreError} STATE_KEY_UNUSABLE if there is another key: without it a state is lost;
-   *   UNLOCK_KEY_MALFORMED
+   * @param options - `key` is the state key of an existing cluster; the default is a random key.
+   *   `unlockKey` encrypts the key from the start.
+   * @throws {StoreError} STATE_KEY_UNUSABLE if the file holds another key, whose loss would make a
+   *   store unreadable; UNLOCK_KEY_MALFORMED
    */
   async create(options: { key?: Uint8Array; unlockKey?: string } = {}): Promise<Uint8Array> {
     const { key = new Uint8Array(randomBytes(XAES_KEY_BYTES)), unlockKey } = options;
@@ -62,14 +62,14 @@ export class StateKeyFile {
   }
 
   /**
-   * Reads the file.
+   * Reads the key file.
    *
-   * @returns undefined if there is none
-   * @throws {StoreError} STATE_KEY_UNUSABLE if it is damaged or something else, STORE_VERSION
+   * @returns undefined if the file does not exist
+   * @throws {StoreError} STATE_KEY_UNUSABLE if the file is damaged or not a key file, STORE_VERSION
    */
   async read(): Promise<StateKey | undefined> {
     await this.#writing;
-    // What a crash left may have the key in clear, of a lock that was being removed.
+    // A crash while removing the lock may have left the plaintext key in a temporary file.
     await removeUnfinished(this.#path);
     const wrapped = await this.#readFile();
     if (wrapped === undefined) return undefined;
@@ -79,7 +79,8 @@ export class StateKeyFile {
   }
 
   /**
-   * Opens the key for this process. The file stays locked. A key that is not locked needs no unlock key.
+   * Decrypts the state key in memory and leaves the file locked. Ignores `unlockKey` if the file is
+   * not locked.
    *
    * @throws {StoreError} UNLOCK_KEY_MALFORMED, UNLOCK_KEY_WRONG, STATE_KEY_UNUSABLE
    */
@@ -91,30 +92,35 @@ export class StateKeyFile {
   }
 
   /**
-   * Locks the key, or gives it another lock. Resolves when it is on the disk.
+   * Encrypts the state key with `unlockKey`, replacing any earlier lock. Resolves when the file is
+   * durable.
    *
-   * @throws {StoreError} STORE_LOCKED if the key was not opened before; UNLOCK_KEY_MALFORMED
+   * @throws {StoreError} STORE_LOCKED if the state key has not been loaded; UNLOCK_KEY_MALFORMED
    */
   async lock(unlockKey: string): Promise<void> {
     await this.#write(this.#opened(), unlockKey);
   }
 
-  /** Writes the key as it is. @throws {StoreError} STORE_LOCKED if it was not opened before */
+  /**
+   * Writes the state key in plaintext.
+   *
+   * @throws {StoreError} STORE_LOCKED if the state key has not been loaded
+   */
   async removeLock(): Promise<void> {
     await this.#write(this.#opened());
   }
 
-  /** Returns the error for a state whose key is not there. */
+  /** Returns the error for a store whose key file is missing. */
   missing(): StoreError {
     return this.#unusable('the file is missing');
   }
 
-  /** The file was moved away. */
+  /** Drops the cached key, after the caller has moved the file away. */
   forget(): void {
     this.#key = undefined;
   }
 
-  /** Removes the file: nobody can read the manager's state any more. */
+  /** Deletes the key file, which makes the manager's store unreadable. */
   async remove(): Promise<void> {
     await this.#writing;
     await removeUnfinished(this.#path);
@@ -127,9 +133,9 @@ export class StateKeyFile {
     return this.#key;
   }
 
-  /** Writes come one after the other, so that the last call is what stays. */
+  /** Writes the key file. Writes run in call order, so the last call wins. */
   async #write(key: Uint8Array, unlockKey?: string): Promise<void> {
-    if (unlockKey !== undefined) parseUnlockKey(unlockKey); // a passphrase would do for wrapKey
+    if (unlockKey !== undefined) parseUnlockKey(unlockKey); // wrapKey would also accept a passphrase.
     const before = this.#writing;
     const write = async (): Promise<void> => {
       await before;
@@ -138,7 +144,7 @@ export class StateKeyFile {
       await replaceFile(this.#path, `${text}\n`);
     };
     const written = write();
-    this.#writing = written.catch(() => {}); // whoever called is told
+    this.#writing = written.catch(() => {}); // The caller gets the error from `written`.
     await written;
   }
 
@@ -172,7 +178,10 @@ async function isWrapped(wrapped: WrappedKey, key: Uint8Array, secret?: string):
   return found !== undefined && timingSafeEqual(found, key);
 }
 
-/** A key with one wrong bit is a key, too. */
+/**
+ * Returns the checksum of a wrapped key. Without a checksum, a corrupted plaintext key would look
+ * valid.
+ */
 function digestOf(stateKey: WrappedKey): string {
   return createHash('sha256').update(JSON.stringify(stateKey)).digest('hex');
 }

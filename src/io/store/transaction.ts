@@ -8,42 +8,54 @@ import type {
 } from '../../core/store.ts';
 import { checkKey } from './keys.ts';
 
-/** An entry as it is kept: text, so that nobody's later change to a value reaches the store. */
+/**
+ * Entry in its stored form. The value is text, so callers that later mutate their objects cannot
+ * affect the store.
+ */
 export interface StoredEntry {
   readonly key: string;
-  /** JSON. */
+  /** Value as JSON text. */
   readonly text: string;
   readonly revision: number;
   readonly createRevision: number;
 }
 
-/** What a transaction is decided on. It must not change before the plan is carried out. */
+/**
+ * Store contents against which a transaction is planned. They must not change until the plan is
+ * applied.
+ */
 export interface Snapshot {
   /** The revision of the last transaction; 0 before the first one. */
   readonly revision: number;
   readonly read: (key: string) => StoredEntry | undefined;
 }
 
-/** What to do to one key: keep `stored`, or delete the key when there is none. */
+/** Write to one key: stores `stored`, or deletes the key if `stored` is undefined. */
 export interface PlannedWrite {
   readonly key: string;
   readonly stored: StoredEntry | undefined;
 }
 
-/** A transaction that was decided on. `writes` and `events` are empty if it changes nothing. */
+/**
+ * Planned result and effects of a transaction. `writes` and `events` are empty if the transaction
+ * changes nothing.
+ */
 export interface TransactionPlan {
   readonly result: StoreResult;
   readonly writes: readonly PlannedWrite[];
   readonly events: readonly StoreEvent[];
 }
 
-/** The entry that callers see, with a value of its own. */
+/** Decodes a stored entry. Each call returns a separate copy of the value. */
 export function decodeEntry(stored: StoredEntry): StoreEntry {
   const { key, text, revision, createRevision } = stored;
   return { key, value: JSON.parse(text) as Json, revision, createRevision };
 }
 
-/** The same of an entry that nobody may ask for: its text is read when its value is. */
+/**
+ * Decodes a stored entry lazily. The JSON is parsed on first access to `value`, which most callers
+ * never read.
+ */
 export function decodeLater(stored: StoredEntry): StoreEntry {
   const { key, revision, createRevision } = stored;
   let decoded: StoreEntry | undefined;
@@ -59,11 +71,11 @@ export function decodeLater(stored: StoredEntry): StoreEntry {
 }
 
 /**
- * Decides what a transaction does: the rules of `Store.transact`, for stores that hold text. As in
- * etcd, a transaction that changes nothing (deletes of absent keys) does not raise the revision.
+ * Plans a transaction by the rules of `Store.transact`, for stores that hold text. As in etcd, a
+ * transaction that only deletes absent keys does not increment the revision.
  *
- * @throws {RangeError} if a key is not usable or is written twice
- * @throws {TypeError} if a value cannot be JSON
+ * @throws {RangeError} if a key is invalid or is written twice
+ * @throws {TypeError} if a value cannot be serialized as JSON
  */
 export function planTransaction(
   snapshot: Snapshot,
@@ -99,9 +111,9 @@ export function planTransaction(
 }
 
 /**
- * Refuses what no store can do.
+ * Validates the keys of a transaction.
  *
- * @throws {RangeError} if a key is not usable or is written twice
+ * @throws {RangeError} if a key is invalid or is written twice
  */
 export function checkTransaction(
   conditions: readonly StoreCondition[],
@@ -121,9 +133,9 @@ export function checkTransaction(
 }
 
 /**
- * The text of a value.
+ * Serializes a value as JSON.
  *
- * @throws {TypeError} if it cannot be JSON, naming `key`
+ * @throws {TypeError} naming `key`, if the value cannot be serialized
  */
 export function encodeValue(key: string, value: Json): string {
   const text: string | undefined = JSON.stringify(value);

@@ -3,7 +3,7 @@ import type { StoreEvent } from '../../core/store.ts';
 
 interface Watcher {
   readonly prefix: string;
-  /** Only later transactions are its business. */
+  /** Revision at which the watch started. The watcher receives only later transactions. */
   readonly afterRevision: number;
   readonly onEvents: (events: readonly StoreEvent[]) => void;
   readonly onGap?: (() => void) | undefined;
@@ -14,12 +14,15 @@ interface Transaction {
   readonly events: readonly StoreEvent[];
 }
 
-/** The watchers of one store, called one transaction after the other. */
+/** Watchers of one store. They receive transactions one at a time, in order. */
 export class Watchers {
   readonly #log: Log;
-  /** BOUNDED by the callers, each of which ends its own watch. */
+  /** Active watchers. BOUNDED by the callers, which each cancel their own watches. */
   readonly #watchers = new Set<Watcher>();
-  /** Not yet delivered. BOUNDED by what watchers write while they are called: else it is empty. */
+  /**
+   * Transactions not yet delivered. BOUNDED by the writes that watchers issue from their callbacks;
+   * otherwise empty.
+   */
   readonly #queue: Transaction[] = [];
   #isDelivering = false;
 
@@ -30,8 +33,8 @@ export class Watchers {
   /**
    * Starts a watch.
    *
-   * @param watcher - `afterRevision` is the store's revision at this moment.
-   * @returns a function that ends the watch
+   * @param watcher - Watcher whose `afterRevision` is the store's current revision.
+   * @returns a function that cancels the watch
    */
   add(watcher: Watcher): () => void {
     this.#watchers.add(watcher);
@@ -39,8 +42,9 @@ export class Watchers {
   }
 
   /**
-   * Tells every watcher of a transaction that is durable. A watcher may write to the store: what it
-   * writes is told to all after this. A watcher that throws is logged, and does no harm to others.
+   * Delivers a durable transaction to all watchers. Writes that a watcher issues are delivered
+   * after this transaction. An exception from a watcher is logged and does not affect other
+   * watchers.
    */
   publish(revision: number, events: readonly StoreEvent[]): void {
     if (events.length === 0) return;
@@ -53,12 +57,15 @@ export class Watchers {
     this.#isDelivering = false;
   }
 
-  /** Ends all watches. */
+  /** Cancels all watches. */
   clear(): void {
     this.#watchers.clear();
   }
 
-  /** Ends all watches, and tells each watcher that it has missed changes. Those may start new ones. */
+  /**
+   * Cancels all watches and calls each watcher's `onGap` to report missed changes. The callbacks
+   * may start new watches.
+   */
   gap(): void {
     const watchers = [...this.#watchers];
     this.#watchers.clear();
@@ -67,7 +74,8 @@ export class Watchers {
   }
 
   #deliver(transaction: Transaction): void {
-    // A copy: one that starts now has nothing to do with this transaction.
+    // Iterate over a copy, because watchers added during delivery must not receive this
+    // transaction.
     for (const watcher of [...this.#watchers]) {
       if (!this.#watchers.has(watcher) || transaction.revision <= watcher.afterRevision) continue;
       const events = transaction.events.filter((event) => keyOf(event).startsWith(watcher.prefix));

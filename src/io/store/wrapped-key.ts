@@ -12,25 +12,34 @@ const deriveKey: (
   options: ScryptOptions,
 ) => Promise<Buffer> = promisify(scrypt);
 
-/** 32 MiB and some 0.3 s for each guess (RFC 7914; OWASP Password Storage Cheat Sheet). */
+/**
+ * Cost parameters of scrypt: 32 MiB and about 0.3 s per guess (RFC 7914; OWASP Password Storage
+ * Cheat Sheet).
+ */
 const SCRYPT = { N: 2 ** 15, r: 8, p: 3, maxmem: 64 * 1024 * 1024 };
 const SALT_BYTES = 16;
 
-/** What is authenticated with a wrapped key: nothing else that a key seals can be taken for one. */
+/**
+ * Associated data of a wrapped key. It prevents other ciphertexts under the same key from passing
+ * as a state key.
+ */
 const PURPOSE = Buffer.from('weft state key');
 
-/** Base64 of so many bytes, which is padded to whole groups. */
+/** Returns the schema of padded base64 text that encodes `bytes` bytes. */
 const base64Schema = (bytes: number) => z.base64().length(4 * Math.ceil(bytes / 3));
 const plainSchema = base64Schema(XAES_KEY_BYTES);
 const sealedSchema = base64Schema(XAES_KEY_BYTES + XAES_OVERHEAD_BYTES);
 
-/** A state key as it is written down: as it is, or sealed by an unlock key or a passphrase. In base64. */
+/**
+ * Stored form of a state key, in base64: plaintext, or encrypted with an unlock key or a
+ * passphrase.
+ */
 export type WrappedKey =
   | { readonly lock: 'none'; readonly key: string }
   | { readonly lock: 'unlock-key'; readonly key: string }
   | { readonly lock: 'passphrase'; readonly key: string; readonly salt: string };
 
-/** Reads a {@link WrappedKey}. */
+/** Schema of a {@link WrappedKey}. */
 export const wrappedKeySchema: z.ZodType<WrappedKey> = z.discriminatedUnion('lock', [
   z.strictObject({ lock: z.literal('none'), key: plainSchema }),
   z.strictObject({ lock: z.literal('unlock-key'), key: sealedSchema }),
@@ -42,12 +51,12 @@ export const wrappedKeySchema: z.ZodType<WrappedKey> = z.discriminatedUnion('loc
 ]);
 
 /**
- * Makes a state key what is written down.
+ * Converts a state key to its stored form.
  *
- * @param stateKey - 32 bytes.
- * @param secret - What opens it again: an unlock key (`SWMKEY-1-...`) or any other text as a passphrase.
- *   Without one it can be read by all who see it.
- * @throws {StoreError} UNLOCK_KEY_MALFORMED if `secret` is empty or half an unlock key
+ * @param stateKey - 32-byte key.
+ * @param secret - Unlock key (`SWMKEY-1-...`), or any other text as a passphrase. Without a secret,
+ *   the key stays in plaintext.
+ * @throws {StoreError} UNLOCK_KEY_MALFORMED if `secret` is empty or a malformed unlock key
  */
 export async function wrapKey(stateKey: Uint8Array, secret?: string): Promise<WrappedKey> {
   invariant(stateKey.length === XAES_KEY_BYTES, 'a state key has 32 bytes');
@@ -61,12 +70,12 @@ export async function wrapKey(stateKey: Uint8Array, secret?: string): Promise<Wr
 }
 
 /**
- * Reads a state key that was written down.
+ * Recovers a state key from its stored form.
  *
- * @param secret - As it was for {@link wrapKey}. Not looked at if the key is as it is.
- * @returns 32 bytes
- * @throws {StoreError} STORE_LOCKED if there is no secret and one is needed; UNLOCK_KEY_MALFORMED or
- *   UNLOCK_KEY_WRONG if it is not the one
+ * @param secret - Secret that was passed to {@link wrapKey}. Ignored for a plaintext key.
+ * @returns the 32-byte key
+ * @throws {StoreError} STORE_LOCKED if a required secret is missing; UNLOCK_KEY_MALFORMED or
+ *   UNLOCK_KEY_WRONG for an incorrect secret
  */
 export async function unwrapKey(wrapped: WrappedKey, secret?: string): Promise<Uint8Array> {
   if (wrapped.lock === 'none') return fromText(wrapped.key);
@@ -97,24 +106,24 @@ function fromText(text: string): Uint8Array {
   return new Uint8Array(Buffer.from(text, 'base64'));
 }
 
-/** In front of the base64 of an unlock key (swarmkit `manager/encryption/encryption.go`). */
+/** Prefix before the base64 text of an unlock key (swarmkit `manager/encryption/encryption.go`). */
 const PREFIX = 'SWMKEY-1-';
 
-/** A new unlock key as people see it: `SWMKEY-1-` and 32 random bytes. */
+/** Generates an unlock key: `SWMKEY-1-` followed by 32 random bytes in base64. */
 export function createUnlockKey(): string {
   return PREFIX + randomBytes(XAES_KEY_BYTES).toString('base64').replace(/=+$/, '');
 }
 
-/** Whether `text` is meant as an unlock key. */
+/** Checks whether `text` has the prefix of an unlock key. */
 export function isUnlockKey(text: string): boolean {
   return text.startsWith(PREFIX);
 }
 
 /**
- * Reads an unlock key in the one form that {@link createUnlockKey} writes.
+ * Parses an unlock key. Accepts only the exact format that {@link createUnlockKey} produces.
  *
- * @returns 32 bytes
- * @throws {StoreError} UNLOCK_KEY_MALFORMED if `text` is none
+ * @returns the 32 key bytes
+ * @throws {StoreError} UNLOCK_KEY_MALFORMED if `text` is not a valid unlock key
  */
 export function parseUnlockKey(text: string): Uint8Array {
   const digits = text.slice(PREFIX.length);
