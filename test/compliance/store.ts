@@ -12,13 +12,13 @@ import type {
 } from '../../src/core/store.ts';
 import { StoreError } from '../../src/core/store-error.ts';
 
-/** Makes an empty store, which logs to `log`. The suite closes it. */
+/** Creates an empty store that logs to `log`. The suite closes the store. */
 export type OpenStore = (t: Test, log: Log) => Store | Promise<Store>;
 
 const put = (key: string, value: Json): StoreOp => ({ kind: 'put', key, value });
 const remove = (key: string): StoreOp => ({ kind: 'delete', key });
 
-/** One event in a line, for transcripts. */
+/** Formats an event as one transcript line. */
 function line(event: StoreEvent): string {
   const before = event.previous === undefined ? '' : ` was ${JSON.stringify(event.previous.value)}`;
   return event.kind === 'put'
@@ -26,12 +26,14 @@ function line(event: StoreEvent): string {
     : `${event.revision} delete ${event.key}${before}`;
 }
 
-/** Keys of the store in the order that it lists them. */
+/** Returns the keys with `prefix` in the store's listing order. */
 async function keysOf(store: Store, prefix: string): Promise<string[]> {
   return (await store.list(prefix)).entries.map(({ key }) => key);
 }
 
-/** The contract the slow way: a map, its order by the bytes of the keys. */
+/**
+ * Naive reference implementation of the store contract: a map, sorted by key bytes on each listing.
+ */
 class Oracle {
   revision = 0;
   readonly entries = new Map<string, StoreEntry>();
@@ -60,9 +62,9 @@ class Oracle {
 }
 
 /**
- * What every store must do. Registers tap tests.
+ * Registers the tap tests that every store implementation must pass.
  *
- * @param name - Of the implementation, for the names of the tests.
+ * @param name - Name of the implementation, used as a prefix of the test names.
  */
 export function testStoreCompliance(name: string, open: OpenStore): void {
   const storeTest = (title: string, run: (t: Test, store: Store) => Promise<void>): void => {
@@ -73,7 +75,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     });
   };
 
-  storeTest('an empty store has nothing, at revision 0', async (t, store) => {
+  storeTest('an empty store has no entries and revision 0', async (t, store) => {
     t.equal(await store.get('a'), undefined);
     t.same(await store.list(''), { entries: [], revision: 0 });
   });
@@ -93,7 +95,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     t.equal((await store.list('')).revision, 5);
   });
 
-  storeTest('conditions: all must hold, the first that does not is named', async (t, store) => {
+  storeTest('requires all conditions and names the first that fails', async (t, store) => {
     await store.transact([], [put('a', 1)]);
     await store.transact([], [put('b', 1)]);
     for (const [conditions, conflict] of [
@@ -128,7 +130,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     t.same(await store.transact(holding, [put('c', 1)]), { ok: true, revision: 3 });
   });
 
-  storeTest('of transactions on one revision, one wins', async (t, store) => {
+  storeTest('applies only the first of conflicting transactions', async (t, store) => {
     const attempts = Array.from({ length: 8 }, (_, i) =>
       store.transact([{ key: 'lock', revision: 0 }], [put('lock', i)]),
     );
@@ -141,7 +143,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     t.equal((await store.get('lock'))?.value, 0);
   });
 
-  storeTest('what cannot be a transaction is refused whole', async (t, store) => {
+  storeTest('rejects an invalid transaction without writing anything', async (t, store) => {
     const cyclic: { self?: Json } = {};
     cyclic.self = cyclic;
     for (const [title, ops, error] of [
@@ -158,7 +160,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     t.same(await store.transact([], [put('a', 1)]), { ok: true, revision: 1 });
   });
 
-  storeTest('values come back equal, and are nobody else’s', async (t, store) => {
+  storeTest('returns equal values that share no objects with callers', async (t, store) => {
     const value = {
       text: 'ü\u0000\u{1f433}"\\',
       numbers: [0, -1.5, 1e300, 2 ** 53 - 1],
@@ -170,16 +172,16 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     changing.list.push(2);
     t.same((await store.get('v'))?.value, value);
     const read = (await store.get('c'))?.value as { list: number[] };
-    t.same(read, { list: [1] }, 'a later change of what was put is not stored');
+    t.same(read, { list: [1] }, 'mutating a written value does not affect the store');
     read.list.push(3);
-    t.same((await store.get('c'))?.value, { list: [1] }, 'nor one of what was read');
+    t.same((await store.get('c'))?.value, { list: [1] }, 'mutating a read value does not either');
   });
 
-  storeTest('prefixes mean bytes: no wildcards, no collation', async (t, store) => {
+  storeTest('matches prefixes by bytes, without wildcards or collation', async (t, store) => {
     const keys = [
       ...'a a% a%b a_ a_b a/ a/1 a/10 a/2 aa ab A A/1 b a\\ a\' a" a* a? a[ ä a\u0308'.split(' '),
       ...['a\u0000', 'a\u0000b', 'a b'],
-      // The ends of the code point ranges, where UTF-16 and UTF-8 disagree on the order.
+      // These code points are at the range boundaries where UTF-16 and UTF-8 order differ.
       ...['\ud7ff', '\ue000', '\uffff', '\u{10000}', '\u{10ffff}', '\u{10ffff}x'],
     ];
     const puts = keys.map((key) => put(key, key));
@@ -195,7 +197,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     }
   });
 
-  storeTest('any sequence of transactions does what the contract says', async (t, store) => {
+  storeTest('random transactions match the reference implementation', async (t, store) => {
     const key = fc.constantFrom('a', 'a/1', 'a/2', 'b', 'a%', '\uffff', '\u{10000}');
     const op = fc.oneof(
       fc.record({ kind: fc.constant('put' as const), key, value: fc.nat(9) }),
@@ -203,12 +205,12 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     );
     const transaction = fc.record({
       ops: fc.uniqueArray(op, { maxLength: 4, selector: (each) => each.key }),
-      /** Keys whose revision is checked, and how far off the expected one is. */
+      /** Each check is a key and the amount by which its expected revision is wrong. */
       checks: fc.array(fc.tuple(key, fc.constantFrom(0, 0, 0, 0, 1)), { maxLength: 2 }),
     });
     const oracle = new Oracle();
     const followed = new Map<string, StoreEntry>();
-    /** Events whose `previous` is not what was told before. */
+    /** Events whose `previous` differs from the last reported entry. */
     const unfollowed: string[] = [];
     let calls = 0;
     store.watch('a', (events) => {
@@ -221,7 +223,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
       }
     });
     let expectedCalls = 0;
-    // One store for all runs: each begins where the last one ended.
+    // All runs share one store, so each run starts from the previous run's state.
     await fc.assert(
       fc.asyncProperty(fc.array(transaction, { maxLength: 8 }), async (transactions) => {
         for (const { ops, checks } of transactions) {
@@ -255,7 +257,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     t.equal(calls, expectedCalls, 'one call per transaction that changes the prefix');
   });
 
-  storeTest('a watch tells of each later transaction, once and in order', async (t, store) => {
+  storeTest('a watch reports each later transaction once, in order', async (t, store) => {
     const transcript: string[] = [];
     await store.transact([], [put('n/1', 'before')]);
     const end = store.watch('n/', (events) => {
@@ -270,10 +272,10 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     end();
     end();
     await store.transact([], [put('n/1', 'unheard')]);
-    t.equal(transcript.length, 2, 'an ended watch is silent');
+    t.equal(transcript.length, 2, 'a canceled watch receives no events');
   });
 
-  storeTest('watchers have heard of a transaction when it resolves', async (t, store) => {
+  storeTest('notifies watchers before a transaction resolves', async (t, store) => {
     let heard = 0;
     store.watch('', (events) => {
       const [event] = events;
@@ -285,7 +287,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     }
   });
 
-  storeTest('a watcher may write, watch and end watches: all see one order', async (t, store) => {
+  storeTest('keeps event order when watchers write, watch and cancel', async (t, store) => {
     const transcript: string[] = [];
     const pending: Promise<unknown>[] = [];
     let endSecond = (): void => {};
@@ -316,7 +318,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     ]);
   });
 
-  test(`${name}: a watcher that throws is logged and harms nobody`, async (t) => {
+  test(`${name}: logs a watcher's exception and still notifies other watchers`, async (t) => {
     const logged: unknown[] = [];
     const log: Log = { ...SILENT_LOG, error: (fields) => logged.push(fields) };
     const store = await open(t, log);
@@ -336,7 +338,7 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     ]);
   });
 
-  storeTest('a closed store refuses everything, and its watchers are silent', async (t, store) => {
+  storeTest('a closed store rejects all calls and notifies no watcher', async (t, store) => {
     await store.transact([], [put('a', 1)]);
     let calls = 0;
     store.watch('', () => {

@@ -7,7 +7,7 @@ import { readAt, writev } from '../../src/io/linux/ffi.ts';
 
 const SMALL_INTEGER_END = 2 ** 31;
 
-test('the kernel, JavaScript and WebAssembly see the same bytes, below 2 GiB to the kernel', (t) => {
+test('the kernel, JavaScript and WebAssembly share an arena, which is mapped below 2 GiB', (t) => {
   const directory = mkdtempSync(`${tmpdir()}/weft-arena-`);
   t.teardown(() => rmSync(directory, { recursive: true }));
   const arenas = [new Arena(100_000), new Arena(1), new Arena(300_000)];
@@ -23,7 +23,7 @@ test('the kernel, JavaScript and WebAssembly see the same bytes, below 2 GiB to 
     t.equal(
       readFileSync(file, 'latin1'),
       `arena ${index}`,
-      'the kernel reads what is written here',
+      'the kernel reads the bytes that JavaScript wrote',
     );
     closeSync(out);
 
@@ -31,7 +31,7 @@ test('the kernel, JavaScript and WebAssembly see the same bytes, below 2 GiB to 
     const back = openSync(file, 'r');
     t.equal(readAt(back, arena.base + to, text.length), text.length);
     closeSync(back);
-    t.same(arena.bytes.subarray(to, to + text.length), text, 'and the other way round');
+    t.same(arena.bytes.subarray(to, to + text.length), text, 'JavaScript reads the kernel’s bytes');
     const { sum16 } = loadChecksumKernel(arena.memory);
     t.equal(sum16(to, text.length), sum16(from, text.length), 'WebAssembly sees it');
     t.not(sum16(to, text.length), 0);
@@ -46,7 +46,7 @@ test('the kernel, JavaScript and WebAssembly see the same bytes, below 2 GiB to 
   t.end();
 });
 
-test('an arena that is full says so', (t) => {
+test('a full arena throws on allocation', (t) => {
   const arena = new Arena(1);
   t.equal(arena.bytes.length, 65_536, 'whole pages');
   t.equal(arena.allocate(10) % 64, 0);

@@ -1,4 +1,4 @@
-// Entries of UDP flows in the kernel's connection tracking that published ports make stale.
+// Tests for conntrack entries of UDP flows that become stale when published ports change.
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -16,7 +16,7 @@ import { enterNetns } from '../support/own-netns.ts';
 const HOST = '192.0.2.2';
 const CLIENT = '192.0.2.1';
 
-/** A flow from {@link CLIENT}, whose packets are sent on to `target`. */
+/** Builds a flow from {@link CLIENT} to `to` that is translated to `target`. */
 function flow(to: string, port: number, target = to, targetPort = port): TrackedFlow {
   const client = { address: parseIp(CLIENT), port: 40_000 };
   return {
@@ -35,7 +35,7 @@ function flow(to: string, port: number, target = to, targetPort = port): Tracked
   };
 }
 
-test('staleFlowTest() finds flows that a new client would not get', (t) => {
+test('staleFlowTest() selects flows whose destination differs from that of a new flow', (t) => {
   const published = {
     ports: [
       { protocol: 'udp', publishedPort: 514, vip: '10.0.0.5', vip6: 'fd00::5', targetPort: 5140 },
@@ -67,7 +67,9 @@ test('staleFlowTest() finds flows that a new client would not get', (t) => {
 });
 
 const skip = process.getuid?.() !== 0 && 'needs root';
-test('forgetUdpFlows() removes entries of some ports, in both families', { skip }, async (t) => {
+test('forgetUdpFlows() deletes the IPv4 and IPv6 entries of the given ports', {
+  skip,
+}, async (t) => {
   const netns = `weft-t${process.pid}ct`;
   await createNetns(netns);
   t.teardown(() => deleteNetns(netns));
@@ -83,7 +85,7 @@ test('forgetUdpFlows() removes entries of some ports, in both families', { skip 
   ] as const) {
     const socket = createSocket(type);
     t.teardown(() => socket.close());
-    socket.on('error', () => {}); // nobody listens there
+    socket.on('error', () => {}); // The ports have no listener.
     socket.bind(0, address);
     await once(socket, 'listening');
     for (const port of [514, 515]) {

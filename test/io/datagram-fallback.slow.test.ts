@@ -11,26 +11,27 @@ import {
 } from '../../src/io/linux/datagram-queue.ts';
 import { EINTR, EINVAL, EIO, EMSGSIZE } from '../../src/io/linux/ffi.ts';
 
-// struct msghdr, mmsghdr, iovec and cmsghdr (64-bit), read without the code under test
+// Layout of the 64-bit msghdr, mmsghdr, iovec and cmsghdr, defined independently of the code under
+// test.
 const MMSGHDR_BYTES = 64;
 const CMSGHDR_BYTES = 16;
 const UDP_SEGMENT = 103;
 const ADDRESSES = { 4: ['192.0.2.1', '192.0.2.2'], 6: ['2001:db8::1', '2001:db8::2'] } as const;
 
 interface Arrived {
-  /** The port of its destination. */
+  /** Destination port. */
   readonly port: number;
   readonly bytes: Uint8Array;
 }
 
-/** A kernel that refuses some sends, and cuts the others as `UDP_SEGMENT` says. */
+/** Fake kernel that refuses some sends and segments the others according to `UDP_SEGMENT`. */
 class FakeKernel implements SendCalls {
   readonly arrived: Arrived[] = [];
   /** Number of datagrams in each accepted or refused message. */
   readonly runs: number[] = [];
-  /** Gives the error for a message; 0 accepts it. */
+  /** Returns the errno for a message, or 0 to accept the message. */
   refusal: (datagrams: number, largest: number) => number = () => 0;
-  /** Gives true where a signal interrupts `sendmmsg`. */
+  /** Returns true to simulate a signal that interrupts `sendmmsg`. */
   isInterrupted: () => boolean = () => false;
   readonly #arena: Arena;
   #error = 0;
@@ -115,13 +116,13 @@ for (const family of [4, 6] as const) {
     ['EIO, as where IPsec protects the route', EIO],
     ['EINVAL, though no datagram is too large', EINVAL],
   ] as const) {
-    test(`a run that IPv${family} refuses with ${name} leaves singly`, (t) => {
+    test(`resends an IPv${family} run individually after ${name}`, (t) => {
       const { arena, kernel, queue, failures, sent, at, first, second } = makeQueue(family);
       kernel.refusal = (datagrams) => (datagrams > 1 ? error : 0);
       const add = (to: Destination): void => {
         queue.add(to, at, 100);
         queue.addTwo(to, at + 500, 30, at + 600, 70);
-        queue.add(to, at + 670, 100); // right behind the last piece
+        queue.add(to, at + 670, 100); // Adjacent to the previous buffer.
         queue.add(to, at + 900, 9);
       };
       const expected = [
@@ -144,7 +145,8 @@ for (const family of [4, 6] as const) {
       add(second);
       queue.flush();
       t.same(bytes(), [...hex, ...hex]);
-      // The first call ends in front of the refused run, and the second one is refused.
+      // The first sendmmsg call stops before the refused run, and the second call fails on that
+      // run.
       t.same(kernel.runs, [1, 1, 1, 1, 4, 4, 1, 1, 1, 1], 'only the other destination was tried');
       t.match(queue, { datagrams: 12, bytes: 3 * 309 });
       t.same(failures, []);
@@ -156,7 +158,7 @@ for (const family of [4, 6] as const) {
     });
   }
 
-  test(`a run of IPv${family} that is too large for its path stays a matter of the MTU`, (t) => {
+  test(`reports EMSGSIZE for an IPv${family} run above the path MTU, and keeps segmentation`, (t) => {
     for (const error of [EINVAL, EMSGSIZE]) {
       const { kernel, queue, failures, sent, at, first } = makeQueue(family);
       kernel.refusal = (datagrams, largest) => {
@@ -176,7 +178,7 @@ for (const family of [4, 6] as const) {
   });
 }
 
-test('a path that has just become wide enough is no reason to send singly for good', (t) => {
+test('keeps segmentation enabled after a transient EMSGSIZE', (t) => {
   const { kernel, queue, failures, at, first } = makeQueue(4);
   kernel.refusal = (datagrams) => (datagrams > 1 && kernel.runs.length === 1 ? EMSGSIZE : 0);
   for (let run = 0; run < 2; run += 1) {
@@ -189,7 +191,7 @@ test('a path that has just become wide enough is no reason to send singly for go
   t.end();
 });
 
-test('without segmentation each datagram is a message of its own', (t) => {
+test('sends each datagram as its own message when segmentation is off', (t) => {
   const { kernel, queue, at, first } = makeQueue(4, { segmentation: false });
   for (let index = 0; index < 100; index += 1) queue.add(first, at + index, 50);
   queue.flush();
@@ -198,7 +200,7 @@ test('without segmentation each datagram is a message of its own', (t) => {
   t.end();
 });
 
-test('every datagram arrives once and in order, whatever is refused', (t) => {
+test('delivers every datagram that fits once and in order, despite refused sends', (t) => {
   const datagram = fc.record({
     isFirst: fc.boolean(),
     // Few sizes, so that there are long runs.

@@ -17,7 +17,7 @@ function destination(address: Ip, port: number): Destination {
   return { words: AddressWords.of(address), port };
 }
 
-/** A queue whose socket is on the loopback, and receivers there. */
+/** Creates a send queue and two receivers on the loopback interface. */
 function makeQueue(t: Test, address: Ip = LOOPBACK, setOption = setsockopt) {
   const arena = new Arena(3 * 1024 * 1024);
   const failures: number[] = [];
@@ -42,7 +42,7 @@ function makeQueue(t: Test, address: Ip = LOOPBACK, setOption = setsockopt) {
   });
   for (const [index, { fd: socket }] of receivers.entries()) epoll.add(socket, index);
 
-  /** What `datagrams` datagrams to receiver `index` hold, as [first byte, length]. */
+  /** Receives `datagrams` datagrams on receiver `index`, each as [first byte, length]. */
   function receive(index: number, datagrams: number): [number, number][] {
     const receiver = receivers[index];
     if (receiver === undefined) throw new Error(`There is no receiver ${index}`);
@@ -65,10 +65,10 @@ function makeQueue(t: Test, address: Ip = LOOPBACK, setOption = setsockopt) {
   return { arena, queue, at, first, second, receiver, receive, failures };
 }
 
-test('datagrams of one size to one destination leave in one send', (t) => {
+test('sends equal-sized datagrams to one destination in one call', (t) => {
   const { queue, at, first, receive, failures } = makeQueue(t);
   for (let index = 0; index < 10; index += 1) queue.add(first, at + index * 100, 100);
-  queue.add(first, at + 1000, 40); // shorter: the last of its run
+  queue.add(first, at + 1000, 40); // A shorter datagram ends the run.
   t.equal(queue.sends, 0, 'nothing leaves before the flush');
   queue.flush();
   t.match(queue, { sends: 1, datagrams: 11, bytes: 1040 });
@@ -80,7 +80,7 @@ test('datagrams of one size to one destination leave in one send', (t) => {
   t.end();
 });
 
-test('datagrams of any size to any destination leave in one call', (t) => {
+test('sends datagrams of mixed sizes and destinations in one call', (t) => {
   const { queue, at, first, second, receive } = makeQueue(t);
   const sizes = [100, 200, 200, 50, 50, 300];
   for (const [index, size] of sizes.entries()) {
@@ -101,7 +101,7 @@ test('datagrams of any size to any destination leave in one call', (t) => {
   t.end();
 });
 
-test('a run ends where the kernel’s limits are', (t) => {
+test('splits a run at the kernel’s limits for segments and bytes', (t) => {
   const { queue, at, first, receive } = makeQueue(t);
   for (let index = 0; index < 130; index += 1) queue.add(first, at + index, 10);
   queue.flush();
@@ -121,9 +121,9 @@ test('a run ends where the kernel’s limits are', (t) => {
   t.end();
 });
 
-test('small messages that cannot be joined are received several at a time', (t) => {
+test('receives small uncoalesced messages in batches', (t) => {
   const { queue, at, first, receiver, receive } = makeQueue(t);
-  const sizes = Array.from({ length: 30 }, (_, index) => 100 + index * 10); // none joins another
+  const sizes = Array.from({ length: 30 }, (_, index) => 100 + index * 10); // Growing sizes never form a run.
   for (const [index, size] of sizes.entries()) queue.add(first, at + index, size);
   queue.flush();
   const seen: boolean[] = [];
@@ -137,7 +137,7 @@ test('small messages that cannot be joined are received several at a time', (t) 
     sizes.map((size, index) => [index, size]),
     'each with its own length, in order',
   );
-  t.ok(seen.filter(Boolean).length >= 20, 'most came with another one');
+  t.ok(seen.filter(Boolean).length >= 20, 'most messages arrived in batches');
   t.notOk(receiver.hasMore);
   t.equal(receiver.receive(), -1, 'and then there is nothing');
   queue.add(first, at, 30_000);
@@ -150,7 +150,7 @@ test('small messages that cannot be joined are received several at a time', (t) 
   t.end();
 });
 
-test('a kernel without UDP_GRO brings each datagram by itself', (t) => {
+test('receives each datagram separately without UDP_GRO', (t) => {
   for (const address of [LOOPBACK, LOOPBACK6]) {
     const { queue, at, first, receiver, receive } = makeQueue(t, address, () => -1);
     t.equal(receiver.hasGro, false);
@@ -179,7 +179,7 @@ test('a full queue flushes itself', (t) => {
   t.end();
 });
 
-test('what the kernel refuses is reported and does not stop the rest', (t) => {
+test('reports refused datagrams and still sends the others', (t) => {
   const { queue, at, first, receive, failures } = makeQueue(t);
   const nowhere = destination(LOOPBACK, 0);
   queue.add(first, at, 10);
@@ -197,7 +197,7 @@ test('what the kernel refuses is reported and does not stop the rest', (t) => {
   t.end();
 });
 
-test('IPv6', (t) => {
+test('sends and receives datagrams over IPv6', (t) => {
   const { queue, at, first, receive } = makeQueue(t, LOOPBACK6);
   queue.add(first, at, 10);
   queue.add(first, at + 1, 10);

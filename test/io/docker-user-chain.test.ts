@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { DockerUserChain } from '../../src/io/linux/docker-user-chain.ts';
 
-/** A host whose `tools` have the chain, with these rules. */
+/** Fakes a host on which each program in `chains` has a DOCKER-USER chain with the given rules. */
 function hostOf(chains: Record<string, string[]>) {
   const commands: string[] = [];
   const run = async (argv: readonly string[]): Promise<string> => {
@@ -18,7 +18,7 @@ function hostOf(chains: Record<string, string[]>) {
   return { commands, chain: new DockerUserChain('weft0', run) };
 }
 
-test('the interface is let through once, before all other rules', async (t) => {
+test('inserts the interface’s ACCEPT rules once, before all other rules', async (t) => {
   const rules = ['DOCKER-USER -j RETURN'];
   const { commands, chain } = hostOf({ iptables: rules });
   t.same(await chain.letThrough(), ['ip filter FORWARD']);
@@ -34,7 +34,7 @@ test('the interface is let through once, before all other rules', async (t) => {
   t.same(rules, ['DOCKER-USER -j RETURN']);
 });
 
-test('each family has a chain of its own, or none', async (t) => {
+test('updates the chain of each address family that has one', async (t) => {
   const both = hostOf({ iptables: [], ip6tables: [] });
   t.same(await both.chain.letThrough(), ['ip filter FORWARD', 'ip6 filter FORWARD']);
   t.equal(both.commands.length, 4);

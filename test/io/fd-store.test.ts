@@ -16,7 +16,7 @@ import { FdStore } from '../../src/io/linux/fd-store.ts';
 import { killProcess } from '../../src/io/process.ts';
 import { eventually } from '../support/cluster.ts';
 
-/** A directory, and files whose inode tells which of them a descriptor is. */
+/** Temporary directory whose files can be identified from a descriptor by their inode. */
 class Place {
   readonly directory = mkdtempSync(`${tmpdir()}/weft-keeper-`);
   readonly #inodes = new Map<number, string>();
@@ -27,7 +27,7 @@ class Place {
     return fd;
   }
 
-  /** Which file `fd` is. */
+  /** Returns the name of the file that `fd` refers to. */
   which(fd: number | undefined): string | undefined {
     return fd === undefined ? undefined : this.#inodes.get(fstatSync(fd).ino);
   }
@@ -37,7 +37,7 @@ class Place {
   }
 }
 
-/** Whether the process runs; one that has ended and that nobody has waited for does not. */
+/** Checks whether a process is running. A zombie does not count. */
 function isAlive(pid: number): boolean {
   const path = `/proc/${pid}/status`;
   return existsSync(path) && !/^State:\s+Z/m.test(readFileSync(path, 'utf8'));
@@ -58,7 +58,7 @@ async function setUp(t: Test) {
   return { place, open, pid };
 }
 
-test('descriptors go through a queue, in order, under their names', (t) => {
+test('FdQueue returns descriptors in order, with their names', (t) => {
   const place = new Place();
   t.teardown(() => place.close());
   const queue = FdQueue.create();
@@ -85,7 +85,7 @@ test('descriptors go through a queue, in order, under their names', (t) => {
   t.end();
 });
 
-test('a group keeps its order, and gives up what is too much for the next one', async (t) => {
+test('a descriptor group keeps its order and drops descriptors beyond the requested count', async (t) => {
   const { place, open } = await setUp(t);
   const first = await open();
   const names = ['one', 'two', 'three'];
@@ -112,14 +112,14 @@ test('a group keeps its order, and gives up what is too much for the next one', 
   const last = await open();
   const [one = -1, two = -1] = last.takeGroup('all', 2);
   const four = place.open('four');
-  t.ok(last.keepGroup('all', [one, two, four], 2), 'what is kept already is kept once');
+  t.ok(last.keepGroup('all', [one, two, four], 2), 'stored descriptors are not added twice');
   last.dropGroup('all', 0, 1);
   for (const fd of [one, two, four]) closeSync(fd);
   last.close();
-  t.same((await open()).takeGroup('all', 3), [], 'a group begins with its first');
+  t.same((await open()).takeGroup('all', 3), [], 'a group without index 0 is empty');
 });
 
-test('what is kept outlives who kept it', async (t) => {
+test('stored descriptors outlive the store that added them', async (t) => {
   const { place, open, pid } = await setUp(t);
   const first = await open();
   for (const name of ['one', 'two', 'three']) {
@@ -142,9 +142,9 @@ test('what is kept outlives who kept it', async (t) => {
   const keeper = pid();
   rmSync(`${place.directory}/keeper.pid`);
   const third = await open();
-  t.equal(third.take('three'), undefined, 'nobody had asked for it');
+  t.equal(third.take('three'), undefined, 'unclaimed descriptors were dropped');
   const again = third.take('one');
-  t.equal(place.which(again), 'one', 'found without its file; who took it is no matter');
+  t.equal(place.which(again), 'one', 'still stored after a claim, and without the PID file');
   if (again !== undefined) closeSync(again);
 
   await third.end();
@@ -152,7 +152,7 @@ test('what is kept outlives who kept it', async (t) => {
   t.notOk(existsSync(`${place.directory}/keeper.pid`));
 });
 
-test('hundreds of descriptors are kept', async (t) => {
+test('stores hundreds of descriptors', async (t) => {
   const { place, open } = await setUp(t);
   const first = await open();
   const names = Array.from({ length: 600 }, (_, index) => `tap eth0 in /run/netns/weft-${index}`);
@@ -169,7 +169,7 @@ test('hundreds of descriptors are kept', async (t) => {
   for (const one of taken) if (one !== undefined) closeSync(one);
 });
 
-test('a keeper that is gone, or is another process, is replaced', async (t) => {
+test('replaces a dead keeper, and finds a live keeper despite a wrong PID file', async (t) => {
   const { place, open, pid } = await setUp(t);
   const first = await open();
   first.keep('one', place.open('one'));

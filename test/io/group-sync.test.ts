@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { GroupSync } from '../../src/io/store/sqlite.ts';
 
-test('GroupSync: calls resolve in their order, and all that wait are served', async (t) => {
+test('GroupSync: resolves all pending calls in order', async (t) => {
   const path = join(t.testdir(), 'log');
   writeFileSync(path, 'x');
   const sync = new GroupSync(path);
@@ -22,15 +22,15 @@ test('GroupSync: calls resolve in their order, and all that wait are served', as
   const last = sync.sync();
   await sync.close();
   await last;
-  t.ok(sync.isSettled, 'what waited when it was closed was served');
+  t.ok(sync.isSettled, 'close() completes pending syncs');
 });
 
-test('GroupSync: after a failure nothing counts as durable any more', async (t) => {
+test('GroupSync: rejects all syncs after one has failed', async (t) => {
   const path = join(t.testdir(), 'missing');
   const sync = new GroupSync(path);
   await t.rejects(sync.sync(), { code: 'ENOENT' });
   t.notOk(sync.isSettled);
   writeFileSync(path, 'x');
-  await t.rejects(sync.sync(), { code: 'ENOENT' }, 'the kernel tells of a lost write only once');
+  await t.rejects(sync.sync(), { code: 'ENOENT' }, 'the kernel reports a lost write only once');
   await sync.close();
 });

@@ -8,23 +8,23 @@ import { linkMessage } from '../support/link-message.ts';
 
 const LINK: LinkChange = { name: 'eth0', mac: '02:42:0a:00:01:02', isUp: true };
 
-test('links are read out of the kernel’s messages, and nothing else is', (t) => {
+test('parseLinks() returns RTM_NEWLINK messages and skips other or truncated messages', (t) => {
   const down = { ...LINK, name: 'wt0123456789ab', isUp: false };
   const gone = linkMessage(LINK, { type: 17 }); // RTM_DELLINK
   const bytes = Buffer.concat([linkMessage(LINK), gone, linkMessage(down, { others: 3 })]);
   t.same(parseLinks(bytes), [LINK, down]);
   t.same(parseLinks(new Uint8Array()), []);
-  t.same(parseLinks(bytes.subarray(0, bytes.length - 1)), [LINK], 'a message that is cut is none');
+  t.same(parseLinks(bytes.subarray(0, bytes.length - 1)), [LINK], 'skips a truncated message');
   const long = linkMessage(LINK);
   new DataView(long.buffer).setUint16(32, 0xffff, true);
-  t.same(parseLinks(long), [{ name: '', mac: '', isUp: true }], 'nor is an attribute');
+  t.same(parseLinks(long), [{ name: '', mac: '', isUp: true }], 'skips a truncated attribute');
   const endless = linkMessage(LINK);
   new DataView(endless.buffer).setUint32(0, 0, true);
-  t.same(parseLinks(endless), [], 'a length of nothing ends it');
+  t.same(parseLinks(endless), [], 'stops at a zero length');
   t.end();
 });
 
-test('what was written is read, wherever it lies', (t) => {
+test('parseLinks() decodes any encoded links at any buffer offset', (t) => {
   const link = fc.record({
     name: fc.stringMatching(/^[a-z0-9.-]{1,15}$/),
     mac: fc
@@ -41,7 +41,7 @@ test('what was written is read, wherever it lies', (t) => {
   t.end();
 });
 
-test('an interface is seen to come up in the namespace that it was moved to', {
+test('detects an interface that comes up in the namespace it was moved to', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
@@ -60,6 +60,6 @@ test('an interface is seen to come up in the namespace that it was moved to', {
   await lab.exec(host, ['ip', 'link', 'set', name, 'up']);
   t.equal(await seen, true);
   stop.abort();
-  t.equal(await never, false, 'who does not want to know any more is let go');
+  t.equal(await never, false, 'an aborted wait resolves to false');
   t.equal(await events.wait(() => true, stop.signal), false);
 });

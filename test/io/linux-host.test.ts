@@ -38,7 +38,7 @@ const PROC_NET_UDP6 = `  sl  local_address                         remote_addres
   352: 00000000000000000000000001000000:0036 00000000000000000000000001000000:0035 01 00000000:00000000 00:00000000 00000000     0        0 778 2 0000000000000000 0
 `;
 
-test('parseConnections() keeps what this end has not closed', (t) => {
+test('parseConnections() returns connections that the local side has not closed', (t) => {
   const line = (state: string, port: string) =>
     `   0: 0100007F:${port} 0200007F:D431 ${state} 00000000:00000000 00:00000000 00000000 0 0 7 1`;
   const states = ['01', '02', '03', '04', '05', '06', '07', '08', '09', '0A'];
@@ -53,7 +53,7 @@ test('parseConnections() keeps what this end has not closed', (t) => {
   t.end();
 });
 
-test('ports that nobody chose are taken from a range of the kernel', async (t) => {
+test('reads the ephemeral port range and the listening ports of the host', async (t) => {
   const { first, last } = await dynamicPortRange();
   t.ok(first >= 1 && first <= last && last <= 65_535);
   const server = createServer().listen(0, '127.0.0.1');
@@ -63,7 +63,7 @@ test('ports that nobody chose are taken from a range of the kernel', async (t) =
   t.ok((await listeningPorts('tcp')).has(port));
 });
 
-test('parseListeners() keeps sockets that wait for clients', (t) => {
+test('parseListeners() returns listening TCP sockets and unconnected UDP sockets', (t) => {
   t.same(parseListeners('tcp', PROC_NET_TCP), [
     { address: '127.0.0.1', port: 8080, inode: 20510 },
     { address: '192.168.2.5', port: 22, inode: 18761 },
@@ -77,7 +77,7 @@ test('parseListeners() keeps sockets that wait for clients', (t) => {
   t.end();
 });
 
-test('portHolders() names the processes', async (t) => {
+test('portHolders() names the process that holds a port', async (t) => {
   const portHolder = async (
     protocol: 'tcp' | 'udp',
     port: number,
@@ -127,7 +127,7 @@ test('portHolders() reads each socket table once for any number of ports', async
   t.same(await count([]), { holders: [], read: [] });
 });
 
-/** A host that lacks nothing but what `overrides` say. */
+/** Returns probes of a host that meets all prerequisites, except as changed by `overrides`. */
 function host(overrides: Partial<HostProbes>): HostProbes {
   return {
     capabilities: async () => 0x1ff_ffff_ffffn,
@@ -141,7 +141,7 @@ function host(overrides: Partial<HostProbes>): HostProbes {
   };
 }
 
-test('missingPrerequisites() looks at versions, and at features where a version is old', async (t) => {
+test('missingPrerequisites() checks versions, and probes features only for old versions', async (t) => {
   const kernel = (kernelRelease: string) => ({ kernelRelease: () => kernelRelease });
   const nft = (version: string) => ({ nftVersion: async () => version });
   const lacksPidfd = { hasPidfdGetfd: () => false };
@@ -168,7 +168,7 @@ test('missingPrerequisites() looks at versions, and at features where a version 
     ['an old nftables', { ...nft('nftables v0.9.3 (Topsy)\n'), ...lacksRules }, [needsNft]],
     ['backports in an old nftables', nft('nftables v0.9.3 (Topsy)\n'), []],
     [
-      'no nftables, which is told elsewhere',
+      'no nftables, reported as a missing program',
       { hasProgram: async (program: string) => program !== 'nft', ...lacksRules },
       ['nft'],
     ],
@@ -184,7 +184,7 @@ test('missingPrerequisites() looks at versions, and at features where a version 
   t.match(first?.fix, /^install a newer kernel: Debian 11, Ubuntu 22.04, RHEL 9/);
 });
 
-test('the probes find what this machine has, and leave nothing', {
+test('the real probes detect this host’s features and leave no nftables table', {
   skip: process.geteuid?.() !== 0 && 'needs root',
 }, async (t) => {
   t.equal(LINUX_PROBES.hasPidfdGetfd(), true);
@@ -193,7 +193,7 @@ test('the probes find what this machine has, and leave nothing', {
   t.notMatch(await runCommand(['nft', 'list', 'tables']), /weft-probe/);
 });
 
-test('missingPrerequisites() tells everything at once, with the fix', async (t) => {
+test('missingPrerequisites() reports all missing items, each with a fix', async (t) => {
   t.same(await missingPrerequisites(host({})), []);
   const nothing = host({
     capabilities: async () => 0n,
@@ -230,7 +230,7 @@ test('missingPrerequisites() tells everything at once, with the fix', async (t) 
   t.type(await missingPrerequisites(), 'Array', 'the real probes answer');
 });
 
-test('runCommand() returns the output, or says what failed and why', async (t) => {
+test('runCommand() returns the output, or reports the failed command and the reason', async (t) => {
   t.equal(await runCommand(['cat'], { input: 'given' }), 'given');
   t.equal(
     await runCommand(['true'], { input: 'x'.repeat(1 << 20) }),
@@ -249,7 +249,7 @@ test('runCommand() returns the output, or says what failed and why', async (t) =
   await t.rejects(runCommand(['sh', '-c', 'kill -9 $$']), { message: /a signal ended it$/ });
 });
 
-test('a process is known by its start time and boot too', async (t) => {
+test('identifies a process by PID, start time and boot ID', async (t) => {
   const line = '12 (a) b (c)) S 1 12 12 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 98765 1 2';
   t.same(parseProcessStat(line), { state: 'S', startTicks: 98765 });
   t.equal(parseProcessStat(''), undefined);
@@ -269,7 +269,7 @@ test('a process is known by its start time and boot too', async (t) => {
   t.throws(() => toSignal('TERM'), RangeError);
 });
 
-test('findExecutable() looks where execvp(3) does', async (t) => {
+test('findExecutable() searches like execvp(3)', async (t) => {
   const path = '/nowhere::/usr/bin:/bin';
   t.match(await findExecutable('sh', path, '/'), { found: true, path: /bin\/sh$/ });
   t.match(await findExecutable('bin/sh', path, '/'), { found: true, path: '/bin/sh' });
@@ -278,7 +278,7 @@ test('findExecutable() looks where execvp(3) does', async (t) => {
   t.same(await findExecutable('etc', '/', '/'), { found: false, reason: 'not-executable' });
 });
 
-test('parseInterfaces() reads the addresses that last, of both families', (t) => {
+test('parseInterfaces() returns the stable IPv4 and IPv6 addresses', (t) => {
   const json = `[{"ifname":"eth0","flags":["BROADCAST","UP"],"mtu":1450,"address":"02:42:0a:00:00:05",
     "addr_info":[{"family":"inet","local":"10.0.0.5","prefixlen":24,"scope":"global"},
                  {"family":"inet6","local":"fd00::a1","prefixlen":64,"scope":"global","temporary":true},

@@ -46,7 +46,7 @@ async function newNetns(t: Test): Promise<string> {
   return name;
 }
 
-test('createNetns() and deleteNetns() can be repeated, and mind stale files', async (t) => {
+test('createNetns() and deleteNetns() are idempotent and handle stale files', async (t) => {
   const prefix = newPrefix(t);
   const name = `${prefix}a`;
   t.notOk(await netnsExists(name));
@@ -74,7 +74,7 @@ test('createNetns() and deleteNetns() can be repeated, and mind stale files', as
   }
 });
 
-test('configureInterface() makes an interface what it is to be, from any state', async (t) => {
+test('configureInterface() applies the configuration from any previous state', async (t) => {
   const netns = await newNetns(t);
   const ip = new IpCommand();
   await ip.batch(netns, ['tuntap add dev eth0 mode tap', 'addr add 10.9.9.9/16 dev eth0']);
@@ -111,7 +111,7 @@ test('configureInterface() makes an interface what it is to be, from any state',
   });
 });
 
-test('configureInterface() leaves deprecated addresses to whoever gave them', async (t) => {
+test('configureInterface() does not remove deprecated addresses', async (t) => {
   const netns = await newNetns(t);
   const ip = new IpCommand();
   await ip.batch(netns, [
@@ -124,7 +124,7 @@ test('configureInterface() leaves deprecated addresses to whoever gave them', as
   t.same(shown.match(/10\.[\d.]+\/\d+/g), ['10.0.1.1/32', '10.255.0.2/16']);
 });
 
-test('configureInterface() switches IPv6 on, and leaves nothing for it to find out', async (t) => {
+test('configureInterface() enables static IPv6 without autoconfiguration', async (t) => {
   const netns = await newNetns(t);
   const ip = new IpCommand();
   await ip.batch(netns, ['tuntap add dev eth0 mode tap', 'link set eth0 up']);
@@ -160,7 +160,7 @@ const WEB: PublishedPort = {
   targetPort: 80,
 };
 
-test('renderPublishedPorts() does not depend on order, and refuses what is wrong', (t) => {
+test('renderPublishedPorts() ignores input order and rejects invalid input', (t) => {
   const dns: PublishedPort = { ...WEB, protocol: 'udp', targetPort: 53 };
   const other: PublishedPort = { ...WEB, publishedPort: 443 };
   const ports = [WEB, dns, other];
@@ -226,7 +226,7 @@ async function newTable(t: Test): Promise<{
   return { netns, table, file, run, warnings };
 }
 
-test('PublishedPortTable replaces its own table at once and leaves others alone', async (t) => {
+test('PublishedPortTable replaces its table atomically and leaves other tables unchanged', async (t) => {
   const { netns, table, file, warnings } = await newTable(t);
   const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
   await nft('add table ip other; add chain ip other f { type filter hook forward priority 0; }');
@@ -301,7 +301,7 @@ test('PublishedPortTable sends only differences to the kernel', async (t) => {
     { uplink: UPLINK, targets: TARGETS, file },
   );
   await other.replace([moved, port(80), ...others], ['10.0.1.1']);
-  t.equal(await nft('list', 'table', 'inet', 'weft'), changed, 'as if it were made anew');
+  t.equal(await nft('list', 'table', 'inet', 'weft'), changed, 'equal to a full load');
 
   await nft('flush', 'ruleset');
   t.same(warnings, []);
@@ -313,7 +313,7 @@ test('PublishedPortTable sends only differences to the kernel', async (t) => {
   t.match(warnings[1], { error: /ENOENT/ });
 });
 
-test('changes of nftables by other programs are events, and own changes of ports are none', async (t) => {
+test('KernelChanges reports nftables changes by other programs, but not weft’s port changes', async (t) => {
   const { table, run } = await newTable(t);
   await table.extendTimeouts();
   await table.replace([WEB]);
@@ -328,7 +328,7 @@ test('changes of nftables by other programs are events, and own changes of ports
   t.ok(isChanged(), 'an own change hides no event');
   t.same(await table.tableDifferences(), ['table inet weft-timeouts is missing']);
   await table.replace([{ ...WEB, publishedPort: 82 }]);
-  t.same(await table.tableDifferences(), ['table inet weft-timeouts is missing'], 'nor a fault');
+  t.same(await table.tableDifferences(), ['table inet weft-timeouts is missing'], 'nor a loss');
 });
 
 test('PublishedPortTable changes IPv6 elements as nft does', async (t) => {
@@ -346,7 +346,7 @@ test('PublishedPortTable changes IPv6 elements as nft does', async (t) => {
   t.equal(changed, await list());
 });
 
-test('PublishedPortTable sees and repairs what others do to its tables', async (t) => {
+test('PublishedPortTable detects and repairs external changes to its tables', async (t) => {
   const { netns, table, run, warnings } = await newTable(t);
   const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
   await table.extendTimeouts();
@@ -374,7 +374,7 @@ test('PublishedPortTable sees and repairs what others do to its tables', async (
     t.same(await table.tableDifferences(), []);
     t.equal(await tables(), right, change);
   }
-  // Saved and loaded again, as a restart of Debian's nftables.service does.
+  // Reload the saved ruleset, as a restart of Debian's nftables.service does.
   await nft(`flush ruleset; ${right}`);
   t.same(await table.tableDifferences(), [], 'the same rules with other handles');
   t.same(warnings, []);
@@ -404,12 +404,12 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
   t.match(await run(['iptables', '-S', 'DOCKER-USER']), '-i weft01 -j DROP');
 }
 
-test('DockerUserChain sees that its rules are missing, and starts no process for it', async (t) => {
+test('DockerUserChain detects missing rules without starting a process', async (t) => {
   await t.test('in nftables', (t) => seesMissingRules(t, 'nft'));
   await t.test('in the tables of iptables-legacy', (t) => seesMissingRules(t, 'legacy'));
 });
 
-test('connections are tracked, but not the datagrams of the tunnel', async (t) => {
+test('exempts VXLAN datagrams from connection tracking, but not other traffic', async (t) => {
   const { netns, table } = await newTable(t);
   const run = runInNetns(netns);
   await table.replace([WEB]);
@@ -440,7 +440,7 @@ test('connections are tracked, but not the datagrams of the tunnel', async (t) =
   });
 });
 
-test('forwardDropChains() finds what would stop clients', (t) => {
+test('forwardDropChains() finds other tables’ forward chains with a drop policy', (t) => {
   const chain = (fields: object) => ({ chain: { family: 'ip', table: 'filter', ...fields } });
   const json = JSON.stringify({
     nftables: [
@@ -456,10 +456,10 @@ test('forwardDropChains() finds what would stop clients', (t) => {
 });
 
 /**
- * A client host, a node and a backend behind the node's weft0, joined by veth pairs. weft0 stands for
- * the agent: the backend has the VIP itself.
+ * Topology: a client host, a node, and a backend behind the node's weft0, joined by veth pairs. The
+ * backend holds the VIP itself, so no agent is needed.
  */
-test('clients reach a published port under their own address', async (t) => {
+test('a published port preserves the client’s source address', async (t) => {
   const prefix = newPrefix(t);
   const [client, node, backend] = ['c', 'n', 'b'].map((name) => prefix + name) as [
     string,
@@ -501,7 +501,7 @@ test('clients reach a published port under their own address', async (t) => {
     gateway: UPLINK.address,
     ipv6: onLink(vip6, 'fd00:8::2'),
   });
-  // As with an agent behind weft0: a next hop whose address nobody has to be asked for.
+  // Use a next hop with a static neighbor entry, as the agent does.
   const backendLink = (await ip.interfaces(backend)).find(({ name }) => name === 'eth0');
   await ip.batch(node, [
     `neigh replace fd00:8::1 lladdr ${backendLink?.mac} dev weft0 nud permanent`,
@@ -547,7 +547,7 @@ test('clients reach a published port under their own address', async (t) => {
   for (const [from, address, seen] of [
     [client, '192.168.7.1', '192.168.7.2'],
     [node, '192.168.7.1', '192.168.7.1'],
-    [node, '127.0.0.1', '10.255.0.2'], // loopback addresses cannot travel
+    [node, '127.0.0.1', '10.255.0.2'], // Loopback clients are source-NATed.
     [client, 'fd00:7::1', 'fd00:7::2'],
     [node, 'fd00:7::1', 'fd00:7::1'],
     [node, '::1', 'fd00:8::2'],
@@ -560,7 +560,7 @@ test('clients reach a published port under their own address', async (t) => {
     );
   }
 
-  // The kernel forgets a connection that one side has closed after a minute, unless a policy says otherwise.
+  // Without a timeout policy, conntrack drops a half-closed connection after a minute.
   const close = `require('net').connect({ port: 8081, host: '192.168.7.1', allowHalfOpen: true })
     .end(() => process.exit())`;
   await runInNetns(client)([process.execPath, '-e', close]);

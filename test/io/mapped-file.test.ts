@@ -6,8 +6,8 @@ import { mapFile, releaseMapped } from '../../src/io/linux/mapped-file.ts';
 
 const PAGE = 4096;
 
-test('what is given back of a mapped file reads as zero, takes no room, and can be used again', (t) => {
-  const folder = mkdtempSync('/dev/shm/weft-test-'); // a tmpfs, as /run is
+test('a released range of a mapped file reads as zero, frees its blocks and can be reused', (t) => {
+  const folder = mkdtempSync('/dev/shm/weft-test-'); // /dev/shm is a tmpfs, like /run.
   t.teardown(() => rmSync(folder, { recursive: true }));
   const path = join(folder, 'file');
   const file = mapFile(path, 4 * PAGE);
@@ -24,7 +24,7 @@ test('what is given back of a mapped file reads as zero, takes no room, and can 
   t.end();
 });
 
-test('a part of a page stays', (t) => {
+test('releasing an unaligned range has no effect', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const file = mapFile(join(folder, 'file'), PAGE);

@@ -14,7 +14,7 @@ function mapping(
   return [`${range} ${rest}`, ...lines, 'VmFlags: rd ex mr mw me sd', ''].join('\n');
 }
 
-test('programMappings() finds what is as it is in the file, and nothing else', (t) => {
+test('programMappings() returns only the program’s clean, read-only mappings', (t) => {
   const smaps = [
     mapping('400000-500000', `r--p 00000000 fe:00 123                    ${PROGRAM}`),
     mapping('500000-900000', `r-xp 00100000 fe:00 123                    ${PROGRAM}`),
@@ -40,7 +40,7 @@ test('programMappings() finds what is as it is in the file, and nothing else', (
   t.end();
 });
 
-test('releaseProgramPages() unmaps pages of the binary, and the process goes on', (t) => {
+test('releaseProgramPages() lowers resident memory, and the process keeps working', (t) => {
   const residentKibibytes = (): number =>
     Number(/^RssFile:\s+(\d+) kB$/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1]);
   const smaps = readFileSync('/proc/self/smaps', 'utf8');

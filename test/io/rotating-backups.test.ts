@@ -19,7 +19,7 @@ const SCHEDULE = { keep: 3, intervalMs: HOUR_MS };
 const nameOf = (hours: number, revision: number, clusterId = 'c-1'): string =>
   formatBackupName({ clusterId, atMs: START_MS + hours * HOUR_MS, revision });
 
-test('names of backups say what they are', (t) => {
+test('backup names encode the cluster, time and revision', (t) => {
   t.equal(nameOf(0, 7), 'c-1-20260131T230000Z-7.weft-backup');
   t.same(parseBackupName(nameOf(1, 7)), {
     clusterId: 'c-1',
@@ -32,7 +32,7 @@ test('names of backups say what they are', (t) => {
   t.end();
 });
 
-test('planBackup: one per interval, and only of what has changed', (t) => {
+test('planBackup: plans at most one backup per interval, and only after a change', (t) => {
   const plan = (hours: number, revision: number, names: readonly string[]): unknown => {
     const now = { clusterId: 'c-1', atMs: START_MS + hours * HOUR_MS, revision };
     return planBackup(SCHEDULE, now, names);
@@ -59,7 +59,7 @@ test('planBackup: one per interval, and only of what has changed', (t) => {
   t.end();
 });
 
-test('planBackup: whatever the clock does, the newest backup of the state stays', (t) => {
+test('planBackup: keeps the newest backup despite clock changes', (t) => {
   const step = fc.record({ hours: fc.integer({ min: -20, max: 40 }), isChanged: fc.boolean() });
   fc.assert(
     fc.property(fc.array(step), fc.integer({ min: 1, max: 4 }), (steps, keep) => {
@@ -82,7 +82,7 @@ test('planBackup: whatever the clock does, the newest backup of the state stays'
   t.end();
 });
 
-test('RotatingBackups: keeps the newest ones, and removes what a crash left', async (t) => {
+test('RotatingBackups: keeps the newest backups and removes partial files', async (t) => {
   const directory = join(t.testdir(), 'backups');
   const store = new MemoryStore();
   const stateKey = new Uint8Array(32);

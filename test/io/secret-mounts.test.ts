@@ -19,7 +19,7 @@ import { unmountBelow } from '../support/leftovers.ts';
 
 const skip = process.getuid?.() !== 0 && 'needs root';
 
-/** A directory of the test, with one for the opener in it. */
+/** Creates a temporary directory that contains a scratch directory for the opener. */
 async function place(t: Test): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   mkdirSync(join(directory, 'scratch'));
@@ -30,7 +30,7 @@ async function place(t: Test): Promise<string> {
   return directory;
 }
 
-/** What a command prints in a mount namespace. */
+/** Runs a command in a mount namespace and returns its output. */
 function within(namespace: number, ...command: string[]): string {
   const stdio: ('ignore' | 'pipe' | number)[] = ['ignore', 'pipe', 'pipe', namespace];
   return execFileSync('nsenter', ['--mount=/proc/self/fd/3', '--', ...command], {
@@ -43,7 +43,7 @@ function text(path: string, options: { readonly overLink?: true } = {}): SecretF
   return { path, uid: 0, gid: 0, mode: 0o644, data: Buffer.from('mine'), ...options };
 }
 
-test('a file over a link stays, whatever the host does with what it leads to', {
+test('a file mounted over a symbolic link survives when the host replaces the link’s target', {
   skip,
 }, async (t) => {
   const directory = await place(t);
@@ -54,7 +54,8 @@ test('a file over a link stays, whatever the host does with what it leads to', {
   const link = join(directory, 'resolv.conf');
   writeFileSync(target, 'of the host');
   symlinkSync('run/stub', link);
-  // Beside it one that has no place: the directory is rebuilt, with the covered link in it.
+  // The second path does not exist, so the directory is rebuilt and must keep the mount over the
+  // link.
   const files = [text(link, { overLink: true }), text(join(directory, 'new'))];
   for (const wanted of [files.slice(0, 1), files]) {
     const namespace = await opener.open(join(directory, 'scratch'), { files: wanted });
@@ -69,7 +70,7 @@ test('a file over a link stays, whatever the host does with what it leads to', {
   t.equal(readFileSync(link, 'utf8'), 'of the host');
 });
 
-test('a directory is empty for those who are not to see it', { skip }, async (t) => {
+test('a hidden directory appears empty in the namespace', { skip }, async (t) => {
   const directory = await place(t);
   const opener = new SecretMountsOpener();
   t.teardown(() => opener.close());
@@ -85,7 +86,7 @@ test('a directory is empty for those who are not to see it', { skip }, async (t)
   closeSync(namespace);
 });
 
-test('a bind mount does not show what a symbolic link leads to', { skip }, async (t) => {
+test('bindMount() does not follow a symbolic link', { skip }, async (t) => {
   const directory = await place(t);
   const secret = join(directory, 'secret');
   const link = join(directory, 'link');

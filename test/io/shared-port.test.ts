@@ -14,7 +14,7 @@ const LOOPBACK = parseIpv4('127.0.0.1');
 const LOOPBACK6 = parseIp('::1');
 const SENDERS = 4;
 
-/** A port with `count` sockets, and senders to it with source ports of all kinds. */
+/** Opens a shared port with `count` sockets, and one sender for each source port remainder. */
 function makePort(t: Test, address: Ip, count: number) {
   const arena = new Arena(8 * 1024 * 1024);
   const isV6 = isIpv6(address);
@@ -33,7 +33,7 @@ function makePort(t: Test, address: Ip, count: number) {
   const port = udpPort(fds[0] ?? -1);
   const destination = { words: AddressWords.of(address), port };
 
-  /** Which socket gets what the socket `fd` sends. */
+  /** Sends a datagram from `fd` and returns the index of the socket that receives it. */
   function receiverOf(fd: number): number {
     const queue = new DatagramQueue(arena, fd, isV6, { onFailure: () => t.fail('a send failed') });
     queue.add(destination, at, 10);
@@ -51,7 +51,7 @@ for (const [name, address] of [
   ['IPv4', LOOPBACK],
   ['IPv6', LOOPBACK6],
 ] as const) {
-  test(`a shared port: the source port chooses the socket, ${name}`, (t) => {
+  test(`the source port selects the socket of a shared ${name} port`, (t) => {
     for (const [count, expected] of [
       [1, [0, 0, 0, 0]],
       [2, [0, 1, 0, 1]],
@@ -71,7 +71,7 @@ for (const [name, address] of [
   });
 }
 
-test('a shared port: three sockets get what any source port sends', (t) => {
+test('a port shared by three sockets distributes datagrams by source port modulo 3', (t) => {
   const { receiverOf } = makePort(t, LOOPBACK, 3);
   for (let attempt = 0; attempt < 20; attempt += 1) {
     const fd = openUdp(LOOPBACK, 0);
@@ -81,7 +81,7 @@ test('a shared port: three sockets get what any source port sends', (t) => {
   t.end();
 });
 
-test('a shared port is not joined by accident', (t) => {
+test('openSharedPort() refuses a port that another socket group holds', (t) => {
   for (const [held, wanted] of [
     [1, 1],
     [1, 2],

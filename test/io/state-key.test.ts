@@ -16,7 +16,7 @@ const LOCKED = new StoreError({ code: 'STORE_LOCKED' });
 const MALFORMED = new StoreError({ code: 'UNLOCK_KEY_MALFORMED' });
 const WRONG = new StoreError({ code: 'UNLOCK_KEY_WRONG' });
 
-/** Names of the files in `directory` in which `key` can be read. */
+/** Returns the names of the files in `directory` that contain `key` in plaintext. */
 function filesWithKey(directory: string, key: Uint8Array): string[] {
   const text = Buffer.from(key).toString('base64');
   return readdirSync(directory).filter((name) =>
@@ -24,10 +24,10 @@ function filesWithKey(directory: string, key: Uint8Array): string[] {
   );
 }
 
-test('unlock keys look as those of swarmkit', (t) => {
+test('unlock keys have swarmkit’s format', (t) => {
   t.match(createUnlockKey(), /^SWMKEY-1-[A-Za-z0-9+/]{43}$/);
   t.not(createUnlockKey(), createUnlockKey());
-  // An example of Docker's documentation; its bytes as `base64 -d` has them.
+  // The key is an example from Docker's documentation. The expected bytes come from `base64 -d`.
   const documented = 'SWMKEY-1-WuYH/IX284+lRcXuoVf38viIDK3HJEKY13MIHX+tTt8';
   t.equal(
     Buffer.from(parseUnlockKey(documented)).toString('hex'),
@@ -50,7 +50,7 @@ test('unlock keys look as those of swarmkit', (t) => {
   t.end();
 });
 
-test('wrapKey: a key comes back with what wrapped it, and with nothing else', async (t) => {
+test('wrapKey: only the wrapping secret unwraps a key', async (t) => {
   const unlockKey = createUnlockKey();
   for (const secret of [undefined, unlockKey, 'a passphrase']) {
     const wrapped = await wrapKey(KEY, secret);
@@ -64,7 +64,7 @@ test('wrapKey: a key comes back with what wrapped it, and with nothing else', as
   await t.rejects(wrapKey(KEY, 'SWMKEY-1-x'), MALFORMED);
 });
 
-test('StateKeyFile: a key is locked, locked anew and open again', async (t) => {
+test('StateKeyFile: locks a key, changes the lock and removes the lock', async (t) => {
   const path = join(t.testdir(), 'manager', 'state-key.json');
   const [first, second] = [createUnlockKey(), createUnlockKey()];
   const running = new StateKeyFile(path);
@@ -96,7 +96,7 @@ test('StateKeyFile: a key is locked, locked anew and open again', async (t) => {
   t.equal(await restarted.read(), undefined);
 });
 
-test('StateKeyFile: a manager that joins has the key of the others, locked as theirs', async (t) => {
+test('StateKeyFile: stores an existing cluster’s locked key and refuses to overwrite it', async (t) => {
   const path = join(t.testdir(), 'state-key.json');
   const unlockKey = createUnlockKey();
   t.same(await new StateKeyFile(path).create({ key: KEY, unlockKey }), KEY);
@@ -108,10 +108,10 @@ test('StateKeyFile: a manager that joins has the key of the others, locked as th
   });
   await t.rejects(new StateKeyFile(path).create({ key: KEY }), { message: /another key/ });
   t.same(await new StateKeyFile(path).create({ key: KEY, unlockKey }), KEY, 'a second try');
-  t.same(await new StateKeyFile(path).unlock(unlockKey), KEY, 'the one there was is left');
+  t.same(await new StateKeyFile(path).unlock(unlockKey), KEY, 'the original key is unchanged');
 });
 
-test('StateKeyFile: no changed byte gives another key, and none is called a wrong unlock key', async (t) => {
+test('StateKeyFile: reports every corrupted byte as STATE_KEY_UNUSABLE', async (t) => {
   const path = join(t.testdir(), 'state-key.json');
   const unlockKey = createUnlockKey();
   const file = new StateKeyFile(path);
@@ -134,7 +134,7 @@ test('StateKeyFile: no changed byte gives another key, and none is called a wron
   await t.rejects(file.read(), { detail: { path }, message: /it is empty/ });
 });
 
-test('StateKeyFile: a machine that stops in between has the old lock or the new one', async (t) => {
+test('StateKeyFile: a crash during a lock change leaves the old lock or the new lock', async (t) => {
   const directory = t.testdir();
   const [first, second] = [createUnlockKey(), createUnlockKey()];
   const changes: [string, (file: StateKeyFile) => Promise<void>, (string | undefined)[]][] = [

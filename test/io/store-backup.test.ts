@@ -40,12 +40,12 @@ async function sourceOf(values: Readonly<Record<string, Json>>): Promise<BackupS
   return { store, stateKey: STATE_KEY, clusterId: 'c1', nowMs: NOW_MS };
 }
 
-/** What a store has, without revisions. */
+/** Returns the keys and values of a store, without revisions. */
 async function contentOf(store: Store): Promise<[string, Json][]> {
   return (await store.list('')).entries.map(({ key, value }) => [key, value]);
 }
 
-/** The error that reading the backup gives; undefined if it can be read. */
+/** Returns the error from reading a backup, or undefined if the backup is valid. */
 async function refusalOf(path: string, secret?: string): Promise<BackupError | undefined> {
   try {
     await readBackup(path, secret);
@@ -63,7 +63,7 @@ async function smallBackup(t: Test, secret?: string): Promise<string> {
   return path;
 }
 
-test('a backup restores any state, on a manager that is locked as the first was', async (t) => {
+test('a backup restores any state and preserves autolock', async (t) => {
   const directory = t.testdir();
   const unlockKey = createUnlockKey();
   let run = 0;
@@ -97,7 +97,7 @@ test('a backup restores any state, on a manager that is locked as the first was'
   );
 });
 
-test('a backup is for its owner alone, and has no secret in clear', async (t) => {
+test('a backup has mode 0600 and contains no plaintext values', async (t) => {
   const directory = t.testdir();
   const path = join(directory, 'backups', 'b');
   const source = await sourceOf({ 'secrets/a': SECRET, 'secrets/b': { deep: SECRET } });
@@ -118,17 +118,18 @@ test('a backup is for its owner alone, and has no secret in clear', async (t) =>
   }
 });
 
-test('every shorter backup, and each with another byte, is refused', async (t) => {
+test('refuses every truncated, extended or modified backup', async (t) => {
   for (const secret of [undefined, createUnlockKey()]) {
     const path = await smallBackup(t, secret);
     const sound = readFileSync(path);
     const accepted: string[] = [];
     const codes = new Set<string>();
-    // Only their first lines are of different kinds.
+    // Locked and unlocked backups differ only in the header, so test only the header of the
+    // unlocked backup.
     const end = secret === undefined ? sound.indexOf('\n') + 1 : sound.length;
     for (const [at, byte] of sound.subarray(0, end).entries()) {
       const changed = Buffer.from(sound);
-      // Letters become upper case, or lower, which matters in base64 and must matter in hexadecimal.
+      // Flip the case of letters, which must be detected in both base64 and hexadecimal text.
       changed[at] = byte ^ (byte >= 0x40 ? 0x20 : 0x02);
       writeFileSync(path, changed);
       const error = await refusalOf(path, secret);
@@ -148,7 +149,7 @@ test('every shorter backup, and each with another byte, is refused', async (t) =
   }
 });
 
-test('what cannot be restored is refused with what it is', async (t) => {
+test('explains why a locked, damaged, newer or foreign backup cannot be restored', async (t) => {
   const unlockKey = createUnlockKey();
   const cases: [string, string | undefined, string | undefined, RegExp][] = [
     ['locked', unlockKey, undefined, /it is locked, expected the cluster's unlock key \(SWMKEY-1/],
@@ -178,11 +179,11 @@ test('what cannot be restored is refused with what it is', async (t) => {
   await t.rejects(readBackup(join(path, 'none')), { message: /ENOTDIR/ });
 });
 
-test('who has no state key cannot take an entry out of a locked backup', async (t) => {
+test('detects an entry removed from a locked backup without the state key', async (t) => {
   const unlockKey = createUnlockKey();
   const path = await smallBackup(t, unlockKey);
   const lines = readFileSync(path, 'utf8').split('\n');
-  // As an attacker would: a sound backup of another key, with the lines and the key of this one.
+  // Forge a backup: drop an entry, recompute the hash, and reuse the MAC of another valid backup.
   const forged = await sourceOf({ a: 1 });
   const rest: string[] = [];
   for await (const part of formatBackup(forged)) rest.push(part);
@@ -196,7 +197,7 @@ test('who has no state key cannot take an entry out of a locked backup', async (
   );
 });
 
-test('a store that is not sealed by this key, or unfinished, gives no backup', async (t) => {
+test('writes no backup of a store with a value that does not decrypt', async (t) => {
   const path = join(t.testdir(), 'b');
   const source = await sourceOf({ a: 1 });
   await source.store.transact([], [{ kind: 'put', key: 'b', value: SECRET }]);
@@ -205,7 +206,7 @@ test('a store that is not sealed by this key, or unfinished, gives no backup', a
   t.same(readdirSync(join(path, '..')), [], 'nothing is left of it');
 });
 
-test('a restore that stops anywhere can be done again, and nobody takes the half for the whole', async (t) => {
+test('an interrupted restore is marked as unfinished and can be repeated', async (t) => {
   const directory = t.testdir();
   const values = Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`k/${i}`, i]));
   const path = join(directory, 'backup');
@@ -227,7 +228,7 @@ test('a restore that stops anywhere can be done again, and nobody takes the half
   }
 });
 
-test('a file that cannot be read is refused with the reason', async (t) => {
+test('reports why a backup file cannot be read', async (t) => {
   const directory = t.testdir();
   const missing = join(directory, 'missing');
   t.equal(
@@ -237,7 +238,7 @@ test('a file that cannot be read is refused with the reason', async (t) => {
   t.match((await refusalOf(directory))?.message, ': it is a directory, expected');
 });
 
-test('a store in use, or the state key of another cluster, is left as it is', async (t) => {
+test('a restore never overwrites a non-empty store or another cluster’s state key', async (t) => {
   const directory = t.testdir();
   const path = await smallBackup(t);
   const backup = await readBackup(path);
@@ -255,7 +256,7 @@ test('a store in use, or the state key of another cluster, is left as it is', as
   t.same(await stateKeyFile.read(), { kind: 'open', key });
 });
 
-test('a backup that is replaced between reading and restoring is noticed', async (t) => {
+test('detects a backup that is replaced between verification and restore', async (t) => {
   const path = await smallBackup(t);
   const backup = await readBackup(path);
   await writeBackup(path, await sourceOf({ other: 1 }));
@@ -267,7 +268,7 @@ test('a backup that is replaced between reading and restoring is noticed', async
   await t.rejects(checkFinished(store), new StoreError({ code: 'STORE_UNFINISHED' }));
 });
 
-test('a machine that stops while a backup is written has the old one', async (t) => {
+test('a crash while writing a backup leaves the previous backup intact', async (t) => {
   const directory = t.testdir();
   const values = Object.fromEntries(
     Array.from({ length: 50 }, (_, i) => [`k/${i}`, 'x'.repeat(5_000)]),
@@ -284,7 +285,7 @@ test('a machine that stops while a backup is written has the old one', async (t)
   t.same([...seen], [1, 50]);
 });
 
-test('SqliteStore to SqliteStore, through a backup', async (t) => {
+test('restores a backup of one SqliteStore into another', async (t) => {
   const directory = t.testdir();
   const open = (name: string): SqliteStore => {
     const store = SqliteStore.open({ path: join(directory, name), log: SILENT_LOG });

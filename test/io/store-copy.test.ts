@@ -13,7 +13,7 @@ import { ETCD_MISSING, EtcdCluster } from '../support/etcd.ts';
 
 const UNFINISHED = new StoreError({ code: 'STORE_UNFINISHED' });
 
-/** What a store has, without revisions. */
+/** Returns the keys and values of a store, without revisions. */
 async function contentOf(store: Store): Promise<[string, Json][]> {
   return (await store.list('')).entries.map(({ key, value }) => [key, value]);
 }
@@ -25,7 +25,10 @@ async function storeOf(content: Iterable<readonly [string, Json]>): Promise<Memo
   return store;
 }
 
-/** `store`, which fails after `count` transactions; notes how many operations and bytes each had. */
+/**
+ * Wraps `store` so that it fails after `count` transactions. Records each transaction's operations
+ * and bytes in `sizes`.
+ */
 function failingAfter(store: Store, count: number, sizes: [number, number][] = []): Store {
   return {
     get: (key) => store.get(key),
@@ -40,7 +43,7 @@ function failingAfter(store: Store, count: number, sizes: [number, number][] = [
   };
 }
 
-test('copyStore: any state arrives whole, sealed or not', async (t) => {
+test('copyStore: copies any state completely into an encrypted store', async (t) => {
   const content = fc.dictionary(fc.string({ minLength: 1, unit: 'grapheme' }), fc.jsonValue());
   await fc.assert(
     fc.asyncProperty(content, async (values) => {
@@ -55,7 +58,7 @@ test('copyStore: any state arrives whole, sealed or not', async (t) => {
   );
 });
 
-test('copyStore: transactions are small enough for etcd, whatever is copied', async (t) => {
+test('copyStore: keeps every transaction within etcd’s limits', async (t) => {
   const many = Array.from({ length: 1_700 }, (_, i) => [`small/${i}`, i] as const);
   const large = Array.from({ length: 9 }, (_, i) => [`large/${i}`, 'ä'.repeat(90_000)] as const);
   const source = await storeOf([...many, ...large, ['larger', 'x'.repeat(600_000)]]);
@@ -68,7 +71,7 @@ test('copyStore: transactions are small enough for etcd, whatever is copied', as
   t.ok(Math.max(...sizes.map(([, bytes]) => bytes)) < 1_000_000);
 });
 
-test('copyStore: a target that is in use is refused, and stays as it is', async (t) => {
+test('copyStore: refuses a non-empty target and leaves it unchanged', async (t) => {
   const source = await storeOf([['a', 1]]);
   const target = await storeOf([['cluster', 'another']]);
   await t.rejects(
@@ -78,7 +81,7 @@ test('copyStore: a target that is in use is refused, and stays as it is', async 
   t.same(await contentOf(target), [['cluster', 'another']]);
 });
 
-test('copyStore: wherever it stops, nobody takes the half for the whole, and it can be done again', async (t) => {
+test('copyStore: an interrupted copy is marked as unfinished and can be repeated', async (t) => {
   const content = Array.from({ length: 1_200 }, (_, i) => [`k/${i}`, i] as const);
   const source = await storeOf(content);
   let isDone = false;
@@ -94,7 +97,7 @@ test('copyStore: wherever it stops, nobody takes the half for the whole, and it 
     } else {
       await t.rejects(checkFinished(target), UNFINISHED, `${transactions} transactions`);
       await t.rejects(copyStore(target, new MemoryStore()), UNFINISHED);
-      // The second try may stop as well, before it has emptied the store.
+      // The second attempt may also be interrupted, before it has emptied the store.
       await t.rejects(copyStore(source, failingAfter(target, 1)));
       await t.rejects(checkFinished(target), UNFINISHED);
       await copyStore(await storeOf([['other', 1]]), target);
@@ -105,7 +108,7 @@ test('copyStore: wherever it stops, nobody takes the half for the whole, and it 
   }
 });
 
-test('fillStore: of two at once, one comes to its end', async (t) => {
+test('fillStore: only one of two concurrent fills succeeds', async (t) => {
   const target = new MemoryStore();
   const { promise: paused, resolve: proceed } = Promise.withResolvers<void>();
   const { promise: isAsked, resolve: ask } = Promise.withResolvers<void>();
@@ -124,7 +127,7 @@ test('fillStore: of two at once, one comes to its end', async (t) => {
   t.same(await contentOf(target), [['fast', 1]]);
 });
 
-test('copyStore: a sealed state moves from SQLite to etcd as it lies there', {
+test('copyStore: copies encrypted values unchanged from SQLite to etcd', {
   skip: ETCD_MISSING,
 }, async (t) => {
   const path = join(t.testdir(), 'store.db');
@@ -144,5 +147,5 @@ test('copyStore: a sealed state moves from SQLite to etcd as it lies there', {
   t.same(await contentOf(target), await contentOf(source));
   const moved = await new SealedStore(target, stateKey).get('tasks/7');
   t.equal(moved?.value, 'x'.repeat(1_500));
-  t.ok((moved?.revision ?? 0) > baseRevision, 'revisions go on from where they were');
+  t.ok((moved?.revision ?? 0) > baseRevision, 'revisions continue from the source’s revision');
 });

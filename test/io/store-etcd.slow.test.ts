@@ -9,14 +9,14 @@ import { Transcript } from '../support/transcript.ts';
 
 const put = (key: string, value: number): StoreOp => ({ kind: 'put', key, value });
 
-/** One event in a line. */
+/** Formats an event as one transcript line. */
 function line(event: StoreEvent): string {
   return event.kind === 'put'
     ? `${event.entry.revision} ${event.entry.key}=${event.entry.value}`
     : `${event.revision} -${event.key}`;
 }
 
-/** Hears all changes of `store`, and `gap` if it has missed some. */
+/** Records all changes of `store`, and `gap` if the watch misses changes. */
 function follow(store: EtcdStore): Transcript<string> {
   const heard = new Transcript<string>();
   store.watch(
@@ -31,7 +31,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
   const [server] = cluster.servers;
   if (server === undefined) throw new Error('There is no etcd');
   let count = 0;
-  /** Opens a store that nobody has written to, by each of the endpoints. The end of the test closes them. */
+  /** Opens one new, empty store through each endpoint. The stores close when the test ends. */
   const open = async (
     t: Test,
     endpoints: readonly string[],
@@ -54,7 +54,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     return store as EtcdStore;
   });
 
-  test('EtcdStore: a store that is opened again goes on, also from another one’s revision', async (t) => {
+  test('EtcdStore: starts at the base revision and shares its state with a second instance', async (t) => {
     const [first, second] = await open(t, [server.url, server.url], { baseRevision: 41 });
     t.equal(await first?.head(), 41);
     t.same(await first?.transact([], [put('a', 1)]), { ok: true, revision: 42 });
@@ -64,7 +64,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     });
   });
 
-  test('EtcdStore: of several writers none overwrites another, however often connections break', async (t) => {
+  test('EtcdStore: concurrent writers lose no update while connections break', async (t) => {
     const paths = [await FaultyPath.open(t, server.url), await FaultyPath.open(t, server.url)];
     const stores = await open(t, [server.url, ...paths.map(({ url }) => url)]);
     const transcripts = stores.map(follow);
@@ -86,7 +86,8 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     };
     let shaky = 2;
     const writers = stores.map(async (store, i) => {
-      // The first one goes on until the others are done: they are mended when it writes.
+      // The first writer runs until the others finish, because its writes trigger the repair of
+      // their connections.
       for (let round = 0; i === 0 ? shaky > 0 : round < 20; round += 1) await increment(store);
       if (i > 0) shaky -= 1;
     });
@@ -99,7 +100,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     }
   });
 
-  test('EtcdStore: a write whose answer is lost happens once, and is told as it was', async (t) => {
+  test('EtcdStore: a write with a lost response applies once and returns its real result', async (t) => {
     const path = await FaultyPath.open(t, server.url);
     const [writer, other] = await open(t, [path.url, server.url]);
     if (writer === undefined || other === undefined) throw new Error('There are two stores');
@@ -128,7 +129,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     t.same(own.all, all);
   });
 
-  test('EtcdStore: who was away hears what he missed, or of a gap if that is compacted', async (t) => {
+  test('EtcdStore: a reconnected watcher receives missed changes, or a gap after compaction', async (t) => {
     const path = await FaultyPath.open(t, server.url);
     const [writer, follower] = await open(t, [server.url, path.url]);
     if (writer === undefined || follower === undefined) throw new Error('There are two stores');
@@ -155,7 +156,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     path.mend();
     await writer.transact([], [put('a', 4)]);
     await heard.until((text) => text.endsWith('a=4'));
-    t.notOk(heard.all.includes('gap'), 'what others have in etcd is not missed');
+    t.notOk(heard.all.includes('gap'), 'unrelated etcd keys cause no gap');
     path.cut();
     await writer.transact([], [put('a', 5)]);
     await writer.transact([], [put('a', 6)]);
@@ -170,7 +171,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     t.equal(heard.all.at(-1), 'gap', 'the watch has ended');
   });
 
-  test('EtcdStore: a listing of many pages is of one revision', async (t) => {
+  test('EtcdStore: all pages of a listing come from one revision', async (t) => {
     const [store] = await open(t, [server.url]);
     const keys = Array.from({ length: 2_500 }, (_, i) => `k/${String(i).padStart(4, '0')}`);
     await store?.transact(
@@ -191,7 +192,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     );
   });
 
-  test('EtcdStore: what etcd refuses is said with the option that changes it', async (t) => {
+  test('EtcdStore: errors for etcd’s limits name the flag to change', async (t) => {
     const store = (await open(t, [server.url]))[0] as EtcdStore;
     const large = { kind: 'put', key: 'a', value: 'x'.repeat(2_000_000) } as const;
     await t.rejects(store.transact([], [large]), {

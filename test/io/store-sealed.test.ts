@@ -24,7 +24,7 @@ testStoreCompliance('SealedStore of SqliteStore', (t, log) => {
   return new SealedStore(store, STATE_KEY);
 });
 
-/** A sealed store of two entries, and the one underneath. */
+/** Creates a sealed store with two entries, and returns it with its underlying store. */
 async function sealedPair(t: Test): Promise<{ under: Store; sealed: SealedStore }> {
   const under = new MemoryStore();
   const sealed = new SealedStore(under, STATE_KEY);
@@ -33,7 +33,7 @@ async function sealedPair(t: Test): Promise<{ under: Store; sealed: SealedStore 
   return { under, sealed };
 }
 
-test('SealedStore: no byte of a value is in the files of a SqliteStore', async (t) => {
+test('SealedStore: no plaintext value appears in the files of a SqliteStore', async (t) => {
   const directory = t.testdir();
   const inFiles = (text: string): string[] =>
     readdirSync(directory).filter((name) => readFileSync(join(directory, name)).includes(text));
@@ -54,7 +54,7 @@ test('SealedStore: no byte of a value is in the files of a SqliteStore', async (
   t.same(inFiles('horse'), ['plain.db'], 'a value that is not sealed would be found');
 });
 
-test('SealedStore: a value that was changed, moved or not sealed is refused by name', async (t) => {
+test('SealedStore: refuses a modified, moved or unencrypted value and names its key', async (t) => {
   const { under, sealed } = await sealedPair(t);
   const other = (await under.get('secrets/b'))?.value ?? null;
   for (const value of [other, `${other}`.replace(/^./, '_'), '', SECRET, { plain: true }, null]) {
@@ -71,7 +71,7 @@ test('SealedStore: a value that was changed, moved or not sealed is refused by n
   );
 });
 
-test('SealedStore: a watcher learns that it missed what does not open', async (t) => {
+test('SealedStore: reports a gap to watchers when a value does not decrypt', async (t) => {
   const { under, sealed } = await sealedPair(t);
   const heard: StoreEvent[] = [];
   let gaps = 0;
@@ -90,7 +90,7 @@ test('SealedStore: a watcher learns that it missed what does not open', async (t
   t.equal(gaps, 1);
 });
 
-test('SealedStore: what a value was is opened only for who asks', async (t) => {
+test('SealedStore: decrypts an event’s previous value only on access', async (t) => {
   const { under, sealed } = await sealedPair(t);
   await under.transact([], [put('secrets/a', 'in clear')]);
   const heard: StoreEvent[] = [];
@@ -103,7 +103,7 @@ test('SealedStore: what a value was is opened only for who asks', async (t) => {
   );
 });
 
-test('SealedStore: gaps of the store underneath are passed on', (t) => {
+test('SealedStore: forwards gaps from the underlying store', (t) => {
   let report: (() => void) | undefined;
   const under: Store = Object.assign(new MemoryStore(), {
     watch: (_prefix: string, _onEvents: unknown, onGap?: () => void) => {

@@ -17,14 +17,14 @@ import { StoreError } from '../../src/core/store-error.ts';
 import { SqliteStore } from '../../src/io/store/sqlite.ts';
 import { testStoreCompliance } from '../compliance/store.ts';
 
-/** Opens a store that the end of the test closes. */
+/** Opens a store that closes when the test ends. */
 function open(t: Test, path: string): SqliteStore {
   const store = SqliteStore.open({ path, log: SILENT_LOG, busyTimeoutMs: 10 });
   t.teardown(() => store.close());
   return store;
 }
 
-/** The StoreError that opening `path` gives; fails on any other outcome. */
+/** Returns the StoreError from opening `path`. Throws on any other outcome. */
 function refusal(path: string): StoreError {
   try {
     SqliteStore.open({ path, log: SILENT_LOG, busyTimeoutMs: 10 });
@@ -41,7 +41,7 @@ testStoreCompliance('SqliteStore', (t, log) =>
   SqliteStore.open({ path: join(t.testdir(), 'store.db'), log }),
 );
 
-test('SqliteStore: directories and file are for their owner alone', async (t) => {
+test('SqliteStore: only the owner can access its directories and files', async (t) => {
   const directory = t.testdir();
   const path = join(directory, 'var', 'weft', 'store.db');
   const store = open(t, path);
@@ -70,7 +70,7 @@ test('SqliteStore: a read-only disk is named as the reason', NEEDS_ROOT, async (
   }
 });
 
-test('SqliteStore: a store that is opened again has all, revisions included', async (t) => {
+test('SqliteStore: a reopened store keeps its entries and revisions', async (t) => {
   const path = join(t.testdir(), 'store.db');
   const first = open(t, path);
   await first.transact([], [{ kind: 'put', key: 'a', value: { list: [1, 'zwei'] } }]);
@@ -89,7 +89,7 @@ test('SqliteStore: a store that is opened again has all, revisions included', as
   t.same(await second.get('a'), { key: 'a', value: 2, revision: 4, createRevision: 1 });
 });
 
-test('SqliteStore: a second process is told that the file is in use', async (t) => {
+test('SqliteStore: refuses to open a file that is already in use', async (t) => {
   const path = join(t.testdir(), 'store.db');
   const store = open(t, path);
   t.same(refusal(path).detail, { code: 'STORE_BUSY', path });
@@ -99,7 +99,7 @@ test('SqliteStore: a second process is told that the file is in use', async (t) 
   t.equal((await open(t, path).list('')).revision, 1);
 });
 
-test('SqliteStore: what is not a store is refused and left as it is', async (t) => {
+test('SqliteStore: refuses a foreign or newer file and leaves it unchanged', async (t) => {
   const directory = t.testdir();
   const path = (name: string): string => join(directory, name);
   writeFileSync(path('text'), 'managers = ["alpha", "beta"]\n'.repeat(200), { mode: 0o644 });
@@ -127,7 +127,7 @@ test('SqliteStore: what is not a store is refused and left as it is', async (t) 
   t.equal((await open(t, path('empty')).list('')).revision, 0, 'an empty file is a new store');
 });
 
-test('SqliteStore: a damaged file is refused with what to do', async (t) => {
+test('SqliteStore: reports a damaged file as STORE_CORRUPT', async (t) => {
   const directory = t.testdir();
   const sound = join(directory, 'sound.db');
   const store = open(t, sound);
@@ -161,7 +161,7 @@ test('SqliteStore: a damaged file is refused with what to do', async (t) => {
   t.equal((await reading.get('k/8'))?.createRevision, 9);
 });
 
-test('SqliteStore: what the system refuses is said with its reason', async (t) => {
+test('SqliteStore: reports system errors with their errno', async (t) => {
   const directory = t.testdir({ file: '' });
   mkdirSync(join(directory, 'store.db'));
   t.match(refusal(join(directory, 'store.db')).detail, {
@@ -174,7 +174,7 @@ test('SqliteStore: what the system refuses is said with its reason', async (t) =
   });
 });
 
-/** Writes without an end, two keys at a time, and prints each revision that was acknowledged. */
+/** Script that writes two keys per transaction in a loop and prints each acknowledged revision. */
 const ENDLESS_WRITER = `
   import { writeSync } from 'node:fs';
   import { SILENT_LOG } from '${import.meta.resolve('../../src/core/capabilities.ts')}';
@@ -191,7 +191,9 @@ const ENDLESS_WRITER = `
   }
 `;
 
-/** Kills `writer` when it has acknowledged `count` writes; returns the last one. */
+/**
+ * Kills `writer` after it has acknowledged `count` writes. Returns the last acknowledged revision.
+ */
 async function killAfter(writer: ChildProcess, count: number): Promise<number> {
   const ended = once(writer, 'close');
   let seen = 0;
@@ -207,7 +209,7 @@ async function killAfter(writer: ChildProcess, count: number): Promise<number> {
   return last;
 }
 
-test('SqliteStore: SIGKILL loses no write that was acknowledged, and no half of one', async (t) => {
+test('SqliteStore: SIGKILL loses no acknowledged write and leaves no partial transaction', async (t) => {
   const path = join(t.testdir(), 'store.db');
   for (const count of [1, 40, 7, 300]) {
     const argv = ['--input-type=module', '--eval', ENDLESS_WRITER, path];

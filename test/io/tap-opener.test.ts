@@ -5,8 +5,8 @@ import { TapOpener } from '../../src/io/linux/tap-opener.ts';
 
 const NOWHERE = '/run/netns/weft-there-is-no-such-namespace';
 
-test('a thread opens what is asked for at once, ends when idle, and starts again', async (t) => {
-  const exits: Promise<unknown>[] = []; // one per thread that was started
+test('one thread serves concurrent requests, exits when idle, and restarts on demand', async (t) => {
+  const exits: Promise<unknown>[] = []; // One entry per started thread.
   const watch = (worker: Worker) => void exits.push(once(worker, 'exit'));
   process.on('worker', watch);
   t.teardown(() => process.off('worker', watch));
@@ -27,7 +27,7 @@ test('a thread opens what is asked for at once, ends when idle, and starts again
   await exits[1];
 });
 
-test('close() refuses what is under way, and the thread ends', async (t) => {
+test('close() rejects pending requests and stops the thread', async (t) => {
   const started = once(process, 'worker') as Promise<[Worker]>;
   const opener = new TapOpener();
   const refused = t.rejects(opener.open(NOWHERE, 'tap0', 1), {

@@ -26,7 +26,7 @@ async function setUp(t: Test) {
   return { netns, open, opener };
 }
 
-test('a TAP keeps the kind that it was made as, and is opened as what it is', {
+test('a single-queue TAP reopens with one queue, even if more are requested', {
   skip,
 }, async (t) => {
   const { open } = await setUp(t);
@@ -39,7 +39,7 @@ test('a TAP keeps the kind that it was made as, and is opened as what it is', {
   closeTap(again);
 });
 
-test('a TAP of several queues is opened with as many as there are threads', { skip }, async (t) => {
+test('a multiqueue TAP opens with the requested number of queues', { skip }, async (t) => {
   const { open } = await setUp(t);
   for (const queues of [2, 1, 4, 1, 2]) {
     const fds = await open(queues);
@@ -49,8 +49,8 @@ test('a TAP of several queues is opened with as many as there are threads', { sk
   }
 });
 
-test('the best offloads that a kernel has are turned on', (t) => {
-  // TUN_F_… of linux/if_tun.h: what each kernel accepts.
+test('enables the best offloads that the kernel supports', (t) => {
+  // Each mask holds the TUN_F_… flags (linux/if_tun.h) that the kernel accepts.
   for (const [kernel, accepted, expected] of [
     ['6.2', 0x67, { tcp: true, udp: true }],
     ['6.1', 0x07, { tcp: true, udp: false }],
@@ -70,7 +70,9 @@ test('the best offloads that a kernel has are turned on', (t) => {
   t.end();
 });
 
-test('a TAP says which superframes it takes, also when it is kept', { skip }, async (t) => {
+test('an open TAP reports its offloads, and renegotiation returns the same offloads', {
+  skip,
+}, async (t) => {
   const { netns, opener } = await setUp(t);
   const { fds, offloads } = await opener.open(netnsPath(netns), 'eth0', 2);
   t.equal(offloads.tcp, true);
@@ -79,7 +81,7 @@ test('a TAP says which superframes it takes, also when it is kept', { skip }, as
   closeTap(fds);
 });
 
-test('what is no TAP is refused', { skip }, async (t) => {
+test('refuses a device that is not a TAP', { skip }, async (t) => {
   const { netns, open } = await setUp(t);
   await runInNetns(netns)(['ip', 'link', 'add', 'eth0', 'type', 'veth', 'peer', 'name', 'eth1']);
   for (const queues of [1, 2]) {
@@ -87,7 +89,7 @@ test('what is no TAP is refused', { skip }, async (t) => {
   }
 });
 
-test('an interface of several queues has no queueing discipline', { skip }, async (t) => {
+test('a multiqueue interface gets no qdisc', { skip }, async (t) => {
   const { netns, open } = await setUp(t);
   const fds = await open(2);
   const config = { name: 'eth0', address: parseIpv4('10.9.0.2'), prefix: 24, hasManyQueues: true };

@@ -14,7 +14,7 @@ for (const [text, expected] of [
   ['', undefined],
   ['nftables', undefined],
 ] as const) {
-  test(`the version in ${JSON.stringify(text)}`, (t) => {
+  test(`parses the version in ${JSON.stringify(text)}`, (t) => {
     t.same(parseVersion(text), expected);
     t.end();
   });

@@ -33,7 +33,7 @@ const BACKEND = network('backend', '10.0.1.0/24 fd00::/64', [
 const FRONT = network('front', '10.0.2.0/24', [service('web', { vips: '10.0.2.2' })]);
 const scopeOf = (networkId: string) => ({ kind: 'network', networkId }) as const;
 
-/** A server of both networks on a port of its own. */
+/** Starts a DNS server for both test networks on a free port. */
 async function start(
   t: Test,
   options: Partial<DnsServerOptions> = {},
@@ -46,7 +46,7 @@ async function start(
   return { server, port: state?.port ?? 0 };
 }
 
-test('dig is happy', async (t) => {
+test('responds correctly to dig across transports, options and record types', async (t) => {
   const { server, port } = await start(t);
   const tasks = many.map((_, index) => `10.0.1.${index + 100}`).sort();
   for (const transport of ['+notcp', '+tcp', '+noedns', '+cookie', '+dnssec', '+norec']) {
@@ -62,7 +62,7 @@ test('dig is happy', async (t) => {
   t.equal(await digStatus(port, 'web', '+edns=1', '+noednsnegotiation'), 'BADVERS');
   t.equal(await digStatus(port, '-c', 'CH', 'version.bind', 'TXT'), 'REFUSED');
   t.equal(await digStatus(port, 'web', '+opcode=UPDATE'), 'NOTIMP');
-  t.equal(await digStatus(port, 'example.com'), 'SERVFAIL', 'nobody is there to be asked');
+  t.equal(await digStatus(port, 'example.com'), 'SERVFAIL', 'no upstream resolver is configured');
   t.match(await dig(port, '+ignore', '+noedns', 'many'), /flags: [a-z ]*tc/, 'cut');
   t.match(await dig(port, '+ignore', '+bufsize=1000', 'many'), /MSG SIZE {2}rcvd: 9\d\d/);
   t.same(await digShort(port, 'many'), tasks, 'fetched again over TCP');
@@ -73,7 +73,7 @@ test('dig is happy', async (t) => {
   t.ok(counters.asked_srv >= 2 && counters.asked_ptr === 2);
 });
 
-test('what it is told it answers from then on', async (t) => {
+test('serves updated nodes, networks and visibility settings', async (t) => {
   const { server, port } = await start(t);
   t.equal(await digStatus(port, 'node1.weft'), 'NXDOMAIN');
   server.setNodes([{ hostname: 'node1', addresses: [parseIp('192.0.2.7')] }]);
@@ -91,7 +91,7 @@ test('what it is told it answers from then on', async (t) => {
   t.equal(await digStatus(port, 'api.backend.weft'), 'NXDOMAIN');
 });
 
-test('each address answers for whom it is there', async (t) => {
+test('each listen address serves its own scope', async (t) => {
   const { server, port } = await start(t);
   const backend = { address: LOOPBACK, port, scope: scopeOf(BACKEND.id) };
   const front = { address: parseIp('127.0.0.2'), port, scope: scopeOf(FRONT.id) };
@@ -105,7 +105,7 @@ test('each address answers for whom it is there', async (t) => {
   t.same(await digShort(port, '@::1', 'web'), ['10.0.1.2', '10.0.2.2']);
   t.same(await digShort(port, '@::1', '+tcp', 'web'), ['10.0.1.2', '10.0.2.2']);
   server.listen([{ ...backend, scope: scopeOf(FRONT.id) }]);
-  t.same(await digShort(port, 'web'), ['10.0.2.2'], 'it may become another network’s');
+  t.same(await digShort(port, 'web'), ['10.0.2.2'], 'the scope of an address can change');
   await eventually('the other ports are free', async () => {
     const socket = createSocket('udp4');
     const bound = Promise.withResolvers<boolean>();
@@ -117,7 +117,7 @@ test('each address answers for whom it is there', async (t) => {
   });
 });
 
-test('an address that is not there yet, or taken, keeps no other back', async (t) => {
+test('an unassigned or busy listen address does not block the other addresses', async (t) => {
   const { server, port } = await start(t);
   const other = createSocket('udp4');
   other.bind(0, '127.0.0.3');
@@ -145,7 +145,7 @@ test('an address that is not there yet, or taken, keeps no other back', async (t
   t.same(await digShort(taken.port, '@127.0.0.3', 'web'), ['10.0.1.2']);
 });
 
-test('bursts of datagrams, of both families', async (t) => {
+test('responds to bursts of UDP queries over IPv4 and IPv6', async (t) => {
   const { server, port } = await start(t);
   const scope = scopeOf(BACKEND.id);
   const addresses = ['127.0.0.1', '::1'];
@@ -168,7 +168,7 @@ test('bursts of datagrams, of both families', async (t) => {
       const name = id % 2 ? 'web' : 'tasks.web';
       client.send(query(name, { id }), port, address);
     }
-    // Among them some that are longer than any query is.
+    // The burst also contains oversized queries.
     const long = Array.from({ length: 100 }, (_, index) =>
       Buffer.concat([query('web', { id: count + index }), new Uint8Array(3_000)]),
     );
@@ -183,7 +183,7 @@ test('bursts of datagrams, of both families', async (t) => {
   t.equal(server.counters().dropped_unsent, 0);
 });
 
-test('many queries on one connection', async (t) => {
+test('responds to many pipelined queries on one TCP connection', async (t) => {
   const { port } = await start(t);
   const socket = connect(port, '127.0.0.1');
   const frames = new StreamFrames();
@@ -200,14 +200,14 @@ test('many queries on one connection', async (t) => {
   const stream = Array.from({ length: count }, (_, id) =>
     streamFrame(query(id % 2 ? 'web' : 'many', { id })),
   );
-  socket.end(Buffer.concat(stream)); // and nothing more comes: the answers still do
+  socket.end(Buffer.concat(stream)); // Responses must still arrive after the half-close.
   await done.promise;
   t.same(answers.get(1), ['web a 10.0.1.2']);
   t.equal(answers.get(0)?.length, many.length);
   await once(socket, 'close');
 });
 
-test('connections of a client are bounded', async (t) => {
+test('limits the TCP connections of one client', async (t) => {
   const { server, port } = await start(t);
   const sockets = Array.from({ length: 40 }, () => connect(port, '127.0.0.1'));
   t.teardown(() => sockets.map((socket) => socket.destroy()));
@@ -220,7 +220,7 @@ test('connections of a client are bounded', async (t) => {
   t.same(await digShort(port, 'web'), ['10.0.1.2']);
 });
 
-test('others are asked over UDP and TCP, once for all who ask', async (t) => {
+test('forwards queries over UDP and TCP, and caches the responses', async (t) => {
   const upstream = await new TestUpstream(({ name }) =>
     name.startsWith('long') ? -100 : 2,
   ).start();
@@ -230,18 +230,18 @@ test('others are asked over UDP and TCP, once for all who ask', async (t) => {
   t.same(await digShort(port, '+tcp', 'WWW.example.com'), ['192.0.2.1', '192.0.2.2']);
   t.equal(upstream.udpQueries, 1);
   t.equal((await digShort(port, 'long.example.com')).length, 100, 'dig came over TCP');
-  t.equal(upstream.tcpQueries, 1, 'and so did we');
+  t.equal(upstream.tcpQueries, 1, 'the server also retried over TCP');
   t.match(await dig(port, 'web.example.com', 'TXT'), /NOERROR(.|\n)*ANSWER: 0/);
   t.equal(server.counters().cache_hits, 2);
   server.setForward({ upstreams: [upstream], forwardsSingleLabels: false });
   t.equal(await digStatus(port, 'printer'), 'NXDOMAIN');
 });
 
-test('a server that is not there is no reason to wait', async (t) => {
+test('skips an unreachable upstream resolver without waiting', async (t) => {
   const upstream = await new TestUpstream().start();
   t.teardown(() => upstream.close());
   const hole = await blackHole();
-  hole.close(); // nothing listens there: ICMP says so
+  hole.close(); // The closed port causes ICMP port unreachable.
   const nobody = { address: '127.0.0.1', port: hole.port };
   const { server, port } = await start(t, { forward: { upstreams: [nobody, upstream] } });
   t.same(await digShort(port, 'a.example'), ['192.0.2.1']);
@@ -250,7 +250,7 @@ test('a server that is not there is no reason to wait', async (t) => {
   t.equal(await digStatus(port, 'c.example'), 'SERVFAIL');
 });
 
-test('a silent server holds up no local name, with 1,000 questions pending', async (t) => {
+test('resolves local names while 1,000 queries wait for an unresponsive upstream resolver', async (t) => {
   const hole = await blackHole();
   t.teardown(() => hole.close());
   const { server, port } = await start(t, {
@@ -272,13 +272,13 @@ test('a silent server holds up no local name, with 1,000 questions pending', asy
     'all local names were answered',
     async () => (inOrder.includes('web') && inOrder.length >= 100) || undefined,
   );
-  t.same(inOrder.slice(0, 100), new Array(100).fill('web'), 'before any that was asked earlier');
+  t.same(inOrder.slice(0, 100), new Array(100).fill('web'), 'ahead of the pending queries');
   t.same(await digShort(port, 'web'), ['10.0.1.2']);
   await eventually('the others get SERVFAIL', async () => inOrder.length === 1_100 || undefined);
   t.equal(server.counters().answered_servfail, 1_000);
 });
 
-test('the host’s resolvers are asked, and never the server itself', async (t) => {
+test('forwards to the host’s resolvers, but never to itself', async (t) => {
   const folder = t.testdir({ 'resolv.conf': 'nameserver 127.0.0.1\n', 'resolved.conf': '' });
   const paths = { host: join(folder, 'resolv.conf'), behindStub: join(folder, 'resolved.conf') };
   const upstream = await new TestUpstream().start();
@@ -288,14 +288,14 @@ test('the host’s resolvers are asked, and never the server itself', async (t) 
   const [self] = server.listening();
   server.setForward({ upstreams: [{ address: '127.0.0.1', port: self?.port ?? 0 }, upstream] });
   t.same(await digShort(port, 'other.example.com'), ['192.0.2.1']);
-  t.equal(server.counters().forward_shared, 0, 'it was not asked by itself');
+  t.equal(server.counters().forward_shared, 0, 'the server did not query itself');
   server.setForward({ upstreams: [{ address: '127.0.0.1', port: self?.port ?? 0 }] });
   const before = server.counters().upstream_queries_udp;
   t.equal(await digStatus(port, 'third.example.com'), 'SERVFAIL');
   t.equal(server.counters().upstream_queries_udp, before);
 });
 
-test('the host’s resolvers are followed as its files change', async (t) => {
+test('tracks changes of the host’s resolv.conf files', async (t) => {
   const folder = t.testdir({
     'resolv.conf': 'nameserver 192.0.2.1\n',
     'resolved.conf': 'nameserver 192.0.2.9\n',
@@ -309,13 +309,13 @@ test('the host’s resolvers are followed as its files change', async (t) => {
   renameSync(join(folder, 'next'), paths.host);
   t.same(resolvers.read(), ['192.0.2.9']);
   writeFileSync(paths.behindStub, 'nameserver 192.0.2.10\n');
-  const waiting = setInterval(() => {}, 1_000); // the files are looked at by the way
+  const waiting = setInterval(() => {}, 1_000); // The poll timer does not keep the process alive.
   await changed.promise;
   clearInterval(waiting);
   t.same(resolvers.read(), ['192.0.2.10']);
 });
 
-test('it stops where nothing is to be listened on, and starts again', async (t) => {
+test('stops without a listen address, and restarts with the same records', async (t) => {
   const { server, port } = await start(t);
   t.same(await digShort(port, 'web'), ['10.0.1.2']);
   server.listen([]);
@@ -324,12 +324,12 @@ test('it stops where nothing is to be listened on, and starts again', async (t) 
     return state?.failure === undefined || undefined;
   };
   await eventually('the port is free again', again);
-  t.same(await digShort(port, 'web'), ['10.0.1.2'], 'and all is still known');
+  t.same(await digShort(port, 'web'), ['10.0.1.2'], 'the records survive the restart');
 });
 
 const CAMPAIGN = 100_000;
 
-test(`${CAMPAIGN} mutated queries over UDP and TCP`, async (t) => {
+test(`survives ${CAMPAIGN} mutated queries over UDP and TCP`, async (t) => {
   const upstream = await new TestUpstream().start();
   t.teardown(() => upstream.close());
   const { server, port } = await start(t, { forward: { upstreams: [upstream] } });
@@ -381,7 +381,7 @@ test(`${CAMPAIGN} mutated queries over UDP and TCP`, async (t) => {
   }
 });
 
-test('the thread starts with the first query, and answers that query', async (t) => {
+test('the DNS thread starts at the first query and responds to that query', async (t) => {
   let threads = 0;
   const count = (): number => ++threads;
   process.on('worker', count);

@@ -6,10 +6,16 @@ import { MessageWriter } from '../../../src/dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX, TYPE } from '../../../src/dns/protocol.ts';
 import { StreamFrames, streamFrame } from '../../../src/dns/stream-frames.ts';
 
-/** What a server does with a question: so many addresses over UDP (-1: cut), or nothing at all. */
+/**
+ * Policy of the test server: the number of A records to return, or no response. A negative number
+ * is truncated over UDP.
+ */
 export type Behaviour = (question: Question) => 'silent' | number;
 
-/** A DNS server for tests, on UDP and TCP of 127.0.0.1. All its addresses are 192.0.2.1, 192.0.2.2, … */
+/**
+ * Upstream DNS server for tests, on UDP and TCP of 127.0.0.1. It resolves every name to 192.0.2.1,
+ * 192.0.2.2, and so on.
+ */
 export class TestUpstream {
   readonly address = '127.0.0.1';
   readonly #udp = createSocket('udp4');
@@ -77,7 +83,7 @@ export class TestUpstream {
   }
 }
 
-/** A port of 127.0.0.1 where UDP disappears: bound, and never read. */
+/** Binds a UDP port on 127.0.0.1 that never responds. */
 export async function blackHole(): Promise<{ readonly port: number; close(): void }> {
   const socket = createSocket('udp4');
   socket.bind(0, '127.0.0.1');

@@ -37,7 +37,7 @@ async function freePort(): Promise<number> {
   return port;
 }
 
-test('EtcdClient: endpoints are checked, and who does not answer is named with the reason', async (t) => {
+test('EtcdClient: validates endpoints, and names each unreachable endpoint with the reason', async (t) => {
   for (const endpoint of ['etcd:2379', 'ftp://etcd:2379', 'unix:relative', '', 'https://']) {
     await t.rejects(
       EtcdClient.open({ endpoints: [endpoint], log: SILENT_LOG }),
@@ -56,7 +56,7 @@ test('EtcdClient: endpoints are checked, and who does not answer is named with t
   await t.rejects(client.call('KV/Range', { key: KEY }), error);
 });
 
-test('EtcdClient: by TLS each side shows a certificate, whose name is not that of an address', {
+test('EtcdClient: uses mutual TLS with a server name that differs from the address', {
   skip,
 }, async (t) => {
   const root = await MAKER.newRoot(Date.now());
@@ -92,7 +92,7 @@ test('EtcdClient: by TLS each side shows a certificate, whose name is not that o
   await t.rejects(foreign.call('KV/Range', { key: KEY }), refused, 'another authority’s client');
 });
 
-/** What it takes to have users in etcd: weft only is one. */
+/** Protobuf definitions for creating etcd users, which weft itself never does. */
 const AUTH_PROTO = `
   syntax = "proto3";
   package etcdserverpb;
@@ -108,7 +108,7 @@ const AUTH_PROTO = `
   message Grant { string user = 1; string role = 2; }
 `;
 
-test('EtcdClient: a user with a password is let in, also after etcd has forgotten the token', {
+test('EtcdClient: authenticates with a password, and again after etcd loses the token', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1);
@@ -116,7 +116,7 @@ test('EtcdClient: a user with a password is let in, also after etcd has forgotte
   const endpoints = [server?.url ?? ''];
   const credentials = { user: 'root', password: 'secret' };
   const early = await open(t, { endpoints, credentials });
-  t.match(await early.call('KV/Range', { key: KEY }), { kvs: [] }, 'while everybody is let in');
+  t.match(await early.call('KV/Range', { key: KEY }), { kvs: [] }, 'with authentication off');
   const path = join(t.testdir(), 'auth.proto');
   writeFileSync(path, AUTH_PROTO);
   const { Auth } = grpc.loadPackageDefinition(await load(path)).etcdserverpb as grpc.GrpcObject;
@@ -150,11 +150,11 @@ test('EtcdClient: a user with a password is let in, also after etcd has forgotte
   t.match(
     await early.call('KV/Range', { key: KEY }),
     { kvs: [] },
-    'who came before there were users',
+    'a client opened before authentication was enabled',
   );
 });
 
-test('EtcdClient: a refusal has a code, a passing failure has none', async (t) => {
+test('EtcdClient: distinguishes refusals from retryable failures', async (t) => {
   for (const [code, details, verdict] of [
     [11, 'etcdserver: mvcc: required revision has been compacted', 'COMPACTED'],
     [
@@ -174,7 +174,7 @@ test('EtcdClient: a refusal has a code, a passing failure has none', async (t) =
   t.equal(new EtcdError('OTHER', 'no').detail.code, 'OTHER');
 });
 
-test('EtcdClient: an outage is described by who answers and who is needed', (t) => {
+test('EtcdClient: describes an outage by the responding members and the quorum size', (t) => {
   const members = ['1', '2', '3'].map(
     (ID) => ({ ID, name: ID, peerURLs: [], clientURLs: [], isLearner: false }) as const,
   );

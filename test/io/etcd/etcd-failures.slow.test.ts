@@ -9,7 +9,9 @@ import { Transcript } from '../../support/transcript.ts';
 
 const skip = ETCD_MISSING;
 
-/** A store by its own client, which asks `first` first. Both are closed after the test. */
+/**
+ * Opens a store with its own client, which starts at the member `first`. Both close after the test.
+ */
 async function open(
   t: Test,
   cluster: EtcdCluster,
@@ -21,7 +23,10 @@ async function open(
   return { client, store };
 }
 
-/** Writes one number after the other, each once: what was written before is a condition of the next one. */
+/**
+ * Writer of consecutive numbers. Each write requires the revision of the previous write, which
+ * detects duplicates.
+ */
 class Counter {
   readonly #store: EtcdStore;
   #revision = 0;
@@ -31,7 +36,11 @@ class Counter {
     this.#store = store;
   }
 
-  /** @throws {Error} if the last number was written by something else than the last call */
+  /**
+   * Writes the numbers up to `count`.
+   *
+   * @throws {Error} if the stored number does not come from the previous write
+   */
   async countTo(count: number): Promise<void> {
     while (this.count < count) {
       const next = this.count + 1;
@@ -49,7 +58,7 @@ class Counter {
   }
 }
 
-/** The numbers of a {@link Counter} as they are heard. */
+/** Records the numbers of a {@link Counter} as a watcher receives them. */
 function numbersOf(store: EtcdStore): Transcript<unknown> {
   const heard = new Transcript<unknown>();
   const hear = (events: readonly StoreEvent[]): void => {
@@ -59,7 +68,7 @@ function numbersOf(store: EtcdStore): Transcript<unknown> {
   return heard;
 }
 
-test('EtcdStore: no member of etcd that dies or hangs takes a write with it, or doubles one', {
+test('EtcdStore: loses and duplicates no write when an etcd member dies or hangs', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 3);
@@ -85,13 +94,13 @@ test('EtcdStore: no member of etcd that dies or hangs takes a write with it, or 
   await Promise.all(transcripts.map((heard) => heard.until((number) => number === 100)));
   await next.signal('SIGCONT');
   const all = Array.from({ length: 100 }, (_, i) => i + 1);
-  for (const { all: heard } of transcripts) t.same(heard, all, 'each is heard once, in order');
+  for (const { all: heard } of transcripts) t.same(heard, all, 'each arrives once, in order');
   const { entries } = await store.list('log/');
   const kept = entries.map(({ value }) => Number(value)).sort((a, b) => a - b);
   t.same(kept, all);
 });
 
-test('Leadership and EtcdStore: without a quorum nobody leads or writes; with one they go on', {
+test('Leadership and EtcdStore: stop without a quorum, and resume when it returns', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 3);

@@ -11,7 +11,10 @@ import { type EtcdHost, EtcdHosts } from '../../support/etcd-hosts.ts';
 
 const PREFIX = 'number/';
 
-/** Writes 1, 2, 3 and so on, each as often as it takes: a write that has failed may have been done. */
+/**
+ * Writer of the numbers 1, 2, 3 and so on. It retries each write, and a failed write may still have
+ * been applied.
+ */
 class Writer {
   readonly #store: Store;
   readonly #ended: Promise<void>;
@@ -23,14 +26,14 @@ class Writer {
     this.#ended = this.#run();
   }
 
-  /** Resolves when something has been written that was called for later. */
+  /** Resolves when a write that started after this call has succeeded. */
   async progress(): Promise<void> {
     const before = this.#written;
     const isLater = async () => (this.#written > before + 1 ? true : undefined);
     await eventually('a write is done', isLater);
   }
 
-  /** @returns what was written last */
+  /** Stops writing and returns the last written number. */
   async end(): Promise<number> {
     this.#isOver = true;
     await this.#ended;
@@ -69,7 +72,7 @@ if (ETCD_MISSING) {
   const writer = new Writer(store);
   const roster = await hosts.roster(first);
 
-  test('a cluster of one grows to three while it is written to', async (t) => {
+  test('a cluster grows from one member to three during writes', async (t) => {
     await hosts.join(second, first);
     await hosts.join(third, first);
     t.match(
@@ -79,7 +82,7 @@ if (ETCD_MISSING) {
     t.same(await roster.invite(third.name), { kind: 'member' });
   });
 
-  test('others go on when the leader is killed, or cut off', async (t) => {
+  test('writes continue when the leader is killed or partitioned', async (t) => {
     t.ok(await roster.handOver(first.member?.endpoint ?? ''));
     const leader = await hosts.leader();
     t.not(leader, first);
@@ -99,7 +102,7 @@ if (ETCD_MISSING) {
     await other.close();
   });
 
-  test('an agent restarts beside its member', async (t) => {
+  test('a restarted agent adopts its running etcd member', async (t) => {
     const pid = await third.member?.pid();
     await third.leave();
     await writer.progress();
@@ -111,7 +114,7 @@ if (ETCD_MISSING) {
     await there.close();
   });
 
-  test('deleted sockets of a member and of the tunnels to its peers come back', async (t) => {
+  test('recreates deleted member and tunnel sockets', async (t) => {
     const { socketDirectory } = second.place;
     const pid = await second.member?.pid();
     const sockets = readdirSync(socketDirectory).sort();
@@ -127,7 +130,7 @@ if (ETCD_MISSING) {
     await writer.progress();
   });
 
-  test('a member that was removed while it was off hears of it, and joins anew', async (t) => {
+  test('a member removed while stopped reports MEMBER_REMOVED and can rejoin', async (t) => {
     await third.member?.stop();
     await third.leave();
     await eventually('it is removed', async () =>
@@ -143,7 +146,7 @@ if (ETCD_MISSING) {
     );
   });
 
-  test('one that is left goes on alone, and nothing is lost', async (t) => {
+  test('the last member recovers with force-new and loses no write', async (t) => {
     await second.erase();
     await third.erase();
     const last = writer.end();

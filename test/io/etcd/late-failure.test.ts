@@ -5,17 +5,20 @@ import { eventually } from '../../support/cluster.ts';
 import { ETCD_MISSING } from '../../support/etcd.ts';
 import { type EtcdHost, EtcdHosts } from '../../support/etcd-hosts.ts';
 
-/** Time that etcd's long connections take to work again. */
+/** Delay before etcd's long-lived streams work again. */
 const STREAM_MS = 600;
-/** Time that a single message takes to fail: longer, so that the failure comes last. */
+/**
+ * Delay before a single Raft message fails. It exceeds the stream delay, so the failure arrives
+ * last.
+ */
 const MESSAGE_MS = 2_000;
 /** Timeout of the invitation. */
 const INVITED_MS = 90_000;
 
 /**
- * Returns a connection that leads to `connection`. Its long requests are late.
+ * Wraps `connection` so that etcd's stream requests are delayed.
  *
- * @param onLost - Called when a single message is lost; all messages arrive when absent.
+ * @param onLost - Called when a single message is dropped. If absent, no message is dropped.
  */
 function slow(connection: Duplex, onLost?: () => void): Duplex {
   const [near, far] = duplexPair();
@@ -37,7 +40,7 @@ function slow(connection: Duplex, onLost?: () => void): Duplex {
   return near;
 }
 
-test('a message that fails after its peer is back keeps no new member out', {
+test('a message that fails after its peer reconnects does not block new members', {
   skip: ETCD_MISSING,
 }, async (t) => {
   const hosts = await EtcdHosts.make(t, 4);

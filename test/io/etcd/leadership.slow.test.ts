@@ -13,7 +13,9 @@ import { Transcript } from '../../support/transcript.ts';
 const skip = ETCD_MISSING;
 const PREFIX = '/weft/';
 
-/** What several candidates say, in the order of time: `a leads`, `b follows a`, `b none`. */
+/**
+ * Candidates with one chronological log of their state changes: `a leads`, `b follows a`, `b none`.
+ */
 class Candidates {
   readonly said = new Transcript<string>();
   readonly #t: Test;
@@ -39,13 +41,13 @@ class Candidates {
     return leadership;
   }
 
-  /** Waits until all of `lines` were said after the first `start`. */
+  /** Waits until all `lines` appear in the log, after the first `start` entries. */
   async hear(lines: readonly string[], start = 0): Promise<void> {
     await Promise.all(lines.map((line) => this.said.until((said) => said === line, start)));
   }
 }
 
-test('Leadership: one of several leads, and the next one when it resigns', { skip }, async (t) => {
+test('Leadership: elects one leader, and another when the leader resigns', { skip }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1);
   const candidates = new Candidates(t);
   const a = candidates.add('a', await cluster.client(t));
@@ -54,7 +56,11 @@ test('Leadership: one of several leads, and the next one when it resigns', { ski
   await candidates.hear(['b follows a']);
   await a.resign();
   await candidates.hear(['b leads', 'a follows b']);
-  t.same(candidates.said.all.slice(0, 3), ['a leads', 'b follows a', 'a none'], 'it stops first');
+  t.same(
+    candidates.said.all.slice(0, 3),
+    ['a leads', 'b follows a', 'a none'],
+    'a steps down first',
+  );
   await cluster.servers[0]?.signal('SIGKILL');
   cluster.servers[0]?.start();
   await a.resign();
@@ -67,7 +73,7 @@ test('Leadership: one of several leads, and the next one when it resigns', { ski
   );
 });
 
-test('Leadership: of those who take over from a dead leader one does, and that one writes no more', {
+test('Leadership: only one concurrent takeover wins, and the old leader is fenced', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1);
@@ -100,12 +106,16 @@ test('Leadership: of those who take over from a dead leader one does, and that o
   const winner = taken[0] ? 'b' : 'c';
   await candidates.hear([`${winner} leads`, `a follows ${winner}`]);
   t.equal(await a.takeOver(term), false, 'that term is over');
-  t.equal(await (taken[0] ? b : c).takeOver(term), true, 'who leads has taken over');
+  t.equal(
+    await (taken[0] ? b : c).takeOver(term),
+    true,
+    'the new leader’s takeover succeeds again',
+  );
   store.fence = undefined;
   t.match(await store.transact([], [put]), { ok: true });
 });
 
-test('Leadership: who is cut off from etcd steps down before anybody else leads', {
+test('Leadership: a leader cut off from etcd steps down before another candidate wins', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1);
@@ -118,14 +128,17 @@ test('Leadership: who is cut off from etcd steps down before anybody else leads'
   path.cut();
   await candidates.hear(['b leads']);
   const { all } = candidates.said;
-  // The two hear that nobody leads in either order.
+  // The two candidates may notice the vacancy in either order.
   const inOrder = [...all.slice(0, 2), ...all.slice(2, 4).sort(), ...all.slice(4)];
   t.same(inOrder, ['a leads', 'b follows a', 'a none', 'b none', 'b leads']);
   path.mend();
   await candidates.hear(['a follows b']);
 });
 
-/** Leads, and writes without an end; says when it does so first, and why it stops. */
+/**
+ * Script of a leader that writes in a loop. It prints a line after its first write, and the error
+ * code that stops it.
+ */
 const ENDLESS_LEADER = `
   import { SILENT_LOG as log } from '${import.meta.resolve('../../../src/core/capabilities.ts')}';
   import { EtcdClient } from '${import.meta.resolve('../../../src/io/etcd/etcd-client.ts')}';
@@ -151,7 +164,7 @@ const ENDLESS_LEADER = `
   }
 `;
 
-test('Leadership: a leader that was stopped finds itself deposed, and has written nothing since', {
+test('Leadership: a leader deposed during SIGSTOP writes nothing after it resumes', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1);

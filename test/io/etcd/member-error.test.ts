@@ -4,7 +4,7 @@ import { judgeEnd } from '../../../src/io/etcd/member-error.ts';
 const WARNING =
   '{"level":"warn","ts":"2026-12-18T15:25:37.239Z","caller":"auth/store.go:1380","msg":"simple token is not cryptographically signed"}\n';
 
-// What etcd 3.4.23 wrote last, each time after that was done to it.
+// The samples are the last log lines of etcd 3.4.23 after each kind of failure.
 for (const [what, log, expected] of [
   [
     'removed by the others',
@@ -37,7 +37,7 @@ for (const [what, log, expected] of [
   ],
   ['killed', '', { code: 'MEMBER_FAILED', reason: 'it ended without a word, as on a full disk' }],
 ] as const) {
-  test(`a member that was ${what} is known by its log`, async (t) => {
+  test(`classifies the exit log of a member: ${what}`, async (t) => {
     t.same(judgeEnd(WARNING + log), expected);
   });
 }

@@ -16,7 +16,7 @@ import { type EtcdHost, EtcdHosts } from '../../support/etcd-hosts.ts';
 
 const skip = ETCD_MISSING;
 
-/** Starts a host's member in a process of its own, which is then killed. @returns the member's process */
+/** Starts a host's member from a child process that then kills itself. Returns the PID of etcd. */
 async function startAndDie({ place }: EtcdHost): Promise<number> {
   const source = import.meta.resolve('../../../src/io/etcd/etcd-member.ts');
   const code = `
@@ -38,7 +38,7 @@ async function startAndDie({ place }: EtcdHost): Promise<number> {
   return Number(text);
 }
 
-/** TCP sockets on which a process listens (proc_net_tcp in the kernel's documentation). */
+/** Lists the listening TCP sockets of a process (proc_net_tcp in the kernel's documentation). */
 function listeningSockets(pid: number): string[] {
   const tables = ['tcp', 'tcp6'].map((name) => readFileSync(`/proc/${pid}/net/${name}`, 'utf8'));
   const lines = tables.flatMap((table) => table.split('\n').slice(1, -1));
@@ -48,13 +48,13 @@ function listeningSockets(pid: number): string[] {
     try {
       return readlinkSync(`/proc/${pid}/fd/${fd}`);
     } catch {
-      return ''; // closed meanwhile, so it is no socket that listens
+      return ''; // The descriptor has closed, so it is not a listening socket.
     }
   });
   return files.filter((file) => listening.includes(/^socket:\[(\d+)\]$/.exec(file)?.[1]));
 }
 
-test('a member outlives its agent, and has no port', { skip }, async (t) => {
+test('an etcd member outlives its agent and listens on no TCP port', { skip }, async (t) => {
   const hosts = await EtcdHosts.make(t, 1);
   const [host] = hosts.all as [EtcdHost];
   const pid = await startAndDie(host);
@@ -73,7 +73,7 @@ test('a member outlives its agent, and has no port', { skip }, async (t) => {
   await member.stop();
   t.equal(await member.pid(), undefined);
   await host.start({ kind: 'new' });
-  t.equal((await (await hosts.roster(host)).list()).length, 1, 'what is there goes on');
+  t.equal((await (await hosts.roster(host)).list()).length, 1, 'existing data is reused');
   await host.erase();
   t.same(readdirSync(host.place.socketDirectory), []);
   t.notOk(existsSync(host.place.dataDirectory));
@@ -83,11 +83,11 @@ test('a member outlives its agent, and has no port', { skip }, async (t) => {
   t.notOk(existsSync(hosts.directory));
 });
 
-test('the log of a member takes no more than its bound, twice', { skip }, async (t) => {
+test('rotates a member’s log into at most two files of bounded size', { skip }, async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'weft-log-'));
   t.teardown(() => rmSync(directory, { recursive: true }));
   const process = new MemberProcess(join(directory, 'data'), 5_000);
-  await process.start(directory, ['--help']); // 15 KB
+  await process.start(directory, ['--help']); // Prints about 15 KB.
   const log = await eventually('the last option is there', async () => {
     const text = await process.readLog();
     return text.includes('--force-new-cluster') ? text : undefined;
@@ -96,7 +96,7 @@ test('the log of a member takes no more than its bound, twice', { skip }, async 
   for (const text of [log, old]) t.ok(text.length < 5_500 && text.endsWith('\n'));
 });
 
-test('a full database can be written to again', { skip }, async (t) => {
+test('clearSpaceAlarm() makes a full database writable again', { skip }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1, ['--quota-backend-bytes=2000000']);
   const client = await cluster.client(t);
   const [endpoint = ''] = client.endpoints;
@@ -117,7 +117,7 @@ test('a full database can be written to again', { skip }, async (t) => {
   await write();
   t.equal(await clear(), false);
 
-  // As of a member that has been removed since it was full.
+  // Simulate the alarm of a member that was removed after it became full.
   const alarm = { memberID: '123', alarm: 'NOSPACE' } as const;
   await client.call('Maintenance/Alarm', { action: 'ACTIVATE', ...alarm });
   await t.rejects(write(), { message: /database space exceeded/ });

@@ -17,14 +17,17 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { PeerTunnels } from '../../../src/io/etcd/peer-tunnels.ts';
 import { eventually } from '../../support/cluster.ts';
 
-/** Two managers: what connects to `ann/bob:0` arrives at `bob/bob:0`, where a test listens in etcd's place. */
+/**
+ * Tunnels of two managers. A connection to `ann/bob:0` arrives at `bob/bob:0`, where the test
+ * listens instead of etcd.
+ */
 class Pair {
   readonly directory: string = mkdtempSync(join(tmpdir(), 'weft-tunnels-'));
   readonly ann: PeerTunnels;
   readonly bob: PeerTunnels;
-  /** The ends of the tunnels that Ann's has made. */
+  /** Transport sockets that Ann's tunnels have opened. */
   readonly carriers: Socket[] = [];
-  /** Connects Ann to Bob, unless a test has something else in mind. */
+  /** Connects Ann to Bob. Tests may replace this function. */
   reach: () => Promise<Socket> = async () => {
     const carrier = connect({ path: join(this.directory, 'wire'), allowHalfOpen: true });
     await once(carrier, 'connect');
@@ -76,14 +79,14 @@ async function readAll(socket: Socket): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-test('bytes arrive whole, no faster than they are read, and one direction can end first', async (t) => {
+test('a tunnel carries data intact, with backpressure and half-close', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   await pair.serve(t, (socket) => {
     const hash = createHash('sha256');
     socket.on('data', (chunk) => {
       hash.update(chunk);
-      socket.pause(); // slower than what it reads from
+      socket.pause(); // Reads more slowly than the sender writes.
       setImmediate(() => socket.resume());
     });
     socket.on('end', () => socket.end(hash.digest()));
@@ -102,7 +105,7 @@ test('bytes arrive whole, no faster than they are read, and one direction can en
   t.ok(waitingMax < 1_000_000, 'a tunnel holds little');
 });
 
-test('a connection to a peer that was cut off ends, and one that has a heartbeat does not', async (t) => {
+test('closes an idle tunnel and keeps a tunnel with heartbeats open', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   await pair.serve(t, (socket) => {
@@ -120,7 +123,7 @@ test('a connection to a peer that was cut off ends, and one that has a heartbeat
   for (const socket of [silent, alive]) socket.destroy();
 });
 
-test('many short connections leave nothing behind', async (t) => {
+test('many short tunnel connections leak no sockets', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   const server = await pair.serve(t, (socket) => socket.pipe(socket));
@@ -140,7 +143,7 @@ test('many short connections leave nothing behind', async (t) => {
   });
 });
 
-test('an end that breaks breaks the other', async (t) => {
+test('breaking one end of a tunnel closes the other end', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   const served: Socket[] = [];
@@ -160,7 +163,7 @@ test('an end that breaks breaks the other', async (t) => {
   }
 });
 
-test('a peer that cannot be reached breaks connections off, also if it is silent', async (t) => {
+test('closes connections to an unreachable or unresponsive peer', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   const { reach } = pair;
@@ -169,7 +172,7 @@ test('a peer that cannot be reached breaks connections off, also if it is silent
     socket.write('hello');
     t.equal((await readAll(socket).catch(() => '')).length, 0);
   };
-  await expectNothing(); // nobody listens in etcd's place
+  await expectNothing(); // The peer's etcd is not listening.
   const late = Promise.withResolvers<void>();
   const silent = late.promise.then(reach);
   pair.reach = () => silent;
@@ -189,11 +192,12 @@ test('a peer that cannot be reached breaks connections off, also if it is silent
   });
 });
 
-test('sockets that a killed agent has left are replaced, and none is left at the end', async (t) => {
+test('replaces the stale sockets of a killed agent, and removes all sockets on close', async (t) => {
   const pair = new Pair(t);
   const directory = join(pair.directory, 'ann');
   mkdirSync(directory);
-  // A socket without a listener, as SIGKILL leaves it: closing removes the name that it was made with alone.
+  // Create stale sockets, as SIGKILL leaves them. Closing a server unlinks only its original path,
+  // so the hard link remains.
   for (const name of ['bob', 'cat']) {
     const server = createServer().listen(join(directory, 'made'));
     await once(server, 'listening');
