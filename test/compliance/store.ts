@@ -276,14 +276,14 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
   });
 
   storeTest('notifies watchers before a transaction resolves', async (t, store) => {
-    let heard = 0;
+    let received = 0;
     store.watch('', (events) => {
       const [event] = events;
-      heard = event?.kind === 'put' ? event.entry.revision : heard;
+      received = event?.kind === 'put' ? event.entry.revision : received;
     });
     for (let revision = 1; revision <= 3; revision += 1) {
       await store.transact([], [put('a', revision)]);
-      t.equal(heard, revision);
+      t.equal(received, revision);
     }
   });
 
@@ -323,15 +323,15 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
     const log: Log = { ...SILENT_LOG, error: (fields) => logged.push(fields) };
     const store = await open(t, log);
     t.teardown(() => store.close());
-    const heard: number[] = [];
+    const received: number[] = [];
     const error = new Error('of the watcher');
     store.watch('a', () => {
       throw error;
     });
-    store.watch('', (events) => heard.push(events.length));
+    store.watch('', (events) => received.push(events.length));
     t.same(await store.transact([], [put('a', 1)]), { ok: true, revision: 1 });
     t.same(await store.transact([], [put('a', 2), put('b', 1)]), { ok: true, revision: 2 });
-    t.same(heard, [1, 2]);
+    t.same(received, [1, 2]);
     t.strictSame(logged, [
       { error, prefix: 'a' },
       { error, prefix: 'a' },

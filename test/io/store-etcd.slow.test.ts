@@ -18,13 +18,13 @@ function line(event: StoreEvent): string {
 
 /** Records all changes of `store`, and `gap` if the watch misses changes. */
 function follow(store: EtcdStore): Transcript<string> {
-  const heard = new Transcript<string>();
+  const received = new Transcript<string>();
   store.watch(
     '',
-    (events) => heard.add(events.map(line).join(', ')),
-    () => heard.add('gap'),
+    (events) => received.add(events.map(line).join(', ')),
+    () => received.add('gap'),
   );
-  return heard;
+  return received;
 }
 
 async function testWith(cluster: EtcdCluster): Promise<void> {
@@ -105,16 +105,16 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     const [writer, other] = await open(t, [path.url, server.url]);
     if (writer === undefined || other === undefined) throw new Error('There are two stores');
     const own = follow(writer);
-    const heard = follow(other);
+    const received = follow(other);
     await writer.transact([], [put('a', 1)]);
     path.mute();
     const second = writer.transact([{ key: 'a', revision: 1 }], [put('a', 2)]);
-    await heard.until((text) => text === '2 a=2');
+    await received.until((text) => text === '2 a=2');
     path.mend();
     t.same(await second, { ok: true, revision: 2 });
     path.mute();
     const third = writer.transact([{ key: 'a', revision: 2 }], [put('a', 3)]);
-    await heard.until((text) => text === '3 a=3');
+    await received.until((text) => text === '3 a=3');
     await other.transact([], [put('b', 1)]);
     await other.transact([], [put('b', 2)]);
     path.mend();
@@ -125,7 +125,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     path.mend();
     t.same(await fourth, { ok: true, revision: 7 }, 'also if it was not sent at first');
     const all = ['1 a=1', '2 a=2', '3 a=3', '4 b=1', '5 b=2', '6 b=3', '7 -a'];
-    t.same(heard.all, all);
+    t.same(received.all, all);
     t.same(own.all, all);
   });
 
@@ -138,14 +138,14 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
       const { header } = await client.call('Maintenance/Status', {});
       await client.call('KV/Compact', { revision: Number(header.revision), physical: true });
     };
-    const heard = follow(follower);
+    const received = follow(follower);
     await writer.transact([], [put('a', 1)]);
-    await heard.until((text) => text === '1 a=1');
+    await received.until((text) => text === '1 a=1');
     path.cut();
     await writer.transact([], [put('a', 2)]);
     await writer.transact([], [put('a', 3)]);
     path.mend();
-    await heard.until((text) => text === '3 a=3');
+    await received.until((text) => text === '3 a=3');
     path.cut();
     await client.call('KV/Txn', {
       compare: [],
@@ -155,20 +155,20 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     await compact();
     path.mend();
     await writer.transact([], [put('a', 4)]);
-    await heard.until((text) => text.endsWith('a=4'));
-    t.notOk(heard.all.includes('gap'), 'unrelated etcd keys cause no gap');
+    await received.until((text) => text.endsWith('a=4'));
+    t.notOk(received.all.includes('gap'), 'unrelated etcd keys cause no gap');
     path.cut();
     await writer.transact([], [put('a', 5)]);
     await writer.transact([], [put('a', 6)]);
     await compact();
     path.mend();
-    await heard.until((text) => text === 'gap');
+    await received.until((text) => text === 'gap');
     const again = follow(follower);
     t.same((await follower.get('a'))?.value, 6);
     await writer.transact([], [put('a', 7)]);
     await again.until((text) => text.endsWith('a=7'));
     t.equal(again.all.length, 1);
-    t.equal(heard.all.at(-1), 'gap', 'the watch has ended');
+    t.equal(received.all.at(-1), 'gap', 'the watch has ended');
   });
 
   test('EtcdStore: all pages of a listing come from one revision', async (t) => {

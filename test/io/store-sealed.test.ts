@@ -73,11 +73,11 @@ test('SealedStore: refuses a modified, moved or unencrypted value and names its 
 
 test('SealedStore: reports a gap to watchers when a value does not decrypt', async (t) => {
   const { under, sealed } = await sealedPair(t);
-  const heard: StoreEvent[] = [];
+  const received: StoreEvent[] = [];
   let gaps = 0;
   sealed.watch(
     '',
-    (events) => heard.push(...events),
+    (events) => received.push(...events),
     () => {
       gaps += 1;
     },
@@ -85,20 +85,20 @@ test('SealedStore: reports a gap to watchers when a value does not decrypt', asy
   await sealed.transact([], [put('secrets/b', 'new')]);
   await under.transact([], [put('secrets/b', 'in clear')]);
   await sealed.transact([], [put('secrets/b', 'newer')]);
-  t.match(heard, [{ entry: { value: 'new' }, previous: { value: 'other' } }]);
-  t.equal(heard.length, 1, 'the watch has ended');
+  t.match(received, [{ entry: { value: 'new' }, previous: { value: 'other' } }]);
+  t.equal(received.length, 1, 'the watch has ended');
   t.equal(gaps, 1);
 });
 
 test('SealedStore: decrypts an event’s previous value only on access', async (t) => {
   const { under, sealed } = await sealedPair(t);
   await under.transact([], [put('secrets/a', 'in clear')]);
-  const heard: StoreEvent[] = [];
-  sealed.watch('', (events) => heard.push(...events));
+  const received: StoreEvent[] = [];
+  sealed.watch('', (events) => received.push(...events));
   await sealed.transact([], [put('secrets/a', 'repaired')]);
-  t.match(heard, [{ kind: 'put', entry: { value: 'repaired' } }]);
+  t.match(received, [{ kind: 'put', entry: { value: 'repaired' } }]);
   t.throws(
-    () => heard[0]?.previous?.value,
+    () => received[0]?.previous?.value,
     new StoreError({ code: 'STORE_SEALED', key: 'secrets/a' }),
   );
 });

@@ -27,13 +27,16 @@ const RECEIVED_MAX = 64;
 const QUERY_BYTES_MAX = 2_048;
 const NAME_STRIDE = 32;
 /** Number of datagram slots. Slot 0 is reserved for the datagram that Node received. */
-const PLACES = 1 + RECEIVED_MAX;
+const SLOTS = 1 + RECEIVED_MAX;
 /**
  * Size of one slot: the client's `sockaddr`, and an `mmsghdr`, `iovec` and buffer for each
  * direction.
  */
-const PLACE_BYTES =
+const SLOT_BYTES =
   2 * (MMSGHDR_BYTES + IOVEC_BYTES) + NAME_STRIDE + QUERY_BYTES_MAX + UDP_BYTES_MAX;
+
+/** Maximum number of cached client addresses. A full cache is cleared. */
+const CLIENTS_MAX = 4_096;
 
 /**
  * Batch of DNS queries from one recvmmsg(2) call, and their responses for one sendmmsg(2) call.
@@ -43,28 +46,28 @@ const PLACE_BYTES =
 export class DatagramBatch {
   readonly #clients = new ClientNames();
   /** Memory of all slots. The array is too large for V8's heap, so its address never changes. */
-  readonly #memory = new Uint8Array(PLACES * PLACE_BYTES);
+  readonly #memory = new Uint8Array(SLOTS * SLOT_BYTES);
   readonly #view = new DataView(this.#memory.buffer);
   readonly #base = addressOf(this.#memory);
   // Offsets of the regions in `#memory`.
   readonly #received = 0;
-  readonly #sent: number = this.#received + PLACES * MMSGHDR_BYTES;
-  readonly #vectors: number = this.#sent + PLACES * MMSGHDR_BYTES;
-  readonly #names: number = this.#vectors + 2 * PLACES * IOVEC_BYTES;
-  readonly #queries: number = this.#names + PLACES * NAME_STRIDE;
-  readonly #answers: number = this.#queries + PLACES * QUERY_BYTES_MAX;
+  readonly #sent: number = this.#received + SLOTS * MMSGHDR_BYTES;
+  readonly #vectors: number = this.#sent + SLOTS * MMSGHDR_BYTES;
+  readonly #names: number = this.#vectors + 2 * SLOTS * IOVEC_BYTES;
+  readonly #queries: number = this.#names + SLOTS * NAME_STRIDE;
+  readonly #answers: number = this.#queries + SLOTS * QUERY_BYTES_MAX;
   #isIpv6 = false;
   /** Number of responses queued for the next flush. */
   #waiting = 0;
 
   constructor() {
-    for (let place = 0; place < PLACES; place += 1) {
-      const query = this.#queries + place * QUERY_BYTES_MAX;
-      this.#prepare(this.#receivedAt(place), place, query, QUERY_BYTES_MAX);
-      const answer = this.#answers + place * UDP_BYTES_MAX;
-      this.#prepare(this.#sentAt(place), PLACES + place, answer, UDP_BYTES_MAX);
-      this.#setPointer(this.#receivedAt(place), this.#nameAt(place));
-      this.#allowName(place);
+    for (let slot = 0; slot < SLOTS; slot += 1) {
+      const query = this.#queries + slot * QUERY_BYTES_MAX;
+      this.#prepare(this.#receivedAt(slot), slot, query, QUERY_BYTES_MAX);
+      const answer = this.#answers + slot * UDP_BYTES_MAX;
+      this.#prepare(this.#sentAt(slot), SLOTS + slot, answer, UDP_BYTES_MAX);
+      this.#setPointer(this.#receivedAt(slot), this.#nameAt(slot));
+      this.#allowName(slot);
     }
   }
 
@@ -80,7 +83,7 @@ export class DatagramBatch {
     this.#isIpv6 = isIpv6;
     const messages = this.#base + this.#receivedAt(1);
     const count = Math.max(0, recvmmsg(fd, messages, RECEIVED_MAX, MSG_DONTWAIT, 0));
-    for (let place = 1; place <= count; place += 1) this.#allowName(place); // Prepares the slots for the next call.
+    for (let slot = 1; slot <= count; slot += 1) this.#allowName(slot); // Prepares the slots for the next call.
     return count;
   }
 
@@ -88,27 +91,27 @@ export class DatagramBatch {
    * Returns the query in a slot, valid until the slot is reused. Returns only the DNS header of an
    * oversized query.
    */
-  query(place: number): Uint8Array {
-    const message = this.#receivedAt(place);
+  query(slot: number): Uint8Array {
+    const message = this.#receivedAt(slot);
     const isCut = (this.#view.getUint32(message + MSG_FLAGS, true) & MSG_TRUNC) !== 0;
     const length = isCut ? HEADER_BYTES : this.#view.getUint32(message + MSGHDR_BYTES, true);
-    const start = this.#queries + place * QUERY_BYTES_MAX;
+    const start = this.#queries + slot * QUERY_BYTES_MAX;
     return new Uint8Array(this.#memory.buffer, start, length); // subarray() is ten times slower.
   }
 
   /** Returns the source address of the datagram in a slot, without an IPv6 zone. */
-  address(place: number): string {
-    return this.#clients.text(this.#view, this.#nameAt(place), this.#isIpv6);
+  address(slot: number): string {
+    return this.#clients.text(this.#view, this.#nameAt(slot), this.#isIpv6);
   }
 
   /** Returns the source port of the datagram in a slot. */
-  port(place: number): number {
-    return this.#view.getUint16(this.#nameAt(place) + 2);
+  port(slot: number): number {
+    return this.#view.getUint16(this.#nameAt(slot) + 2);
   }
 
   /** Returns a copy of the source `sockaddr` of the datagram in a slot. */
-  name(place: number): Uint8Array {
-    const start = this.#nameAt(place);
+  name(slot: number): Uint8Array {
+    const start = this.#nameAt(slot);
     return this.#memory.slice(start, start + nameBytes(this.#isIpv6));
   }
 
@@ -117,12 +120,12 @@ export class DatagramBatch {
    *
    * @param bytes - Response of at most {@link UDP_BYTES_MAX} bytes. The method copies the bytes.
    */
-  answer(place: number, bytes: Uint8Array): void {
+  answer(slot: number, bytes: Uint8Array): void {
     const index = this.#waiting++;
     const message = this.#sentAt(index);
-    this.#setPointer(message, this.#nameAt(place));
+    this.#setPointer(message, this.#nameAt(slot));
     this.#view.setUint32(message + MSG_NAME_LENGTH, nameBytes(this.#isIpv6), true);
-    this.#view.setUint32(this.#vectorAt(PLACES + index) + 8, bytes.length, true);
+    this.#view.setUint32(this.#vectorAt(SLOTS + index) + 8, bytes.length, true);
     this.#memory.set(bytes, this.#answers + index * UDP_BYTES_MAX);
   }
 
@@ -144,8 +147,8 @@ export class DatagramBatch {
   }
 
   /** Resets `msg_namelen` to the buffer size. The kernel overwrites the field on each receive. */
-  #allowName(place: number): void {
-    this.#view.setUint32(this.#receivedAt(place) + MSG_NAME_LENGTH, NAME_STRIDE, true);
+  #allowName(slot: number): void {
+    this.#view.setUint32(this.#receivedAt(slot) + MSG_NAME_LENGTH, NAME_STRIDE, true);
   }
 
   /** Initializes the constant fields of an `mmsghdr` and its `iovec`. */
@@ -162,8 +165,8 @@ export class DatagramBatch {
     this.#view.setUint32(offset + 4, Math.floor(address / 0x1_0000_0000), true);
   }
 
-  #receivedAt(place: number): number {
-    return this.#received + place * MMSGHDR_BYTES;
+  #receivedAt(slot: number): number {
+    return this.#received + slot * MMSGHDR_BYTES;
   }
 
   #sentAt(index: number): number {
@@ -174,20 +177,17 @@ export class DatagramBatch {
     return this.#vectors + index * IOVEC_BYTES;
   }
 
-  #nameAt(place: number): number {
-    return this.#names + place * NAME_STRIDE;
+  #nameAt(slot: number): number {
+    return this.#names + slot * NAME_STRIDE;
   }
 }
-
-/** Maximum number of cached client addresses. A full cache is cleared. */
-const CLIENTS_MAX = 4_096;
 
 /**
  * Cached conversion of client addresses between text and `struct sockaddr`. IPv6 conversions are
  * expensive, and few clients send most queries.
  *  BOUNDED by {@link CLIENTS_MAX} in each direction.
  */
-export class ClientNames {
+class ClientNames {
   /** Text of IPv6 addresses, keyed by the four 32-bit words of the address. */
   readonly #texts = new Map<string, string>();
   readonly #names = new Map<string, Uint8Array>();
@@ -214,7 +214,7 @@ export class ClientNames {
 }
 
 /** Returns the size of `sockaddr_in6` or `sockaddr_in`. */
-export function nameBytes(isIpv6: boolean): number {
+function nameBytes(isIpv6: boolean): number {
   return isIpv6 ? SOCKADDR_IN6_BYTES : SOCKADDR_IN_BYTES;
 }
 

@@ -5,7 +5,7 @@ import { MessageWriter } from '../../dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX } from '../../dns/protocol.ts';
 
 /** Timeout for a response. The server's own timeout for upstream resolvers is shorter. */
-const PATIENCE_MS = 6_000;
+const RESPONSE_TIMEOUT_MS = 6_000;
 /** Size of the length prefix of a DNS message over TCP (RFC 1035 section 4.2.2). */
 const LENGTH_BYTES = 2;
 
@@ -34,7 +34,7 @@ export async function askServer(
   });
   const message = readMessage(bytes);
   if (message?.header.id === 1 && message.questions[0]?.type === type) return { message, bytes };
-  throw new Error(`Cannot ask ${where}: its answer is to another question`);
+  throw new Error(`Cannot ask ${where}: the response does not match the query`);
 }
 
 function exchange(
@@ -43,7 +43,7 @@ function exchange(
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const socket = connect({ host: formatIp(address), port });
-    const signal = AbortSignal.timeout(PATIENCE_MS);
+    const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS);
     const fail = (error: Error): void => {
       socket.destroy();
       reject(error);

@@ -7,6 +7,22 @@ import { sendto } from '../linux/ffi.ts';
 import { MSG_DONTWAIT } from '../linux/udp-socket.ts';
 import type { DatagramBatch } from './datagram-batch.ts';
 
+/**
+ * Maximum number of TCP connections per listen address, in total and per client. No RFC sets these
+ * limits.
+ */
+const CONNECTIONS_MAX = 256;
+const CONNECTIONS_PER_CLIENT_MAX = 32;
+/**
+ * Timeout for a connection without a complete query (RFC 7766 section 6.2.3 suggests a few
+ * seconds).
+ */
+const IDLE_MS = 10_000;
+/** Maximum number of unanswered queries per connection. Reading pauses at this limit. */
+const PIPELINED_MAX = 64;
+/** Maximum size of the responses that a client has not read. Reading pauses above this limit. */
+const UNREAD_BYTES_MAX = 256 * 1024;
+
 /** Origin of a received DNS message, and the function that sends the response. */
 export interface Incoming {
   readonly transport: 'udp' | 'tcp';
@@ -88,13 +104,13 @@ export class DnsListener {
     batch.begin(address, port, this.#isIpv6);
     this.#datagram(first, 0, address);
     const count = batch.receive(this.#udpFd, this.#isIpv6);
-    for (let place = 1; place <= count; place += 1) {
-      this.#datagram(batch.query(place), place, batch.address(place));
+    for (let slot = 1; slot <= count; slot += 1) {
+      this.#datagram(batch.query(slot), slot, batch.address(slot));
     }
     for (let left = batch.flush(this.#udpFd); left > 0; left -= 1) this.#delegate.unsent();
   }
 
-  #datagram(bytes: Uint8Array, place: number, address: string): void {
+  #datagram(bytes: Uint8Array, slot: number, address: string): void {
     const batch = this.#batch;
     let isAnswered = false;
     /** Client's `sockaddr`, saved for a response that is ready only after the slot is reused. */
@@ -103,15 +119,15 @@ export class DnsListener {
       transport: 'udp',
       scope: this.scope,
       address,
-      port: batch.port(place),
+      port: batch.port(slot),
       reply: (answer) => {
         isAnswered = true;
         if (answer === undefined) return;
-        if (later === undefined) batch.answer(place, answer);
+        if (later === undefined) batch.answer(slot, answer);
         else this.#send(answer, later);
       },
     });
-    if (!isAnswered) later = batch.name(place);
+    if (!isAnswered) later = batch.name(slot);
   }
 
   #send(answer: Uint8Array, name: Uint8Array): void {
@@ -123,27 +139,11 @@ export class DnsListener {
 }
 
 /**
- * Maximum number of TCP connections per listen address, in total and per client. No RFC sets these
- * limits.
- */
-const CONNECTIONS_MAX = 256;
-const CONNECTIONS_PER_CLIENT_MAX = 32;
-/**
- * Timeout for a connection without a complete query (RFC 7766 section 6.2.3 suggests a few
- * seconds).
- */
-const IDLE_MS = 10_000;
-/** Maximum number of unanswered queries per connection. Reading pauses at this limit. */
-const PIPELINED_MAX = 64;
-/** Maximum size of the responses that a client has not read. Reading pauses above this limit. */
-const UNREAD_BYTES_MAX = 256 * 1024;
-
-/**
  * Server for DNS over TCP (RFC 1035 section 4.2.2, RFC 7766). Responses on a connection may be sent
  * out of order.
  *  BOUNDED by {@link CONNECTIONS_MAX} connections, each with one partial message.
  */
-export class DnsStreams {
+class DnsStreams {
   readonly #scope: () => Scope;
   readonly #delegate: ListenerDelegate;
   readonly #server: Server;

@@ -30,6 +30,14 @@ export interface DnsServerOptions {
   readonly beforeStart?: () => void;
 }
 
+type ListenCommand = Extract<DnsCommand, { readonly kind: 'listen' }>;
+
+interface Waiting {
+  command: ListenCommand;
+  /** Functions that stop polling the sockets. */
+  readonly cancels: readonly (() => void)[];
+}
+
 /**
  * DNS server of a node. It resolves names on weft's networks and forwards other queries to upstream
  * resolvers. The server has its own thread, so it neither blocks nor waits for the control and
@@ -49,7 +57,7 @@ export class DnsServer {
    * Networks visible to each client, keyed by client address. BOUNDED by the clients passed to
    * `setVisible`.
    */
-  readonly #askers = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
+  readonly #visibility = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
   /** Resolvers, keyed by the text of the container's address. BOUNDED by the containers of this host. */
   readonly #engineResolvers = new Map<string, EngineResolver>();
   #nodes: readonly ZoneNode[] = [];
@@ -65,7 +73,7 @@ export class DnsServer {
     this.#beforeStart = beforeStart;
     this.#resolvConfPaths = resolvConfPaths;
     this.#forward = { forwardsSingleLabels: true, ...forward };
-    this.#listens = new ListenSet(log, (command) => this.#tell(command));
+    this.#listens = new ListenSet(log, (command) => this.#send(command));
   }
 
   /** Creates a server without sockets or a thread. */
@@ -79,17 +87,17 @@ export class DnsServer {
    */
   setNetwork(network: ZoneNetwork): void {
     const changes = this.#differ.set(network);
-    for (const change of changes) this.#tell(change);
+    for (const change of changes) this.#send(change);
   }
 
   removeNetwork(id: string): void {
-    for (const change of this.#differ.remove(id)) this.#tell(change);
+    for (const change of this.#differ.remove(id)) this.#send(change);
   }
 
   /** Replaces the list of nodes whose names the server resolves. */
   setNodes(nodes: readonly ZoneNode[]): void {
     this.#nodes = nodes;
-    this.#tell({ kind: 'nodes', nodes });
+    this.#send({ kind: 'nodes', nodes });
   }
 
   /**
@@ -100,9 +108,9 @@ export class DnsServer {
    */
   setVisible(address: Ip, networkIds: readonly string[]): void {
     const asker = { kind: 'asker', address, networkIds } as const;
-    if (networkIds.length > 0) this.#askers.set(formatIp(address), asker);
-    else this.#askers.delete(formatIp(address));
-    this.#tell(asker);
+    if (networkIds.length > 0) this.#visibility.set(formatIp(address), asker);
+    else this.#visibility.delete(formatIp(address));
+    this.#send(asker);
   }
 
   /**
@@ -113,13 +121,13 @@ export class DnsServer {
     const client = formatIp(address);
     if (resolver === undefined) this.#engineResolvers.delete(client);
     else this.#engineResolvers.set(client, resolver);
-    this.#tell({ kind: 'engine', client, ...(resolver === undefined ? {} : { resolver }) });
+    this.#send({ kind: 'engine', client, ...(resolver === undefined ? {} : { resolver }) });
   }
 
   /** Replaces the forwarding settings and clears the cache of upstream responses. */
   setForward(forward: Partial<ForwardOptions>): void {
     this.#forward = { forwardsSingleLabels: true, ...forward };
-    this.#tell({ kind: 'forward', options: this.#forward });
+    this.#send({ kind: 'forward', options: this.#forward });
   }
 
   /**
@@ -177,13 +185,13 @@ export class DnsServer {
     worker.on('exit', () => this.#ended(worker));
     this.#worker = worker;
     this.#commands = [];
-    this.#tell({ kind: 'forward', options: this.#forward });
-    this.#tell({ kind: 'nodes', nodes: this.#nodes });
-    for (const change of [...this.#differ.all(), ...this.#askers.values()]) this.#tell(change);
+    this.#send({ kind: 'forward', options: this.#forward });
+    this.#send({ kind: 'nodes', nodes: this.#nodes });
+    for (const change of [...this.#differ.all(), ...this.#visibility.values()]) this.#send(change);
     for (const [client, resolver] of this.#engineResolvers) {
-      this.#tell({ kind: 'engine', client, resolver });
+      this.#send({ kind: 'engine', client, resolver });
     }
-    for (const command of this.#waiting.handOver()) this.#tell(command);
+    for (const command of this.#waiting.handOver()) this.#send(command);
   }
 
   /**
@@ -207,7 +215,7 @@ export class DnsServer {
     if (worker !== undefined) mallocTrim(0); // Returns the thread's unused heap to the kernel.
   }
 
-  #tell(command: DnsCommand): void {
+  #send(command: DnsCommand): void {
     if (this.#worker === undefined) {
       this.#waiting.apply(command);
       return;
@@ -222,16 +230,8 @@ export class DnsServer {
   }
 }
 
-type ListenCommand = Extract<DnsCommand, { readonly kind: 'listen' }>;
-
-interface Waiting {
-  command: ListenCommand;
-  /** Functions that stop polling the sockets. */
-  readonly cancels: readonly (() => void)[];
-}
-
 /** The sockets of a DNS server whose thread has not started. The kernel queues their queries and connections. */
-export class WaitingSockets {
+class WaitingSockets {
   readonly #onQuery: () => void;
   /** Sockets by the id of their command. BOUNDED by the addresses to listen on. */
   readonly #waiting = new Map<number, Waiting>();

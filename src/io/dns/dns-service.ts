@@ -35,7 +35,7 @@ export interface DnsServiceDeps {
   readonly random: Random;
   readonly counters: DnsCounters;
   readonly resolvConfPaths: ResolvConfPaths;
-  readonly tell: (event: DnsEvent) => void;
+  readonly report: (event: DnsEvent) => void;
 }
 
 /** Interval between timeout checks of forwarded queries. */
@@ -160,7 +160,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
 
   failed(error: Error): void {
     this.#deps.counters.add('socket_errors');
-    this.#deps.tell({
+    this.#deps.report({
       level: 'warn',
       fields: { error: error.message },
       message: 'DNS socket failed',
@@ -199,7 +199,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   }
 
   #perform(effects: readonly ForwardEffect<Reply>[]): void {
-    const { counters, tell } = this.#deps;
+    const { counters, report } = this.#deps;
     for (const effect of effects) {
       if (effect.kind === 'reply') {
         counters.add(ANSWERED[effect.rcode] ?? 'answered_other');
@@ -209,7 +209,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
       } else if (effect.kind === 'end') this.#upstreams.end(effect.exchange);
       else {
         const upstream = formatHostPort(effect.upstream.address, effect.upstream.port);
-        tell({ level: 'warn', fields: { upstream }, message: 'DNS upstream asks this server' });
+        report({ level: 'warn', fields: { upstream }, message: 'DNS forwarding loop detected' });
       }
     }
     const { entries, bytes } = this.#forwarder.cacheSize;

@@ -21,7 +21,7 @@ const service = new DnsService({
   random,
   resolvConfPaths: data.resolvConfPaths,
   counters: new DnsCounters(data.counters),
-  tell: (event: DnsEvent) => parentPort?.postMessage(event),
+  report: (event: DnsEvent) => parentPort?.postMessage(event),
 });
 parentPort?.on('message', (commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);

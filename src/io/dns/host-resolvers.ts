@@ -6,7 +6,7 @@ import { hasOnlyStubs, parseResolvConf } from '../../dns/resolv-conf.ts';
  * Interval between reads of `resolv.conf`. Polling also detects replaced files and changed symlink
  * targets.
  */
-const LOOK_MS = 2_000;
+const POLL_INTERVAL_MS = 2_000;
 
 /** Paths of the files that list the host's resolvers. */
 export interface ResolvConfPaths {
@@ -38,7 +38,7 @@ export class HostResolvers {
     this.#paths = paths;
     this.#timer = setInterval(() => {
       if (String(this.#addresses()) !== this.#known) onChange();
-    }, LOOK_MS).unref();
+    }, POLL_INTERVAL_MS).unref();
   }
 
   /** Returns the resolvers' addresses. The list is empty if no file names a resolver. */

@@ -38,6 +38,24 @@ import type { DnsCommand } from './dns-commands.ts';
 const RETRY_MS = 100;
 const RETRY_MS_MAX = 5_000;
 
+// Constants from asm-generic/socket.h, linux/in.h and linux/in6.h.
+const SOCK_STREAM = 1;
+const SO_REUSEADDR = 2;
+const IP_FREEBIND = 15;
+const IPV6_FREEBIND = 78;
+
+/**
+ * Size of the UDP receive and send buffers, which absorb stalls of the thread or an interface. The
+ * kernel doubles the value for its bookkeeping. A buffer then holds 10,000 datagrams, or one second
+ * of load.
+ */
+const SOCKET_BUFFER_BYTES = 4 * 1024 * 1024;
+/** Maximum number of kernel-chosen ports to try until a port is free for both UDP and TCP. */
+const ATTEMPTS_MAX = 16;
+
+/** Maximum number of TCP connections that wait for accept(2). */
+const BACKLOG = 128;
+
 /** Listen address, with the scope of the clients that it serves. */
 export interface DnsListen {
   readonly address: Ip;
@@ -61,22 +79,32 @@ interface Listen {
 }
 
 /**
+ * Bound UDP and TCP sockets of one address. The kernel queues clients until the DNS thread reads
+ * the sockets.
+ */
+interface ListenSockets {
+  readonly udpFd: number;
+  readonly tcpFd: number;
+  readonly port: number;
+}
+
+/**
  * Listen addresses of the DNS server. The control thread opens the sockets, so bind errors are
  * known immediately. The DNS thread reads from the sockets.
  *  BOUNDED by the addresses passed to `set`.
  */
 export class ListenSet {
   readonly #log: Log;
-  readonly #tell: (command: DnsCommand) => void;
+  readonly #send: (command: DnsCommand) => void;
   #listens: Listen[] = [];
   #lastId = 0;
   #retry: NodeJS.Timeout | undefined;
   #retryMs = RETRY_MS;
 
   /** @param send - Sends a command to the DNS thread. */
-  constructor(log: Log, tell: (command: DnsCommand) => void) {
+  constructor(log: Log, send: (command: DnsCommand) => void) {
     this.#log = log;
-    this.#tell = tell;
+    this.#send = send;
   }
 
   get isEmpty(): boolean {
@@ -102,13 +130,13 @@ export class ListenSet {
         return { id: ++this.#lastId, wanted: one, port: undefined, failure: undefined };
       }
       if (known.port !== undefined && !isSameScope(known.wanted.scope, one.scope)) {
-        this.#tell({ kind: 'rescope', id: known.id, scope: one.scope });
+        this.#send({ kind: 'rescope', id: known.id, scope: one.scope });
       }
       known.wanted = one;
       return known;
     });
     for (const { id, port } of before) {
-      if (port !== undefined) this.#tell({ kind: 'unlisten', id });
+      if (port !== undefined) this.#send({ kind: 'unlisten', id });
     }
     this.#retryMs = RETRY_MS;
     this.#open();
@@ -148,7 +176,7 @@ export class ListenSet {
       listen.port = port;
       listen.failure = undefined;
       const { id } = listen;
-      this.#tell({ kind: 'listen', id, address: formatIp(address), port, scope, udpFd, tcpFd });
+      this.#send({ kind: 'listen', id, address: formatIp(address), port, scope, udpFd, tcpFd });
     } catch (error) {
       const failure = error instanceof Error ? error.message : String(error);
       if (listen.failure === undefined) {
@@ -167,34 +195,6 @@ function keyOf({ address, port }: DnsListen): string {
   return formatIpPort(address, port);
 }
 
-// Constants from asm-generic/socket.h, linux/in.h and linux/in6.h.
-const SOCK_STREAM = 1;
-const SO_REUSEADDR = 2;
-const IP_FREEBIND = 15;
-const IPV6_FREEBIND = 78;
-
-/**
- * Size of the UDP receive and send buffers, which absorb stalls of the thread or an interface. The
- * kernel doubles the value for its bookkeeping. A buffer then holds 10,000 datagrams, or one second
- * of load.
- */
-const SOCKET_BUFFER_BYTES = 4 * 1024 * 1024;
-/** Maximum number of kernel-chosen ports to try until a port is free for both UDP and TCP. */
-const ATTEMPTS_MAX = 16;
-
-/** Maximum number of TCP connections that wait for accept(2). */
-const BACKLOG = 128;
-
-/**
- * Bound UDP and TCP sockets of one address. The kernel queues clients until the DNS thread reads
- * the sockets.
- */
-export interface ListenSockets {
-  readonly udpFd: number;
-  readonly tcpFd: number;
-  readonly port: number;
-}
-
 /**
  * Binds UDP and TCP to the same port. The address need not be assigned to this host yet
  * (`IP_FREEBIND`).
@@ -202,7 +202,7 @@ export interface ListenSockets {
  * @param port - Port number. With 0, the kernel chooses a free port.
  * @throws {SyscallError} if either socket cannot be bound; no socket stays open in that case
  */
-export function openListenSockets(address: Ip, port: number): ListenSockets {
+function openListenSockets(address: Ip, port: number): ListenSockets {
   for (let attempt = 1; ; attempt += 1) {
     const udpFd = openBound(address, port, 'udp');
     const chosen = udpPort(udpFd);

@@ -122,7 +122,7 @@ function connected(fd: number, address: string, port: number): Socket {
  * Returns the address unchanged, as a `lookup` option for UDP sockets. Node's default lookup costs
  * an event loop turn.
  */
-export function lookupNothing(
+function lookupNothing(
   address: string,
   _options: unknown,
   done: (error: null, address: string, family: number) => void,

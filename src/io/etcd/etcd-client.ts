@@ -43,6 +43,12 @@ const ROUND_PAUSE_MS = 100;
 /** Timeout for a request to one specific member. */
 const SINGLE_TIMEOUT_MS = 1_000;
 
+/** Timeout error for streams, whose responses have no gRPC deadline. */
+const SILENT = Object.assign(new Error('no answer in time'), {
+  code: 4, // DEADLINE_EXCEEDED
+  details: 'no answer in time',
+});
+
 export interface EtcdClientOptions {
   /**
    * Members of one cluster, at least one: `https://HOST:PORT`, `http://HOST:PORT` or `unix:/PATH`.
@@ -70,6 +76,17 @@ interface Attempt {
   readonly endpoint: EtcdEndpoint;
   readonly metadata: Metadata;
   readonly timeoutMs: number;
+}
+
+/**
+ * Result of a status request, which needs no quorum. `status` is absent if the endpoint did not
+ * respond.
+ */
+export interface EndpointState {
+  readonly url: string;
+  readonly status?: EtcdStatus;
+  /** Reason why the endpoint did not respond. */
+  readonly reason?: string;
 }
 
 /**
@@ -260,7 +277,7 @@ export class EtcdClient {
     this.#current = (this.#current + 1) % this.#endpoints.length;
     this.#options.log.debug(
       { from: endpoint.url, to: this.#endpoint().url },
-      'leaving an etcd member',
+      'switching to another etcd member',
     );
     for (const watch of this.#watches) watch.reopen();
   }
@@ -295,26 +312,9 @@ export class EtcdClient {
   }
 }
 
-/** Timeout error for streams, whose responses have no gRPC deadline. */
-const SILENT = Object.assign(new Error('no answer in time'), {
-  code: 4, // DEADLINE_EXCEEDED
-  details: 'no answer in time',
-});
-
 function refusal(verdict: EtcdRefusal | 'token', cause: unknown): EtcdError {
   const code = verdict === 'token' ? 'DENIED' : verdict;
   return new EtcdError(code, `etcd refuses it: ${failureReason(asFailure(cause))}`, { cause });
-}
-
-/**
- * Result of a status request, which needs no quorum. `status` is absent if the endpoint did not
- * respond.
- */
-export interface EndpointState {
-  readonly url: string;
-  readonly status?: EtcdStatus;
-  /** Reason why the endpoint did not respond. */
-  readonly reason?: string;
 }
 
 /**
@@ -336,7 +336,8 @@ export function describeOutage(
   if (answering.length === 0) return `etcd does not answer at ${silent}`;
   const urls = answering.map(({ url }) => url).join(', ');
   const parts = [
-    problemOf(answering, endpoints.length, members) ?? `etcd did not do it in time (${lastReason})`,
+    problemOf(answering, endpoints.length, members) ??
+      `etcd did not complete the request in time (${lastReason})`,
     `${urls} ${answering.length === 1 ? 'answers' : 'answer'}`,
     ...(silent === '' ? [] : [`no answer from ${silent}`]),
   ];

@@ -52,7 +52,7 @@ const REFUSALS: readonly (readonly [string, EtcdRefusal])[] = [
  * Status codes of gRPC (statuscodes.md) after which a retry may succeed, later or on another
  * member.
  */
-const PASSING_CODES: ReadonlySet<number> = new Set([
+const RETRYABLE_CODES: ReadonlySet<number> = new Set([
   1, // CANCELLED
   2, // UNKNOWN
   4, // DEADLINE_EXCEEDED
@@ -65,7 +65,7 @@ const PASSING_CODES: ReadonlySet<number> = new Set([
  * Error messages of a member that is starting or cannot vote. A retry on another member may
  * succeed.
  */
-const PASSING_MESSAGES = ['not capable', 'not supported for learner', 'not leader'];
+const RETRYABLE_MESSAGES = ['not capable', 'not supported for learner', 'not leader'];
 /** Error messages for an invalid or missing auth token. */
 const TOKEN_MESSAGES = [
   'invalid auth token',
@@ -108,7 +108,7 @@ export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass
   if (TOKEN_MESSAGES.some(has)) return 'token';
   const refusal = REFUSALS.find(([text]) => has(text))?.[1];
   if (refusal !== undefined) return refusal;
-  return PASSING_CODES.has(code) || PASSING_MESSAGES.some(has) ? 'pass' : 'OTHER';
+  return RETRYABLE_CODES.has(code) || RETRYABLE_MESSAGES.some(has) ? 'pass' : 'OTHER';
 }
 
 /**

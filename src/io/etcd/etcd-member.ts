@@ -134,16 +134,16 @@ export class EtcdMember {
     if (!(await this.#process.isCurrent(identity, MEMBER_FLAGS))) {
       const refusal = await this.#version.refusal(await this.#runningVersion());
       if (refusal === undefined) {
-        log.info({ pid }, 'etcd is restarted: it or its options have been updated');
+        log.info({ pid }, 'restarting etcd: its binary or flags have changed');
         return false;
       }
-      log.error({ pid, refusal }, 'etcd has been updated too far, and goes on as it is');
+      log.error({ pid, refusal }, 'installed etcd is incompatible: keeping the running version');
     }
     const ended = this.#process.ended(this.#release.signal);
     const isAnswering = await this.#answers(ended, ADOPTION_MS);
     if (this.#release.signal.aborted) return true; // A released member must not be restarted.
     if (isAnswering) await this.#version.noteFirst();
-    if (!isAnswering) log.warn({ pid }, 'etcd is restarted: it does not answer');
+    if (!isAnswering) log.warn({ pid }, 'restarting etcd: it does not respond');
     return isAnswering;
   }
 
@@ -212,7 +212,7 @@ export class EtcdMember {
       if (await hasSockets(directory, [CLIENT_SOCKET, peerSocket(name)])) return;
       clearInterval(timer);
       if (signal.aborted) return;
-      log.warn({ directory }, 'the sockets of etcd are missing: it is restarted');
+      log.warn({ directory }, 'restarting etcd: its sockets are missing');
       await this.#process.stop();
     }, SOCKETS_INTERVAL_MS).unref();
     await this.#process.ended(signal);
@@ -232,7 +232,7 @@ export class EtcdMember {
       if (signal.aborted) return;
       const reason = new MemberError(judgeEnd(await this.#process.readLog()));
       if (isLost(reason)) return onLost(reason);
-      log.warn({ error: reason, pauseMs }, 'etcd has ended, and is started again');
+      log.warn({ error: reason, pauseMs }, 'etcd has exited: restarting it');
       if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) pauseMs = RESTART_MS_MIN;
       await delay(pauseMs, undefined, { signal }).catch(() => {}); // Rejects on abort.
       if (signal.aborted) return;

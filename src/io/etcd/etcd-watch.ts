@@ -44,7 +44,7 @@ export class EtcdWatch {
   readonly #options: EtcdWatchOptions;
   #revision: number;
   #stream: EtcdStream<'Watch/Watch'> | undefined;
-  #isHeard = true;
+  #hasResponded = true;
   #isEnded = false;
   #silenceMs = SILENCE_MS;
   #heartbeat: NodeJS.Timeout | undefined;
@@ -80,7 +80,7 @@ export class EtcdWatch {
       const stream = await this.#source.open();
       if (this.#isEnded) return void stream.on('error', () => {}).cancel();
       this.#stream = stream;
-      this.#isHeard = true;
+      this.#hasResponded = true;
       stream.on('data', (response) => this.#read(stream, response));
       stream.on('error', () => this.#lost(stream));
       stream.on('end', () => this.#lost(stream));
@@ -109,9 +109,9 @@ export class EtcdWatch {
 
   #beat(): void {
     const stream = this.#stream;
-    if (stream !== undefined && this.#isHeard) {
+    if (stream !== undefined && this.#hasResponded) {
       stream.write({ progressRequest: {} });
-      this.#isHeard = false;
+      this.#hasResponded = false;
     } else if (stream !== undefined) {
       this.#silenceMs = Math.min(SILENCE_MS_MAX, 2 * this.#silenceMs);
       this.#lost(stream);
@@ -122,7 +122,7 @@ export class EtcdWatch {
   #read(stream: EtcdStream<'Watch/Watch'>, response: WatchResponse): void {
     if (stream !== this.#stream) return;
     if (!response.created) {
-      this.#isHeard = true;
+      this.#hasResponded = true;
       this.#silenceMs = SILENCE_MS;
     }
     if (response.compactRevision !== '0') {
@@ -131,21 +131,21 @@ export class EtcdWatch {
     } else if (response.canceled) {
       this.#lost(stream);
     } else {
-      this.#tellAll(response.events);
+      this.#deliverAll(response.events);
     }
   }
 
-  #tellAll(events: readonly WatchEvent[]): void {
+  #deliverAll(events: readonly WatchEvent[]): void {
     for (let first = 0; first < events.length && !this.#isEnded; ) {
       const modRevision = events[first]?.kv.modRevision;
       let next = first + 1;
       while (events[next]?.kv.modRevision === modRevision) next += 1;
-      this.#tell(Number(modRevision), events.slice(first, next));
+      this.#deliver(Number(modRevision), events.slice(first, next));
       first = next;
     }
   }
 
-  #tell(revision: number, events: readonly WatchEvent[]): void {
+  #deliver(revision: number, events: readonly WatchEvent[]): void {
     if (revision <= this.#revision) return;
     this.#revision = revision;
     this.#options.onChange(revision, events);

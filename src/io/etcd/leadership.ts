@@ -9,6 +9,21 @@ import type { Int64, KeyValue } from './etcd-protocol.ts';
 /** Delay between attempts while etcd is unavailable. */
 const RETRY_MS = 200;
 
+/**
+ * TTL of the leader's lease, in seconds. It exceeds etcd's own election time of about 3 s, so the
+ * leader survives a Raft election. A longer TTL would prolong the outage after a leader fails
+ * without being declared dead.
+ */
+const TTL_S = 5;
+/** TTL of the leader's lease, in milliseconds. */
+const LEASE_TTL_MS: number = TTL_S * 1_000;
+/**
+ * Timeout for revoking a lease. A short timeout suffices, because the lease soon expires anyway.
+ */
+const REVOKE_TIMEOUT_MS = 2_000;
+/** Interval between lease renewals: three per TTL. */
+const RENEW_MS = LEASE_TTL_MS / 3;
+
 /** Tenure of one leader. The term ends when the leader key is overwritten or deleted. */
 export interface Term {
   /** Full etcd key of the leader record. */
@@ -134,7 +149,7 @@ export class Leadership {
         return this.#observe(revision, kvs[0]);
       } catch (error) {
         if (isClosed(error)) return;
-        this.#options.log.debug({ error }, 'who leads is not known yet');
+        this.#options.log.debug({ error }, 'cannot read the leader key yet');
         await delay(RETRY_MS);
       }
     }
@@ -196,7 +211,7 @@ export class Leadership {
         await this.#take(vacancy);
       } catch (error) {
         if (isClosed(error)) return;
-        this.#options.log.debug({ error }, 'cannot stand as a candidate yet');
+        this.#options.log.debug({ error }, 'cannot campaign for leadership yet');
         await delay(RETRY_MS);
       }
     }
@@ -255,26 +270,11 @@ function termOf(state: LeadershipState): number | undefined {
 }
 
 /**
- * TTL of the leader's lease, in seconds. It exceeds etcd's own election time of about 3 s, so the
- * leader survives a Raft election. A longer TTL would prolong the outage after a leader fails
- * without being declared dead.
- */
-const TTL_S = 5;
-/** TTL of the leader's lease, in milliseconds. */
-export const LEASE_TTL_MS: number = TTL_S * 1_000;
-/**
- * Timeout for revoking a lease. A short timeout suffices, because the lease soon expires anyway.
- */
-const REVOKE_TIMEOUT_MS = 2_000;
-/** Interval between lease renewals: three per TTL. */
-const RENEW_MS = LEASE_TTL_MS / 3;
-
-/**
  * Keepalive that renews an etcd lease until the lease is revoked. The lease expires locally before
  * it expires in etcd. The local TTL runs on this host's monotonic clock, from the sending of the
  * last renewal.
  */
-export class LeaseKeepalive {
+class LeaseKeepalive {
   readonly id: Int64;
   readonly #client: EtcdClient;
   readonly #onLost: () => void;

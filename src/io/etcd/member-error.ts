@@ -34,9 +34,9 @@ function describe(detail: MemberErrorDetail): string {
     case 'ETCD_UNFIT':
       return `Cannot start etcd: ${detail.reason}`;
     case 'MEMBER_REMOVED':
-      return 'Cannot go on as a manager with this state: the other managers have removed this one';
+      return 'Cannot run as a manager with this state: the other managers have removed this one';
     case 'MEMBER_DATA_LOST':
-      return `Cannot go on as a manager with this state: it is lost (${detail.reason})`;
+      return `Cannot run as a manager with this state: it is lost (${detail.reason})`;
     case 'MEMBER_FAILED':
       return `Cannot start etcd: ${detail.reason}`;
   }
@@ -66,7 +66,7 @@ const DAMAGES = [
 export function judgeEnd(log: string): MemberErrorDetail {
   if (log.includes(REMOVAL)) return { code: 'MEMBER_REMOVED' };
   const lines = log.split('\n').flatMap((line) => parseLine(line));
-  const reason = lines.at(-1) ?? 'it ended without a word, as on a full disk';
+  const reason = lines.at(-1) ?? 'it exited without logging an error, as happens on a full disk';
   const isDamaged = DAMAGES.some((text) => log.includes(text));
   return { code: isDamaged ? 'MEMBER_DATA_LOST' : 'MEMBER_FAILED', reason };
 }

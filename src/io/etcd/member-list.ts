@@ -27,7 +27,7 @@ export type Invitation =
   | { readonly kind: 'busy'; readonly reason: string };
 
 /** Refusals of a membership change that are temporary. */
-const PASSING: ReadonlySet<EtcdRefusal> = new Set([
+const TEMPORARY_REFUSALS: ReadonlySet<EtcdRefusal> = new Set([
   'TOO_MANY_LEARNERS',
   'LEARNER_NOT_READY',
   'UNHEALTHY',
@@ -61,7 +61,7 @@ export class MemberList {
   /** Returns all members, sorted by name. */
   async list(): Promise<readonly ListedMember[]> {
     const { members } = await this.#client.call('Cluster/MemberList', {});
-    return members.map(toRosterMember).sort((a, b) => (a.name < b.name ? -1 : 1));
+    return members.map(toListedMember).sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   /**
@@ -73,7 +73,7 @@ export class MemberList {
     if (known?.hasStarted === true) return { kind: 'member' };
     if (known === undefined) {
       const request = { peerURLs: [peerUrl(name)], isLearner: true };
-      const reason = await this.#unlessPassing(async () => {
+      const reason = await this.#tryChange(async () => {
         await this.#client.call('Cluster/MemberAdd', request);
       });
       if (reason !== undefined) return { kind: 'busy', reason };
@@ -86,7 +86,7 @@ export class MemberList {
     const promoted: string[] = [];
     for (const { id, name, isLearner, hasStarted } of await this.list()) {
       if (!isLearner || !hasStarted) continue;
-      const reason = await this.#unlessPassing(async () => {
+      const reason = await this.#tryChange(async () => {
         await this.#client.call('Cluster/MemberPromote', { ID: id });
       });
       if (reason === undefined) promoted.push(name);
@@ -115,7 +115,7 @@ export class MemberList {
   async #removeAll(members: readonly ListedMember[]): Promise<readonly string[]> {
     const left: string[] = [];
     for (const { id, name } of members) {
-      const reason = await this.#unlessPassing(async () => {
+      const reason = await this.#tryChange(async () => {
         await this.#client.call('Cluster/MemberRemove', { ID: id });
       });
       if (reason === undefined) this.#log.info({ name }, 'a member of etcd is removed');
@@ -151,7 +151,7 @@ export class MemberList {
    * @returns the reason for a temporary refusal, or undefined on success
    * @throws {EtcdError} if the refusal is permanent
    */
-  async #unlessPassing(change: () => Promise<void>): Promise<string | undefined> {
+  async #tryChange(change: () => Promise<void>): Promise<string | undefined> {
     try {
       await change();
       this.#noteHealth(true);
@@ -161,7 +161,7 @@ export class MemberList {
       const { code } = error.detail;
       // These errors mean that an earlier attempt of the call succeeded.
       if (['MEMBER_EXISTS', 'MEMBER_NOT_FOUND', 'NOT_A_LEARNER'].includes(code)) return undefined;
-      if (!PASSING.has(code)) throw error;
+      if (!TEMPORARY_REFUSALS.has(code)) throw error;
       if (code === 'UNHEALTHY') this.#noteHealth(false);
       this.#log.debug({ error }, 'members of etcd cannot change yet');
       return error.message;
@@ -183,7 +183,7 @@ export function planRemovals(
   return hasVoter ? [...learners, ...unwanted.filter(({ isLearner }) => !isLearner)] : learners;
 }
 
-function toRosterMember({ ID, name, peerURLs, isLearner }: MemberEntry): ListedMember {
+function toListedMember({ ID, name, peerURLs, isLearner }: MemberEntry): ListedMember {
   const [url = ''] = peerURLs;
   return { id: ID, name: nameOfPeerUrl(url), hasStarted: name !== '', isLearner };
 }

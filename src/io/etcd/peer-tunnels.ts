@@ -57,7 +57,7 @@ export interface PeerTunnelsOptions {
 }
 
 /** Local Unix socket through which etcd reaches one peer. */
-interface Entrance {
+interface PeerListener {
   readonly server: Server;
   /** True unless the last connection attempt failed. */
   isReachable: boolean;
@@ -72,7 +72,7 @@ interface Entrance {
  */
 export class PeerTunnels {
   readonly #options: PeerTunnelsOptions;
-  readonly #entrances = new Map<string, Entrance>();
+  readonly #listeners = new Map<string, PeerListener>();
   /**
    * Local and remote streams of all open tunnels. BOUNDED by CONNECTIONS_MAX per peer, plus
    * CONNECTIONS_MAX for all incoming connections.
@@ -141,7 +141,7 @@ export class PeerTunnels {
     this.#unhealthySinceMs ??= nowMs;
     if (nowMs - this.#unhealthySinceMs < UNHEALTHY_MS) return;
     this.#unhealthySinceMs = undefined;
-    this.#options.log.info({}, 'etcd counts a manager as down: it connects to all managers anew');
+    this.#options.log.info({}, 'etcd considers a manager down: reconnecting to all managers');
     for (const socket of this.#outgoing) socket.destroy();
   }
 
@@ -159,30 +159,30 @@ export class PeerTunnels {
     const peers = this.#peers.filter((name) => name !== own);
     await this.#change;
     if (this.#isClosed || (await hasSockets(directory, peers.map(peerSocket)))) return;
-    log.warn({ directory }, 'sockets of tunnels between managers are missing: they are made again');
+    log.warn({ directory }, 'etcd tunnel sockets are missing: recreating them');
     await this.setPeers(this.#peers).catch((error: unknown) => {
-      log.error({ error: String(error) }, 'the sockets cannot be made');
+      log.error({ error: String(error) }, 'cannot create the etcd tunnel sockets');
     });
   }
 
   async #setPeers(names: readonly string[]): Promise<void> {
     const { name: own, socketDirectory } = this.#options;
     const wanted = new Set(this.#isClosed ? [] : names.filter((name) => name !== own));
-    for (const [name, { server }] of this.#entrances) {
+    for (const [name, { server }] of this.#listeners) {
       if (wanted.has(name) && (await hasSockets(socketDirectory, [peerSocket(name)]))) continue;
-      this.#entrances.delete(name);
+      this.#listeners.delete(name);
       server.close();
     }
     if (this.#isClosed) return;
     await makeSocketDirectory(socketDirectory, own);
     await this.#removeStale();
-    for (const name of wanted) if (!this.#entrances.has(name)) await this.#listen(name);
+    for (const name of wanted) if (!this.#listeners.has(name)) await this.#listen(name);
   }
 
   /** Removes stale socket files that a killed agent left behind. */
   async #removeStale(): Promise<void> {
     const { socketDirectory, name } = this.#options;
-    const used = new Set([name, ...this.#entrances.keys()].map(peerSocket).concat(CLIENT_SOCKET));
+    const used = new Set([name, ...this.#listeners.keys()].map(peerSocket).concat(CLIENT_SOCKET));
     for (const file of await readdir(socketDirectory)) {
       if (file.endsWith(peerSocket('')) && !used.has(file)) await rm(join(socketDirectory, file));
     }
@@ -191,37 +191,37 @@ export class PeerTunnels {
   async #listen(name: string): Promise<void> {
     const server = createServer({ allowHalfOpen: true, pauseOnConnect: true });
     server.maxConnections = CONNECTIONS_MAX;
-    const entrance: Entrance = { server, isReachable: true, retryAtMs: 0 };
-    server.on('connection', (socket) => void this.#carry(socket, name, entrance));
+    const listener: PeerListener = { server, isReachable: true, retryAtMs: 0 };
+    server.on('connection', (socket) => void this.#carry(socket, name, listener));
     await new Promise<void>((resolve, reject) => {
       server.once('error', reject);
       server.listen(this.#path(name), resolve);
     });
-    this.#entrances.set(name, entrance);
+    this.#listeners.set(name, listener);
   }
 
   /** Forwards a connection from etcd to the named peer. Never rejects. */
-  async #carry(socket: Socket, name: string, entrance: Entrance): Promise<void> {
+  async #carry(socket: Socket, name: string, listener: PeerListener): Promise<void> {
     const { log } = this.#options;
     const nowMs = SYSTEM_CLOCK.nowMs();
     socket.on('error', () => {}); // A 'close' event follows.
-    if (!entrance.isReachable && nowMs < entrance.retryAtMs) {
+    if (!listener.isReachable && nowMs < listener.retryAtMs) {
       socket.destroy();
       return;
     }
-    entrance.retryAtMs = nowMs + RETRY_MS;
+    listener.retryAtMs = nowMs + RETRY_MS;
     this.#hold(socket);
     this.#outgoing.add(socket);
     socket.once('close', () => this.#outgoing.delete(socket));
     try {
       const stream = await this.#reach(name);
-      if (!entrance.isReachable) log.info({ peer: name }, 'a manager is reached again');
-      entrance.isReachable = true;
+      if (!listener.isReachable) log.info({ peer: name }, 'a manager is reachable again');
+      listener.isReachable = true;
       socket.setTimeout(SILENCE_MS, () => socket.destroy());
       this.#join(socket, stream);
     } catch (error) {
-      if (entrance.isReachable) log.warn({ peer: name, error }, 'a manager cannot be reached');
-      entrance.isReachable = false;
+      if (listener.isReachable) log.warn({ peer: name, error }, 'a manager cannot be reached');
+      listener.isReachable = false;
       socket.destroy();
     }
   }

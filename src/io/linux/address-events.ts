@@ -41,7 +41,7 @@ export class AddressEvents {
     );
     const address = netlinkAddress(0, RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR);
     try {
-      check(bind(fd, address, address.length), 'bind', 'hear of addresses');
+      check(bind(fd, address, address.length), 'bind', 'subscribe to address changes');
     } catch (error) {
       close(fd);
       throw error;

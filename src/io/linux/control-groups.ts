@@ -256,8 +256,8 @@ async function setLimit(
   const put = (file: string, value: string) =>
     writeFile(join(directory, file), value, { flag: 'r+' });
   if (controller === 'cpu') {
-    const wishedUs = Math.round(((limits.nanoCpus ?? 0) / 1e9) * CPU_PERIOD_US);
-    const quotaUs = Math.max(CPU_QUOTA_US_MIN, wishedUs);
+    const requestedUs = Math.round(((limits.nanoCpus ?? 0) / 1e9) * CPU_PERIOD_US);
+    const quotaUs = Math.max(CPU_QUOTA_US_MIN, requestedUs);
     if (version === 2) return await put('cpu.max', `${quotaUs} ${CPU_PERIOD_US}`);
     await put('cpu.cfs_period_us', String(CPU_PERIOD_US));
     return await put('cpu.cfs_quota_us', String(quotaUs));

@@ -19,6 +19,21 @@ const TOOLS = [
 /** Arguments to wait for the xtables lock, which another process may hold briefly. */
 const WAIT = ['--wait', '5'];
 
+// Constants from linux/netfilter_ipv4/ip_tables.h, linux/netfilter_ipv6/ip6_tables.h and
+// sys/socket.h.
+const SOCK_RAW_CLOEXEC = 0x8_0003;
+const IPPROTO_RAW = 255;
+const SO_GET_INFO = 64;
+const SO_GET_ENTRIES = 65;
+const TABLE_NAME_BYTES = 32;
+const INFO_BYTES = 84;
+const INFO_SIZE_AT = 80;
+const ENTRIES_HEADER_BYTES = 40;
+const FAMILIES = {
+  ip: { domain: 2, level: 0, names: '/proc/net/ip_tables_names' },
+  ip6: { domain: 10, level: 41, names: '/proc/net/ip6_tables_names' },
+} as const;
+
 /** Rules in Docker's `DOCKER-USER` chain that allow forwarding through one interface. */
 export class DockerUserChain {
   readonly #device: string;
@@ -92,21 +107,6 @@ export class DockerUserChain {
   }
 }
 
-// Constants from linux/netfilter_ipv4/ip_tables.h, linux/netfilter_ipv6/ip6_tables.h and
-// sys/socket.h.
-const SOCK_RAW_CLOEXEC = 0x8_0003;
-const IPPROTO_RAW = 255;
-const SO_GET_INFO = 64;
-const SO_GET_ENTRIES = 65;
-const TABLE_NAME_BYTES = 32;
-const INFO_BYTES = 84;
-const INFO_SIZE_AT = 80;
-const ENTRIES_HEADER_BYTES = 40;
-const FAMILIES = {
-  ip: { domain: 2, level: 0, names: '/proc/net/ip_tables_names' },
-  ip6: { domain: 10, level: 41, names: '/proc/net/ip6_tables_names' },
-} as const;
-
 /**
  * Counts the rules that name an interface in the `filter` table of iptables-legacy, which nftables
  * cannot see.
@@ -114,7 +114,7 @@ const FAMILIES = {
  * @param device - Name of the interface.
  * @returns undefined if the table is not loaded or does not contain `chain`
  */
-export function countLegacyRules(
+function countLegacyRules(
   family: keyof typeof FAMILIES,
   chain: string,
   device: string,

@@ -61,7 +61,7 @@ export class FdStore {
     }
     if (pid !== undefined) {
       // The old keeper's descriptors would prevent reopening the same TAPs and ports.
-      log.warn({ pid }, 'the descriptors of the last agent are out of reach, and are given up');
+      log.warn({ pid }, 'cannot access the descriptors of the previous agent: closing them');
       killProcess(pid);
     }
     const queue = FdQueue.create();

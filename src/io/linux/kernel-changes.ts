@@ -100,7 +100,7 @@ function listenTo(family: number, groups: number): number {
     new DataView(size.buffer).setInt32(0, RECEIVE_BYTES, true);
     check(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, size, 4), 'setsockopt', 'limit a buffer');
     const address = netlinkAddress(0, groups);
-    check(bind(fd, address, address.length), 'bind', 'hear of changes');
+    check(bind(fd, address, address.length), 'bind', 'subscribe to network changes');
     return fd;
   } catch (error) {
     close(fd);

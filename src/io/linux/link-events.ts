@@ -91,10 +91,10 @@ export class LinkEvents {
       const buffer = new Uint8Array(BUFFER_BYTES);
       while (this.#waiting.size > 0) {
         const { bytesRead } = await read(fd, buffer, 0, BUFFER_BYTES, null).catch(mayFail);
-        for (const link of parseLinks(buffer.subarray(0, bytesRead))) this.#tell(link);
+        for (const link of parseLinks(buffer.subarray(0, bytesRead))) this.#notify(link);
       }
     } catch (error) {
-      this.#log.warn({ error: String(error) }, 'the kernel does not tell of interfaces');
+      this.#log.warn({ error: String(error) }, 'cannot receive interface events');
       for (const waiting of this.#waiting) waiting.resolve(false);
     } finally {
       if (fd >= 0) close(fd);
@@ -102,7 +102,7 @@ export class LinkEvents {
     }
   }
 
-  #tell(link: LinkChange): void {
+  #notify(link: LinkChange): void {
     for (const waiting of this.#waiting) if (waiting.matches(link)) waiting.resolve(true);
   }
 }
@@ -123,17 +123,17 @@ function openLinkSocket(): number {
     check(
       setsockopt(fd, SOL_NETLINK, NETLINK_LISTEN_ALL_NSID, one, one.length),
       'setsockopt',
-      'hear of interfaces that were moved',
+      'subscribe to interfaces in other namespaces',
     );
     const timeout = new Uint8Array(16);
     new DataView(timeout.buffer).setBigInt64(0, BigInt(READ_MS / 1_000), true);
     check(
       setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length),
       'setsockopt',
-      'bound reads',
+      'set a read timeout',
     );
     const address = netlinkAddress(0, RTMGRP_LINK);
-    check(bind(fd, address, address.length), 'bind', 'hear of interfaces');
+    check(bind(fd, address, address.length), 'bind', 'subscribe to interface changes');
     return fd;
   } catch (error) {
     close(fd);

@@ -2,6 +2,28 @@ import { readdir, readFile, readlink } from 'node:fs/promises';
 import type { PortName } from '../../core/service-spec.ts';
 import { withNetlink } from './netlink.ts';
 
+/** TCP states in which the local side is still open: ESTABLISHED, SYN_RECV and CLOSE_WAIT. */
+const SYN_RECV = '03';
+const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08']);
+
+/**
+ * Fallback range of ephemeral ports (moby `daemon/libnetwork/portallocator`, RFC 6335 section 6).
+ */
+const DYNAMIC_PORTS = { first: 49_153, last: 65_535 };
+
+// Constants from linux/netlink.h, sock_diag.h, inet_diag.h and net/tcp_states.h.
+const NETLINK_SOCK_DIAG = 4;
+const SOCK_DIAG_BY_FAMILY = 20;
+const AF_INET = 2;
+const AF_INET6 = 10;
+const IPPROTO_TCP = 6;
+const TCP_LISTEN = 10;
+/** Size of `inet_diag_req_v2`, and offset of its mask of states. */
+const REQUEST_BYTES = 56;
+const STATES_OFFSET = 4;
+/** Offset of the local port in `inet_diag_msg`. */
+const PORT_OFFSET = 4;
+
 /** A socket that holds a port on this host. */
 export interface Listener {
   /** Local address: `a.b.c.d`, or an IPv6 address in eight groups. */
@@ -16,6 +38,16 @@ export interface Listener {
  * the state TCP_CLOSE.
  */
 const HOLDING_STATE = { tcp: '0A', udp: '07' } as const;
+
+/** TCP connection that the local side has not closed. */
+export interface Connection {
+  readonly localPort: number;
+  /** True if the client has not completed the handshake (SYN_RECV), and possibly never will. */
+  readonly isHalfOpen: boolean;
+}
+
+/** Reads a file of /proc/net, such as `tcp6`. */
+type ReadTable = (name: string) => Promise<string>;
 
 /**
  * Parses /proc/net/tcp, tcp6, udp or udp6. Returns listening TCP sockets and unconnected UDP
@@ -38,17 +70,6 @@ export function parseListeners(protocol: 'tcp' | 'udp', text: string): readonly 
   }
   return listeners;
 }
-
-/** TCP connection that the local side has not closed. */
-export interface Connection {
-  readonly localPort: number;
-  /** True if the client has not completed the handshake (SYN_RECV), and possibly never will. */
-  readonly isHalfOpen: boolean;
-}
-
-/** TCP states in which the local side is still open: ESTABLISHED, SYN_RECV and CLOSE_WAIT. */
-const SYN_RECV = '03';
-const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08']);
 
 /** Parses /proc/net/tcp or tcp6. Returns the connections that the local side has not closed. */
 export function parseConnections(text: string): readonly Connection[] {
@@ -123,9 +144,6 @@ export async function listeningPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlyS
   return new Set((await allListeners(protocol)).map(({ port }) => port));
 }
 
-/** Reads a file of /proc/net, such as `tcp6`. */
-type ReadTable = (name: string) => Promise<string>;
-
 /**
  * Reads a socket table from /proc/net. Returns an empty string for a missing table, such as tcp6
  * without IPv6.
@@ -141,11 +159,6 @@ async function allListeners(
   const texts = await Promise.all([protocol, `${protocol}6`].map(readTable));
   return texts.flatMap((text) => parseListeners(protocol, text));
 }
-
-/**
- * Fallback range of ephemeral ports (moby `daemon/libnetwork/portallocator`, RFC 6335 section 6).
- */
-const DYNAMIC_PORTS = { first: 49_153, last: 65_535 };
 
 /** Returns this host's range of ephemeral ports (`ip_local_port_range` in Linux's ip-sysctl). */
 export async function dynamicPortRange(): Promise<{ first: number; last: number }> {
@@ -181,26 +194,13 @@ async function processesWithSockets(
   return found;
 }
 
-// Constants from linux/netlink.h, sock_diag.h, inet_diag.h and net/tcp_states.h.
-const NETLINK_SOCK_DIAG = 4;
-const SOCK_DIAG_BY_FAMILY = 20;
-const AF_INET = 2;
-const AF_INET6 = 10;
-const IPPROTO_TCP = 6;
-const TCP_LISTEN = 10;
-/** Size of `inet_diag_req_v2`, and offset of its mask of states. */
-const REQUEST_BYTES = 56;
-const STATES_OFFSET = 4;
-/** Offset of the local port in `inet_diag_msg`. */
-const PORT_OFFSET = 4;
-
 /**
  * Lists the ports of listening TCP sockets through sock_diag(7). Reading /proc/net/tcp would also
  * scan all connections.
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */
-export async function tcpListeningPorts(): Promise<readonly number[]> {
+async function tcpListeningPorts(): Promise<readonly number[]> {
   return await withNetlink(NETLINK_SOCK_DIAG, async (socket) => {
     const ports: number[] = [];
     for (const family of [AF_INET, AF_INET6]) {

@@ -42,7 +42,7 @@ const NFTA_DATA_VALUE = 1;
  * Attribute types that define the behavior of each nftables object. Other attributes, such as
  * handles and counters, change with each load.
  */
-const ESSENCE = {
+const DEFINING_ATTRIBUTES = {
   chain: [3, 4, 5, 7], // name, hook, policy, type
   rule: [2, 4], // chain, expressions
   set: [2, 3, 4, 5, 6, 7], // name, flags, key type and length, data type and length
@@ -96,10 +96,12 @@ export async function readNftTable(
       textOf(attributesOf(body, NFGENMSG_BYTES).get(NFTA_TABLE)) === table;
     const sets = (await dump(NFT_MSG_GETSET)).filter(ofTable);
     const structure = [
-      ...(await dump(NFT_MSG_GETCHAIN)).filter(ofTable).map(essenceOf(ESSENCE.chain)),
-      ...(await dump(NFT_MSG_GETRULE)).filter(ofTable).map(essenceOf(ESSENCE.rule)),
-      ...sets.map(essenceOf(ESSENCE.set)),
-      ...(await dump(NFT_MSG_GETOBJ)).filter(ofTable).map(essenceOf(ESSENCE.object)),
+      ...(await dump(NFT_MSG_GETCHAIN))
+        .filter(ofTable)
+        .map(definitionOf(DEFINING_ATTRIBUTES.chain)),
+      ...(await dump(NFT_MSG_GETRULE)).filter(ofTable).map(definitionOf(DEFINING_ATTRIBUTES.rule)),
+      ...sets.map(definitionOf(DEFINING_ATTRIBUTES.set)),
+      ...(await dump(NFT_MSG_GETOBJ)).filter(ofTable).map(definitionOf(DEFINING_ATTRIBUTES.object)),
     ];
     const elements = new Map<string, readonly Uint8Array[]>();
     for (const { body } of sets) {
@@ -134,7 +136,7 @@ export async function readNftRules(
     if ((await find(socket, NFT_MSG_GETCHAIN, known, false)) === undefined) return undefined;
     const ofChain = [...names, attributeText(NFTA_RULE_CHAIN, chain)];
     const rules = (await find(socket, NFT_MSG_GETRULE, ofChain, true)) ?? [];
-    return rules.map(essenceOf([NFTA_RULE_EXPRESSIONS]));
+    return rules.map(definitionOf([NFTA_RULE_EXPRESSIONS]));
   });
 }
 
@@ -152,7 +154,7 @@ async function find(
   });
 }
 
-function essenceOf(attributes: readonly number[]): (message: NetlinkMessage) => string {
+function definitionOf(attributes: readonly number[]): (message: NetlinkMessage) => string {
   return ({ body }) => {
     const found = attributesOf(body, NFGENMSG_BYTES);
     return attributes.map((type) => rawText(found.get(type) ?? NOTHING)).join(' ');

@@ -16,6 +16,9 @@ import {
 } from './published-port-elements.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
 
+const FORWARDING = 'net/ipv4/ip_forward';
+const FORWARDING6 = 'net/ipv6/conf/all/forwarding';
+
 export interface PublishedPortTableOptions {
   readonly uplink: Uplink;
   /**
@@ -140,7 +143,8 @@ export class PublishedPortTable {
   async extendTimeouts(): Promise<void> {
     await this.#serially(async () => {
       await this.#timeouts.load(renderTcpTimeouts(this.#uplink.device)).catch((error: unknown) => {
-        const message = 'answers to half-closed connections are lost after a minute';
+        const message =
+          'cannot extend conntrack timeouts: half-closed connections expire after a minute';
         this.#log.warn({ error: String(error) }, message);
       });
     });
@@ -198,7 +202,7 @@ export class PublishedPortTable {
       return true;
     } catch (error) {
       const fields = { error: String(error) };
-      this.#log.warn(fields, 'table inet weft is not as weft left it: it is replaced');
+      this.#log.warn(fields, 'cannot update table inet weft: replacing it');
       return false;
     }
   }
@@ -238,7 +242,7 @@ export class PublishedPortTable {
     const isStale = staleFlowTest(this.#targets, this.#published, localAddresses());
     try {
       const flows = await forgetUdpFlows(ports, isStale);
-      if (flows > 0) this.#log.info({ flows }, 'UDP flows follow the published ports');
+      if (flows > 0) this.#log.info({ flows }, 'deleted conntrack entries of stale UDP flows');
     } catch (error) {
       this.#log.warn({ error: String(error) }, 'UDP clients may keep an old destination');
     }
@@ -250,9 +254,6 @@ export class PublishedPortTable {
     return done;
   }
 }
-
-const FORWARDING = 'net/ipv4/ip_forward';
-const FORWARDING6 = 'net/ipv6/conf/all/forwarding';
 
 /** Returns the per-interface sysctls of the uplink. A write to `conf/all` can also change them. */
 function settingsOf({ device, address6 }: Uplink): Sysctls {

@@ -13,6 +13,10 @@ const O_RDONLY = 0;
 const O_CLOEXEC = 0x8_0000;
 const CLONE_NEWNET = 0x4000_0000;
 
+// Constants from asm-generic/socket.h.
+const SOCK_STREAM = 1;
+const SO_MARK = 36;
+
 /**
  * Runs a function in another network namespace. The calling thread switches back before returning,
  * so no other code runs in that namespace.
@@ -22,7 +26,7 @@ const CLONE_NEWNET = 0x4000_0000;
  * @throws {SyscallError} if the namespace no longer exists
  */
 export function runInNetns<Result>(netnsPath: string, work: () => Result): Result {
-  const home = openNamespace('/proc/thread-self/ns/net');
+  const original = openNamespace('/proc/thread-self/ns/net');
   try {
     const target = openNamespace(netnsPath);
     try {
@@ -33,10 +37,10 @@ export function runInNetns<Result>(netnsPath: string, work: () => Result): Resul
     try {
       return work();
     } finally {
-      returnTo(home);
+      returnTo(original);
     }
   } finally {
-    close(home);
+    close(original);
   }
 }
 
@@ -44,9 +48,9 @@ export function runInNetns<Result>(netnsPath: string, work: () => Result): Resul
  * Switches back to the original namespace. Crashes the thread on failure, because later code would
  * run in the wrong namespace.
  */
-function returnTo(home: number): void {
+function returnTo(original: number): void {
   try {
-    check(setns(home, CLONE_NEWNET), 'setns', 'return to the own network namespace');
+    check(setns(original, CLONE_NEWNET), 'setns', 'return to the own network namespace');
   } catch (error) {
     process.nextTick(() => {
       throw error;
@@ -58,10 +62,6 @@ function returnTo(home: number): void {
 function openNamespace(path: string): number {
   return check(open(path, O_RDONLY | O_CLOEXEC), 'open', `open the network namespace ${path}`);
 }
-
-// Constants from asm-generic/socket.h.
-const SOCK_STREAM = 1;
-const SO_MARK = 36;
 
 /**
  * Opens an IPv4 socket in another network namespace.

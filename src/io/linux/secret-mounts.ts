@@ -130,16 +130,16 @@ interface Placement {
  * @throws {SyscallError} if the kernel refuses
  */
 export function makePrivateFiles(scratch: string, view: SecretMounts): number {
-  const home = openNamespace();
+  const original = openNamespace();
   try {
     check(unshare(CLONE_NEWNS), 'unshare', 'make a mount namespace');
     try {
       return arrange(scratch, view);
     } finally {
-      check(setns(home, CLONE_NEWNS), 'setns', 'return from a mount namespace');
+      check(setns(original, CLONE_NEWNS), 'setns', 'return from a mount namespace');
     }
   } finally {
-    close(home);
+    close(original);
   }
 }
 

@@ -110,7 +110,7 @@ export function formatEntry(key: string, value: string): string {
 export function parseEntry(path: string, json: Buffer): { key: string; value: string } {
   const entry = entrySchema.safeParse(parseJson(json)).data;
   if (entry !== undefined) return { key: entry[0], value: entry[1] };
-  throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'a line is no entry' });
+  throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'a line is not a valid entry' });
 }
 
 /** Formats the trailer, which is the last line of a backup. */
@@ -155,7 +155,7 @@ export async function* readBackupLines(path: string): AsyncGenerator<BackupLine>
   }
   const line = last.toString();
   if (line !== toLine({ ...sum, mac: trailer.mac })) {
-    throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'it is not as it was written' });
+    throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'its checksum does not match' });
   }
   yield { kind: 'end', sum, line };
 }

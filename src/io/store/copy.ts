@@ -35,13 +35,13 @@ export async function copyStore(source: Store, target: Store): Promise<number> {
 }
 
 /**
- * Writes entries into an empty store, in transactions of bounded size. After a failure or a crash,
- * {@link checkFinished} refuses the store. The next call then empties the store and starts over.
+ * Writes entries into an empty store, in transactions of bounded size. A failure leaves the store
+ * marked as unfinished. The next call then empties the store and starts over.
  *
  * @param entries - Entries to write. Iteration starts only after the store is empty and marked as
  *   unfinished.
- * @throws {StoreError} STORE_NOT_EMPTY if the store already has entries or another caller is
- *   filling it; or any error of the store or of `entries`
+ * @throws {StoreError} STORE_NOT_EMPTY if the store has entries or another caller is filling it.
+ *   Errors of the store and of `entries` pass through.
  */
 export async function fillStore(
   store: Store,

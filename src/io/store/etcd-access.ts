@@ -89,7 +89,8 @@ export class EtcdAccess {
       const [head, first] = responses.map(({ responseRange }) => responseRange);
       const atRevision = Number(header.revision);
       const kvs = first && (await this.#readOn(first, rangeEnd, atRevision));
-      if (head?.kvs[0] === undefined) throw new Error('The head of the store is gone from etcd');
+      if (head?.kvs[0] === undefined)
+        throw new Error('The head key of the store is missing in etcd');
       if (kvs !== undefined) return { head: toHead(head.kvs[0]), atRevision, kvs };
     }
   }

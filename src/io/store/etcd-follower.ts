@@ -55,7 +55,7 @@ export class EtcdFollower {
    * pending.
    */
   #changes: Change[] = [];
-  #told: number;
+  #delivered: number;
   /** Revision up to which all changes are known to precede this store's next write. */
   #settled: number;
   #writesCalled = 0;
@@ -72,7 +72,7 @@ export class EtcdFollower {
     this.#entries = this.#stored(listing);
     this.#watchers = new Watchers(deps.log);
     this.#received = head.modRevision;
-    this.#told = head.modRevision;
+    this.#delivered = head.modRevision;
     this.#settled = atRevision;
     this.#follow(atRevision);
   }
@@ -89,7 +89,7 @@ export class EtcdFollower {
   ): () => void {
     const start: Start = {
       afterWrite: this.#writesCalled,
-      revision: Math.max(this.#told, this.#settled),
+      revision: Math.max(this.#delivered, this.#settled),
     };
     if (this.#writesDone < this.#writesCalled) {
       start.revision = Number.POSITIVE_INFINITY;
@@ -125,12 +125,12 @@ export class EtcdFollower {
     const isStarting = ({ afterWrite }: Start): boolean => afterWrite <= this.#writesDone;
     for (const start of this.#starts.filter(isStarting)) start.revision = this.#settled;
     this.#starts = this.#starts.filter((start) => !isStarting(start));
-    this.#tell();
+    this.#deliver();
   }
 
   /** Resolves when watchers have received the transaction of `revision`. */
   reached(revision: number): Promise<void> {
-    if (this.#told >= revision) return Promise.resolve();
+    if (this.#delivered >= revision) return Promise.resolve();
     return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
   }
 
@@ -149,7 +149,7 @@ export class EtcdFollower {
       ...layout.all,
       afterRevision,
       onChange: (revision, events) => this.#receive(revision, events),
-      onCompacted: (revision) => void this.#goOnFrom(revision),
+      onCompacted: (revision) => void this.#resumeFrom(revision),
     });
   }
 
@@ -171,7 +171,7 @@ export class EtcdFollower {
     this.#received = revision;
     const events = raw.filter((event) => event !== head).flatMap((event) => this.#toEvent(event));
     this.#changes.push({ revision, events });
-    this.#tell();
+    this.#deliver();
   }
 
   #toEvent({ type, kv }: WatchEvent): StoreEvent[] {
@@ -189,19 +189,19 @@ export class EtcdFollower {
   }
 
   /** Delivers the queued changes that no pending write holds back. */
-  #tell(): void {
+  #deliver(): void {
     const isWriting = (): boolean => this.#writesDone < this.#writesCalled;
     for (let next = this.#changes[0]; next !== undefined; next = this.#changes[0]) {
       if (isWriting() && next.revision > this.#settled) return;
       this.#changes.shift();
-      this.#told = next.revision;
+      this.#delivered = next.revision;
       this.#watchers.publish(next.revision - this.#deps.offset, next.events);
       this.#release(next.revision);
     }
   }
 
   #release(revision: number): void {
-    this.#told = Math.max(this.#told, revision);
+    this.#delivered = Math.max(this.#delivered, revision);
     const reached = this.#waiting.filter((waiter) => waiter.revision <= revision);
     if (reached.length === 0) return;
     this.#waiting = this.#waiting.filter((waiter) => waiter.revision > revision);
@@ -212,7 +212,7 @@ export class EtcdFollower {
    * Resumes the watch after a compaction at `revision`. Resynchronizes only if a store transaction
    * was missed. Never rejects.
    */
-  async #goOnFrom(revision: number): Promise<void> {
+  async #resumeFrom(revision: number): Promise<void> {
     this.#endWatch();
     const reading = await this.#deps.access.readHead(revision).catch(() => undefined);
     if (this.#isClosed) return;
@@ -239,7 +239,7 @@ export class EtcdFollower {
     this.#received = head.modRevision;
     this.#settled = Math.max(this.#settled, atRevision);
     this.#changes = [];
-    this.#told = atRevision;
+    this.#delivered = atRevision;
     this.#watchers.gap();
     this.#release(atRevision);
   }

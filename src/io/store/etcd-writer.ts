@@ -235,7 +235,7 @@ export class EtcdWriter {
     const found = response.responses.map(({ responseRange }) => responseRange?.kvs[0]);
     const revisionOf = (kv: KeyValue | undefined): number => Number(kv?.modRevision ?? 0);
     const [head, ...rest] = found;
-    if (head === undefined) throw new Error('The head of the store is gone from etcd');
+    if (head === undefined) throw new Error('The head key of the store is missing in etcd');
     const isFenced = fence !== undefined && revisionOf(rest.shift()) !== fence.revision;
     const conflict = conditions.find(
       ({ revision }, i) => revisionOf(rest[i]) !== (revision && revision + this.#deps.offset),

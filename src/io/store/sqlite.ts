@@ -42,6 +42,21 @@ export interface SqliteStoreOptions {
   readonly mustExist?: boolean;
 }
 
+interface Statements {
+  readonly get: StatementSync;
+  readonly listFrom: StatementSync;
+  readonly listRange: StatementSync;
+  readonly put: StatementSync;
+  readonly delete: StatementSync;
+  readonly getRevision: StatementSync;
+  readonly setRevision: StatementSync;
+}
+
+interface Waiter {
+  readonly resolve: () => void;
+  readonly reject: (reason: unknown) => void;
+}
+
 /**
  * Cluster store in one exclusively locked SQLite file, for clusters with one manager.
  *  Each call runs synchronously, so calls take effect in call order. Its promise resolves once the
@@ -184,16 +199,6 @@ export class SqliteStore implements Store {
   }
 }
 
-interface Statements {
-  readonly get: StatementSync;
-  readonly listFrom: StatementSync;
-  readonly listRange: StatementSync;
-  readonly put: StatementSync;
-  readonly delete: StatementSync;
-  readonly getRevision: StatementSync;
-  readonly setRevision: StatementSync;
-}
-
 /**
  * Prepares the store's SQL statements. SQLite orders TEXT by its UTF-8 bytes (collation BINARY).
  */
@@ -212,11 +217,6 @@ function prepareStatements(database: DatabaseSync): Statements {
     getRevision: database.prepare('SELECT revision FROM state'),
     setRevision: database.prepare('UPDATE state SET revision = ?'),
   };
-}
-
-interface Waiter {
-  readonly resolve: () => void;
-  readonly reject: (reason: unknown) => void;
 }
 
 /**

@@ -30,6 +30,9 @@ const base64Schema = (bytes: number) => z.base64().length(4 * Math.ceil(bytes / 
 const plainSchema = base64Schema(XAES_KEY_BYTES);
 const sealedSchema = base64Schema(XAES_KEY_BYTES + XAES_OVERHEAD_BYTES);
 
+/** Prefix before the base64 text of an unlock key (swarmkit `manager/encryption/encryption.go`). */
+const PREFIX = 'SWMKEY-1-';
+
 /**
  * Stored form of a state key, in base64: plaintext, or encrypted with an unlock key or a
  * passphrase.
@@ -106,16 +109,13 @@ function fromText(text: string): Uint8Array {
   return new Uint8Array(Buffer.from(text, 'base64'));
 }
 
-/** Prefix before the base64 text of an unlock key (swarmkit `manager/encryption/encryption.go`). */
-const PREFIX = 'SWMKEY-1-';
-
 /** Generates an unlock key: `SWMKEY-1-` followed by 32 random bytes in base64. */
 export function createUnlockKey(): string {
   return PREFIX + randomBytes(XAES_KEY_BYTES).toString('base64').replace(/=+$/, '');
 }
 
 /** Checks whether `text` has the prefix of an unlock key. */
-export function isUnlockKey(text: string): boolean {
+function isUnlockKey(text: string): boolean {
   return text.startsWith(PREFIX);
 }
 

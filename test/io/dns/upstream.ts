@@ -10,7 +10,7 @@ import { StreamFrames, streamFrame } from '../../../src/dns/stream-frames.ts';
  * Policy of the test server: the number of A records to return, or no response. A negative number
  * is truncated over UDP.
  */
-export type Behaviour = (question: Question) => 'silent' | number;
+export type Behavior = (question: Question) => 'silent' | number;
 
 /**
  * Upstream DNS server for tests, on UDP and TCP of 127.0.0.1. It resolves every name to 192.0.2.1,
@@ -20,12 +20,12 @@ export class TestUpstream {
   readonly address = '127.0.0.1';
   readonly #udp = createSocket('udp4');
   readonly #tcp = createServer();
-  readonly #behaviour: Behaviour;
+  readonly #behaviour: Behavior;
   port = 0;
   udpQueries = 0;
   tcpQueries = 0;
 
-  constructor(behaviour: Behaviour = () => 1) {
+  constructor(behaviour: Behavior = () => 1) {
     this.#behaviour = behaviour;
   }
 

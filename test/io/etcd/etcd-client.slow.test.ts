@@ -194,7 +194,7 @@ test('EtcdClient: describes an outage by the responding members and the quorum s
       [up('1', '3'), up('2', '3'), down('3')],
       'etcd has no leader at the moment, n1, n2 answer, no answer from n3 (gone)',
     ],
-    [[up('1', '2')], 'etcd did not do it in time (late), n1 answers'],
+    [[up('1', '2')], 'etcd did not complete the request in time (late), n1 answers'],
   ] as const) {
     t.equal(describeOutage(endpoints, members, 'late'), text);
   }

@@ -60,12 +60,12 @@ class Counter {
 
 /** Records the numbers of a {@link Counter} as a watcher receives them. */
 function numbersOf(store: EtcdStore): Transcript<unknown> {
-  const heard = new Transcript<unknown>();
+  const received = new Transcript<unknown>();
   const hear = (events: readonly StoreEvent[]): void => {
-    for (const event of events) heard.add(event.kind === 'put' ? event.entry.value : event.key);
+    for (const event of events) received.add(event.kind === 'put' ? event.entry.value : event.key);
   };
-  store.watch('last', hear, () => heard.add('gap'));
-  return heard;
+  store.watch('last', hear, () => received.add('gap'));
+  return received;
 }
 
 test('EtcdStore: loses and duplicates no write when an etcd member dies or hangs', {
@@ -91,10 +91,10 @@ test('EtcdStore: loses and duplicates no write when an etcd member dies or hangs
   await transcripts[1]?.until((number) => Number(number) >= 65);
   await next.signal('SIGSTOP');
   await stopped;
-  await Promise.all(transcripts.map((heard) => heard.until((number) => number === 100)));
+  await Promise.all(transcripts.map((received) => received.until((number) => number === 100)));
   await next.signal('SIGCONT');
   const all = Array.from({ length: 100 }, (_, i) => i + 1);
-  for (const { all: heard } of transcripts) t.same(heard, all, 'each arrives once, in order');
+  for (const { all: received } of transcripts) t.same(received, all, 'each arrives once, in order');
   const { entries } = await store.list('log/');
   const kept = entries.map(({ value }) => Number(value)).sort((a, b) => a - b);
   t.same(kept, all);

@@ -35,7 +35,14 @@ for (const [what, log, expected] of [
       reason: 'failed to commit tx: write /mnt/snap/db: no space left on device',
     },
   ],
-  ['killed', '', { code: 'MEMBER_FAILED', reason: 'it ended without a word, as on a full disk' }],
+  [
+    'killed',
+    '',
+    {
+      code: 'MEMBER_FAILED',
+      reason: 'it exited without logging an error, as happens on a full disk',
+    },
+  ],
 ] as const) {
   test(`classifies the exit log of a member: ${what}`, async (t) => {
     t.same(judgeEnd(WARNING + log), expected);
