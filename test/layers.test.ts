@@ -1,9 +1,9 @@
-// The layering laws of docs/architecture.md, held as a test: an upward import fails it.
+// Enforces the import rules of docs/architecture.md.
 import { readdirSync, readFileSync } from 'node:fs';
-import { dirname, join, normalize } from 'node:path';
+import { basename, dirname, join, normalize } from 'node:path';
 import { test } from 'tap';
 
-/** What each layer may import besides itself. Pure layers see no `node:` module either. */
+/** Layers that each layer may import besides itself, and whether `node:` modules are allowed. */
 const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boolean }>> = {
   core: { may: '', node: false },
   vxlan: { may: 'core', node: false },
@@ -29,9 +29,15 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   cli: { may: 'core stack io agent.ts agent-options.ts', node: true },
 };
 
-/** `io` may name the manager's types (the session protocol), and nothing that runs. */
+/** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */
+const FOLDER_ORDER: Readonly<Record<string, string>> = {
+  manager: 'protocol spec http state objects orchestration session events api',
+  node: 'common files session tables names host-network tasks containers diagnostics manager',
+};
+
+/** Pairs of layers that share types, such as the session protocol, but no code. */
 const TYPES_ONLY: readonly string[] = ['io -> manager', 'runtime -> manager', 'docker -> manager'];
-/** npm packages that touch the outside world, and the one layer that may load them. */
+/** npm packages that do I/O, each with the only layer that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   koffi: 'io',
   dockerode: 'io',
@@ -49,11 +55,31 @@ interface Import {
   readonly typeOnly: boolean;
 }
 
+function resolve(file: string, target: string): string {
+  return normalize(join(dirname(file), target));
+}
+
 function layerOf(path: string): string {
   return path.split('/')[1] ?? '';
 }
 
-/** Why an import breaks the laws; undefined if it does not. */
+/** Returns the position of a file's subfolder in `order`, or -1 for an unlisted subfolder. */
+function rankOf(path: string, order: readonly string[]): number {
+  const [, , folder = '', ...rest] = path.split('/');
+  return rest.length === 0 ? order.length : order.indexOf(folder);
+}
+
+/** Checks an import between two files of one layer. Returns the broken rule, if any. */
+function folderViolation(file: string, imported: string): string | undefined {
+  const order = FOLDER_ORDER[layerOf(file)]?.split(' ');
+  if (order === undefined) return undefined;
+  const unlisted = [file, imported].find((path) => rankOf(path, order) < 0);
+  if (unlisted !== undefined) return `${unlisted}: its folder has no place in the import order`;
+  if (rankOf(imported, order) <= rankOf(file, order)) return undefined;
+  return `${file} imports ${imported}: expected the order ${order.join(' < ')}`;
+}
+
+/** Checks an import. Returns the broken rule, if any. */
 function violation({ file, target, typeOnly }: Import): string | undefined {
   const from = layerOf(file);
   const layer = LAYERS[from];
@@ -67,8 +93,9 @@ function violation({ file, target, typeOnly }: Import): string | undefined {
       ? undefined
       : `${file} imports ${target}: only src/${owner} may`;
   }
-  const to = layerOf(normalize(join(dirname(file), target)));
-  if (to === from) return undefined;
+  const imported = resolve(file, target);
+  const to = layerOf(imported);
+  if (to === from) return folderViolation(file, imported);
   if (!layer.may.split(' ').includes(to))
     return `${file} imports ${target}: ${from} is not above ${to}`;
   if (TYPES_ONLY.includes(`${from} -> ${to}`) && !typeOnly) {
@@ -92,19 +119,58 @@ function importsOf(file: string, text: string): Import[] {
   return [...statics, ...dynamics];
 }
 
+/** Finds import cycles, including those of types, by a depth-first search. */
+function findCycles(imports: readonly Import[]): string[] {
+  const byFile = Map.groupBy(imports, ({ file }) => file);
+  const finished = new Set<string>();
+  const cycles: string[] = [];
+  const visit = (file: string, path: readonly string[]): void => {
+    if (finished.has(file)) return;
+    if (path.includes(file)) {
+      cycles.push([...path.slice(path.indexOf(file)), file].join(' -> '));
+      return;
+    }
+    for (const { target } of byFile.get(file) ?? []) {
+      if (target.startsWith('.')) visit(resolve(file, target), [...path, file]);
+    }
+    finished.add(file);
+  };
+  for (const file of byFile.keys()) visit(file, []);
+  return cycles;
+}
+
 const files = readdirSync('src', { recursive: true, encoding: 'utf8' })
   .filter((file) => file.endsWith('.ts') && !file.endsWith('.as.ts'))
   .map((file) => join('src', file));
+const imports = files.flatMap((file) => importsOf(file, readFileSync(file, 'utf8')));
 
 test('imports point down', (t) => {
-  const imports = files.flatMap((file) => importsOf(file, readFileSync(file, 'utf8')));
   t.ok(files.length > 100, 'the sources were found');
   t.ok(imports.length > 400, 'their imports were found');
   t.same(imports.map(violation).filter(Boolean), []);
   t.end();
 });
 
-test('every broken law is noticed', (t) => {
+test('no files import each other in a cycle', (t) => {
+  t.same(findCycles(imports), []);
+  const cycle = [
+    ...importsOf('src/core/a.ts', "import { b } from './b.ts';"),
+    ...importsOf('src/core/b.ts', "import type { A } from './a.ts';"),
+  ];
+  t.same(findCycles(cycle), ['src/core/a.ts -> src/core/b.ts -> src/core/a.ts'], 'finds a cycle');
+  t.end();
+});
+
+test('no two source files have the same name', (t) => {
+  const byName = Map.groupBy(files, (file) => basename(file));
+  t.same(
+    [...byName.values()].filter((paths) => paths.length > 1),
+    [],
+  );
+  t.end();
+});
+
+test('reports each kind of forbidden import', (t) => {
   const cases: readonly [string, string, boolean][] = [
     ['src/vxlan/header.ts', "import { x } from '../gossip/swim.ts';", true],
     ['src/vxlan/header.ts', "import type { X } from '../dataplane/switch.ts';", true],
@@ -117,6 +183,11 @@ test('every broken law is noticed', (t) => {
     ['src/cli/x.ts', "const agent = await import('../agent.ts');", false],
     ['src/nowhere/x.ts', "import '../core/x.ts';", true],
     ['src/dataplane/x.ts', "import { x } from '../vxlan/vni.ts';", false],
+    ['src/manager/state/x.ts', "import type { X } from '../objects/nodes.ts';", true],
+    ['src/manager/api/x.ts', "import { x } from '../objects/nodes.ts';", false],
+    ['src/node/tables/x.ts', "import type { X } from '../node.ts';", true],
+    ['src/node/x.ts', "import { x } from './manager/manager-host.ts';", false],
+    ['src/node/x.ts', "import { x } from './unlisted/y.ts';", true],
   ];
   for (const [file, text, isBroken] of cases) {
     const found = importsOf(file, text).map(violation).filter(Boolean);
