@@ -237,13 +237,13 @@ function packetThreadMegabytes(): number {
     peers,
     scratch: 34,
   });
-  const { arena, counters, taps } = makePacketMemory();
+  const { arena, counters, hooks } = makePacketMemory();
   const tables = new Tables({
     decide,
     mesh,
     peers,
     secure: secureSessions(arena, counters, peers),
-    taps,
+    hooks,
     listener: { added: () => {}, removed: () => {} },
     probes: { send: () => {} },
     place: { index: 0, count: 1 },

@@ -73,7 +73,7 @@ export class HostAgent {
    *   then
    */
   async start(threads: readonly PacketThread[]): Promise<void> {
-    this.#membership.recall();
+    this.#membership.loadSaved();
     await requirePrerequisites();
     this.#changes = KernelChanges.open(this.#log);
     const { socketPath, metricsAddress, runDirectory } = this.#options;
@@ -125,7 +125,7 @@ export class HostAgent {
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;
     if (path === undefined || this.#options.engineSocketPath === undefined) return;
-    const driver = () => this.#membership.node?.engineSide?.driver;
+    const driver = () => this.#membership.node?.dockerIntegration?.driver;
     try {
       const api = pluginApi({ log: this.#log, driver });
       this.#serveSocket(path, await serveHttp(api, { kind: 'unix', path }));
@@ -158,7 +158,7 @@ export class HostAgent {
       hasStarted: () => membership.hasStarted(),
       isInCluster: () => membership.identity !== undefined,
       obstacle: () => membership.obstacle,
-      standing: () => membership.standing,
+      condition: () => membership.condition,
       recovery: () => membership.recovery,
       init: (request) => membership.init(request),
       join: (request) => membership.join(request),
@@ -166,7 +166,7 @@ export class HostAgent {
       info: () =>
         nodeInfo(packageVersion(), host, membership.identity, membership.node, isLocked()),
       version: () => nodeVersion(packageVersion(), host),
-      insight: () => membership.node?.insight,
+      diagnostics: () => membership.node?.diagnostics,
       status: async () => ({
         ...(await nodeStatus(packageVersion(), this.#options.hostname, membership)),
         failedRepairs: this.#reconciler.failures,

@@ -98,7 +98,7 @@ export class AgentClient {
   constructor(address: HttpAddress, onWait: () => void) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
-      patienceMs: START_TIMEOUT_MS,
+      retryTimeoutMs: START_TIMEOUT_MS,
       isStarting: () => isStarting(address),
       onWait,
     });

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { escapeControlsInLines } from '../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../io/bounded-file.ts';
-import { askSecretly } from '../io/secret-prompt.ts';
+import { promptSecret } from '../io/secret-prompt.ts';
 
 /**
  * Input, output, environment and clock of the process. Commands receive this interface as an
@@ -111,7 +111,7 @@ export function processTerminal(
         ? readBounded(process.stdin, bytesMax, 'standard input')
         : readBoundedFile(path, bytesMax),
     readSecret: async (prompt) => {
-      if (process.stdin.isTTY === true) return await askSecretly(prompt);
+      if (process.stdin.isTTY === true) return await promptSecret(prompt);
       const input = await readBounded(process.stdin, SECRET_BYTES_MAX, 'standard input');
       return /^[^\r\n]*/.exec(new TextDecoder().decode(input))?.[0] ?? '';
     },

@@ -65,7 +65,7 @@ export class CaptureHooks {
   readonly #arena: Arena;
   readonly #clock: Clock;
   /** BOUNDED by {@link CAPTURES_MAX}. */
-  #taps: readonly Tap[] = [];
+  #hooks: readonly Tap[] = [];
 
   constructor(arena: Arena, clock: Clock) {
     this.#arena = arena;
@@ -79,7 +79,7 @@ export class CaptureHooks {
    * @throws {RangeError} if {@link CAPTURES_MAX} other captures are running
    */
   set(id: number, filter: CaptureFilter, ring: SharedArrayBuffer): void {
-    const others = this.#taps.filter((tap) => tap.id !== id);
+    const others = this.#hooks.filter((tap) => tap.id !== id);
     if (others.length >= CAPTURES_MAX) {
       throw new RangeError(`Cannot start capture ${id}: ${CAPTURES_MAX} are already running`);
     }
@@ -94,14 +94,14 @@ export class CaptureHooks {
       ring: new CaptureRingWriter(ring),
       clockOffsetMs: this.#clock.epochMs() - this.#clock.nowMs(),
     };
-    this.#taps = [...others, tap];
+    this.#hooks = [...others, tap];
     this.active = true;
   }
 
   /** Stops a capture. Does nothing if the capture is not running. */
   clear(id: number): void {
-    this.#taps = this.#taps.filter((tap) => tap.id !== id);
-    this.active = this.#taps.length > 0;
+    this.#hooks = this.#hooks.filter((tap) => tap.id !== id);
+    this.active = this.#hooks.length > 0;
   }
 
   /**
@@ -113,9 +113,9 @@ export class CaptureHooks {
    * @param start - Arena offset of the Ethernet header.
    */
   frame(crossing: number, scope: number, point: number, start: number, bytes: number): void {
-    const taps = this.#taps;
-    for (let index = 0; index < taps.length; index++) {
-      const tap = taps[index];
+    const hooks = this.#hooks;
+    for (let index = 0; index < hooks.length; index++) {
+      const tap = hooks[index];
       if (tap === undefined || !matches(tap, crossing, scope, point)) continue;
       const captured = Math.min(bytes, tap.snaplen);
       if (!tap.ring.begin(point, crossing, captured, bytes, this.#timeUs(tap))) continue;
@@ -138,9 +138,9 @@ export class CaptureHooks {
     count: number,
     bytes: number,
   ): void {
-    const taps = this.#taps;
-    for (let index = 0; index < taps.length; index++) {
-      const tap = taps[index];
+    const hooks = this.#hooks;
+    for (let index = 0; index < hooks.length; index++) {
+      const tap = hooks[index];
       if (tap === undefined || !matches(tap, crossing, scope, point)) continue;
       const captured = Math.min(bytes, tap.snaplen);
       if (!tap.ring.begin(point, crossing, captured, bytes, this.#timeUs(tap))) continue;

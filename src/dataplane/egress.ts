@@ -75,7 +75,7 @@ export interface EgressDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly taps: CaptureHooks;
+  readonly hooks: CaptureHooks;
   /** Source address of all outgoing datagrams. Determines the underlay's address family. */
   readonly vtepAddress: Ip;
   readonly secure: SecureSessions;
@@ -99,7 +99,7 @@ export class Egress {
   readonly #arena: Arena;
   readonly #checksum: ChecksumKernel;
   readonly #counters: Counters;
-  readonly #taps: CaptureHooks;
+  readonly #hooks: CaptureHooks;
   readonly #sender: VxlanSender;
   readonly #secure: SecureSessions;
   readonly #slots: number;
@@ -118,12 +118,12 @@ export class Egress {
   readonly #datagram = new Packet();
 
   constructor(deps: EgressDeps) {
-    const { arena, checksum, counters, taps, vtepAddress, secure, onTooBig, sending } = deps;
+    const { arena, checksum, counters, hooks, vtepAddress, secure, onTooBig, sending } = deps;
     this.#arena = arena;
     this.#checksum = checksum;
     this.#headers = new SegmentHeaders(arena.view, checksum);
     this.#counters = counters;
-    this.#taps = taps;
+    this.#hooks = hooks;
     this.#secure = secure;
     // The casts are safe: this class queues datagrams only for a Peer or a PeerAddress.
     this.#sender = new VxlanSender(arena, vtepAddress, SENDING_SOCKETS, {
@@ -173,8 +173,8 @@ export class Egress {
     const mtuBytes = this.#mtuBytes;
     writeVxlanHeader(view, packet.start - VXLAN_HEADER_BYTES, vni);
     if ((packet.tcpFlags & TCP_SYN) !== 0) clampMss(view, packet, mtuBytes, offload.needsChecksum);
-    if (this.#taps.active) {
-      this.#taps.frame(CROSSING_PEER_OUT, vni, peer.slot, packet.start, packet.length);
+    if (this.#hooks.active) {
+      this.#hooks.frame(CROSSING_PEER_OUT, vni, peer.slot, packet.start, packet.length);
     }
     if (offload.gsoType === GSO_NONE) {
       const fits = packet.length <= ETHERNET_HEADER_BYTES + mtuBytes;

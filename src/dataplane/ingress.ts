@@ -57,7 +57,7 @@ export interface IngressDeps {
   readonly decide: Switch;
   readonly ports: PortWriter;
   readonly egress: Egress;
-  readonly taps: CaptureHooks;
+  readonly hooks: CaptureHooks;
   /** Peer table. Unencrypted VXLAN is accepted only from peers that are cluster members. */
   readonly peers: Peers;
   readonly probes: PathProbes;
@@ -269,7 +269,7 @@ export class Ingress {
     const frameBytes = isSuperframe
       ? joined.headerBytes + joined.payloadBytes
       : length - VXLAN_HEADER_BYTES;
-    if (this.#deps.taps.active) this.#capture(peer, vni, frame, frameBytes);
+    if (this.#deps.hooks.active) this.#capture(peer, vni, frame, frameBytes);
     const partialStart = isSuperframe
       ? joined.checksumStart
       : partialChecksumStart(arena.view, this.#deps.checksum, frame, frameBytes);
@@ -295,14 +295,14 @@ export class Ingress {
 
   /** Captures a peer's frame after coalescing and before NAT. */
   #capture(peer: Peer, vni: number, frame: number, frameBytes: number): void {
-    const { arena, taps } = this.#deps;
+    const { arena, hooks } = this.#deps;
     const { iovecs, segments, headerBytes, gsoBytes } = this.#coalescer;
     if (segments === 1) {
-      taps.frame(CROSSING_PEER_IN, vni, peer.slot, frame, frameBytes);
+      hooks.frame(CROSSING_PEER_IN, vni, peer.slot, frame, frameBytes);
       return;
     }
     arena.setIovec(iovecs, frame, headerBytes + gsoBytes);
-    taps.vectors(CROSSING_PEER_IN, vni, peer.slot, iovecs, segments, frameBytes);
+    hooks.vectors(CROSSING_PEER_IN, vni, peer.slot, iovecs, segments, frameBytes);
   }
 
   /** Writes one frame to a switch port. The virtio-net header overwrites the VXLAN header. */

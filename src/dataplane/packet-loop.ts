@@ -104,7 +104,7 @@ export class PacketLoop {
   readonly #ingress: Ingress;
   readonly #probes: PathProbes;
   readonly #ports: PortWriter;
-  readonly #taps: CaptureHooks;
+  readonly #hooks: CaptureHooks;
   readonly #switch: Switch;
   readonly #mesh: Mesh;
   readonly #tables: Tables;
@@ -137,7 +137,7 @@ export class PacketLoop {
     this.#counters = new Counters(data.counters, place.index);
     const checksum = loadChecksumKernel(arena.memory);
     this.#receiver = new VxlanReceiver(arena, data.socket, isIpv6(data.vtepAddress));
-    this.#taps = new CaptureHooks(arena, CLOCK);
+    this.#hooks = new CaptureHooks(arena, CLOCK);
     this.#peers = new Peers(data.linkMtuBytes, new PeerCounters(data.peerCounters, place.index));
     const peers = this.#peers;
     const secure = this.#makeSessions(peers);
@@ -146,7 +146,7 @@ export class PacketLoop {
       arena,
       checksum,
       counters: this.#counters,
-      taps: this.#taps,
+      hooks: this.#hooks,
       vtepAddress: data.vtepAddress,
       secure,
       onTooBig: (destination) => this.#probes.refused(destination, Date.now()),
@@ -164,7 +164,7 @@ export class PacketLoop {
     });
     const mesh = this.#mesh;
     this.#switch = new Switch({ view: arena.view, mesh, peers, scratch: this.#scratch });
-    this.#ports = new PortWriter({ arena, checksum, counters: this.#counters, taps: this.#taps });
+    this.#ports = new PortWriter({ arena, checksum, counters: this.#counters, hooks: this.#hooks });
     this.#ingress = new Ingress({
       arena,
       checksum,
@@ -173,7 +173,7 @@ export class PacketLoop {
       decide: this.#switch,
       ports: this.#ports,
       egress: this.#egress,
-      taps: this.#taps,
+      hooks: this.#hooks,
       peers,
       probes: this.#probes,
       secure,
@@ -187,7 +187,7 @@ export class PacketLoop {
       secure,
       listener: this.#portListener(),
       probes: this.#probes,
-      taps: this.#taps,
+      hooks: this.#hooks,
       place,
       underlay: { segmentation: data.udpSegmentation, gro: this.#receiver.hasGro },
     });
@@ -315,8 +315,8 @@ export class PacketLoop {
       return;
     }
     this.#counters.add(BYTES_IN, length);
-    if (this.#taps.active) {
-      this.#taps.frame(CROSSING_PORT_IN, port.scope, port.id, frame, length);
+    if (this.#hooks.active) {
+      this.#hooks.frame(CROSSING_PORT_IN, port.scope, port.id, frame, length);
     }
     const offload = this.#offload;
     readOffload(view, frame - VNET_HEADER_BYTES, offload);

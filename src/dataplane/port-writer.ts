@@ -41,7 +41,7 @@ export interface PortWriterDeps {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly taps: CaptureHooks;
+  readonly hooks: CaptureHooks;
   readonly calls?: TapCalls;
 }
 
@@ -53,7 +53,7 @@ export interface PortWriterDeps {
 export class PortWriter {
   readonly #arena: Arena;
   readonly #counters: Counters;
-  readonly #taps: CaptureHooks;
+  readonly #hooks: CaptureHooks;
   readonly #calls: TapCalls;
   readonly #headers: SegmentHeaders;
   /** Arena offset of the buffer for one segment's headers. The virtio-net header precedes it. */
@@ -61,10 +61,10 @@ export class PortWriter {
   /** Iovecs of one segment: its headers and its payload. */
   readonly #iovecs: number;
 
-  constructor({ arena, checksum, counters, taps, calls = LINUX_CALLS }: PortWriterDeps) {
+  constructor({ arena, checksum, counters, hooks, calls = LINUX_CALLS }: PortWriterDeps) {
     this.#arena = arena;
     this.#counters = counters;
-    this.#taps = taps;
+    this.#hooks = hooks;
     this.#calls = calls;
     this.#headers = new SegmentHeaders(arena.view, checksum);
     this.#slot = arena.allocate(VNET_HEADER_BYTES + HEADER_SLOT_BYTES) + VNET_HEADER_BYTES;
@@ -115,9 +115,9 @@ export class PortWriter {
     writeSuperframe(this.#arena.view, header, joined);
     this.#arena.setIovec(iovecs, header, VNET_HEADER_BYTES + headerBytes + gsoBytes);
     const frameBytes = headerBytes + payloadBytes;
-    if (this.#taps.active) {
+    if (this.#hooks.active) {
       const { scope, id } = port;
-      this.#taps.vectors(CROSSING_PORT_OUT, scope, id, iovecs, segments, frameBytes);
+      this.#hooks.vectors(CROSSING_PORT_OUT, scope, id, iovecs, segments, frameBytes);
     }
     if (port.takesSuperframes(packet.protocol)) {
       const written = this.#calls.writev(port.fd, this.#arena.base + iovecs, segments);
@@ -135,8 +135,8 @@ export class PortWriter {
   }
 
   #capture(port: Port, frame: number, frameBytes: number): void {
-    if (!this.#taps.active) return;
-    this.#taps.frame(CROSSING_PORT_OUT, port.scope, port.id, frame, frameBytes);
+    if (!this.#hooks.active) return;
+    this.#hooks.frame(CROSSING_PORT_OUT, port.scope, port.id, frame, frameBytes);
   }
 
   #writeWhole(port: Port, frame: number, frameBytes: number): number {

@@ -83,7 +83,7 @@ export class Switch {
   readonly #networks = new Map<number, Network<Port, Peer>>();
   readonly #hostNetworks = new HostNetworks();
   /** Switch port of the host interface, `weft0`. */
-  hostPort: Port | undefined = undefined;
+  hostInterface: Port | undefined = undefined;
   /** Parsed headers of the current frame. NAT updates them. */
   readonly packet: Packet = new Packet();
   readonly decision: Decision = new Decision();
@@ -329,10 +329,10 @@ export class Switch {
 
   /** Delivers the packet to the host interface, with the gateway's MAC as source. */
   #toHost(): Decision {
-    if (this.hostPort === undefined) return this.decision.toNowhere(NO_ROUTE);
-    writeMacWords(this.#deps.view, this.packet.start, this.hostPort);
+    if (this.hostInterface === undefined) return this.decision.toNowhere(NO_ROUTE);
+    writeMacWords(this.#deps.view, this.packet.start, this.hostInterface);
     this.#setGatewayAsSource();
-    return this.decision.toPort(this.hostPort);
+    return this.decision.toPort(this.hostInterface);
   }
 
   /**

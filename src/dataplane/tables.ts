@@ -39,7 +39,7 @@ export interface TablesDeps {
   readonly secure: SecureSessions;
   readonly listener: PortListener;
   readonly probes: ProbeSender;
-  readonly taps: CaptureHooks;
+  readonly hooks: CaptureHooks;
   /** Index of this packet thread. */
   readonly place: ThreadPlace;
   /** Offloads available on the underlay sockets. */
@@ -53,7 +53,7 @@ export class Tables {
   readonly #peers: Peers;
   readonly #secure: SecureSessions;
   readonly #probes: ProbeSender;
-  readonly #taps: CaptureHooks;
+  readonly #hooks: CaptureHooks;
   readonly #listener: PortListener;
   readonly #place: ThreadPlace;
   readonly #underlay: TablesDeps['underlay'];
@@ -67,7 +67,7 @@ export class Tables {
     this.#secure = deps.secure;
     this.#listener = deps.listener;
     this.#probes = deps.probes;
-    this.#taps = deps.taps;
+    this.#hooks = deps.hooks;
     this.#place = deps.place;
     this.#underlay = deps.underlay;
   }
@@ -100,7 +100,7 @@ export class Tables {
         this.#addPort(command);
         return;
       case 'addHostPort':
-        this.#addHostPort(command);
+        this.#addHostInterface(command);
         return;
       case 'removePort':
         this.#removePort(command.id);
@@ -133,7 +133,7 @@ export class Tables {
         this.#setCapture(command);
         return;
       case 'clearCapture':
-        this.#taps.clear(command.id);
+        this.#hooks.clear(command.id);
         return;
     }
   }
@@ -210,11 +210,11 @@ export class Tables {
     this.#serve(port);
   }
 
-  #addHostPort(command: Command<'addHostPort'>): void {
+  #addHostInterface(command: Command<'addHostPort'>): void {
     const { id, fds } = command;
     const share = shareOfPort(id, fds, this.#place);
     const port = new Port({ ...command, ...share, scope: HOST_SCOPE });
-    this.#switch.hostPort = port;
+    this.#switch.hostInterface = port;
     this.#serve(port);
   }
 
@@ -230,7 +230,7 @@ export class Tables {
     if (port === undefined) return;
     this.#ports.delete(id);
     this.#listener.removed(port);
-    if (this.#switch.hostPort === port) this.#switch.hostPort = undefined;
+    if (this.#switch.hostInterface === port) this.#switch.hostInterface = undefined;
     const network = this.#switch.networks.get(port.scope);
     if (network?.byAddress(port.address)?.port === port) network.delete(port.address);
   }
@@ -262,7 +262,7 @@ export class Tables {
     const { index, count } = this.#place;
     const ring = rings[index];
     invariant(ring !== undefined, `capture ${id} has ${rings.length} rings for ${count} threads`);
-    this.#taps.set(id, filter, ring);
+    this.#hooks.set(id, filter, ring);
   }
 
   /** Releases a removed endpoint's reference to its peer. */

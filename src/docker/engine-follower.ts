@@ -13,7 +13,7 @@ import { type NetworkResolver, nameOf } from './network-resolver.ts';
 export interface EngineFollowerDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'network' | 'container'>;
-  readonly book: DriverState;
+  readonly driverState: DriverState;
   readonly pools: AddressPools;
   readonly resolver: NetworkResolver;
   readonly driver: Pick<NetworkDriver, 'removeEndpoint' | 'isGiven' | 'engineGone'>;
@@ -53,42 +53,43 @@ export class EngineFollower implements EngineListener {
   }
 
   disconnected(): void {
-    this.#deps.book.forgetFresh();
+    this.#deps.driverState.forgetFresh();
     this.#deps.driver.engineGone();
   }
 
   async connected(): Promise<void> {
-    const { client, book, pools, leases, saved, driver } = this.#deps;
-    const known = [...book.networks.keys()];
+    const { client, driverState, pools, leases, saved, driver } = this.#deps;
+    const known = [...driverState.networks.keys()];
     const networks = await client.networks(isOurDriver);
     const ids = new Set(networks.map(({ id }) => id));
     for (const id of known) if (!ids.has(id)) await this.#forgetNetwork(id);
     for (const { id } of networks) await this.#reconcileNetwork(id);
-    pools.keepOnly(new Set(book.networks.keys()));
+    pools.keepOnly(new Set(driverState.networks.keys()));
     await this.#sweepDevices();
-    leases.use(book.clusterIds());
+    leases.use(driverState.clusterIds());
     await leases.keepOnly(
-      (networkId, address) => book.isUsed(networkId, address) || driver.isGiven(networkId, address),
+      (networkId, address) =>
+        driverState.isUsed(networkId, address) || driver.isGiven(networkId, address),
     );
     await saved.save();
   }
 
   async event({ type, action, id, attributes }: EngineEvent): Promise<void> {
-    const { book, resolver } = this.#deps;
+    const { driverState, resolver } = this.#deps;
     if (type === 'network') {
       if (!isOurDriver(attributes.type ?? '')) return;
       if (action === 'create') await resolver.settle(id);
       if (action === 'connect') await this.#connected(id);
       return;
     }
-    const isOurs = [...book.endpoints.values()].some(({ owner }) => owner?.id === id);
+    const isOurs = [...driverState.endpoints.values()].some(({ owner }) => owner?.id === id);
     if (isOurs && (action === 'rename' || action === 'start')) this.#inspect(id);
   }
 
   async #forgetNetwork(id: string): Promise<void> {
-    const { book, driver, resolver } = this.#deps;
-    for (const endpoint of book.endpointsOf(id)) await driver.removeEndpoint(endpoint);
-    book.networks.delete(id);
+    const { driverState, driver, resolver } = this.#deps;
+    for (const endpoint of driverState.endpointsOf(id)) await driver.removeEndpoint(endpoint);
+    driverState.networks.delete(id);
     resolver.forget(id);
   }
 
@@ -97,25 +98,25 @@ export class EngineFollower implements EngineListener {
    * endpoints.
    */
   async #reconcileNetwork(id: string): Promise<void> {
-    const { client, book, driver, resolver, log } = this.#deps;
-    const before = book.endpointsOf(id);
+    const { client, driverState, driver, resolver, log } = this.#deps;
+    const before = driverState.endpointsOf(id);
     const network = await client.network(id);
     if (network === undefined) return;
-    if (!book.networks.has(id)) {
+    if (!driverState.networks.has(id)) {
       const { internal, ipv6 } = network;
       const asked = { internal, ipv6, options: {} };
-      book.networks.set(id, { id, name: nameOf(network), asked });
+      driverState.networks.set(id, { id, name: nameOf(network), asked });
     }
     const found = new Map(network.endpoints.map((one) => [one.id, one]));
     for (const endpoint of before) {
       const reported = found.get(endpoint.id);
-      if (reported === undefined && !book.isFresh(endpoint.id)) {
+      if (reported === undefined && !driverState.isFresh(endpoint.id)) {
         log.info({ endpoint: endpoint.id, network: network.name }, 'removing a stale endpoint');
         await driver.removeEndpoint(endpoint);
       }
     }
     await resolver.settle(id);
-    for (const endpoint of book.endpointsOf(id)) await this.#reopen(endpoint);
+    for (const endpoint of driverState.endpointsOf(id)) await this.#reopen(endpoint);
     for (const reported of network.endpoints) this.#setOwner(reported);
   }
 
@@ -133,9 +134,9 @@ export class EngineFollower implements EngineListener {
 
   /** Removes TAPs in the host's namespace that belong to no endpoint. */
   async #sweepDevices(): Promise<void> {
-    const { book, ends, log } = this.#deps;
+    const { driverState, ends, log } = this.#deps;
     const devices = await ends.devices();
-    const known = new Set([...book.endpoints.values()].map(({ device }) => device));
+    const known = new Set([...driverState.endpoints.values()].map(({ device }) => device));
     for (const device of devices) {
       if (known.has(device)) continue;
       log.info({ device }, 'removing a stale TAP');
@@ -155,7 +156,7 @@ export class EngineFollower implements EngineListener {
    * Records the container that owns an endpoint, then inspects the container for its other names.
    */
   #setOwner({ id, containerId, name }: NetworkEndpoint): void {
-    const endpoint = this.#deps.book.endpoints.get(id);
+    const endpoint = this.#deps.driverState.endpoints.get(id);
     if (endpoint === undefined || containerId === undefined) return;
     if (!endpoint.isTask && endpoint.owner?.id !== containerId) {
       this.#describe(endpoint, { id: containerId, name, hostname: '', aliases: [] });
@@ -189,9 +190,9 @@ export class EngineFollower implements EngineListener {
   }
 
   async #applyInspection(container: EngineContainer): Promise<void> {
-    const { book, ends, saved } = this.#deps;
+    const { driverState, ends, saved } = this.#deps;
     for (const { endpointId, aliases } of container.endpoints) {
-      const endpoint = book.endpoints.get(endpointId);
+      const endpoint = driverState.endpoints.get(endpointId);
       if (endpoint === undefined) continue;
       if (!endpoint.isTask) this.#describe(endpoint, { ...container, aliases });
       if (container.isRunning) ends.settle(endpointId, container.dns);
@@ -205,9 +206,9 @@ export class EngineFollower implements EngineListener {
       readonly aliases: readonly string[];
     },
   ): void {
-    const { book, ends, leases } = this.#deps;
+    const { driverState, ends, leases } = this.#deps;
     const described = { ...endpoint, owner: ownerOf(container), names: container.aliases };
-    book.updateEndpoint(described);
+    driverState.updateEndpoint(described);
     ends.describe(described);
     leases.name(endpoint.clusterId, endpoint.address, container.name);
   }

@@ -47,7 +47,7 @@ import {
 
 export interface NetworkDriverDeps {
   readonly log: Log;
-  readonly book: DriverState;
+  readonly driverState: DriverState;
   readonly pools: AddressPools;
   readonly resolver: NetworkResolver;
   readonly leases: Leases;
@@ -92,10 +92,10 @@ export class NetworkDriver implements EngineNetworkDriver {
 
   async createNetwork(request: CreateNetworkRequest): Promise<void> {
     const { NetworkID: id, Options, IPv4Data, IPv6Data } = request;
-    const { book, pools, resolver, saved } = this.#deps;
+    const { driverState, pools, resolver, saved } = this.#deps;
     const [data, ...more] = IPv4Data;
     requirePools(data, [...more, ...IPv6Data.slice(1)]);
-    if (book.networks.size >= NETWORKS_MAX) {
+    if (driverState.networks.size >= NETWORKS_MAX) {
       throw new DriverError(`this host has ${NETWORKS_MAX} networks of driver weft already`);
     }
     try {
@@ -103,11 +103,11 @@ export class NetworkDriver implements EngineNetworkDriver {
       const options = textsOf(Options[DRIVER_OPTIONS]);
       const name = options[NETWORK_OPTION] ?? bound.find((pool) => pool.name !== undefined)?.name;
       const asked = requestedNetwork(bound, Options, options);
-      book.networks.set(id, { id, asked, ...(name === undefined ? {} : { name }) });
+      driverState.networks.set(id, { id, asked, ...(name === undefined ? {} : { name }) });
       if (name !== undefined) await resolver.resolve(id);
       await saved.save();
     } catch (error) {
-      book.networks.delete(id);
+      driverState.networks.delete(id);
       pools.unbind(id);
       resolver.forget(id);
       throw error;
@@ -116,16 +116,16 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   async deleteNetwork(id: string): Promise<void> {
-    const { book, resolver, saved } = this.#deps;
-    for (const endpoint of book.endpointsOf(id)) await this.removeEndpoint(endpoint);
-    book.networks.delete(id);
+    const { driverState, resolver, saved } = this.#deps;
+    for (const endpoint of driverState.endpointsOf(id)) await this.removeEndpoint(endpoint);
+    driverState.networks.delete(id);
     resolver.forget(id);
     this.#useNetworks();
     await saved.save();
   }
 
   async requestAddress({ PoolID, Address, Options }: RequestAddressRequest): Promise<string> {
-    const { pools, book, resolver, saved } = this.#deps;
+    const { pools, driverState, resolver, saved } = this.#deps;
     const pool = pools.get(PoolID);
     const options = textsOf(Options);
     if (options[ADDRESS_TYPE_OPTION] === GATEWAY_OPTION) {
@@ -139,7 +139,7 @@ export class NetworkDriver implements EngineNetworkDriver {
       await saved.save();
       return apart;
     }
-    if (pool.networkId === undefined || book.networks.get(pool.networkId) === undefined) {
+    if (pool.networkId === undefined || driverState.networks.get(pool.networkId) === undefined) {
       throw new DriverError(`the pool ${PoolID} belongs to no network on this host`);
     }
     const network = await resolver.resolve(pool.networkId);
@@ -201,9 +201,9 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   async releaseAddress(poolId: string, address: string): Promise<void> {
-    const { pools, book, leases } = this.#deps;
+    const { pools, driverState, leases } = this.#deps;
     const pool = pools.records.find(({ id }) => id === poolId);
-    const clusterId = book.networks.get(pool?.networkId ?? '')?.clusterId;
+    const clusterId = driverState.networks.get(pool?.networkId ?? '')?.clusterId;
     if (clusterId === undefined || address.includes(':')) return;
     this.#dropPending(clusterId, address);
     await leases.giveBack(clusterId, address);
@@ -211,9 +211,9 @@ export class NetworkDriver implements EngineNetworkDriver {
 
   async createEndpoint(request: CreateEndpointRequest): Promise<CreatedInterface> {
     const { NetworkID: networkId, EndpointID: id, Interface } = request;
-    const { book, resolver, saved } = this.#deps;
+    const { driverState, resolver, saved } = this.#deps;
     const network = await resolver.resolve(networkId);
-    if (book.endpoints.size >= ENDPOINTS_MAX) {
+    if (driverState.endpoints.size >= ENDPOINTS_MAX) {
       throw new DriverError(`this host has ${ENDPOINTS_MAX} endpoints already`);
     }
     const address = addressOf(Interface.Address);
@@ -225,7 +225,7 @@ export class NetworkDriver implements EngineNetworkDriver {
       addressOf(Interface.AddressIPv6) || pair.address6,
     );
     const expected = this.#deps.expected(network.id, address);
-    book.addEndpoint({
+    driverState.addEndpoint({
       id,
       networkId,
       clusterId: network.id,
@@ -266,33 +266,33 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   async join({ EndpointID, SandboxKey }: JoinRequest): Promise<JoinedEndpoint> {
-    const { book, resolver, ends, saved } = this.#deps;
-    const endpoint = book.endpoints.get(EndpointID);
+    const { driverState, resolver, ends, saved } = this.#deps;
+    const endpoint = driverState.endpoints.get(EndpointID);
     if (endpoint === undefined) {
       throw new DriverError(`this agent does not know the endpoint ${EndpointID}: start it again`);
     }
     const network = await resolver.resolve(endpoint.networkId);
     const joined = { ...endpoint, sandboxKey: SandboxKey };
     if (!ends.isOpen(EndpointID)) await ends.open(joined, network);
-    book.updateEndpoint(joined);
+    driverState.updateEndpoint(joined);
     await saved.save();
-    const asked = book.networks.get(endpoint.networkId)?.asked;
+    const asked = driverState.networks.get(endpoint.networkId)?.asked;
     const isInternal = network.internal === true || asked?.internal === true;
     return { device: endpoint.device, isInternal };
   }
 
   async leave({ EndpointID }: EndpointRequest): Promise<void> {
-    const { book, ends, saved } = this.#deps;
+    const { driverState, ends, saved } = this.#deps;
     await ends.close(EndpointID);
-    const endpoint = book.endpoints.get(EndpointID);
+    const endpoint = driverState.endpoints.get(EndpointID);
     if (endpoint === undefined) return;
     const { sandboxKey: _, ...left } = endpoint;
-    book.updateEndpoint(left);
+    driverState.updateEndpoint(left);
     await saved.save();
   }
 
   async deleteEndpoint({ EndpointID }: EndpointRequest): Promise<void> {
-    const endpoint = this.#deps.book.endpoints.get(EndpointID);
+    const endpoint = this.#deps.driverState.endpoints.get(EndpointID);
     if (endpoint === undefined) return;
     await this.removeEndpoint(endpoint);
     await this.#deps.saved.save();
@@ -303,14 +303,14 @@ export class NetworkDriver implements EngineNetworkDriver {
    * request.
    */
   async removeEndpoint({ id, device }: EngineEndpointRecord): Promise<void> {
-    const { book, ends } = this.#deps;
+    const { driverState, ends } = this.#deps;
     await ends.close(id, true);
     await ends.remove(device);
-    book.removeEndpoint(id);
+    driverState.removeEndpoint(id);
   }
 
   endpointInfo({ EndpointID }: EndpointRequest): Readonly<Record<string, string>> {
-    const endpoint = this.#deps.book.endpoints.get(EndpointID);
+    const endpoint = this.#deps.driverState.endpoints.get(EndpointID);
     return endpoint === undefined ? {} : { 'weft.network': endpoint.clusterId };
   }
 
@@ -337,8 +337,8 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   #useNetworks(): void {
-    const { book, leases } = this.#deps;
-    leases.use(book.clusterIds());
+    const { driverState, leases } = this.#deps;
+    leases.use(driverState.clusterIds());
   }
 }
 

@@ -183,7 +183,7 @@ export class Gossip {
    *
    * @returns the effects, and the ID that the 'settled' event will carry
    */
-  askConfirmation(
+  requestConfirmation(
     nodes: readonly string[],
     nowMs: number,
   ): { readonly effects: Effect[]; readonly id: number } {

@@ -7,9 +7,9 @@ import { addressBytes } from './peer-address.ts';
 import {
   type EnvelopeDrop,
   openEnvelope,
-  PLAIN_TERMS,
+  PLAIN_STREAM_OPTIONS,
   STREAM_BYTES_MAX,
-  type StreamTerms,
+  type StreamOptions,
 } from './stream-envelope.ts';
 
 /**
@@ -99,7 +99,7 @@ export function encodeUserStream(payload: Uint8Array): Uint8Array {
  * Settings of a {@link StreamReader}. `defaultPort` applies to members listed without a port
  * (protocol 1).
  */
-export interface StreamReaderTerms extends StreamTerms {
+export interface StreamReaderOptions extends StreamOptions {
   readonly defaultPort?: number;
 }
 
@@ -108,7 +108,7 @@ export interface StreamReaderTerms extends StreamTerms {
  * reader retries the current struct after each chunk. BOUNDED by {@link STREAM_BYTES_MAX}.
  */
 export class StreamReader {
-  readonly #terms: StreamReaderTerms;
+  readonly #terms: StreamReaderOptions;
   #bytes = new Uint8Array(4_096);
   #length = 0;
   /** Offset of the next struct. 0 until the label, encryption and compression have been removed. */
@@ -122,7 +122,7 @@ export class StreamReader {
   readonly #nodes: PushPullNode[] = [];
 
   /** @param terms - Expected label and encryption. The default expects neither. */
-  constructor(terms: StreamReaderTerms = PLAIN_TERMS) {
+  constructor(terms: StreamReaderOptions = PLAIN_STREAM_OPTIONS) {
     this.#terms = terms;
   }
 

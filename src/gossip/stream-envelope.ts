@@ -18,7 +18,7 @@ export const STREAM_BYTES_MAX: number = 2 * SEALED_BYTES_MAX;
 export const SEAL_HEADER_BYTES = 5;
 
 /** Label and encryption that a node expects on a stream. */
-export interface StreamTerms {
+export interface StreamOptions {
   /** Label header that must start the stream. Undefined for responses, which have no label. */
   readonly labelHeader: Uint8Array | undefined;
   /** Decrypts a message. Undefined if encryption is not configured. */
@@ -28,7 +28,7 @@ export interface StreamTerms {
 }
 
 /** Settings for a stream without label or encryption. */
-export const PLAIN_TERMS: StreamTerms = {
+export const PLAIN_STREAM_OPTIONS: StreamOptions = {
   labelHeader: undefined,
   open: undefined,
   strict: false,
@@ -52,7 +52,7 @@ export type EnvelopeDrop =
  */
 export function openEnvelope(
   bytes: Uint8Array,
-  terms: StreamTerms,
+  terms: StreamOptions,
 ): { readonly body: Uint8Array; readonly whole: boolean } | EnvelopeDrop | 'more' {
   let start = 0;
   if (terms.labelHeader !== undefined) {
@@ -75,7 +75,10 @@ export function openEnvelope(
   return typeof plain === 'string' ? plain : { body: plain, whole: true };
 }
 
-function openSealed(bytes: Uint8Array, { open }: StreamTerms): Uint8Array | EnvelopeDrop | 'more' {
+function openSealed(
+  bytes: Uint8Array,
+  { open }: StreamOptions,
+): Uint8Array | EnvelopeDrop | 'more' {
   if (open === undefined) return 'encryption-not-configured';
   if (bytes.length < SEAL_HEADER_BYTES) return 'more';
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);

@@ -30,7 +30,7 @@ export function suspicionMinMs(mult: number, members: number, probeIntervalMs: n
 }
 
 /** Parameters of a new suspicion. */
-export interface SuspicionTerms extends Omit<SuspicionWindow, 'confirmations'> {
+export interface SuspicionOptions extends Omit<SuspicionWindow, 'confirmations'> {
   /** Interval between notifications to the suspect while confirmations are missing. */
   readonly notifyIntervalMs: number;
 }
@@ -38,7 +38,7 @@ export interface SuspicionTerms extends Omit<SuspicionWindow, 'confirmations'> {
 /** Suspicion timer of one member, which must refute before the timer expires. */
 export class Suspicion {
   readonly #startMs: number;
-  readonly #window: SuspicionTerms;
+  readonly #window: SuspicionOptions;
   #notifiedAtMs: number;
   /** Members that have reported the suspicion. BOUNDED by `confirmationsWanted` + 1. */
   readonly #accusers: Set<string>;
@@ -47,7 +47,7 @@ export class Suspicion {
    * @param from - Member that raised the suspicion. Its repeated reports do not count as
    *   confirmations.
    */
-  constructor(from: string, startMs: number, window: SuspicionTerms) {
+  constructor(from: string, startMs: number, window: SuspicionOptions) {
     this.#startMs = startMs;
     this.#window = window;
     this.#notifiedAtMs = startMs;

@@ -68,7 +68,7 @@ const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
  * @param serve - Receives the connection, with all its bytes unread, if the request is not for the
  *   engine.
  */
-export async function passThrough(
+export async function dockerProxy(
   socket: Socket,
   { engine, isForEngine }: DockerProxy,
   serve: (socket: Socket) => void,

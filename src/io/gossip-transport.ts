@@ -147,8 +147,8 @@ export class GossipTransport {
    *
    * @returns the names of the nodes that have not confirmed
    */
-  askConfirmation(nodes: readonly string[]): Promise<readonly string[]> {
-    const { effects, id } = this.#gossip.askConfirmation(nodes, this.#clock.nowMs());
+  requestConfirmation(nodes: readonly string[]): Promise<readonly string[]> {
+    const { effects, id } = this.#gossip.requestConfirmation(nodes, this.#clock.nowMs());
     return new Promise((resolve) => {
       this.#settling.set(id, resolve);
       this.#perform(effects);

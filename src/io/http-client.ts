@@ -48,7 +48,7 @@ export interface HttpClientOptions {
    * Maximum time to keep retrying while the server is starting or asks for a retry. The default is
    * 0.
    */
-  readonly patienceMs?: number;
+  readonly retryTimeoutMs?: number;
   /**
    * Checks whether a server that is not listening yet is starting. Requests to a starting server
    * are retried.
@@ -182,7 +182,7 @@ export class HttpClient {
     options: HttpRequestOptions,
     isStreaming: boolean,
   ): Promise<IncomingMessage> {
-    const deadlineMs = performance.now() + (this.#options.patienceMs ?? 0);
+    const deadlineMs = performance.now() + (this.#options.retryTimeoutMs ?? 0);
     for (;;) {
       try {
         return await this.#send(method, path, options, isStreaming);

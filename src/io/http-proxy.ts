@@ -37,7 +37,7 @@ export interface ForwardTarget {
    * and a pending response shortly after. A partitioned server would otherwise neither respond nor
    * close the connection.
    */
-  readonly futile: Promise<void>;
+  readonly failover: Promise<void>;
   /** Persistent connections, for an idempotent request. A request with a streamed body does not use them. */
   readonly pool?: ConnectionPool | undefined;
 }
@@ -74,7 +74,7 @@ export async function forward(
     // A request is forwarded even if its client has already disconnected.
     signal: request.signal.aborted ? undefined : request.signal,
     connectTimeoutMs,
-    failover: target.futile,
+    failover: target.failover,
     mapError: (error, isSent) =>
       isSent ? error : new NotSentError(error.message, { cause: error }),
   });

@@ -13,7 +13,7 @@ import { getRequestListener, type HttpBindings } from '@hono/node-server';
 import { formatHostPort } from '../core/ip.ts';
 import type { Peer } from '../pki/node-identity.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
-import { type DockerProxy, passThrough } from './docker-proxy.ts';
+import { type DockerProxy, dockerProxy } from './docker-proxy.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
 import { tlsServerOptions } from './pki/tls-options.ts';
 import { ConnectionPeers } from './pki/tls-peer.ts';
@@ -80,7 +80,7 @@ export async function serveHttp(
   let server: Server = http;
   if (others !== undefined) {
     server = createNetServer({ allowHalfOpen: true }, (socket) => {
-      void passThrough(socket, others, () => http.emit('connection', socket));
+      void dockerProxy(socket, others, () => http.emit('connection', socket));
     });
   }
   const connections = trackConnections(server);

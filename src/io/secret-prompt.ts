@@ -9,7 +9,7 @@ const INTERRUPTED = 130;
  *
  * @returns an empty string if the input ends before a complete line
  */
-export async function askSecretly(prompt: string): Promise<string> {
+export async function promptSecret(prompt: string): Promise<string> {
   const { stdin, stderr } = process;
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: stdin, output: nowhere, terminal: true, historySize: 0 });

@@ -66,10 +66,10 @@ function addManagerMetrics(metrics: Metrics, manager: () => ManagerHost | undefi
     help: 'Whether this manager leads the cluster: 1 or 0.',
     labels: [],
     read: () => {
-      const standing = manager()?.standing;
-      return standing === undefined
+      const condition = manager()?.condition;
+      return condition === undefined
         ? []
-        : [{ labels: {}, value: Number(standing.state === 'leading') }];
+        : [{ labels: {}, value: Number(condition.state === 'leading') }];
     },
   });
   metrics.addHistogram({

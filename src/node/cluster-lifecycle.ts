@@ -107,8 +107,8 @@ export class ClusterLifecycle {
   }
 
   /** Condition of this host's manager. Undefined on a worker. */
-  get standing(): ManagerCondition | undefined {
-    return this.#member?.standing;
+  get condition(): ManagerCondition | undefined {
+    return this.#member?.condition;
   }
 
   /** Last recovery of this host's cluster; undefined if the host knows of none. */
@@ -148,13 +148,13 @@ export class ClusterLifecycle {
   /**
    * Starts reading the saved identity and locating the underlay. {@link resume} uses the result.
    */
-  recall(): void {
-    this.#recalled = this.#recall();
+  loadSaved(): void {
+    this.#recalled = this.#loadSaved();
     this.#recalled.catch(() => {}); // `resume` awaits the promise and handles the error.
   }
 
-  async #recall(): Promise<RecalledMember | undefined> {
-    const known = await this.#files.recall();
+  async #loadSaved(): Promise<RecalledMember | undefined> {
+    const known = await this.#files.loadSaved();
     if (known === undefined) return undefined;
     this.#starting = known.identity;
     const { advertiseAddress: flag } = this.#options;
@@ -165,7 +165,7 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Resumes the membership that {@link recall} found. Restores packet forwarding for running tasks
+   * Resumes the membership that {@link loadSaved} found. Restores packet forwarding for running tasks
    * first. If the node's files are missing or damaged, the host stays outside the cluster and
    * {@link problems} explains why.
    *
@@ -445,7 +445,7 @@ export class ClusterLifecycle {
     if (this.manager !== undefined) return this.manager;
     throw new LocalApiError(
       503,
-      promotionText(this.standing) ?? 'This node is not a swarm manager',
+      promotionText(this.condition) ?? 'This node is not a swarm manager',
     );
   }
 

@@ -146,9 +146,9 @@ export class ClusterMember {
   }
 
   /** Condition of this host's manager, including a pending promotion. Undefined on a worker. */
-  get standing(): ManagerCondition | undefined {
+  get condition(): ManagerCondition | undefined {
     if (this.#manager !== undefined || this.#identity.role !== 'manager')
-      return this.#manager?.standing;
+      return this.#manager?.condition;
     const reason = this.#promotionFailure;
     return { state: 'starting', ...(reason !== undefined && { reason }) };
   }
@@ -275,8 +275,8 @@ export class ClusterMember {
         certificate: this.certificate,
         recoveries: this.recovery.watch,
         managerState: () => {
-          const { standing } = this;
-          return standing === undefined ? 'none' : REPORTED_STATES[standing.state];
+          const { condition } = this;
+          return condition === undefined ? 'none' : REPORTED_STATES[condition.state];
         },
         onAssigned: (assignments, before) => this.#assigned(assignments, before),
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),

@@ -58,7 +58,7 @@ export interface LocalAgent {
   /** Checks whether this host's manager waits for its unlock key. */
   readonly isLocked: () => boolean;
   /** Returns the condition of this host's manager, or undefined on a worker. */
-  readonly standing: () => ManagerCondition | undefined;
+  readonly condition: () => ManagerCondition | undefined;
   /** Returns the last recovery of this host's cluster. */
   readonly recovery: () => RecoveryReport | undefined;
   /** Returns the location of the cluster store. Rejects unless this host is a manager. */
@@ -72,7 +72,7 @@ export interface LocalAgent {
   /** Returns the data that `weft status` shows. */
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
   /** Returns the node's network diagnostics, or undefined outside a cluster. */
-  readonly insight: () => Diagnostics | undefined;
+  readonly diagnostics: () => Diagnostics | undefined;
 }
 
 const STARTING = 'The weft agent is starting: try again in a moment';
@@ -134,7 +134,7 @@ export function localApi(agent: LocalAgent): Hono {
       return context.body(null, 204);
     });
     app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
-    app.route(`${prefix}/weft`, diagnosticsApi(agent.insight));
+    app.route(`${prefix}/weft`, diagnosticsApi(agent.diagnostics));
   }
   app.all('*', async (context) => {
     const path = withoutVersion(context.req.path);
@@ -160,10 +160,10 @@ export function localApi(agent: LocalAgent): Hono {
 function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
   if (agent.isLocked()) return context.json({ message: LOCKED }, 503);
   if (!agent.isInCluster()) return context.json({ message: notInCluster(agent.obstacle()) }, 503);
-  const standing = agent.standing();
-  if (standing?.state === 'starting') {
-    const headers = standing.reason === undefined ? { 'retry-after': '1' } : {};
-    return context.json({ message: promotionText(standing) }, 503, headers);
+  const condition = agent.condition();
+  if (condition?.state === 'starting') {
+    const headers = condition.reason === undefined ? { 'retry-after': '1' } : {};
+    return context.json({ message: promotionText(condition) }, 503, headers);
   }
   const { backup, description } = agent.recovery() ?? {};
   const reason =

@@ -163,7 +163,7 @@ export function leavingManager(manager: ManagerHost): LocalApiError {
  * Returns a message that explains why a promoted node is not a manager yet, or undefined without a
  * pending promotion.
  */
-export function promotionText(standing: ManagerCondition | undefined): string | undefined {
-  if (standing?.state !== 'starting') return undefined;
-  return `The manager of this node is starting: ${standing.reason ?? 'try again in a moment'}`;
+export function promotionText(condition: ManagerCondition | undefined): string | undefined {
+  if (condition?.state !== 'starting') return undefined;
+  return `The manager of this node is starting: ${condition.reason ?? 'try again in a moment'}`;
 }

@@ -172,7 +172,7 @@ function addPeerMetrics(metrics: Metrics, node: () => Node | undefined): void {
       help,
       labels: ['node', 'vtep'],
       read: () =>
-        (node()?.insight.peers() ?? []).map((peer) => ({
+        (node()?.diagnostics.peers() ?? []).map((peer) => ({
           labels: { node: peer.id, vtep: peer.address },
           value: value(peer),
         })),

@@ -10,8 +10,8 @@ import { TapOpener } from '../io/linux/tap-opener.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { systemSchedule } from '../io/system.ts';
 import {
-  GOSSIP_SETTINGS_BEFORE,
   type GossipSettings,
+  LEGACY_GOSSIP_SETTINGS,
 } from '../manager/protocol/gossip-protocol.ts';
 import type { AssignmentSet } from '../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../runtime/task-executor.ts';
@@ -38,9 +38,9 @@ import { NodeTasks } from './tasks/node-tasks.ts';
 
 /** Resources that are opened before a node is constructed and closed with the node. */
 interface NodeResources {
-  readonly keeper: FdStore;
+  readonly fdStore: FdStore;
   readonly known: AssignmentCache;
-  readonly tunnels: UnderlayTransport;
+  readonly transport: UnderlayTransport;
   /** Gossip settings, which stay fixed until the node restarts. */
   readonly settings: GossipSettings;
 }
@@ -55,15 +55,15 @@ export class Node {
   /** Publisher of the cluster's ports on this host. */
   readonly publishedPorts: PortPublisher;
   /** Integration with this host's Docker Engine. Undefined if the agent uses no engine. */
-  readonly engineSide: DockerIntegration | undefined;
+  readonly dockerIntegration: DockerIntegration | undefined;
   /** Diagnostics for operators, such as captures and flow listings. */
-  readonly insight: Diagnostics;
+  readonly diagnostics: Diagnostics;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
-  readonly #keeper: FdStore;
+  readonly #fdStore: FdStore;
   readonly #cache: AssignmentCache;
-  readonly #tunnels: UnderlayTransport;
+  readonly #transport: UnderlayTransport;
   readonly #opener: TapOpener;
   readonly #tables: NodeTables;
   readonly #ports: EndpointPorts;
@@ -80,19 +80,19 @@ export class Node {
   readonly #stopped = new AbortController();
 
   private constructor(deps: NodeDeps, options: NodeOptions, resources: NodeResources) {
-    const { keeper, known, tunnels, settings } = resources;
+    const { fdStore, known, transport, settings } = resources;
     const { log } = deps;
     this.#deps = deps;
     this.#options = options;
     this.#isAddressMissing = options.isAddressMissing;
-    this.#keeper = keeper;
+    this.#fdStore = fdStore;
     this.#cache = known;
-    this.#tunnels = tunnels;
-    this.#opener = new TapOpener(keeper);
+    this.#transport = transport;
+    this.#opener = new TapOpener(fdStore);
     this.#gossip = this.#makeGossip(settings);
     this.#tables = new NodeTables({
       log,
-      tunnels,
+      transport,
       known,
       peers: this.peers,
       taskPorts: () => this.publishedPorts.ofTasks,
@@ -100,19 +100,19 @@ export class Node {
     this.names = this.#makeNames();
     this.publishedPorts = this.#makePublishedPorts();
     this.#ports = new EndpointPorts({
-      dataPlane: tunnels.dataPlane,
+      dataPlane: transport.dataPlane,
       opener: this.#opener,
       log,
       announce: (key, value) => this.peers.announce(key, value),
       nextPortId: () => this.#nextPortId++,
     });
-    this.engineSide = this.#makeEngineSide();
+    this.dockerIntegration = this.#createDockerIntegration();
     this.#tasks = this.#makeTasks();
     this.#assignments = new NewestOnly((newest) =>
       this.#enqueue('assignments', async () => await this.#assigned(newest())),
     );
     this.#session = this.#makeSession();
-    this.insight = this.#makeInsight();
+    this.diagnostics = this.#createDiagnostics();
   }
 
   /**
@@ -129,7 +129,7 @@ export class Node {
   ): Promise<Node> {
     const { identity, runDir } = options;
     const { clock, random, log, onFailure } = deps;
-    const keeper = await FdStore.open(log, runDir);
+    const fdStore = await FdStore.open(log, runDir);
     let node: Node | undefined;
     const failed = (error: unknown, what: string): void => {
       if (node !== undefined) node.#failed(error, what);
@@ -137,16 +137,16 @@ export class Node {
     const onPortGone = (portId: number): void => {
       if (node !== undefined) node.#portGone(portId);
     };
-    const tunnels = await UnderlayTransport.open(
-      { clock, random, log, keeper, failed, onFailure, onPortGone },
+    const transport = await UnderlayTransport.open(
+      { clock, random, log, fdStore, failed, onFailure, onPortGone },
       { ...options, flowFile: flowFileIn(runDir) },
       threads,
     );
     const known = new AssignmentCache(options.assignmentFile);
     const cached = await known.read().catch(() => undefined);
     // Gossip settings in the cached assignments are newer than those from the join response.
-    const settings = cached?.gossip ?? identity.gossip ?? GOSSIP_SETTINGS_BEFORE;
-    node = new Node(deps, options, { keeper, known, tunnels, settings });
+    const settings = cached?.gossip ?? identity.gossip ?? LEGACY_GOSSIP_SETTINGS;
+    node = new Node(deps, options, { fdStore, known, transport, settings });
     try {
       await node.#start();
       return node;
@@ -166,22 +166,22 @@ export class Node {
   }
 
   get dataPlane(): DataPlane {
-    return this.#tunnels.dataPlane;
+    return this.#transport.dataPlane;
   }
 
   /** Paths to the other nodes' VTEPs. */
   get paths(): PathMonitor {
-    return this.#tunnels.paths;
+    return this.#transport.paths;
   }
 
   /** Encrypted sessions with peers. */
   get encryption(): Encryption {
-    return this.#tunnels.encryption;
+    return this.#transport.encryption;
   }
 
   /** MTU of task interfaces on unencrypted networks, in bytes. */
   get overlayMtuBytes(): number {
-    return this.#tunnels.innerMtuBytes;
+    return this.#transport.innerMtuBytes;
   }
 
   /** Latest assignments from the leader. */
@@ -250,14 +250,14 @@ export class Node {
   async leave(): Promise<void> {
     await this.#session.close();
     await this.#removeTasks();
-    await this.engineSide?.remove();
+    await this.dockerIntegration?.remove();
     await this.#work;
     await this.#tasks.forget();
     await this.peers.leave();
     await this.publishedPorts.remove();
     await this.#cache.removeFile();
     await this.close();
-    await this.#keeper.end();
+    await this.#fdStore.end();
     await removeFile(flowFileIn(this.#options.runDir));
   }
 
@@ -267,7 +267,7 @@ export class Node {
    */
   async #removeTasks(): Promise<void> {
     const removed = this.tasks.removeAll().then(() => 'removed');
-    const lost = this.engineSide?.whenLost();
+    const lost = this.dockerIntegration?.whenLost();
     const outcome = await Promise.race(lost === undefined ? [removed] : [removed, lost]);
     if (outcome === 'removed') return;
     this.#deps.log.warn({}, 'task containers may keep running: the engine does not respond');
@@ -281,15 +281,15 @@ export class Node {
     await this.#work;
     await this.publishedPorts.endWatch();
     await this.#tasks.close();
-    await this.engineSide?.close();
+    await this.dockerIntegration?.close();
     await this.peers.close();
-    this.insight.captures.close();
-    await this.#tunnels.close();
+    this.diagnostics.captures.close();
+    await this.#transport.close();
     await this.names?.close();
     this.publishedPorts.close();
-    this.#ports.letGo();
+    this.#ports.detach();
     await this.#opener.close();
-    this.#keeper.close();
+    this.#fdStore.close();
   }
 
   get #isClosed(): boolean {
@@ -340,7 +340,7 @@ export class Node {
       },
       {
         mtuBytes: this.overlayMtuBytes,
-        encryptedMtuBytes: this.#tunnels.mtuBytesOn({ encrypted: true }),
+        encryptedMtuBytes: this.#transport.mtuBytesOn({ encrypted: true }),
         tunnelPort: identity.dataPathPort,
         ...(names?.stub && { stub: names.stub }),
         rulesetFile: `${runDir}/published-ports.nft`,
@@ -348,7 +348,7 @@ export class Node {
     );
   }
 
-  #makeEngineSide(): DockerIntegration | undefined {
+  #createDockerIntegration(): DockerIntegration | undefined {
     const { clock, random, log, engine } = this.#deps;
     if (engine === undefined) return undefined;
     return new DockerIntegration(
@@ -358,7 +358,7 @@ export class Node {
         log,
         engine,
         known: this.#cache,
-        tunnels: this.#tunnels,
+        transport: this.#transport,
         ports: this.#ports,
         view: this.peers.view,
         signal: this.#stopped.signal,
@@ -385,12 +385,12 @@ export class Node {
         clock,
         log,
         known: this.#cache,
-        tunnels: this.#tunnels,
+        transport: this.#transport,
         ports: this.#ports,
         view: this.peers.view,
         signal: this.#stopped.signal,
         hostPorts: this.publishedPorts,
-        docker: this.engineSide?.docker,
+        docker: this.dockerIntegration?.docker,
         servesNames: this.names !== undefined,
         settled: (nodes) => this.#settled(nodes),
         reported: (status) => this.#session.taskChanged(status),
@@ -409,14 +409,14 @@ export class Node {
         log,
         description: () => {
           const described = { ...description, tls: certificate.description };
-          return this.engineSide?.describe(described) ?? described;
+          return this.dockerIntegration?.describe(described) ?? described;
         },
         events: {
           assigned: (assignments) => this.#assignments.offer(assignments),
           connected: (manager) => this.#connected(manager),
           removed: onRemoved,
           recovered: (side) => void recoveries.follow(side),
-          labelsRefused: (refusals) => this.engineSide?.labelsRefused(refusals),
+          labelsRefused: (refusals) => this.dockerIntegration?.labelsRefused(refusals),
         },
         advertised: () => ({
           address: identity.advertiseAddress,
@@ -426,8 +426,8 @@ export class Node {
         allStatuses: () => this.tasks.statuses(),
         portConflicts: () => this.publishedPorts.conflicts,
         gossipKeys: () => this.gossipKeys.report,
-        leases: () => this.engineSide?.leases,
-        labelled: () => this.engineSide?.labelReports,
+        leases: () => this.dockerIntegration?.leases,
+        labelled: () => this.dockerIntegration?.labelReports,
         taskLog: (taskId, logOptions) => this.taskLogs(taskId, logOptions),
         followed: () => recoveries.followed,
         managerState: this.#deps.managerState,
@@ -437,7 +437,7 @@ export class Node {
     );
   }
 
-  #makeInsight(): Diagnostics {
+  #createDiagnostics(): Diagnostics {
     const { dataPlane, names, peers, publishedPorts } = this;
     return new Diagnostics({
       clock: this.#deps.clock,
@@ -449,7 +449,7 @@ export class Node {
       assignments: () => this.assignments,
       ports: () => this.#ports.ports(),
       taskPorts: () => publishedPorts.ofTasks,
-      hostPortId: () => publishedPorts.hostPortId,
+      hostInterfacePortId: () => publishedPorts.hostInterfacePortId,
       members: () => peers.members(),
       entries: () => peers.visible(),
       settled: (nodes) => this.#settled(nodes),
@@ -462,24 +462,24 @@ export class Node {
    * flows of tasks that never stopped.
    */
   async #start(): Promise<void> {
-    await this.#gossip.recall();
-    await this.#tasks.recall();
+    await this.#gossip.loadSaved();
+    await this.#tasks.loadSaved();
     const cached = await this.#cache.read();
     if (cached !== undefined) await this.#define(cached);
-    await this.engineSide?.recall();
+    await this.dockerIntegration?.loadSaved();
     await Promise.all([
       this.#tasks.restore(),
-      this.engineSide?.restore(),
+      this.dockerIntegration?.restore(),
       cached && this.publishedPorts.open(cached),
     ]);
     await this.#tables.balance();
     await this.#defineNames(cached); // Before forwarding starts, so that DNS queries find a socket.
     await this.dataPlane.serve();
-    this.#keeper.dropOffered();
+    this.#fdStore.dropOffered();
     if (cached !== undefined) await this.publishedPorts.publish(cached);
     await this.#gossip.start();
     this.peers.join(cached?.gossipSeeds ?? []);
-    this.engineSide?.start();
+    this.dockerIntegration?.start();
   }
 
   /**
@@ -509,7 +509,7 @@ export class Node {
     this.#manager = manager;
     if (manager === undefined) return;
     this.#deps.log.info({ manager }, 'connected to a manager');
-    this.engineSide?.managerAnswers();
+    this.dockerIntegration?.managerAnswers();
   }
 
   /** Addresses of the managers, with the connected manager first. */
@@ -569,7 +569,7 @@ export class Node {
     this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();
-    this.engineSide?.assignmentsChanged();
+    this.dockerIntegration?.assignmentsChanged();
   }
 
   /**
@@ -578,7 +578,7 @@ export class Node {
    */
   #portGone(portId: number): void {
     const { log } = this.#deps;
-    if (portId === this.publishedPorts.hostPortId) {
+    if (portId === this.publishedPorts.hostInterfacePortId) {
       log.warn({ device: HOST_DEVICE }, 'interface of this host is gone');
       return;
     }

@@ -47,7 +47,7 @@ export class OrphanedState {
    * Explains why this host is not in a cluster. Returns undefined if the host has no cluster files.
    */
   async explain(): Promise<Obstacle | undefined> {
-    const fault = await this.#node.recall().then(
+    const fault = await this.#node.loadSaved().then(
       (known) => known && `This host is node ${known.identity.nodeId} of a cluster`,
       (error: unknown) => {
         if (error instanceof FileError) return error;

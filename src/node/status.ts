@@ -19,14 +19,14 @@ import type { Node } from './node.ts';
 /** Parts of this host's cluster membership that `weft status` reads. */
 type HostMembership = Pick<
   ClusterLifecycle,
-  'identity' | 'node' | 'certificate' | 'standing' | 'problems' | 'recovery'
+  'identity' | 'node' | 'certificate' | 'condition' | 'problems' | 'recovery'
 >;
 
 /** Builds the data that `weft status` shows for this host, inside or outside a cluster. */
 export async function nodeStatus(
   version: string,
   hostname: string,
-  { identity, node, certificate, standing, problems, recovery }: HostMembership,
+  { identity, node, certificate, condition, problems, recovery }: HostMembership,
 ): Promise<Readonly<Record<string, unknown>>> {
   if (identity === undefined || node === undefined) {
     return { version, problems, node: { hostname }, cluster: undefined };
@@ -47,7 +47,7 @@ export async function nodeStatus(
       ...(node.isAddressMissing ? { isAddressMissing: true } : {}),
     },
     certificate: certificate && certificateStatus(certificate),
-    manager: standing,
+    manager: condition,
     cluster: {
       id: identity.clusterId,
       managers: node.assignments?.managers ?? identity.managers,
@@ -74,7 +74,7 @@ export async function nodeStatus(
     gossip: {
       members: node.peers.members().map(({ name, address, state }) => ({ name, address, state })),
     },
-    peers: node.insight.peers(),
+    peers: node.diagnostics.peers(),
     tasks: node.tasks.statuses().map(({ taskId, state, message, error, pid }) => ({
       id: taskId,
       name: names.get(taskId) ?? taskId,
@@ -84,7 +84,7 @@ export async function nodeStatus(
       pid,
       closedPorts: closedPorts.get(taskId),
     })),
-    labelled: node.engineSide?.labelled ?? [],
+    labelled: node.dockerIntegration?.labelled ?? [],
     portConflicts: node.publishedPorts.conflicts,
     networkConflicts: node.publishedPorts.networkConflicts,
     names: node.names === undefined ? undefined : namesAddresses(node.names),

@@ -43,7 +43,7 @@ export class SecretStore {
   }
 
   /** Loads the files that a previous agent wrote. Call this method once, before any other. */
-  async recall(): Promise<void> {
+  async loadSaved(): Promise<void> {
     for (const name of await readdir(this.#directory).catch(() => [])) {
       const data = await readFile(join(this.#directory, name)).catch(() => undefined);
       // A half-written file ends in `.new`, so its name is not a valid id.

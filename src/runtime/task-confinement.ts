@@ -4,7 +4,7 @@ import { join, normalize, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { ControlGroups, ControllerError } from '../io/linux/control-groups.ts';
 import { processesInNetns } from '../io/linux/netns.ts';
-import { PrivateFileError, type SecretFile } from '../io/linux/secret-mounts.ts';
+import { type SecretFile, SecretMountError } from '../io/linux/secret-mounts.ts';
 import { SecretMountsOpener } from '../io/linux/secret-mounts-opener.ts';
 import { CommandError, killProcess, type RunCommand } from '../io/process.ts';
 import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
@@ -189,7 +189,7 @@ export class Confiner {
     try {
       return await this.#opener.open(scratch, { files: allFiles, hidden });
     } catch (error) {
-      if (!(error instanceof PrivateFileError)) throw error;
+      if (!(error instanceof SecretMountError)) throw error;
       throw refusedFile(files, error);
     }
   }
@@ -262,7 +262,7 @@ export async function killTask(place: TaskPlace, groups: ControlGroups): Promise
  * Converts a mount error to a {@link RuntimeError} that names the secret or config. The error's
  * path may be a parent directory of the file.
  */
-function refusedFile(files: readonly FileAssignment[], error: PrivateFileError): RuntimeError {
+function refusedFile(files: readonly FileAssignment[], error: SecretMountError): RuntimeError {
   const file = files.find(({ path }) => path === error.path || path.startsWith(`${error.path}/`));
   const other = error.path === RESOLV_CONF ? 'the resolver configuration' : 'a secret or config';
   const what = file === undefined ? other : `${file.kind} ${file.name}`;

@@ -124,8 +124,8 @@ export class TaskWorker {
    * {@link CUT_OFF_MS}.
    */
   cutOff(): void {
-    const vitals = this.#events;
-    setTimeout(() => vitals?.cutOff(), CUT_OFF_MS).unref();
+    const events = this.#events;
+    setTimeout(() => events?.cutOff(), CUT_OFF_MS).unref();
   }
 
   /** Stops driving the task and leaves the task in its current state. */

@@ -49,7 +49,7 @@ test('HttpClient can retry a 503 response that has Retry-After', async (t) => {
     'GET /broken': new Refusal(503, 'it is broken'),
   });
   const address = { kind: 'unix', path: agent.socket } as const;
-  const patient = new HttpClient(address, { peerName: 'the peer', patienceMs: 60_000 });
+  const patient = new HttpClient(address, { peerName: 'the peer', retryTimeoutMs: 60_000 });
   t.match(await failure(clientOf(agent).json('GET', '/starting')), {
     detail: { code: 'STATUS', status: 503, retryAfterMs: 1_000 },
   });

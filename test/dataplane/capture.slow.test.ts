@@ -223,11 +223,11 @@ const RED = 4097;
 class FakeThread {
   readonly arena = new Arena(256 * 1024);
   readonly start: number = this.arena.allocate(70_000) + 2;
-  readonly taps: CaptureHooks;
+  readonly hooks: CaptureHooks;
   nowMs = 1_000;
 
   constructor() {
-    this.taps = new CaptureHooks(this.arena, {
+    this.hooks = new CaptureHooks(this.arena, {
       nowMs: () => this.nowMs,
       epochMs: () => this.nowMs + EPOCH_MS,
     });
@@ -236,7 +236,7 @@ class FakeThread {
   /** Starts a capture and returns its reader. */
   capture(id: number, filter: Partial<CaptureFilter>): CaptureRingReader {
     const ring = makeCaptureRing();
-    this.taps.set(id, { scopes: [BLUE], snaplen: 262_144, ...filter }, ring);
+    this.hooks.set(id, { scopes: [BLUE], snaplen: 262_144, ...filter }, ring);
     return new CaptureRingReader(ring);
   }
 
@@ -244,7 +244,7 @@ class FakeThread {
   offerEverywhere(): void {
     for (const scope of [BLUE, RED]) {
       for (const crossing of CROSSINGS) {
-        for (const point of [1, 2]) this.taps.frame(crossing, scope, point, this.start, 60);
+        for (const point of [1, 2]) this.hooks.frame(crossing, scope, point, this.start, 60);
       }
     }
   }
@@ -301,7 +301,7 @@ test('captures a frame at any alignment up to the snaplen, with its length and t
         thread.arena.bytes.set(whole.subarray(0, bytes), start);
         const reader = thread.capture(1, { snaplen });
         thread.nowMs += 0.25;
-        thread.taps.frame(CROSSING_PORT_IN, BLUE, 3, start, bytes);
+        thread.hooks.frame(CROSSING_PORT_IN, BLUE, 3, start, bytes);
         assert.ok(reader.next());
         assert.deepEqual(Uint8Array.from(reader.frame), whole.slice(0, Math.min(snaplen, bytes)));
         assert.deepEqual(
@@ -336,7 +336,7 @@ test('captures a frame from iovecs without the header that precedes it', (t) => 
     }
     const snaplen = random(2) === 0 ? 262_144 : 16 + random(3000);
     const reader = thread.capture(1, { snaplen });
-    thread.taps.vectors(CROSSING_PEER_OUT, BLUE, 3, iovecs, pieces.length, bytes);
+    thread.hooks.vectors(CROSSING_PEER_OUT, BLUE, 3, iovecs, pieces.length, bytes);
     assert.ok(reader.next());
     assert.deepEqual(Uint8Array.from(reader.frame), whole.slice(0, Math.min(snaplen, bytes)));
     assert.equal(reader.originalBytes, bytes);
@@ -346,8 +346,8 @@ test('captures a frame from iovecs without the header that precedes it', (t) => 
 
 test('captures run concurrently up to a limit and stop independently', (t) => {
   const thread = new FakeThread();
-  const { taps } = thread;
-  t.equal(taps.active, false);
+  const { hooks } = thread;
+  t.equal(hooks.active, false);
   const readers = Array.from({ length: CAPTURES_MAX }, (_, id) => thread.capture(id, { port: 1 }));
   t.throws(() => thread.capture(CAPTURES_MAX, {}), {
     name: 'RangeError',
@@ -355,15 +355,15 @@ test('captures run concurrently up to a limit and stop independently', (t) => {
   });
   thread.offerEverywhere();
   for (const reader of readers) t.same(crossings(reader), ['port 1 in', 'port 1 out']);
-  taps.clear(0);
-  taps.clear(0);
+  hooks.clear(0);
+  hooks.clear(0);
   thread.offerEverywhere();
   t.same(
     readers.map((reader) => crossings(reader).length),
     [0, ...readers.slice(1).map(() => 2)],
   );
-  t.ok(taps.active);
-  for (const id of readers.keys()) taps.clear(id);
-  t.equal(taps.active, false);
+  t.ok(hooks.active);
+  for (const id of readers.keys()) hooks.clear(id);
+  t.equal(hooks.active, false);
   t.end();
 });

@@ -49,7 +49,7 @@ function keysOf(index: number): readonly [Uint8Array, Uint8Array] {
 }
 
 function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
-  const { arena, checksum, counters, taps } = makePacketMemory();
+  const { arena, checksum, counters, hooks } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
   const world = new World(arena.view, arena.allocate(2048));
   const time = { nowMs: 1_000 };
@@ -60,7 +60,7 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
   const peers = new Peers();
   const there = peers.add(LOOPBACK, underlay.port);
   const sending = secureSessions(arena, counters, peers, more);
-  const address = { arena, checksum, counters, taps, vtepAddress: LOOPBACK };
+  const address = { arena, checksum, counters, hooks, vtepAddress: LOOPBACK };
   const egress = new Egress({ ...address, secure: sending });
   const control = new SecureControl({
     arena,
@@ -83,9 +83,9 @@ function makePair(t: Test, place: ThreadPlace = { index: 0, count: 1 }) {
     counters,
     receiver: underlay.receiver,
     decide: world.decide,
-    ports: new PortWriter({ arena, checksum, counters, taps }),
+    ports: new PortWriter({ arena, checksum, counters, hooks }),
     egress: back,
-    taps,
+    hooks,
     peers: world.peers,
     probes,
     secure: receiving,

@@ -171,13 +171,13 @@ export interface PacketMemory {
   readonly arena: Arena;
   readonly checksum: ChecksumKernel;
   readonly counters: Counters;
-  readonly taps: CaptureHooks;
+  readonly hooks: CaptureHooks;
 }
 
 export function makePacketMemory(): PacketMemory {
   const arena = new Arena(2048 * 1024);
-  const taps = new CaptureHooks(arena, { nowMs: () => 0, epochMs: () => 0 });
-  return { arena, checksum: loadChecksumKernel(arena.memory), counters: new Counters(), taps };
+  const hooks = new CaptureHooks(arena, { nowMs: () => 0, epochMs: () => 0 });
+  return { arena, checksum: loadChecksumKernel(arena.memory), counters: new Counters(), hooks };
 }
 
 /** Parses the frame at `start`, which must be well-formed. */

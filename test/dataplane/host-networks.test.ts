@@ -104,7 +104,7 @@ decides('the host serves DNS on the gateway of a host-reachable network', NAME_R
 
 test('drops a DNS query if there is no host interface', (t) => {
   const world = new World();
-  world.decide.hostPort = undefined;
+  world.decide.hostInterface = undefined;
   t.equal(world.send('alice', query), 'drop no-route');
   t.end();
 });

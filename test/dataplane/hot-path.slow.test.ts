@@ -220,15 +220,15 @@ test('coalescing segments allocates nothing', (t) => {
 
 /** Creates a sender and a receiver whose switch port writes to /dev/null. */
 function makeHost(t: Test) {
-  const { arena, checksum, counters, taps } = makePacketMemory();
+  const { arena, checksum, counters, hooks } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
   const world = new World(arena.view, arena.allocate(2048));
   const { receiver } = underlay;
   const { peers } = world;
   const secure = secureSessions(arena, counters, peers);
-  const egress = new Egress({ arena, checksum, counters, taps, vtepAddress: LOOPBACK, secure });
+  const egress = new Egress({ arena, checksum, counters, hooks, vtepAddress: LOOPBACK, secure });
   const probes = new PathProbes({ arena, peers, address: LOOPBACK, post: () => {} });
-  const ports = new PortWriter({ arena, checksum, counters, taps });
+  const ports = new PortWriter({ arena, checksum, counters, hooks });
   const ingress = new Ingress({
     arena,
     checksum,
@@ -237,7 +237,7 @@ function makeHost(t: Test) {
     decide: world.decide,
     ports,
     egress,
-    taps,
+    hooks,
     peers,
     probes,
     secure,

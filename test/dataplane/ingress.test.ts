@@ -48,7 +48,7 @@ const SLOT = 5;
  * for bob's TAP. An {@link Egress} and a raw socket send to the host.
  */
 function makeHost(t: Test) {
-  const { arena, checksum, counters, taps } = makePacketMemory();
+  const { arena, checksum, counters, hooks } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
   const sender = new VxlanSender(arena, LOOPBACK, 1, {
     onFailure: () => t.fail('a send failed'),
@@ -56,7 +56,7 @@ function makeHost(t: Test) {
   const world = new World(arena.view, arena.allocate(2048));
   const { peers } = world;
   const secure = secureSessions(arena, counters, peers);
-  const egress = new Egress({ arena, checksum, counters, taps, vtepAddress: LOOPBACK, secure });
+  const egress = new Egress({ arena, checksum, counters, hooks, vtepAddress: LOOPBACK, secure });
   const probes = new PathProbes({ arena, peers, address: LOOPBACK, post: () => {} });
   const ingress = new Ingress({
     arena,
@@ -64,9 +64,9 @@ function makeHost(t: Test) {
     counters,
     receiver: underlay.receiver,
     decide: world.decide,
-    ports: new PortWriter({ arena, checksum, counters, taps }),
+    ports: new PortWriter({ arena, checksum, counters, hooks }),
     egress,
-    taps,
+    hooks,
     peers,
     probes,
     secure,
@@ -123,7 +123,7 @@ function makeHost(t: Test) {
     return written.toString('hex');
   }
   const actions = { sendFrame, sendBytes, receive, serveBob };
-  return { ...actions, counters, ingress, underlay, arena, world, taps };
+  return { ...actions, counters, ingress, underlay, arena, world, hooks };
 }
 
 function offloadOf(gsoType: number, gsoBytes: number): Offload {
@@ -432,7 +432,7 @@ test('a capture records a whole superframe at each crossing without changing it'
   });
   host.sendFrame(superframe, offloadOf(GSO_TCPV4, 1398));
   const uncaptured = host.receive();
-  host.taps.set(1, { scopes: [BLUE], snaplen: 262_144 }, ring);
+  host.hooks.set(1, { scopes: [BLUE], snaplen: 262_144 }, ring);
   host.sendFrame(superframe, offloadOf(GSO_TCPV4, 1398));
   t.equal(host.receive(), uncaptured);
   const seen: string[] = [];

@@ -42,7 +42,7 @@ const FLOW = { from: CLIENT, to: SERVER };
 
 /** Creates a sender whose only peer is on the loopback address and has a small PMTU. */
 function makeWire(t: Test) {
-  const { arena, checksum, counters, taps } = makePacketMemory();
+  const { arena, checksum, counters, hooks } = makePacketMemory();
   const underlay = new LoopbackUnderlay(arena);
   const refused: number[] = [];
   const secure = secureSessions(arena, counters, new Peers());
@@ -50,7 +50,7 @@ function makeWire(t: Test) {
     arena,
     checksum,
     counters,
-    taps,
+    hooks,
     vtepAddress: LOOPBACK,
     secure,
     onTooBig: ({ port }) => refused.push(port),

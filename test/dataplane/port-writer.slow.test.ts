@@ -122,7 +122,7 @@ function makeHost(offloads: TapOffloads = { tcp: true, udp: true }) {
     offload.needsChecksum = true;
     writer.forward(to, parsedAt(arena.view, at, superframe.length), offload);
   }
-  return { tap, port, makePort, join, forward, counters, taps: memory.taps };
+  return { tap, port, makePort, join, forward, counters, hooks: memory.hooks };
 }
 
 function hexOf(frames: readonly Uint8Array[]): string[] {
@@ -187,12 +187,12 @@ test('a TAP without UDP GSO gets only TCP superframes', (t) => {
 });
 
 test('a capture records a superframe once and whole, even if it is written in segments', (t) => {
-  const { tap, join, forward, taps } = makeHost();
+  const { tap, join, forward, hooks } = makeHost();
   const [kind] = SUPERFRAMES;
   const superframe = superframeOf(kind, 2_500);
   const ring = makeCaptureRing();
   const reader = new CaptureRingReader(ring);
-  taps.set(1, { scopes: [BLUE], snaplen: 262_144 }, ring);
+  hooks.set(1, { scopes: [BLUE], snaplen: 262_144 }, ring);
   tap.refusal = (gsoType) => (gsoType === 0 ? 0 : EINVAL);
   join(slowSegments(superframe, 1_000)); // The TAP refuses the superframe.
   join(slowSegments(superframe, 1_000)); // The writer segments without trying.

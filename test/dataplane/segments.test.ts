@@ -425,10 +425,10 @@ test('join() stops at the maximum IP packet size and at 128 segments', (t) => {
 /** Creates a sender and a receiver that share one arena and communicate over loopback. */
 function makeWire(t: Test) {
   const memory = makePacketMemory();
-  const { arena, checksum, counters, taps } = memory;
+  const { arena, checksum, counters, hooks } = memory;
   const underlay = new LoopbackUnderlay(arena);
   const secure = secureSessions(arena, counters, new Peers());
-  const egress = new Egress({ arena, checksum, counters, taps, vtepAddress: LOOPBACK, secure });
+  const egress = new Egress({ arena, checksum, counters, hooks, vtepAddress: LOOPBACK, secure });
   const coalescer = new Coalescer(arena, checksum);
   const at = arena.allocate(70_000) + 34;
   const peer = loopbackPeer(underlay.port);

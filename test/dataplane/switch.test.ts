@@ -761,7 +761,7 @@ eachFamily('switch: replies on a published port return through the client’s no
     'port host: gateway>host 240.255.0.101:80>192.0.2.7:7000',
     'the reply goes to the host interface',
   );
-  ingress.decide.hostPort = undefined;
+  ingress.decide.hostInterface = undefined;
   t.equal(
     ingress.send(BLUE, { from: REMOTE, to: CLIENT, ...toGateway, fromMac: GATEWAY_MAC }, family),
     'drop no-route',

@@ -41,7 +41,7 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
   };
   const probed: number[] = [];
   const probes = { send: ({ sequence }: { sequence: number }) => probed.push(sequence) };
-  const { arena, counters, taps } = makePacketMemory();
+  const { arena, counters, hooks } = makePacketMemory();
   const secure = secureSessions(arena, counters, peers);
   const tables = new Tables({
     decide,
@@ -50,7 +50,7 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
     secure,
     listener,
     probes,
-    taps,
+    hooks,
     place: thread,
     underlay: { segmentation, gro: true },
   });
@@ -67,7 +67,7 @@ function makeTables(thread: ThreadPlace = { index: 0, count: 1 }, segmentation =
     const { port, peer } = endpoint;
     return port === undefined ? `vtep ${(peer?.words.w3 ?? 0) & 255}` : `port ${port.id}`;
   };
-  return { tables, apply, where, place, decide, mesh, view, peers, secure, served, probed, taps };
+  return { tables, apply, where, place, decide, mesh, view, peers, secure, served, probed, hooks };
 }
 
 const NETWORK: TableCommand = {
@@ -255,14 +255,14 @@ test('tables: adding and removing a port notifies the listener once each', (t) =
   apply(NETWORK, addPort(1, '10.0.1.5'));
   apply({ kind: 'addHostPort', id: 2, fds: [9], address: parseIpv4('10.255.0.2'), mac: hostMac });
   t.match(tables.port(1), { id: 1, fd: 101, scope: BLUE, address: parseIpv4('10.0.1.5') });
-  t.match(decide.hostPort, { id: 2, fd: 9, scope: 0, mac: hostMac });
+  t.match(decide.hostInterface, { id: 2, fd: 9, scope: 0, mac: hostMac });
   apply(
     { kind: 'removePort', id: 2 },
     { kind: 'removePort', id: 2 },
     { kind: 'removePort', id: 1 },
   );
   t.same(served, ['+1', '+2', '-2', '-1'], 'a port that is gone may be removed again');
-  t.same([tables.port(1), tables.port(2), decide.hostPort], [undefined, undefined, undefined]);
+  t.same([tables.port(1), tables.port(2), decide.hostInterface], [undefined, undefined, undefined]);
   t.end();
 });
 
@@ -507,11 +507,11 @@ test('counters: each has its own storage, visible to a reader of the shared memo
 });
 
 test('commands start and stop a capture', (t) => {
-  const { apply, taps } = makeTables();
+  const { apply, hooks } = makeTables();
   const filter = { scopes: [BLUE], snaplen: 100 };
   apply({ kind: 'setCapture', id: 1, filter, rings: [makeCaptureRing(64)] });
-  t.ok(taps.active);
+  t.ok(hooks.active);
   apply({ kind: 'clearCapture', id: 1 });
-  t.notOk(taps.active);
+  t.notOk(hooks.active);
   t.end();
 });

@@ -176,7 +176,7 @@ export class World {
     red.set(new Endpoint(carol, { port: carol }));
     this.decide.setNetwork(blue);
     this.decide.setNetwork(red);
-    this.decide.hostPort = host;
+    this.decide.hostInterface = host;
     this.decide.origin.vtep.setIpv4(VTEP | 0);
     this.decide.origin.vtepPort = VTEP_PORT;
     this.#addServices();

@@ -10,12 +10,12 @@ import {
   endpoint,
   ips,
   network,
+  parseMessage,
   type QueryShape,
   query,
-  said,
   seeded,
   service,
-  sound,
+  summarize,
 } from './queries.ts';
 
 const NOERROR = 0;
@@ -92,13 +92,13 @@ function ask(name: string, scope: Scope, shape: QueryShape = {}, address = '10.0
   const from: Sender = { scope, address, port: 40_000, transport: 'udp' };
   const reaction = responder.react(query(name, { edns: UDP_BYTES_MAX, ...shape }), from);
   if (reaction.kind !== 'answer') return reaction.kind;
-  const { rcode, answers } = said(reaction.bytes);
-  const { authorities, header } = sound(reaction.bytes);
+  const { rcode, answers } = summarize(reaction.bytes);
+  const { authorities, header } = parseMessage(reaction.bytes);
   const isNegative = answers.length === 0;
   if (isNegative !== (authorities.length === 1))
     throw new Error('expected a SOA record in negative responses only');
   if ((header.flags & FLAG.authoritative) === 0) throw new Error('not authoritative');
-  for (const { ttl } of sound(reaction.bytes).answers) {
+  for (const { ttl } of parseMessage(reaction.bytes).answers) {
     if (ttl !== LOCAL_TTL_SECONDS) throw new Error(`a TTL of ${ttl}`);
   }
   if (rcode !== NOERROR) return rcode;
@@ -264,7 +264,7 @@ test('answers SRV queries by port name or port number', (t) => {
   const responder = new Responder(zonesOf(NETWORKS), seeded(1));
   const from: Sender = { scope: BACKEND, address: '10.0.1.9', port: 9_999, transport: 'tcp' };
   const reaction = responder.react(query('_http._tcp.web', { type: 'srv' }), from);
-  t.same(reaction.kind === 'answer' && said(reaction.bytes).additionals, [
+  t.same(reaction.kind === 'answer' && summarize(reaction.bytes).additionals, [
     'web.1.aaa.backend.weft a 10.0.1.11',
     'web.1.aaa.backend.weft aaaa fd00:1::b',
     'web.2.bbb.backend.weft a 10.0.1.12',
@@ -280,7 +280,7 @@ test('preserves the letter case of the question and shuffles the records', (t) =
   for (let turn = 0; turn < 50; turn += 1) {
     const reaction = responder.react(query('tAsKs.WEB'), from);
     if (reaction.kind !== 'answer') return t.fail(reaction.kind);
-    const { answers, questions } = sound(reaction.bytes);
+    const { answers, questions } = parseMessage(reaction.bytes);
     t.equal(questions[0]?.name, 'tAsKs.WEB');
     const [answer] = answers;
     t.equal(answer?.name, 'tAsKs.WEB');
@@ -303,7 +303,7 @@ test('limits a response to a random sample of the addresses', (t) => {
   for (let turn = 0; turn < 20; turn += 1) {
     const reaction = responder.react(query('many'), from);
     if (reaction.kind !== 'answer') return t.fail(reaction.kind);
-    const { answers, isTruncated } = said(reaction.bytes);
+    const { answers, isTruncated } = summarize(reaction.bytes);
     t.equal(isTruncated, false);
     t.equal(new Set(answers).size, ADDRESSES_MAX);
     for (const words of answers) seen.add(words);

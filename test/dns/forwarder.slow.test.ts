@@ -11,7 +11,7 @@ import { FLAG, MESSAGE_BYTES_MAX, RCODE, TYPE, UDP_BYTES_MAX } from '../../src/d
 import type { Query } from '../../src/dns/query.ts';
 import { Responder } from '../../src/dns/responder.ts';
 import { Zones } from '../../src/dns/zones.ts';
-import { type QueryShape, query, said, seeded, sound } from './queries.ts';
+import { parseMessage, type QueryShape, query, seeded, summarize } from './queries.ts';
 
 type Effect = ForwardEffect<string>;
 type Send = Extract<Effect, { kind: 'send' }>;
@@ -108,7 +108,7 @@ const writer = new MessageWriter();
 /** Builds an upstream resolver's response to a sent query. */
 function answerTo(send: Send, shape: AnswerShape = {}): Uint8Array {
   const { flags = 0, addresses = 1, ttl = 60, soa, edns = true } = shape;
-  const sentQuery = sound(send.bytes);
+  const sentQuery = parseMessage(send.bytes);
   const question = sentQuery.questions[0]!;
   const { name = question.name } = shape;
   writer.begin(sentQuery.header.id, FLAG.response | flags, MESSAGE_BYTES_MAX);
@@ -136,17 +136,17 @@ test('forwards a query upstream and relays the response to the client', (t) => {
   harness.ask('WWW.Example.com', 'token', { shape: { id: 0x55aa, edns: 1_232 } });
   const [send] = harness.sent();
   t.match(send, { transport: 'udp', upstream: UPSTREAMS[0] });
-  const sentQuery = sound(send!.bytes);
+  const sentQuery = parseMessage(send!.bytes);
   t.equal(sentQuery.header.flags, FLAG.recursionDesired);
   t.equal(sentQuery.additionals[0]?.class, UDP_BYTES_MAX);
   harness.answer(send!, answerTo(send!, { name: 'www.example.COM' }));
   const [reply] = harness.replied();
   t.equal(reply?.token, 'token');
-  const answer = sound(reply!.bytes);
+  const answer = parseMessage(reply!.bytes);
   t.equal(answer.header.id, 0x55aa, 'keeps the ID of the query');
   t.equal(answer.questions[0]?.name, 'WWW.Example.com', 'keeps the letter case of the query');
   t.equal(answer.header.flags, FLAG.response | FLAG.recursionDesired | FLAG.recursionAvailable);
-  t.same(said(reply!.bytes).answers, ['WWW.Example.com a 9.9.9.9']);
+  t.same(summarize(reply!.bytes).answers, ['WWW.Example.com a 9.9.9.9']);
   t.equal(answer.additionals.length, 1, 'has only the OPT record of weft');
   t.equal(answer.additionals[0]?.class, UDP_BYTES_MAX);
   t.equal(harness.open.size, 0, 'nothing stays open');
@@ -159,7 +159,7 @@ test('omits the OPT record for a client without EDNS', (t) => {
   harness.ask('example.com');
   const [send] = harness.sent();
   harness.answer(send!, answerTo(send!));
-  t.equal(sound(harness.replied()[0]!.bytes).additionals.length, 0);
+  t.equal(parseMessage(harness.replied()[0]!.bytes).additionals.length, 0);
   t.end();
 });
 
@@ -197,7 +197,7 @@ test('sends one upstream query for clients with the same question', (t) => {
   t.equal(sends.length, 2);
   harness.answer(sends[0]!, answerTo(sends[0]!));
   t.same(
-    harness.replied().map(({ token, bytes }) => [token, sound(bytes).questions[0]?.name]),
+    harness.replied().map(({ token, bytes }) => [token, parseMessage(bytes).questions[0]?.name]),
     [
       ['a', 'example.com'],
       ['b', 'EXAMPLE.com'],
@@ -215,7 +215,7 @@ test('caches a response until it expires and decrements its TTL', (t) => {
   harness.pass(20_500);
   harness.ask('Example.com');
   t.equal(harness.sent().length, 0);
-  t.equal(sound(harness.replied()[0]!.bytes).answers[0]?.ttl, 40);
+  t.equal(parseMessage(harness.replied()[0]!.bytes).answers[0]?.ttl, 40);
   harness.pass(40_000);
   harness.ask('example.com');
   t.equal(harness.sent().length, 1, 'queries again after expiry');
@@ -341,7 +341,7 @@ test('serves a stale response while no resolver responds (RFC 8767)', (t) => {
   harness.pass(100);
   const [stale] = harness.replied();
   t.equal(stale?.rcode, 0);
-  t.equal(sound(stale!.bytes).answers[0]?.ttl, 30);
+  t.equal(parseMessage(stale!.bytes).answers[0]?.ttl, 30);
   harness.pass(3_000);
   t.equal(harness.replied().length, 0, 'replies only once');
   harness.sent();
@@ -353,7 +353,7 @@ test('serves a stale response while no resolver responds (RFC 8767)', (t) => {
   const [again] = harness.sent();
   harness.answer(again!, answerTo(again!, { ttl: 50 }));
   t.equal(
-    sound(harness.replied()[0]!.bytes).answers[0]?.ttl,
+    parseMessage(harness.replied()[0]!.bytes).answers[0]?.ttl,
     50,
     'serves a fresh response after recovery',
   );
@@ -393,11 +393,15 @@ test('retries without EDNS after FORMERR', (t) => {
   );
   harness.answer(send!, bare);
   const [again] = harness.sent();
-  t.equal(sound(again!.bytes).additionals.length, 0);
+  t.equal(parseMessage(again!.bytes).additionals.length, 0);
   harness.answer(again!, answerTo(again!, { edns: false }));
   t.equal(harness.replied()[0]?.rcode, 0);
   harness.ask('example.org');
-  t.equal(sound(harness.sent()[0]!.bytes).additionals.length, 0, 'later queries omit EDNS too');
+  t.equal(
+    parseMessage(harness.sent()[0]!.bytes).additionals.length,
+    0,
+    'later queries omit EDNS too',
+  );
   t.end();
 });
 
@@ -418,11 +422,11 @@ test('retries a truncated response over TCP and truncates it for UDP clients', (
   ] as const) {
     const bytes = replies.get(token)!;
     t.ok(bytes.length <= bytesMax, `${bytes.length}`);
-    t.match(said(bytes), { isTruncated: true });
-    t.ok(said(bytes).answers.length > bytesMax / 20, 'keeps the records that fit');
+    t.match(summarize(bytes), { isTruncated: true });
+    t.ok(summarize(bytes).answers.length > bytesMax / 20, 'keeps the records that fit');
   }
-  t.match(said(replies.get('tcp')!), { isTruncated: false });
-  t.equal(said(replies.get('tcp')!).answers.length, 100);
+  t.match(summarize(replies.get('tcp')!), { isTruncated: false });
+  t.equal(summarize(replies.get('tcp')!).answers.length, 100);
   t.end();
 });
 

@@ -4,7 +4,7 @@ import { readMessage, readQuestion, readRecordData } from '../../src/dns/message
 import { MessageWriter, type NewRecord } from '../../src/dns/message-writer.ts';
 import { isName, labelBytes, nameOf, parentsOf, readName, splitName } from '../../src/dns/name.ts';
 import { MESSAGE_BYTES_MAX, TYPE } from '../../src/dns/protocol.ts';
-import { query, sound } from './queries.ts';
+import { parseMessage, query } from './queries.ts';
 
 const HEADER = 12;
 
@@ -120,7 +120,7 @@ test('round-trips questions and records through the writer and the reader', (t) 
       writer.question(questionName, TYPE.a);
       for (const one of records) writer.record('answer', one);
       const bytes = writer.finish();
-      const message = sound(bytes);
+      const message = parseMessage(bytes);
       const read = message.answers.map((view) => {
         const data = readRecordData(bytes, view);
         const { name: owner, type, ttl } = view;
@@ -186,7 +186,7 @@ test('omits a record entirely if it exceeds the size limit', (t) => {
     return writer.record('answer', { name: 'web', type: TYPE.a, ttl: 5, content });
   });
   t.same(answers, [true, true, false, false]);
-  t.equal(sound(writer.finish()).answers.length, 2);
+  t.equal(parseMessage(writer.finish()).answers.length, 2);
   t.equal(
     writer.record('answer', {
       name: 'web',

@@ -46,8 +46,8 @@ export interface ResponseSummary {
  *
  * @throws {Error} if the message is malformed
  */
-export function said(bytes: Uint8Array): ResponseSummary {
-  const message = sound(bytes);
+export function summarize(bytes: Uint8Array): ResponseSummary {
+  const message = parseMessage(bytes);
   const words = (records: readonly RecordView[]): readonly string[] =>
     records.map((record) => wordsOf(bytes, record)).sort();
   return {
@@ -64,7 +64,7 @@ export function said(bytes: Uint8Array): ResponseSummary {
  *
  * @throws {Error} if the message is malformed
  */
-export function sound(bytes: Uint8Array): Message {
+export function parseMessage(bytes: Uint8Array): Message {
   const message = readMessage(bytes);
   if (message === undefined)
     throw new Error(`malformed message: ${Buffer.from(bytes).toString('hex')}`);

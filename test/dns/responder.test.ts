@@ -10,7 +10,7 @@ import {
 import { Responder, type Sender } from '../../src/dns/responder.ts';
 import { ZoneDiffer } from '../../src/dns/zone-differ.ts';
 import { Zones } from '../../src/dns/zones.ts';
-import { endpoint, network, query, said, seeded, service, sound } from './queries.ts';
+import { endpoint, network, parseMessage, query, seeded, service, summarize } from './queries.ts';
 
 const zones = new Zones();
 const endpoints = Array.from({ length: 100 }, (_, index) =>
@@ -81,14 +81,14 @@ test('rejects malformed and unsupported queries with the matching RCODE', (t) =>
     ['a foreign name without recursion', query('example.com', { flags: 0 }), RCODE.refused],
   ];
   for (const [what, bytes, rcode] of cases) {
-    const { header, questions } = sound(answer(bytes));
+    const { header, questions } = parseMessage(answer(bytes));
     t.equal(rcodeOf(header.flags), rcode, what);
     t.equal(header.id, (bytes[0]! << 8) | bytes[1]!, 'keeps the query ID');
     t.ok(header.flags & FLAG.response, 'sets the QR bit');
     t.ok(questions.length <= 1);
   }
   t.equal(
-    rcodeOf(sound(answer(query('web', { flags: 0 }))).header.flags),
+    rcodeOf(parseMessage(answer(query('web', { flags: 0 }))).header.flags),
     0,
     'local names do not need the RD flag',
   );
@@ -96,27 +96,27 @@ test('rejects malformed and unsupported queries with the matching RCODE', (t) =>
 });
 
 test('answers ANY with a single HINFO record (RFC 8482)', (t) => {
-  t.same(said(answer(query('web', { type: 'any' }))).answers, ['web hinfo']);
-  t.same(said(answer(query('example.com', { type: 'any' }))).answers, ['example.com hinfo']);
-  t.equal(said(answer(query('nothing.weft', { type: 'any' }))).rcode, RCODE.nxDomain);
+  t.same(summarize(answer(query('web', { type: 'any' }))).answers, ['web hinfo']);
+  t.same(summarize(answer(query('example.com', { type: 'any' }))).answers, ['example.com hinfo']);
+  t.equal(summarize(answer(query('nothing.weft', { type: 'any' }))).rcode, RCODE.nxDomain);
   t.end();
 });
 
 test('includes an OPT record only if the query has EDNS', (t) => {
-  t.equal(sound(answer(query('web'))).additionals.length, 0);
-  const [opt] = sound(answer(query('web', { edns: 4_096 }))).additionals;
+  t.equal(parseMessage(answer(query('web'))).additionals.length, 0);
+  const [opt] = parseMessage(answer(query('web', { edns: 4_096 }))).additionals;
   t.equal(opt?.type, TYPE.opt);
   t.equal(opt?.class, UDP_BYTES_MAX, 'advertises the payload size of the server');
   t.equal(opt?.ttl, 0, 'version 0, no flags');
   const bytes = query('web', { edns: 1_232 });
-  const versioned = sound(answer(patched(bytes, { [bytes.length - 5]: 1 })));
+  const versioned = parseMessage(answer(patched(bytes, { [bytes.length - 5]: 1 })));
   t.equal(rcodeOf(versioned.header.flags), 0);
   t.equal(
     versioned.additionals[0]?.ttl,
     1 << 24,
     'BADVERS is 16: 1 in the OPT record, 0 in the header',
   );
-  const withDo = sound(answer(patched(bytes, { [bytes.length - 4]: 0x80 })));
+  const withDo = parseMessage(answer(patched(bytes, { [bytes.length - 4]: 0x80 })));
   t.equal(withDo.additionals[0]?.ttl, 0, 'does not echo the DO bit');
   t.end();
 });
@@ -131,18 +131,18 @@ test("truncates a response to the client's size limit", (t) => {
   ];
   for (const [what, bytes, from, bytesMax, isTruncated] of cases) {
     const reply = answer(bytes, from);
-    const read = said(reply);
+    const read = summarize(reply);
     t.ok(reply.length <= bytesMax, `${what}: ${reply.length}`);
     t.equal(read.isTruncated, isTruncated, what);
     t.ok(reply.length > bytesMax - 40 || !isTruncated, 'as much as there is room for');
     t.equal(read.answers.length === 100, !isTruncated);
     t.equal(
-      sound(reply).header.additionals,
+      parseMessage(reply).header.additionals,
       bytes.length > query('web').length ? 1 : 0,
       'with EDNS',
     );
   }
-  const ports = said(answer(query('_80._tcp.web', { type: 'srv', edns: 1_232 })));
+  const ports = summarize(answer(query('_80._tcp.web', { type: 'srv', edns: 1_232 })));
   t.equal(ports.isTruncated, true);
   t.same(ports.additionals, []);
   t.end();
@@ -160,7 +160,7 @@ test('drops additional records that do not fit without setting the TC bit', (t) 
     scope,
   });
   if (reaction.kind !== 'answer') return t.fail(reaction.kind);
-  const { answers, additionals, isTruncated } = said(reaction.bytes);
+  const { answers, additionals, isTruncated } = summarize(reaction.bytes);
   t.equal(answers.length, 10);
   t.ok(additionals.length > 0 && additionals.length < 10, `${additionals.length} fit`);
   t.equal(isTruncated, false);
@@ -172,7 +172,7 @@ test('forwards single-label names unless forwardsSingleLabels is off', (t) => {
   const strict = new Responder(zones, seeded(1));
   strict.forwardsSingleLabels = false;
   const reaction = strict.react(query('printer'), UDP);
-  t.equal(reaction.kind === 'answer' && said(reaction.bytes).rcode, RCODE.nxDomain);
+  t.equal(reaction.kind === 'answer' && summarize(reaction.bytes).rcode, RCODE.nxDomain);
   t.equal(strict.react(query('example.com'), UDP).kind, 'foreign');
   t.equal(strict.react(query('', { type: 'ns' }), UDP).kind, 'foreign', 'the root has no label');
   t.end();

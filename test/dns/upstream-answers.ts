@@ -1,6 +1,6 @@
 import { MessageWriter } from '../../src/dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX, TYPE } from '../../src/dns/protocol.ts';
-import { sound } from './queries.ts';
+import { parseMessage } from './queries.ts';
 
 /** Address of a fake upstream resolver. No test sends packets to this address. */
 export const UPSTREAM = { address: '192.0.2.1', port: 53 } as const;
@@ -13,7 +13,7 @@ export function answerOf(
   shape: { readonly flags?: number; readonly addresses?: number; readonly soa?: boolean },
 ): Uint8Array {
   const { flags = 0, addresses = 0, soa = false } = shape;
-  const { header, questions } = sound(sentQuery);
+  const { header, questions } = parseMessage(sentQuery);
   const name = questions[0]?.name ?? '';
   writer.begin(header.id, FLAG.response | flags, MESSAGE_BYTES_MAX);
   writer.question(name, questions[0]?.type ?? TYPE.a);

@@ -11,7 +11,7 @@ import { Responder } from '../../src/dns/responder.ts';
 import type { ZoneEndpoint, ZoneNetwork, ZoneService } from '../../src/dns/zone.ts';
 import { ZoneDiffer } from '../../src/dns/zone-differ.ts';
 import { Zones } from '../../src/dns/zones.ts';
-import { ips, network, query, said, seeded, service } from './queries.ts';
+import { ips, network, query, seeded, service, summarize } from './queries.ts';
 
 const NAMES = ['web', 'WEB', 'api', 'web.v2', 'db', 'a b', '', '..'];
 const TASKS = ['web.1.aaa', 'web.2.bbb', 'api.1.ccc', 'redis', 'db', 'web'];
@@ -164,7 +164,7 @@ function answerOf(zones: Zones, name: string, networkId: string): unknown {
   const from = { scope, address: CLIENT, port: 4_000, transport: 'tcp' } as const;
   const reaction = responderOf(zones).react(query(name), from);
   if (reaction.kind !== 'answer') return reaction.kind;
-  const { rcode, answers } = said(reaction.bytes);
+  const { rcode, answers } = summarize(reaction.bytes);
   return rcode === 0 ? answers.map((words) => words.split(' ')[2]).sort() : rcode;
 }
 

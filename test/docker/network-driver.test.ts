@@ -44,7 +44,7 @@ class World {
   readonly requested: string[] = [];
   /** Settings of the networks that the driver asked the cluster to create. */
   readonly made: unknown[] = [];
-  readonly book = new DriverState([], []);
+  readonly driverState = new DriverState([], []);
   readonly pools: AddressPools;
   readonly driver: NetworkDriver;
   readonly follower: EngineFollower;
@@ -75,10 +75,16 @@ class World {
         },
       },
       engineNetwork: async (id) => this.engineNetworks.get(id),
-      record: (id) => this.book.networks.get(id),
-      save: async (record) => void this.book.networks.set(record.id, record),
+      record: (id) => this.driverState.networks.get(id),
+      save: async (record) => void this.driverState.networks.set(record.id, record),
     });
-    const parts = { log: SILENT_LOG, book: this.book, pools: this.pools, resolver, saved };
+    const parts = {
+      log: SILENT_LOG,
+      driverState: this.driverState,
+      pools: this.pools,
+      resolver,
+      saved,
+    };
     const both = { leases: this.#leases(), ends: this.#ends() };
     this.driver = new NetworkDriver({
       ...parts,
@@ -214,7 +220,10 @@ const EID = 'e'.repeat(64).replace(/^e/, 'a');
 test('a network uses a placeholder pool and is resolved once the engine reports its name', async (t) => {
   const world = new World();
   const pool = await world.create('n1');
-  t.match(world.book.networks.get('n1'), { id: 'n1', asked: { ipv6: false, internal: false } });
+  t.match(world.driverState.networks.get('n1'), {
+    id: 'n1',
+    asked: { ipv6: false, internal: false },
+  });
   t.match(world.pools.get(pool), { pool: '0.0.0.0/0', networkId: 'n1' });
   t.match(await world.run('n1', pool, EID), 'the engine does not report the name', 'not yet');
   world.engineNetworks.set('n1', engineNetwork('n1', 'fresh'));
@@ -226,7 +235,7 @@ test('a network uses a placeholder pool and is resolved once the engine reports 
   });
   t.same(world.requested, ['fresh'], 'it is made in the cluster');
   t.equal(await world.run('n1', pool, EID), '10.0.1.2/24');
-  t.equal(world.book.endpoints.get(EID)?.address6, 'fd00:1::2', 'IPv6 comes with it');
+  t.equal(world.driverState.endpoints.get(EID)?.address6, 'fd00:1::2', 'IPv6 comes with it');
 });
 
 test('a network named by an option gets its subnet at once, and conflicting settings are refused', async (t) => {
@@ -248,7 +257,7 @@ test('a network named by an option gets its subnet at once, and conflicting sett
     await world.create('n4', { 'weft.network': 'net' }, {}, isInternal),
     'network net of the cluster is not internal',
   );
-  t.same([...world.book.networks.keys()], ['n1'], 'nothing is left of what was refused');
+  t.same([...world.driverState.networks.keys()], ['n1'], 'nothing is left of what was refused');
   t.ok(world.pools.records.every(({ networkId }) => [undefined, 'n1'].includes(networkId)));
 });
 
@@ -300,7 +309,7 @@ test('a task keeps its assigned address, and other containers lease an address',
   t.same(await world.ask('NetworkDriver.CreateEndpoint', { ...ids, Interface }), {
     Interface: { AddressIPv6: 'fd00:1::4d/64' },
   });
-  t.match(world.book.endpoints.get(EID), { isTask: true, owner: { id: 't1' } });
+  t.match(world.driverState.endpoints.get(EID), { isTask: true, owner: { id: 't1' } });
   const other = await world.run('n1', pool, `b${EID.slice(1)}`);
   t.ok(world.leased.has(`k1 ${other.slice(0, -3)}`));
 });
@@ -329,14 +338,14 @@ test('removes stale endpoints, TAPs and networks, but keeps a newly created endp
   world.devices.add('wt0123456789ab');
   world.engineNetworks.set('n1', engineNetwork('n1', 'net'));
   await world.follower.connected();
-  t.equal(world.book.endpoints.size, 1, 'it was made a moment ago');
+  t.equal(world.driverState.endpoints.size, 1, 'it was made a moment ago');
   t.same([...world.devices], [`wt${EID.slice(0, 12)}`], 'the stale TAP is removed');
   world.follower.disconnected();
   await world.follower.connected();
-  t.same([world.book.endpoints.size, world.devices.size, world.leased.size], [0, 0, 0]);
+  t.same([world.driverState.endpoints.size, world.devices.size, world.leased.size], [0, 0, 0]);
   world.engineNetworks.clear();
   await world.follower.connected();
-  t.same([world.book.networks.size, world.pools.records.length], [0, 0]);
+  t.same([world.driverState.networks.size, world.pools.records.length], [0, 0]);
 });
 
 test('an endpoint gets the names of its container', async (t) => {
@@ -349,7 +358,11 @@ test('an endpoint gets the names of its container', async (t) => {
   world.engineNetworks.set('n1', engineNetwork('n1', 'net', { endpoints: [endpoint] }));
   const attributes = { name: 'net', type: 'weft', container: id };
   await world.follower.event({ type: 'network', action: 'connect', id: 'n1', attributes });
-  t.match(world.book.endpoints.get(EID)?.owner, { id, name: 'db', names: ['db', 'cccccccccccc'] });
+  t.match(world.driverState.endpoints.get(EID)?.owner, {
+    id,
+    name: 'db',
+    names: ['db', 'cccccccccccc'],
+  });
   t.same(world.names, ['10.0.1.2 db'], 'the lease gets the container name');
 });
 
@@ -459,11 +472,11 @@ test("the driver's state survives saving and loading", async (t: Test) => {
   let saves = 0;
   const saved = new SavedValue(join(folder, 'driver.json'), () => {
     saves += 1;
-    const { book, pools } = world;
+    const { driverState, pools } = world;
     return {
       pools: pools.records,
-      networks: [...book.networks.values()],
-      endpoints: [...book.endpoints.values()],
+      networks: [...driverState.networks.values()],
+      endpoints: [...driverState.endpoints.values()],
     };
   });
   await Promise.all(Array.from({ length: 10 }, () => saved.save()));

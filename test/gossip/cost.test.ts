@@ -175,7 +175,7 @@ test('a change that all members have confirmed is not repeated', async (t) => {
   const before = sim.packets;
   change(sim, 1);
   sim.run(6); // A request that overtakes the change would cause a fetch.
-  sim.askConfirmation('n0');
+  sim.requestConfirmation('n0');
   sim.run(994);
   t.ok(sim.converged());
   t.equal(Math.round((sim.packets - before) / 20), 3 + 3, 'change, request and response');
@@ -184,7 +184,7 @@ test('a change that all members have confirmed is not repeated', async (t) => {
 test('confirming an earlier change does not cancel the retransmission of a later change', async (t) => {
   const sim = lossyCluster(20);
   change(sim, 1);
-  sim.askConfirmation('n0');
+  sim.requestConfirmation('n0');
   sim.loss = 1;
   change(sim, 2);
   sim.loss = 0;

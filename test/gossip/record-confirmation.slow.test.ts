@@ -42,7 +42,7 @@ test('every node has the change once all have confirmed, even with packet loss',
     fc.property(run, ({ seed, count, loss }) => {
       const sim = cluster(count, { seed, loss });
       sim.get('n0').gossip.table.setLocal('task', 'draining');
-      const id = sim.askConfirmation('n0');
+      const id = sim.requestConfirmation('n0');
       let asItSettled: unknown[] | undefined;
       sim.runUntil(() => {
         if (outcome(sim, 'n0', id) === undefined) return false;
@@ -63,7 +63,7 @@ test('a hundred nodes confirm a change within 300 ms', (t) => {
   const sim = new GossipSim({ compression: false, seed: 7 });
   sim.addKnown(100, 0);
   sim.get('n3').gossip.table.setLocal('task', 'draining');
-  const id = sim.askConfirmation('n3');
+  const id = sim.requestConfirmation('n3');
   const tookMs = sim.runUntil(() => outcome(sim, 'n3', id) !== undefined, LIMIT_MS);
   t.same(outcome(sim, 'n3', id), []);
   t.ok(tookMs !== undefined && tookMs <= 300, `${tookMs} ms of virtual time`);
@@ -77,7 +77,7 @@ test('a confirmation request can cover the records of other nodes', (t) => {
   sim.get('n1').gossip.table.setLocal('task', 'active');
   sim.announce('n1');
   sim.runUntil(() => seen(sim, 'n1')[0] === 'active', LIMIT_MS);
-  const id = sim.askConfirmation('n0', ['n1', 'nobody']);
+  const id = sim.requestConfirmation('n0', ['n1', 'nobody']);
   let asItSettled: unknown[] | undefined;
   sim.runUntil(() => {
     if (outcome(sim, 'n0', id) === undefined) return false;
@@ -92,14 +92,14 @@ test('a confirmation request can cover the records of other nodes', (t) => {
 test('a request waits for a silent member until it is declared dead or the request times out', (t) => {
   const sim = cluster(10, { seed: 5 });
   sim.kill('n4');
-  const id = sim.askConfirmation('n0');
+  const id = sim.requestConfirmation('n0');
   sim.run(CONFIRM_MS_MAX - 500);
   const isGone = sim.stateOf('n0', 'n4') === 'dead';
   if (!isGone) t.equal(outcome(sim, 'n0', id), undefined, 'the request is still pending');
   sim.run(1_000);
   t.same(outcome(sim, 'n0', id), isGone ? [] : ['n4']);
   sim.runUntil(() => sim.stateOf('n0', 'n4') === 'dead', LIMIT_MS);
-  const next = sim.askConfirmation('n0');
+  const next = sim.requestConfirmation('n0');
   sim.run(500);
   t.same(outcome(sim, 'n0', next), [], 'the dead are not asked');
   t.end();
@@ -108,7 +108,7 @@ test('a request waits for a silent member until it is declared dead or the reque
 test('a lost confirmation request is resent', (t) => {
   const sim = cluster(3, { seed: 9 });
   sim.block('n1', 2_000);
-  const id = sim.askConfirmation('n0');
+  const id = sim.requestConfirmation('n0');
   sim.run(300);
   t.equal(outcome(sim, 'n0', id), undefined, 'n1 has not received the request');
   sim.run(2_000);

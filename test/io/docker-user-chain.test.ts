@@ -21,14 +21,14 @@ function hostOf(chains: Record<string, string[]>) {
 test('inserts the interface’s ACCEPT rules once, before all other rules', async (t) => {
   const rules = ['DOCKER-USER -j RETURN'];
   const { commands, chain } = hostOf({ iptables: rules });
-  t.same(await chain.letThrough(), ['ip filter FORWARD']);
+  t.same(await chain.allowInterface(), ['ip filter FORWARD']);
   t.same(rules.toSorted(), [
     'DOCKER-USER -i weft0 -j ACCEPT',
     'DOCKER-USER -j RETURN',
     'DOCKER-USER -o weft0 -j ACCEPT',
   ]);
   t.equal(rules.at(-1), 'DOCKER-USER -j RETURN');
-  t.same(await chain.letThrough(), ['ip filter FORWARD']);
+  t.same(await chain.allowInterface(), ['ip filter FORWARD']);
   t.equal(commands.length, 2, 'a second time changes nothing');
   await chain.remove();
   t.same(rules, ['DOCKER-USER -j RETURN']);
@@ -36,10 +36,10 @@ test('inserts the interface’s ACCEPT rules once, before all other rules', asyn
 
 test('updates the chain of each address family that has one', async (t) => {
   const both = hostOf({ iptables: [], ip6tables: [] });
-  t.same(await both.chain.letThrough(), ['ip filter FORWARD', 'ip6 filter FORWARD']);
+  t.same(await both.chain.allowInterface(), ['ip filter FORWARD', 'ip6 filter FORWARD']);
   t.equal(both.commands.length, 4);
   const none = hostOf({});
-  t.same(await none.chain.letThrough(), []);
+  t.same(await none.chain.allowInterface(), []);
   await none.chain.remove();
   t.same(none.commands, []);
 });

@@ -10,7 +10,7 @@ const root = await MAKER.newRoot(Date.now());
 const identity = await identityFrom(root, { role: 'manager', nodeId: 'manager1' });
 
 /** Starts `server` on a loopback port and returns the server as a forwarding target. */
-async function serve(t: Test, server: Server, futile: Promise<void>): Promise<ForwardTarget> {
+async function serve(t: Test, server: Server, failover: Promise<void>): Promise<ForwardTarget> {
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   t.teardown(() => {
@@ -23,7 +23,7 @@ async function serve(t: Test, server: Server, futile: Promise<void>): Promise<Fo
     port,
     path: '/',
     headers: {},
-    futile,
+    failover,
     options: tlsClientOptions(identity),
     connectTimeoutMs: 60_000,
   };

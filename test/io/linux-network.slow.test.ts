@@ -395,11 +395,11 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
   await run(['iptables', '-A', 'DOCKER-USER', '-i', 'weft01', '-j', 'DROP']);
   const missing = ['chain ip filter DOCKER-USER drops packets of weft0'];
   t.same(await chain.missing(), missing);
-  await chain.letThrough();
+  await chain.allowInterface();
   t.same(await chain.missing(), []);
   await run(['iptables', '-D', 'DOCKER-USER', '-o', 'weft0', '-j', 'ACCEPT']);
   t.same(await chain.missing(), missing);
-  await chain.letThrough();
+  await chain.allowInterface();
   t.same(await chain.missing(), []);
   t.match(await run(['iptables', '-S', 'DOCKER-USER']), '-i weft01 -j DROP');
 }

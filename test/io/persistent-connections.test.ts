@@ -81,7 +81,7 @@ test('forwarded reports share a connection and are retried when it closes', asyn
     headers: {},
     options: tlsClientOptions(manager),
     connectTimeoutMs: 60_000,
-    futile: new Promise<void>(() => {}),
+    failover: new Promise<void>(() => {}),
     pool: new ConnectionPool(),
   };
   const request = new Request('http://localhost/', { method: 'POST' });

@@ -30,7 +30,7 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
     managerApi: () => undefined,
     isInCluster: () => false,
     obstacle: () => undefined,
-    standing: () => undefined,
+    condition: () => undefined,
     recovery: () => undefined,
     init: async (request: InitRequest) => {
       asked.push(clusterInitOptions(request));
@@ -46,7 +46,7 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
     info: () => ({}),
     version: () => ({}),
     status: async () => ({}),
-    insight: () => undefined,
+    diagnostics: () => undefined,
     ...more,
   };
   // These tests do not use the routes that need the missing fields.

@@ -139,7 +139,7 @@ async function openAll(t: Test, release: string): Promise<void> {
     for (const name of ['manager', 'worker', 'locked', 'etcd']) {
       const directory = join(folder, name, 'state');
       const files = new NodeFiles(directory, SILENT_LOG);
-      const known = await files.recall();
+      const known = await files.loadSaved();
       t.same(known?.identity, readJson(join(directory, 'node.json')), `${name}: identity`);
       t.same(known?.tls, readJson(join(directory, 'certificate.json')), 'certificate');
       t.same(await files.gossipKeys.read(), readJson(join(directory, 'gossip-keys.json')));

@@ -62,7 +62,7 @@ async function nextAgent(place: Scratch, report: (status: TaskStatusReport) => v
   const { directory, netnsPrefix } = place;
   const deps = { log: SILENT_LOG, run: runCommand };
   const contents = new SecretStore(deps, join(directory, 'contents'));
-  await contents.recall();
+  await contents.loadSaved();
   const runtime = new ProcessRuntime(
     { clock: SYSTEM_CLOCK, log: SILENT_LOG, content: (id) => contents.get(id) },
     { stateDirectory: join(directory, 'processes'), netnsPrefix },

@@ -38,7 +38,7 @@ test('secrets survive an agent restart, and are deleted when no task uses them',
 
   await writeFile(join(directory, 'd.new'), 'half');
   const next = new SecretStore(deps, directory);
-  await next.recall();
+  await next.loadSaved();
   t.equal(textOf(next, 'a'), 'one');
   t.equal(textOf(next, 'd.new'), undefined, 'a half-written file is ignored');
   await next.take([], new Set('b'));
@@ -82,7 +82,7 @@ test('a tmpfs covers a directory on disk while the store holds secrets', {
   await store.take([content('a', 'one')], new Set('a'));
   t.same(mountsBelow(place), [directory]);
   const next = new SecretStore(deps, directory);
-  await next.recall();
+  await next.loadSaved();
   t.equal(textOf(next, 'a'), 'one');
   await next.take([content('b', 'two')], new Set('ab'));
   t.same(mountsBelow(place), [directory], 'it is mounted once');

@@ -223,7 +223,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     hasStarted: async () => true,
     isInCluster: () => isInCluster,
     obstacle: () => undefined,
-    standing: () => undefined,
+    condition: () => undefined,
     recovery: () => undefined,
     init: async ({ Spec = {} }) => {
       refuseInCluster();
@@ -247,7 +247,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     info: () => ({ ID: '', Name: 'host', ServerVersion: '0.1.0' }),
     version: () => version,
     status: async () => ({ version: '0.1.0', node: { hostname: 'host' } }),
-    insight: () => (isInCluster ? INSIGHT : undefined),
+    diagnostics: () => (isInCluster ? INSIGHT : undefined),
   };
 }
 

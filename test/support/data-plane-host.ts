@@ -50,7 +50,7 @@ const dataPlane = await DataPlane.start(SYSTEM_RANDOM, {
   sockets: openSharedPort(0, VXLAN_PORT, threads),
   linkMtuBytes,
   flowFile: tables.flowFile,
-  onPath: (event) => paths.hear(event),
+  onPath: (event) => paths.handleEvent(event),
   onSecureEvent: (event) => encryption?.receive(event),
   onPortGone: (id) => console.error(`port ${id} is gone`),
   onFailure: (error) => {

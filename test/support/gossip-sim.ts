@@ -196,9 +196,9 @@ export class GossipSim {
    *
    * @returns the ID of the request
    */
-  askConfirmation(name: string, nodes: readonly string[] = []): number {
+  requestConfirmation(name: string, nodes: readonly string[] = []): number {
     const node = this.get(name);
-    const { effects, id } = node.gossip.askConfirmation(nodes, this.#clockOf(node));
+    const { effects, id } = node.gossip.requestConfirmation(nodes, this.#clockOf(node));
     this.#perform(node, node.gossip, effects);
     return id;
   }

@@ -20,7 +20,7 @@ export interface Asked {
  *
  * @throws {Error} if the server does not respond, or the response does not match the query
  */
-export async function askServer(
+export async function queryServer(
   server: { readonly address: Ip; readonly port: number },
   { name, type }: Pick<Question, 'name' | 'type'>,
 ): Promise<Asked> {

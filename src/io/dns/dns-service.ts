@@ -109,7 +109,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
       counters.add(ANSWERED[reaction.rcode] ?? 'answered_other');
       counters.add('answered_locally');
       from.reply(reaction.bytes);
-    } else if (this.#engines.has(from.address)) this.#askEngine(reaction.query, from);
+    } else if (this.#engines.has(from.address)) this.#queryEngine(reaction.query, from);
     else this.#ask(reaction.query, from);
   }
 
@@ -118,7 +118,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
    * name that weft also serves, weft responds. If the engine refuses to forward, as on internal
    * networks, weft forwards the query upstream.
    */
-  #askEngine(query: Query, from: Incoming): void {
+  #queryEngine(query: Query, from: Incoming): void {
     this.#engines.ask(from.address, query, (answer) => {
       const isFound = answer?.rcode === RCODE.noError;
       if (!isFound && this.#engines.isEngineName(from.address, query.question.name)) {

@@ -5,7 +5,7 @@ import { text as textOf } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
-import { judgeEnd, MemberError } from './member-error.ts';
+import { classifyExit, MemberError } from './member-error.ts';
 import { MEMBER_FLAGS, type MemberStart, memberFlags } from './member-flags.ts';
 import { MemberProcess } from './member-process.ts';
 import { type EtcdVersion, MemberVersion, parseVersion } from './member-version.ts';
@@ -174,7 +174,7 @@ export class EtcdMember {
       const reason = `it does not answer within ${START_MS / 1_000} s`;
       throw new MemberError({ code: 'MEMBER_FAILED', reason });
     }
-    throw new MemberError(judgeEnd(await this.#process.readLog()));
+    throw new MemberError(classifyExit(await this.#process.readLog()));
   }
 
   async #runningVersion(): Promise<EtcdVersion | undefined> {
@@ -230,7 +230,7 @@ export class EtcdMember {
       const startedAtMs = SYSTEM_CLOCK.nowMs();
       await this.#ended();
       if (signal.aborted) return;
-      const reason = new MemberError(judgeEnd(await this.#process.readLog()));
+      const reason = new MemberError(classifyExit(await this.#process.readLog()));
       if (isLost(reason)) return onLost(reason);
       log.warn({ error: reason, pauseMs }, 'etcd has exited: restarting it');
       if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) pauseMs = RESTART_MS_MIN;

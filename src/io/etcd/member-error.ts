@@ -63,7 +63,7 @@ const DAMAGES = [
 ];
 
 /** Determines why etcd exited, from the tail of its log. */
-export function judgeEnd(log: string): MemberErrorDetail {
+export function classifyExit(log: string): MemberErrorDetail {
   if (log.includes(REMOVAL)) return { code: 'MEMBER_REMOVED' };
   const lines = log.split('\n').flatMap((line) => parseLine(line));
   const reason = lines.at(-1) ?? 'it exited without logging an error, as happens on a full disk';

@@ -53,7 +53,7 @@ export class DockerUserChain {
    *
    * @returns the chains that no longer drop the packets, such as `ip filter FORWARD`
    */
-  async letThrough(): Promise<readonly string[]> {
+  async allowInterface(): Promise<readonly string[]> {
     const passed: string[] = [];
     for (const { program, family } of TOOLS) {
       const known = await this.#list(program);

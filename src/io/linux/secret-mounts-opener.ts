@@ -1,7 +1,7 @@
 import { Worker } from 'node:worker_threads';
 import { workerUrl } from '../worker-url.ts';
 import { mallocTrim } from './ffi.ts';
-import { PrivateFileError, type SecretMounts } from './secret-mounts.ts';
+import { SecretMountError, type SecretMounts } from './secret-mounts.ts';
 import type { SecretMountsRequest, SecretMountsResponse } from './secret-mounts-worker.ts';
 
 interface Waiting {
@@ -29,12 +29,12 @@ export class SecretMountsOpener {
   #waiting: Waiting[] = [];
 
   /**
-   * Creates a mount namespace with {@link makePrivateFiles}.
+   * Creates a mount namespace with {@link createSecretMounts}.
    *
    * @param scratch - Existing directory for temporary use. The host sees no files in it.
    * @returns a descriptor of the namespace, which the caller must close. The namespace exists while
    *   the descriptor is open or a process runs in it.
-   * @throws {PrivateFileError} if a file cannot be placed at its path
+   * @throws {SecretMountError} if a file cannot be placed at its path
    * @throws {Error} if the kernel refuses
    */
   open(scratch: string, view: SecretMounts): Promise<number> {
@@ -74,7 +74,7 @@ export class SecretMountsOpener {
     const waiting = this.#waiting.shift();
     if ('namespace' in answer) waiting?.resolve(answer.namespace);
     else if (answer.path === undefined) waiting?.reject(new Error(answer.message));
-    else waiting?.reject(new PrivateFileError({ path: answer.path, reason: answer.message }));
+    else waiting?.reject(new SecretMountError({ path: answer.path, reason: answer.message }));
   }
 
   async #end(): Promise<void> {

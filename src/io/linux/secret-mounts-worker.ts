@@ -1,6 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
-import { makePrivateFiles, PrivateFileError, type SecretMounts } from './secret-mounts.ts';
+import { createSecretMounts, SecretMountError, type SecretMounts } from './secret-mounts.ts';
 
 /** Request to create a mount namespace. The thread responds in request order. */
 export interface SecretMountsRequest {
@@ -24,9 +24,9 @@ parentPort?.on('message', (request: SecretMountsRequest) => {
 
 function answer({ scratch, view }: SecretMountsRequest): SecretMountsResponse {
   try {
-    return { namespace: makePrivateFiles(scratch, view) };
+    return { namespace: createSecretMounts(scratch, view) };
   } catch (error) {
-    if (error instanceof PrivateFileError) return { message: error.reason, path: error.path };
+    if (error instanceof SecretMountError) return { message: error.reason, path: error.path };
     return { message: error instanceof Error ? error.message : String(error) };
   }
 }

@@ -57,8 +57,8 @@ export interface SecretMounts {
  * Error for a file that cannot be placed at its path. `reason` completes the message "Cannot put …
  * at PATH: ".
  */
-export class PrivateFileError extends Error {
-  override readonly name = 'PrivateFileError';
+export class SecretMountError extends Error {
+  override readonly name = 'SecretMountError';
   readonly path: string;
   readonly reason: string;
 
@@ -126,10 +126,10 @@ interface Placement {
  *
  * @param scratch - Directory that serves as the temporary mount point of the tmpfs.
  * @returns a descriptor that keeps the namespace alive and is valid on all threads
- * @throws {PrivateFileError} if a file cannot be placed at its path
+ * @throws {SecretMountError} if a file cannot be placed at its path
  * @throws {SyscallError} if the kernel refuses
  */
-export function makePrivateFiles(scratch: string, view: SecretMounts): number {
+export function createSecretMounts(scratch: string, view: SecretMounts): number {
   const original = openNamespace();
   try {
     check(unshare(CLONE_NEWNS), 'unshare', 'make a mount namespace');
@@ -185,17 +185,17 @@ function hideAll(empty: string, directories: readonly string[]): void {
   }
 }
 
-/** Runs `action` and converts any error to a {@link PrivateFileError} for `path`. */
+/** Runs `action` and converts any error to a {@link SecretMountError} for `path`. */
 function named<T>(path: string, action: () => T): T {
   try {
     return action();
   } catch (error) {
-    if (error instanceof PrivateFileError) throw error;
+    if (error instanceof SecretMountError) throw error;
     const { code } = error as { readonly code?: string };
     if (error instanceof SyscallError || code === undefined) {
-      throw new PrivateFileError({ path, reason: (error as Error).message }, { cause: error });
+      throw new SecretMountError({ path, reason: (error as Error).message }, { cause: error });
     }
-    throw new PrivateFileError({ path, reason: reasonOf(code) }, { cause: error });
+    throw new SecretMountError({ path, reason: reasonOf(code) }, { cause: error });
   }
 }
 
@@ -253,7 +253,7 @@ function nearest({ path, overLink }: SecretFile): {
   // Clean the path lexically, without resolving links, as Docker does (Go's filepath.Clean).
   const clean = normalize(path).replace(/(.)\/+$/, '$1');
   if (!clean.startsWith('/')) {
-    throw new PrivateFileError({ path, reason: 'it is no absolute path' });
+    throw new SecretMountError({ path, reason: 'it is no absolute path' });
   }
   const missing: string[] = [];
   let known = clean;
@@ -266,10 +266,10 @@ function nearest({ path, overLink }: SecretFile): {
   }
   const directory = resolveLinks(path, known);
   if (missing.length === 0 && statSync(directory).isDirectory()) {
-    throw new PrivateFileError({ path, reason: 'a directory is there' });
+    throw new SecretMountError({ path, reason: 'a directory is there' });
   }
   if (KERNEL_FILE_SYSTEMS.has(statfsSync(directory).type)) {
-    throw new PrivateFileError({ path, reason: `${directory} is the kernel's own` });
+    throw new SecretMountError({ path, reason: `${directory} is the kernel's own` });
   }
   return { directory, missing };
 }
@@ -279,7 +279,7 @@ function resolveLinks(path: string, known: string): string {
     return realpathSync(known);
   } catch (error) {
     const reason = `${known} is a symbolic link that leads nowhere`;
-    throw new PrivateFileError({ path, reason }, { cause: error });
+    throw new SecretMountError({ path, reason }, { cause: error });
   }
 }
 
@@ -304,7 +304,7 @@ function rebuild(directory: string, copy: string, trees: readonly Tree[]): void 
   withPath(directory, (pinned) => {
     if (readlinkSync(pinned) === directory) return rebuildAt(pinned, { directory, copy, trees });
     const reason = `${directory} was replaced meanwhile`;
-    throw new PrivateFileError({ path: trees[0]?.at ?? directory, reason });
+    throw new SecretMountError({ path: trees[0]?.at ?? directory, reason });
   });
 }
 
@@ -316,7 +316,7 @@ function rebuildAt(
   const entries = readdirSync(pinned, { withFileTypes: true });
   if (entries.length > ENTRIES_MAX) {
     const reason = `${directory} has ${entries.length} entries, and ${ENTRIES_MAX} can be kept beside it`;
-    throw new PrivateFileError({ path: trees[0]?.at ?? directory, reason });
+    throw new SecretMountError({ path: trees[0]?.at ?? directory, reason });
   }
   const { uid, gid, mode } = statSync(pinned);
   mkdirSync(copy);

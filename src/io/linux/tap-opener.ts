@@ -61,7 +61,7 @@ export class TapOpener {
    * Pending requests, keyed by ID. BOUNDED by the callers: one entry per attachment in progress.
    */
   readonly #waiting = new Map<number, Waiting>();
-  readonly #keeper: FdStore | undefined;
+  readonly #fdStore: FdStore | undefined;
   /**
    * Names of open TAPs in the descriptor store, keyed by their first descriptor. BOUNDED by the
    * callers: one entry per port.
@@ -72,8 +72,8 @@ export class TapOpener {
    * @param keeper - Store that keeps opened TAPs open for the next agent.
    * @param idleMs - Timeout after which the idle thread exits, in milliseconds.
    */
-  constructor(keeper?: FdStore, idleMs: number = IDLE_MS) {
-    this.#keeper = keeper;
+  constructor(fdStore?: FdStore, idleMs: number = IDLE_MS) {
+    this.#fdStore = fdStore;
     this.#idleMs = idleMs;
   }
 
@@ -102,11 +102,11 @@ export class TapOpener {
     try {
       const opened = await this.#open(netnsPath, device, queues - kept.length);
       const fds = [...kept, ...opened.fds];
-      this.#keeper?.keepGroup(name, fds, kept.length);
+      this.#fdStore?.keepGroup(name, fds, kept.length);
       return this.#opened(name, { fds, offloads: opened.offloads }, kept.length > 0);
     } catch (error) {
       closeTap(kept);
-      this.#keeper?.dropGroup(name, 0, kept.length);
+      this.#fdStore?.dropGroup(name, 0, kept.length);
       throw error;
     }
   }
@@ -130,7 +130,7 @@ export class TapOpener {
     const name = this.#kept.get(first);
     this.#kept.delete(first);
     closeTap(fds);
-    if (name !== undefined) this.#keeper?.dropGroup(name, 0, fds.length);
+    if (name !== undefined) this.#fdStore?.dropGroup(name, 0, fds.length);
   }
 
   #opened(name: string, { fds, offloads }: TapQueues, isKept: boolean): OpenedTap {
@@ -149,7 +149,7 @@ export class TapOpener {
     device: string | undefined,
     queues: number,
   ): (TapQueues & { readonly isSingle: boolean }) | undefined {
-    const fds = this.#keeper?.takeGroup(name, queues) ?? [];
+    const fds = this.#fdStore?.takeGroup(name, queues) ?? [];
     const adopted = fds.map((fd) => adoptTap(fd, device));
     const [first] = adopted;
     if (first !== undefined && !adopted.includes(undefined)) return { fds, ...first };
@@ -158,7 +158,7 @@ export class TapOpener {
     // addresses and routes.
     for (const fd of fds) if (device !== undefined && tapName(fd) !== device) releaseTap(fd);
     closeTap(fds);
-    this.#keeper?.dropGroup(name, 0, fds.length);
+    this.#fdStore?.dropGroup(name, 0, fds.length);
     return undefined;
   }
 

@@ -8,7 +8,7 @@ import {
 } from '../../core/service-spec.ts';
 import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
 import { parseBody } from '../http/request-body.ts';
-import { labelledCounts, refuseIfLabelled } from '../objects/discovered-counts.ts';
+import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
 import {
@@ -67,7 +67,7 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
     if (!withStatus) {
       return c.body(texts.list(services), 200, { 'content-type': 'application/json' });
     }
-    const counts = labelledCounts(state);
+    const counts = discoveredCounts(state);
     return c.json(services.map((service) => serviceObject(state, service, { withStatus: counts })));
   });
 
@@ -89,7 +89,7 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
   app.delete('/services/:id', async (c) => {
     await writer.write((draft) => {
       const service = findService(draft, c.req.param('id'));
-      refuseIfLabelled(draft, service);
+      refuseIfDiscovered(draft, service);
       deleteService(draft, service, context.clock.epochMs());
     });
     return c.body(null, 200);

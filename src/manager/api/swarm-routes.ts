@@ -2,7 +2,7 @@ import type { Hono } from 'hono';
 import type { Swarm } from '../../core/docker-api.ts';
 import { parseBody } from '../http/request-body.ts';
 import { authorityOf } from '../objects/cluster-ca.ts';
-import { wantedAuthority } from '../objects/root-rotation.ts';
+import { requestedAuthority } from '../objects/root-rotation.ts';
 import { updateCluster } from '../objects/swarm.ts';
 import { clusterSpecSchema, readClusterSpec } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
@@ -37,7 +37,7 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
       isForced: spec.forceRotate !== (clusterOf(state).forceRotate ?? 0),
       nowMs: clock.epochMs(),
     };
-    const authority = await wantedAuthority(authorityOf(state), caRequest, certificates);
+    const authority = await requestedAuthority(authorityOf(state), caRequest, certificates);
     await writer.write((draft) => {
       checkVersion(c.req.query('version'), state.revisionOf(CLUSTER_KEY));
       const nowMs = clock.epochMs();

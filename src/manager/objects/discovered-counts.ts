@@ -11,7 +11,7 @@ export interface DiscoveredCount {
 }
 
 /** Counts the discovered containers of each service, keyed by service name. */
-export function labelledCounts(view: StateView): ReadonlyMap<string, DiscoveredCount> {
+export function discoveredCounts(view: StateView): ReadonlyMap<string, DiscoveredCount> {
   const counts = new Map<string, DiscoveredCount>();
   for (const { id, containers } of view.all('labelled')) {
     const isReady = view.find('nodes', id)?.state === 'ready';
@@ -29,9 +29,9 @@ export function labelledCounts(view: StateView): ReadonlyMap<string, DiscoveredC
  *
  * @throws {ManagerError} PRECONDITION
  */
-export function refuseIfLabelled(view: StateView, { labelled, spec }: ServiceRecord): void {
+export function refuseIfDiscovered(view: StateView, { labelled, spec }: ServiceRecord): void {
   const name = spec.Name ?? '';
-  const count = labelled === undefined ? 0 : (labelledCounts(view).get(name)?.all ?? 0);
+  const count = labelled === undefined ? 0 : (discoveredCounts(view).get(name)?.all ?? 0);
   if (count === 0) return;
   throw preconditionFailed(
     `service ${name} exists for ${count} container(s) with the label weft.service=${name}: remove them, or their nodes, first`,

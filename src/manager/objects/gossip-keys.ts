@@ -1,9 +1,9 @@
 import { parseBase64, toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import {
-  GOSSIP_SETTINGS_BEFORE,
   type GossipKeysAssignment,
   type GossipSettings,
+  LEGACY_GOSSIP_SETTINGS,
 } from '../protocol/gossip-protocol.ts';
 import { invalid, notFound, preconditionFailed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -50,7 +50,7 @@ export interface KeyContext {
 /** Returns the gossip settings that nodes receive. */
 export function gossipSettingsOf(view: StateView, cluster: ClusterRecord): GossipSettings {
   const { keyRotationMs: _, ...settings } = cluster.gossip ?? {
-    ...GOSSIP_SETTINGS_BEFORE,
+    ...LEGACY_GOSSIP_SETTINGS,
     keyRotationMs: KEY_ROTATION_MS_DEFAULT,
   };
   return { ...settings, encryption: view.get(GOSSIP_KEYS_KEY)?.mode === 'strict' };

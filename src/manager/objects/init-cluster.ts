@@ -8,7 +8,7 @@ import {
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { GLOBAL_ID_BYTES, uniqueLocalPrefix } from '../../ipam/unique-local.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
-import { GOSSIP_SETTINGS_BEFORE, type GossipSettings } from '../protocol/gossip-protocol.ts';
+import { type GossipSettings, LEGACY_GOSSIP_SETTINGS } from '../protocol/gossip-protocol.ts';
 import {
   type ClusterSpec,
   type ClusterSpecRequest,
@@ -172,8 +172,8 @@ function clusterGossip(options: InitGossipOptions): ClusterGossip {
     );
   }
   return {
-    profile: profile ?? GOSSIP_SETTINGS_BEFORE.profile,
-    compression: compression ?? GOSSIP_SETTINGS_BEFORE.compression,
+    profile: profile ?? LEGACY_GOSSIP_SETTINGS.profile,
+    compression: compression ?? LEGACY_GOSSIP_SETTINGS.compression,
     ...(label === undefined ? {} : { label }),
     keyRotationMs,
   };

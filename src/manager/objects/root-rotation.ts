@@ -24,7 +24,7 @@ export interface RootCaRequest {
  * @throws {ManagerError} INVALID if the given root is unusable, PRECONDITION if the current root
  *   cannot cross-sign
  */
-export async function wantedAuthority(
+export async function requestedAuthority(
   present: AuthorityRecord,
   request: RootCaRequest,
   certificates: CertificateMaker,

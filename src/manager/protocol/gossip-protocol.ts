@@ -23,7 +23,7 @@ export interface GossipSettings {
 }
 
 /** Settings that apply to clusters and nodes whose weft version had no gossip settings. */
-export const GOSSIP_SETTINGS_BEFORE: GossipSettings = {
+export const LEGACY_GOSSIP_SETTINGS: GossipSettings = {
   encryption: false,
   profile: 'lan',
   compression: true,

@@ -100,36 +100,36 @@ export class ContainerNetworks {
       enginePath: (path) => this.enginePath(path),
       resolvers: this.resolvers,
     });
-    const book = new DriverState(records.networks, records.endpoints);
+    const driverState = new DriverState(records.networks, records.endpoints);
     const named = (name: string) =>
       deps.networks().find((network) => network.name === name && network.removed !== true);
     const pools = new AddressPools({ chance: () => random.next() }, records.pools);
     this.#file = new SavedValue(driverFileIn(stateDir), () => ({
       ...this.resolvers.records,
       pools: pools.records,
-      networks: [...book.networks.values()],
-      endpoints: [...book.endpoints.values()],
+      networks: [...driverState.networks.values()],
+      endpoints: [...driverState.endpoints.values()],
     }));
     const saved = this.#file;
     this.#resolver = new NetworkResolver({
       log,
       cluster: { find, named, request: (request) => this.#request(request) },
       engineNetwork: (id) => engine.client.network(id),
-      record: (id) => book.networks.get(id),
+      record: (id) => driverState.networks.get(id),
       save: async (record) => {
-        book.networks.set(record.id, record);
-        this.#leases.use(book.clusterIds());
+        driverState.networks.set(record.id, record);
+        this.#leases.use(driverState.clusterIds());
         await saved.save();
       },
     });
-    const parts = { log, book, pools, resolver: this.#resolver, saved };
+    const parts = { log, driverState, pools, resolver: this.#resolver, saved };
     const both = { leases: this.#leases, ends: this.#endpoints };
     const canHave = (network: NetworkAssignment) => canHaveIpv6(deps.mtuBytes(network));
     this.#driver = new NetworkDriver({ ...parts, ...both, expected, canHaveIpv6: canHave });
     const { client } = engine;
     this.#follower = new EngineFollower({ ...parts, ...both, client, driver: this.#driver });
-    this.#state = book;
-    this.#forTasks = new EngineTaskNetworks({ log, client, book });
+    this.#state = driverState;
+    this.#forTasks = new EngineTaskNetworks({ log, client, driverState });
   }
 
   /**
@@ -137,7 +137,10 @@ export class ContainerNetworks {
    *
    * @throws {Error} if a file is damaged
    */
-  static async recall(deps: ContainerNetworksDeps, stateDir: string): Promise<ContainerNetworks> {
+  static async loadSaved(
+    deps: ContainerNetworksDeps,
+    stateDir: string,
+  ): Promise<ContainerNetworks> {
     const file = new SavedValue(driverFileIn(stateDir), () => undefined);
     const saved = await file.read();
     const records =
@@ -145,7 +148,7 @@ export class ContainerNetworks {
         ? { pools: [], networks: [], endpoints: [] }
         : driverRecordsSchema.parse(saved);
     const networks = new ContainerNetworks(deps, stateDir, records);
-    await networks.#leases.recall();
+    await networks.#leases.loadSaved();
     return networks;
   }
 

@@ -50,7 +50,7 @@ export interface EngineTaskNetworksDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'createNetwork' | 'removeNetwork'>;
   /** Mapping from engine networks to the cluster networks that they represent. */
-  readonly book: Pick<DriverState, 'networks'>;
+  readonly driverState: Pick<DriverState, 'networks'>;
 }
 
 /** Label on the engine networks that the agent created for tasks and later removes. */
@@ -168,7 +168,7 @@ export class EngineTaskNetworks implements TaskNetworks {
    */
   #suitsTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
     if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // Holds even if the creation options were lost.
-    const asked = this.#deps.book.networks.get(id)?.asked;
+    const asked = this.#deps.driverState.networks.get(id)?.asked;
     const hasSubnets =
       asked?.subnet !== undefined && (network.subnet6 === undefined || asked.subnet6 !== undefined);
     return hasSubnets && internal === (network.internal ?? false);
@@ -185,6 +185,8 @@ export class EngineTaskNetworks implements TaskNetworks {
 
   async #engineNetworksOf(clusterId: string): Promise<readonly EngineNetwork[]> {
     const networks = await this.#deps.client.networks(isOurDriver);
-    return networks.filter(({ id }) => this.#deps.book.networks.get(id)?.clusterId === clusterId);
+    return networks.filter(
+      ({ id }) => this.#deps.driverState.networks.get(id)?.clusterId === clusterId,
+    );
   }
 }

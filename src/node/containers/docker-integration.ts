@@ -39,7 +39,7 @@ export interface DockerIntegrationDeps {
   readonly log: Log;
   readonly engine: HostEngine;
   readonly known: AssignmentCache;
-  readonly tunnels: UnderlayTransport;
+  readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly requests: ManagerRequests;
@@ -132,12 +132,12 @@ export class DockerIntegration {
    *
    * @throws {Error} if a file is damaged
    */
-  async recall(): Promise<void> {
-    const { known, tunnels, requests, tasks, names, ...deps } = this.#deps;
+  async loadSaved(): Promise<void> {
+    const { known, transport, requests, tasks, names, ...deps } = this.#deps;
     const { log, clock, random, engine, ports, view, events, signal } = deps;
     const { stateDir, runDir } = this.#options;
-    const mtuBytes = (network: NetworkAssignment) => tunnels.mtuBytesOn(network);
-    const networks = await ContainerNetworks.recall(
+    const mtuBytes = (network: NetworkAssignment) => transport.mtuBytesOn(network);
+    const networks = await ContainerNetworks.loadSaved(
       {
         log,
         random,

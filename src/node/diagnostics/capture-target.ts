@@ -35,7 +35,7 @@ export interface CaptureNames {
   readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
   readonly ports: readonly NamedPort[];
   /** Switch port id of the host interface, `weft0`. */
-  readonly hostPortId?: number | undefined;
+  readonly hostInterfacePortId?: number | undefined;
   readonly peers: readonly NamedPeer[];
 }
 
@@ -91,7 +91,7 @@ export function captureInterface(
     }
     return { name: `peer ${peer.name}`, description: `node ${peer.id} at ${peer.address}` };
   }
-  if (point === names.hostPortId) {
+  if (point === names.hostInterfacePortId) {
     return { name: 'weft0', description: "the host's own interface, with published ports" };
   }
   const port = names.ports.find(({ portId }) => portId === point);

@@ -56,7 +56,7 @@ export interface DiagnosticsDeps {
   /** Returns the ports that this host publishes in host mode. */
   readonly taskPorts: () => readonly TaskPort[];
   /** Returns the switch port id of the host interface. */
-  readonly hostPortId: () => number | undefined;
+  readonly hostInterfacePortId: () => number | undefined;
   readonly members: () => readonly MemberView[];
   /** Returns the visible entries of the endpoint table. */
   readonly entries: () => readonly VisibleEntry[];
@@ -170,11 +170,11 @@ export class Diagnostics {
   }
 
   #captureNames(): CaptureNames {
-    const { assignments, ports, hostPortId } = this.#deps;
+    const { assignments, ports, hostInterfacePortId } = this.#deps;
     return {
       networks: assignments()?.networks ?? [],
       ports: ports(),
-      hostPortId: hostPortId(),
+      hostInterfacePortId: hostInterfacePortId(),
       peers: this.#peers().map((peer) => {
         const address = formatIp(peer.address);
         const { node: id, slot } = peer;

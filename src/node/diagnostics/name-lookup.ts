@@ -3,7 +3,7 @@ import { type RecordView, readRecordData } from '../../dns/message-reader.ts';
 import { nameOf, reverseName } from '../../dns/name.ts';
 import { FLAG, RCODE, rcodeOf, TYPE } from '../../dns/protocol.ts';
 import type { ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
-import { type Asked, askServer } from '../../io/dns/dns-client.ts';
+import { type Asked, queryServer } from '../../io/dns/dns-client.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { HostResolver } from '../names/host-resolver.ts';
 import type { NameListen, Names } from '../names/names.ts';
@@ -88,7 +88,7 @@ export async function lookUp(
   const owners = ownersOf(sources);
   return await Promise.all(
     types.map(async (type) => {
-      const response = await askServer(server, { name, type: typeNumber(type) });
+      const response = await queryServer(server, { name, type: typeNumber(type) });
       return report({ server, name, type, response, owners });
     }),
   );

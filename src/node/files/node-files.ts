@@ -70,7 +70,7 @@ export class NodeFiles {
    * @returns undefined if the host was not in a cluster
    * @throws {FileError} if a file is damaged or from a newer weft, or the certificate is missing
    */
-  async recall(): Promise<{ identity: Identity; tls: TlsIdentity } | undefined> {
+  async loadSaved(): Promise<{ identity: Identity; tls: TlsIdentity } | undefined> {
     const identity = await this.identity.read();
     if (identity === undefined) return undefined;
     const tls = await this.certificate.read();

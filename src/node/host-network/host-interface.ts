@@ -15,7 +15,7 @@ import type {
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 import {
-  HOST_PORT_SUBNET,
+  TASK_PORT_SUBNET,
   taskPortAddress,
   taskPortAddress6,
 } from '../tables/task-port-address.ts';
@@ -98,7 +98,7 @@ export class HostInterface {
       ...(stub && { stub }),
     };
     const targets6 = host.ipv6 === undefined ? [] : [host.ipv6.subnet];
-    const targets = [host.subnet, parseCidr(HOST_PORT_SUBNET), ...targets6];
+    const targets = [host.subnet, parseCidr(TASK_PORT_SUBNET), ...targets6];
     this.#table = new PublishedPortTable({ log: deps.log }, { uplink, targets, file });
     this.#rules = new PortRules({ ...deps, table: this.#table });
     this.#routes = new HostRoutes(deps, host);
@@ -170,7 +170,7 @@ export class HostInterface {
       ...(ipv6 && { ipv6: { address: parseIpv6(ipv6.address), prefix: 128 } }),
     });
     await this.#routes.restore();
-    await this.#table.enableForwarding(await this.#dockerUser.letThrough());
+    await this.#table.enableForwarding(await this.#dockerUser.allowInterface());
   }
 
   /** Recreates the host interface after another program deleted, renamed or moved it. */
@@ -200,7 +200,7 @@ export class HostInterface {
    * @throws {CommandError} if a rule is rejected
    */
   async passEngine(): Promise<void> {
-    await this.#dockerUser.letThrough();
+    await this.#dockerUser.allowInterface();
   }
 
   /**

@@ -75,7 +75,7 @@ export function hostParts(state: HostNetworkState): readonly HostPart[] {
           what: 'setting',
           detail: `${setting} is ${value}`,
         })),
-      restore: async () => await table.enableForwarding(await dockerUser.letThrough()),
+      restore: async () => await table.enableForwarding(await dockerUser.allowInterface()),
     },
     interfacePart(state),
     nextHopsPart(state),
@@ -93,7 +93,7 @@ export function hostParts(state: HostNetworkState): readonly HostPart[] {
       intervalMs: INTERVAL_MS,
       differences: async () =>
         (await dockerUser.missing()).map((detail) => ({ what: 'docker-user', detail })),
-      restore: async () => void (await dockerUser.letThrough()),
+      restore: async () => void (await dockerUser.allowInterface()),
     },
   ];
 }

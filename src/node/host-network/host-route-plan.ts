@@ -15,7 +15,7 @@ import {
   type RoutingState,
 } from '../../io/linux/routing-state.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { HOST_PORT_SUBNET } from '../tables/task-port-address.ts';
+import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 
 /** Routing table for the gateways' replies to tasks on networks that are not host-reachable. */
 const REPLY_TABLE = 4789;
@@ -51,7 +51,7 @@ const DEFAULT_ROUTE_PREFIX_MAX = 1;
  * MAC. The host thus needs only one neighbor entry for all tasks. The IPv4 next hop is the internal
  * VIP of port 0, which no service publishes.
  */
-export const NEXT_HOP: Ip = parseCidr(HOST_PORT_SUBNET).address;
+export const NEXT_HOP: Ip = parseCidr(TASK_PORT_SUBNET).address;
 export const NEXT_HOP6: Ip = linkLocalOf(GATEWAY_MAC).toIp();
 
 /** Settings of the host interface, through which the host reaches overlay networks. */

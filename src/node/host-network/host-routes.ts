@@ -13,7 +13,7 @@ import {
 } from '../../io/linux/routing-state.ts';
 import { type RunCommand, runCommand } from '../../io/process.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { HOST_PORT_SUBNET } from '../tables/task-port-address.ts';
+import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 import {
   type HostRouteCommands,
   type InterfaceSettings,
@@ -171,7 +171,7 @@ function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteC
   if (link?.isUp !== true) lines.push(`link set dev ${device} up`);
   const ownRoutes = [
     { subnet: host.subnet, source: address, extraArgs: 'proto kernel scope link' },
-    { subnet: parseCidr(HOST_PORT_SUBNET), source: address, extraArgs: '' },
+    { subnet: parseCidr(TASK_PORT_SUBNET), source: address, extraArgs: '' },
   ];
   const commands = planFamily(host, state, { address, prefix: host.subnet.prefix, ownRoutes });
   if (ipv6 === undefined) return { commands: [...lines, ...commands], commands6: [] };

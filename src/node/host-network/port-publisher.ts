@@ -97,7 +97,7 @@ export class PortPublisher implements HostPorts {
   }
 
   /** Switch port id of the host interface. */
-  get hostPortId(): number | undefined {
+  get hostInterfacePortId(): number | undefined {
     return this.#hostInterface?.portId;
   }
 

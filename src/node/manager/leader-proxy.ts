@@ -75,7 +75,7 @@ export class LeaderProxy {
     const path = `${API_PREFIX}${pathname}${search}`;
     if (isRead && !FOR_LEADER.test(withoutVersion(pathname))) {
       const isCurrent = !state.isShared || (await this.isCurrent());
-      const answer = isCurrent ? undefined : await this.#askLeader(request, path);
+      const answer = isCurrent ? undefined : await this.#queryLeader(request, path);
       return answer ?? (await manager.api.fetch(request));
     }
     const copy = manager.isLeading && state.isShared ? request.clone() : request;
@@ -149,7 +149,7 @@ export class LeaderProxy {
           headers,
           options: tlsClientOptions(trust()),
           connectTimeoutMs: CONNECT_TIMEOUT_MS,
-          futile: election.change,
+          failover: election.change,
           pool: path === STATUS_PATH ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
@@ -191,7 +191,7 @@ export class LeaderProxy {
    *
    * @returns undefined if no other manager leads, or the leader cannot serve the read
    */
-  async #askLeader(request: Request, path: string): Promise<Response | undefined> {
+  async #queryLeader(request: Request, path: string): Promise<Response | undefined> {
     const { manager, election, trust } = this.#deps;
     if (manager.isLeading || election.leader === undefined) return undefined;
     const target = {
@@ -200,7 +200,7 @@ export class LeaderProxy {
       headers: {},
       options: tlsClientOptions(trust()),
       connectTimeoutMs: CONNECT_TIMEOUT_MS,
-      futile: election.change,
+      failover: election.change,
     };
     const answer = await forward(request, target, null).catch(() => undefined);
     return answer?.status === 503 ? undefined : answer;

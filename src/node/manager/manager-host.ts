@@ -165,7 +165,7 @@ export class ManagerHost {
 
   /**
    * Resumes managing this host's cluster after a restart. If the cluster state is damaged,
-   * {@link standing} reports the damage and the node runs without a manager.
+   * {@link condition} reports the damage and the node runs without a manager.
    *
    * @throws {Error} if the TCP address is in use
    */
@@ -374,7 +374,7 @@ export class ManagerHost {
   }
 
   /** Current condition of this manager, such as leading, locked or waiting. */
-  get standing(): ManagerCondition {
+  get condition(): ManagerCondition {
     if (this.#isLocked) return { state: 'locked' };
     if (this.#lifecycle.isStarting) return { state: 'starting' };
     if (this.#lifecycle.running === undefined)
@@ -388,7 +388,7 @@ export class ManagerHost {
 
   /** Returns the type and location of the cluster store, and the list of managers. */
   async store(): Promise<StoreReport> {
-    return storeReport(await this.#files.settings(), this.standing, this.#lifecycle.running);
+    return storeReport(await this.#files.settings(), this.condition, this.#lifecycle.running);
   }
 
   /** Warnings about other nodes. Each warning names the command that fixes the problem. */
@@ -472,7 +472,7 @@ export class ManagerHost {
    * start later.
    */
   async #open(): Promise<void> {
-    if (await this.recovery.recall()) return;
+    if (await this.recovery.loadSaved()) return;
     const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
     await this.#lifecycle.open(kind === 'file');
   }
@@ -528,7 +528,7 @@ export class ManagerHost {
   }
 
   #refusal(): Response {
-    const isStarting = this.standing.state === 'starting';
+    const isStarting = this.condition.state === 'starting';
     const message = this.#isLocked
       ? 'the manager is locked: "weft unlock" on its host opens it'
       : this.#lifecycle.unavailableReason;

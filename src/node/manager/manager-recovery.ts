@@ -79,7 +79,7 @@ export class ManagerRecovery {
    *
    * @returns true if the manager was halted
    */
-  async recall(): Promise<boolean> {
+  async loadSaved(): Promise<boolean> {
     const { files, lifecycle } = this.#deps;
     const side = await files.superseded.read().catch(() => undefined);
     const forcing = await files.forcing.read().catch(() => ({}));

@@ -133,7 +133,7 @@ export class AddressLeases implements Leases {
    *
    * @throws {Error} if the file is damaged
    */
-  async recall(): Promise<void> {
+  async loadSaved(): Promise<void> {
     const saved = await this.#saved.read();
     if (saved === undefined) return;
     const { leases, returned, recoveryId } = savedSchema.parse(saved);

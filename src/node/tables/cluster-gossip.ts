@@ -149,7 +149,7 @@ export class ClusterGossip {
   /**
    * Loads the endpoints that the previous agent cached. Gossip sends nothing until {@link start}.
    */
-  async recall(): Promise<void> {
+  async loadSaved(): Promise<void> {
     await this.#cache.load();
   }
 
@@ -242,7 +242,7 @@ export class ClusterGossip {
     await endOfTurn();
     this.#confirmations.delete(key);
     if (!this.isStarted || this.#closed) return [];
-    return await this.#transport.askConfirmation(nodes);
+    return await this.#transport.requestConfirmation(nodes);
   }
 
   /** Yields all valid announced endpoints, including this node's, in no particular order. */

@@ -70,9 +70,9 @@ export class NodeGossip {
    * Loads the endpoints and keys that the previous agent saved. Gossip sends nothing until
    * {@link start}.
    */
-  async recall(): Promise<void> {
-    await this.peers.recall();
-    await this.keys.recall();
+  async loadSaved(): Promise<void> {
+    await this.peers.loadSaved();
+    await this.keys.loadSaved();
   }
 
   /**
@@ -149,7 +149,7 @@ export class GossipKeys {
    *
    * @throws {Error} if the key file is damaged
    */
-  async recall(): Promise<void> {
+  async loadSaved(): Promise<void> {
     const kept = await this.#deps.file.read();
     if (kept === undefined) return;
     this.#use(kept);

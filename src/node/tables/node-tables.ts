@@ -10,7 +10,7 @@ import type { UnderlayTransport } from './underlay.ts';
 
 export interface NodeTablesDeps {
   readonly log: Log;
-  readonly tunnels: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
+  readonly transport: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
   readonly peers: Pick<ClusterGossip, 'view' | 'applyTimes'>;
   readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
   /** Returns the ports that this host publishes in host mode. */
@@ -50,10 +50,10 @@ export class NodeTables {
   #isBalancing = false;
 
   constructor(deps: NodeTablesDeps) {
-    const { log, tunnels, peers } = deps;
+    const { log, transport, peers } = deps;
     this.#deps = deps;
-    const { dataPlane } = tunnels;
-    this.slots = tunnels.slots;
+    const { dataPlane } = transport;
+    this.slots = transport.slots;
     this.#desired = new DesiredTables(peers.view, (vteps) => this.slots.place(vteps));
     this.#sync = new TableSync(dataPlane, log, () => this.#desired.changes());
   }
@@ -101,12 +101,12 @@ export class NodeTables {
    * threads have applied them. Then starts probing the paths to new VTEPs.
    */
   async apply(): Promise<void> {
-    const { tunnels, peers } = this.#deps;
+    const { transport, peers } = this.#deps;
     const { view, applyTimes } = peers;
     await applyTimes.during(() => this.#sync.sync());
     if (this.#followedVteps === view.vtepsVersion) return;
     this.#followedVteps = view.vtepsVersion;
-    tunnels.paths.follow([...view.vteps()]);
+    transport.paths.follow([...view.vteps()]);
   }
 }
 

@@ -95,7 +95,7 @@ export class PathMonitor {
   }
 
   /** Handles a probe reply or a packet-too-big event from a packet thread. */
-  hear(event: PathEvent): void {
+  handleEvent(event: PathEvent): void {
     if (this.#isClosed) return;
     const nowMs = this.#deps.clock.nowMs();
     const path = this.#paths.get(formatIp(event.kind === 'probeReply' ? event.from : event.to));

@@ -11,16 +11,16 @@ export type TaskPortName = Pick<PortAssignment, 'protocol' | 'publishedPort'>;
  * is for TCP, and the upper half is for UDP. The range is reserved (class E, RFC 1112, section 4)
  * and never routed. Only this host's kernel and agent see these addresses.
  */
-export const HOST_PORT_SUBNET = '240.86.0.0/15';
+export const TASK_PORT_SUBNET = '240.86.0.0/15';
 
 /**
  * Host bits that mark the internal IPv6 VIP of a host-mode port. IPAM allocates upward from 0 and
  * never reaches this range.
  */
-const HOST_PORT_BITS6 = 0xffffn << 48n;
+const TASK_PORT_BITS6 = 0xffffn << 48n;
 const PORT_BITS = 16;
 /**
- * Maximum prefix length that leaves room for {@link HOST_PORT_BITS6}. The ingress network has
+ * Maximum prefix length that leaves room for {@link TASK_PORT_BITS6}. The ingress network has
  * exactly this length.
  */
 const PREFIX6_MAX = 64;
@@ -30,7 +30,7 @@ const PREFIX6_MAX = 64;
  * the port.
  */
 export function taskPortAddress({ protocol, publishedPort }: TaskPortName): Ipv4 {
-  const { address } = parseCidr(HOST_PORT_SUBNET);
+  const { address } = parseCidr(TASK_PORT_SUBNET);
   const half = protocol === 'tcp' ? 0 : 2 ** PORT_BITS;
   return ipOfBits(BigInt(address + half + publishedPort), address);
 }
@@ -49,7 +49,7 @@ export function taskPortAddress6(
   const { address, prefix } = parseIpv6Cidr(subnet6);
   if (prefix > PREFIX6_MAX) return undefined;
   const half = protocol === 'tcp' ? 0n : 1n << BigInt(PORT_BITS);
-  const bits = ipBits(address) + HOST_PORT_BITS6 + half + BigInt(publishedPort);
+  const bits = ipBits(address) + TASK_PORT_BITS6 + half + BigInt(publishedPort);
   return ipOfBits(bits, address);
 }
 

@@ -22,7 +22,7 @@ export interface UnderlayTransportDeps {
    * File descriptor store that supplies the previous agent's sockets and preserves them for the
    * next agent.
    */
-  readonly keeper: FdStore;
+  readonly fdStore: FdStore;
   readonly failed: StepFailed;
   /** Called when a packet thread dies. */
   readonly onFailure: (error: Error) => void;
@@ -101,7 +101,7 @@ export class UnderlayTransport {
     options: UnderlayTransportOptions,
     threads?: readonly PacketThread[],
   ): Promise<UnderlayTransport> {
-    const { random, keeper, onFailure, onPortGone } = deps;
+    const { random, fdStore, onFailure, onPortGone } = deps;
     const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
     const advertised = parseIp(identity.advertiseAddress);
@@ -119,10 +119,10 @@ export class UnderlayTransport {
         udpSegmentation,
         onFailure,
         onPortGone,
-        sockets: underlaySockets(keeper, vtepAddress, identity.dataPathPort, packetThreads),
+        sockets: underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads),
         onNoticeRefused: (error) =>
           deps.log.error({ error }, 'the data plane refused table entries'),
-        onPath: (event) => transport?.paths.hear(event),
+        onPath: (event) => transport?.paths.handleEvent(event),
         onSecureEvent: (event) => transport?.encryption.receive(event),
       },
       threads,
@@ -157,16 +157,16 @@ export class UnderlayTransport {
  * datagrams, and creates any missing sockets.
  */
 function underlaySockets(
-  keeper: FdStore,
+  fdStore: FdStore,
   vtepAddress: Ip,
   port: number,
   count: number,
 ): readonly number[] {
   const any = anyAddress(vtepAddress);
   const name = `udp ${formatIpPort(any, port)}`;
-  const kept = keeper.takeGroup(name, count);
+  const kept = fdStore.takeGroup(name, count);
   const sockets = openSharedPort(any, port, count, kept);
-  keeper.keepGroup(name, sockets, kept.length);
+  fdStore.keepGroup(name, sockets, kept.length);
   return sockets;
 }
 

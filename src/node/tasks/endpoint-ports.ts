@@ -313,7 +313,7 @@ export class EndpointPorts {
   }
 
   /** Closes the TAP descriptors, and leaves the interfaces in place for the next agent. */
-  letGo(): void {
+  detach(): void {
     for (const { ports } of this.#entries.values()) for (const { fds } of ports) closeTap(fds);
     this.#entries.clear();
   }

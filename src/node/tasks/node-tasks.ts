@@ -29,7 +29,7 @@ export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly known: AssignmentCache;
-  readonly tunnels: UnderlayTransport;
+  readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly hostPorts: HostPorts;
   /**
@@ -129,8 +129,8 @@ export class NodeTasks {
    * Loads the secrets and configs that the previous agent saved. Call this method once, before all
    * others.
    */
-  async recall(): Promise<void> {
-    await this.#contents.recall();
+  async loadSaved(): Promise<void> {
+    await this.#contents.loadSaved();
   }
 
   /** Restores the previous agent's tasks. Call this method only after the networks are known. */
@@ -168,12 +168,12 @@ export class NodeTasks {
   }
 
   #makeAttachments(): Attachments {
-    const { ports, hostPorts, known, tunnels, failed } = this.#deps;
+    const { ports, hostPorts, known, transport, failed } = this.#deps;
     return new Attachments({
       ports,
       hostPorts,
       network: (id) => known.network(id),
-      mtuBytes: (network) => tunnels.mtuBytesOn(network),
+      mtuBytes: (network) => transport.mtuBytesOn(network),
       drain: (task) => this.#flows.end(task),
       isRunning: (taskId) => this.isRunning(taskId),
       onConfigFailed: (device, error) => failed(error, `settings of ${device}`),
@@ -181,11 +181,11 @@ export class NodeTasks {
   }
 
   #makeFlows(): TaskFlows {
-    const { log, known, tunnels, view, settled, signal, ports } = this.#deps;
+    const { log, known, transport, view, settled, signal, ports } = this.#deps;
     return new TaskFlows({
       log,
       known,
-      dataPlane: tunnels.dataPlane,
+      dataPlane: transport.dataPlane,
       view,
       settled,
       signal,

@@ -13,7 +13,7 @@ import { DnsServer, type DnsServerOptions } from '../../../src/io/dns/dns-server
 import { HostResolvers } from '../../../src/io/dns/host-resolvers.ts';
 import { collectGarbage } from '../../../src/io/idle-gc.ts';
 import { makeRandom } from '../../dataplane/frames.ts';
-import { endpoint, network, query, said, service, sound } from '../../dns/queries.ts';
+import { endpoint, network, parseMessage, query, service, summarize } from '../../dns/queries.ts';
 import { eventually } from '../../support/cluster.ts';
 import { dig, digShort, digStatus } from './dig.ts';
 import { blackHole, TestUpstream } from './upstream.ts';
@@ -160,8 +160,8 @@ test('responds to bursts of UDP queries over IPv4 and IPv6', async (t) => {
     const answers = new Map<number, readonly string[]>();
     const rcodes = new Map<number, number>();
     client.on('message', (bytes) => {
-      const { id, flags } = sound(bytes).header;
-      answers.set(id, said(bytes).answers);
+      const { id, flags } = parseMessage(bytes).header;
+      answers.set(id, summarize(bytes).answers);
       rcodes.set(id, flags & 0xf);
     });
     for (let id = 0; id < count; id += 1) {
@@ -193,7 +193,7 @@ test('responds to many pipelined queries on one TCP connection', async (t) => {
   socket.on('data', (chunk: Uint8Array) => {
     frames.push(chunk);
     for (let one = frames.next(); one !== undefined; one = frames.next()) {
-      answers.set(sound(one).header.id, said(one).answers);
+      answers.set(parseMessage(one).header.id, summarize(one).answers);
     }
     if (answers.size === count) done.resolve();
   });
@@ -261,7 +261,7 @@ test('resolves local names while 1,000 queries wait for an unresponsive upstream
   await once(client, 'connect');
   t.teardown(() => client.close());
   const inOrder: string[] = [];
-  client.on('message', (bytes) => inOrder.push(sound(bytes).questions[0]?.name ?? ''));
+  client.on('message', (bytes) => inOrder.push(parseMessage(bytes).questions[0]?.name ?? ''));
   for (let id = 0; id < 1_000; id += 1) client.send(query(`${id}.example.com`, { id }));
   await eventually(
     'all are pending',

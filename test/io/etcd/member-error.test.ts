@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { judgeEnd } from '../../../src/io/etcd/member-error.ts';
+import { classifyExit } from '../../../src/io/etcd/member-error.ts';
 
 const WARNING =
   '{"level":"warn","ts":"2026-12-18T15:25:37.239Z","caller":"auth/store.go:1380","msg":"simple token is not cryptographically signed"}\n';
@@ -45,6 +45,6 @@ for (const [what, log, expected] of [
   ],
 ] as const) {
   test(`classifies the exit log of a member: ${what}`, async (t) => {
-    t.same(judgeEnd(WARNING + log), expected);
+    t.same(classifyExit(WARNING + log), expected);
   });
 }

@@ -38,7 +38,7 @@ class World {
         );
       },
     },
-    book: { networks: this.records },
+    driverState: { networks: this.records },
   });
 
   get names(): readonly string[] {
@@ -156,7 +156,7 @@ test('retries a failed engine network creation on the next request', async (t) =
   const failing = new EngineTaskNetworks({
     log: SILENT_LOG,
     client,
-    book: { networks: new Map() },
+    driverState: { networks: new Map() },
   });
   await t.rejects(failing.ensure(NET), /the engine is unreachable/);
   Object.assign(client, { createNetwork: async () => 'id' });

@@ -33,7 +33,7 @@ const NAMES: CaptureNames = {
     { id: 'aaa1', name: 'web.1', portId: 3, networkId: 'net-db', address: '10.0.2.5' },
     { id: 'aab2', name: 'web.2', portId: 4, networkId: 'net-web', address: '10.0.1.6' },
   ].map((port) => ({ ...port, aliases: [`${port.name}.${port.id}`] })),
-  hostPortId: 1,
+  hostInterfacePortId: 1,
   peers: [
     { id: 'node-b', name: 'host2', address: '192.0.2.2', aliases: ['192.0.2.2'], slot: 1 },
     { id: 'node-c', name: 'host3', address: '192.0.2.3', aliases: ['192.0.2.3'], slot: 0 },

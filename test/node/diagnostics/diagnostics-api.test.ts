@@ -12,7 +12,7 @@ import { localApi } from '../../../src/node/local-api.ts';
 function makeApi() {
   const captures: (readonly [string, CaptureRequest])[] = [];
   const flows: FlowRequest[] = [];
-  const insight = {
+  const diagnostics = {
     captures: {
       start: (id: string, request: CaptureRequest) => {
         captures.push([id, request]);
@@ -32,7 +32,7 @@ function makeApi() {
     names: async () => ({ addresses: [], host: { nameservers: [], has: [] } }),
     lookUp: async (request: LookupRequest) => [{ asked: request }],
   } as unknown as Diagnostics;
-  return { api: diagnosticsApi(() => insight), captures, flows, insight };
+  return { api: diagnosticsApi(() => diagnostics), captures, flows, diagnostics };
 }
 
 test('GET /capture passes its parameters to the capture and streams pcapng', async (t) => {
@@ -93,8 +93,8 @@ test('the API returns the endpoints, their digests and the gossip members', asyn
 });
 
 /** Creates the whole local API over a stub agent that provides only diagnostics. */
-function localApiOf(insight: Diagnostics | undefined) {
-  const agent = { insight: () => insight, hasStarted: async () => true };
+function localApiOf(diagnostics: Diagnostics | undefined) {
+  const agent = { diagnostics: () => diagnostics, hasStarted: async () => true };
   return localApi(agent as unknown as Parameters<typeof localApi>[0]);
 }
 
@@ -128,7 +128,7 @@ for (const [path, status, message] of [
 ] as const) {
   test(`${path} is refused`, async (t) => {
     const method = path.endsWith('/end') ? 'POST' : 'GET';
-    const response = await localApiOf(makeApi().insight).request(`/weft${path}`, { method });
+    const response = await localApiOf(makeApi().diagnostics).request(`/weft${path}`, { method });
     t.equal(response.status, status);
     t.match(await response.json(), { message });
   });

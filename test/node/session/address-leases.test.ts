@@ -123,7 +123,7 @@ class World {
       request: (request) => this.manager.ask(request),
       network: (id) => this.networks.find((network) => network.id === id),
     });
-    await leases.recall();
+    await leases.loadSaved();
     return leases;
   }
 }

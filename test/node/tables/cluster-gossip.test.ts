@@ -73,7 +73,7 @@ test('announced endpoints reach a peer in canonical form, and the peer records t
     join(directory, 'a.jsonl'),
     [vtep, known].map((line) => `${JSON.stringify(line)}\n`).join(''),
   );
-  await a.peers.recall();
+  await a.peers.loadSaved();
   t.same(entriesOf(a.peers), ['b old active remembered']);
   a.peers.announce('endpoint/blue/10.0.1.6', { ...TASK, taskId: 't2', state: 'draining' });
   b.peers.announce('endpoint/blue/10.0.1.5', value);
@@ -109,7 +109,7 @@ test('tasks that stop together share one confirmation request that covers all th
   a.peers.join(['127.0.0.3:47946']);
   await a.until(() => a.peers.addressOf('b') !== undefined);
   const { prototype } = GossipTransport;
-  const requests = t.capture(prototype, 'askConfirmation', prototype.askConfirmation);
+  const requests = t.capture(prototype, 'requestConfirmation', prototype.requestConfirmation);
   const stop = async (host: number, nodes: readonly string[] = []): Promise<number> => {
     const address = `10.0.1.${host}`;
     a.peers.announce(`endpoint/blue/${address}`, { ...TASK, address, state: 'draining' });

@@ -30,7 +30,7 @@ function make(path: string, log: Log = SILENT_LOG) {
 test('gossip keys are installed and saved for the next agent in a file with mode 0600', async (t) => {
   const path = join(t.testdir(), 'state', 'gossip-keys.json');
   const { keys, applied } = make(path);
-  await keys.recall();
+  await keys.loadSaved();
   t.same([keys.count, keys.isStrict, keys.report], [0, false, { mode: 'accept', ids: [] }]);
   t.equal(await keys.take(ASSIGNED), true);
   t.equal(await keys.take(structuredClone(ASSIGNED)), false, 'nothing new');
@@ -38,7 +38,7 @@ test('gossip keys are installed and saved for the next agent in a file with mode
   t.same(keys.report, { mode: 'strict', ids: [KEY_B.id, KEY_A.id] });
   t.equal((await stat(path)).mode & 0o777, 0o600);
   const next = make(path);
-  await next.keys.recall();
+  await next.keys.loadSaved();
   t.same(next.applied, applied);
   t.same([next.keys.count, next.keys.isStrict], [2, true]);
   t.same(next.keys.report, keys.report);
@@ -85,7 +85,7 @@ test('a damaged key file is rejected with the cause and a remedy, without reveal
     [{ mode: 'strict', keys: [{ key: KEY_A.key }] }, 'keys.0.id'],
   ] as const) {
     await writeFile(path, JSON.stringify(value));
-    const refusal = String(await keys.recall().catch((error: unknown) => error));
+    const refusal = String(await keys.loadSaved().catch((error: unknown) => error));
     t.match(refusal, `Cannot use ${path}: ${field}: `);
     t.match(refusal, /; remove it \(rm .*\) and start the agent: a manager sends the keys again$/);
     t.notOk(refusal.includes(KEY_A.key));

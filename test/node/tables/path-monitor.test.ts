@@ -89,7 +89,7 @@ class World {
       if (bytes > (this.carries.get(to) ?? 0)) return;
       const reply = { kind: 'probeReply', from: to, nonce, sizeBytes } as const;
       this.#schedule(this.nowMs + RTT_MS, () =>
-        this.monitor.hear({ ...reply, rttUs: RTT_MS * 1000 }),
+        this.monitor.handleEvent({ ...reply, rttUs: RTT_MS * 1000 }),
       );
     } else {
       throw new Error(`Unexpected command ${command.kind}`);
@@ -150,9 +150,9 @@ test("PathMonitor lowers a path's MTU immediately when the kernel reports a limi
   world.carries.set(vtep(1).address, 1500);
   world.monitor.follow([vtep(1)]);
   world.run(1_000);
-  world.monitor.hear({ kind: 'pathTooBig', to: vtep(1).address, limitBytes: 1380 });
+  world.monitor.handleEvent({ kind: 'pathTooBig', to: vtep(1).address, limitBytes: 1380 });
   t.equal(world.mtus.get('192.0.2.1'), 1380);
-  world.monitor.hear({ kind: 'pathTooBig', to: parseIpv6('fd00::9'), limitBytes: 1380 });
+  world.monitor.handleEvent({ kind: 'pathTooBig', to: parseIpv6('fd00::9'), limitBytes: 1380 });
   t.equal(world.monitor.reports().length, 1, 'events for unknown VTEPs are ignored');
   t.end();
 });

@@ -9,7 +9,7 @@ import type {
   TaskAssignment,
 } from '../../../src/manager/protocol/session-protocol.ts';
 import {
-  HOST_PORT_SUBNET,
+  TASK_PORT_SUBNET,
   taskPortAddress,
   taskPortAddress6,
 } from '../../../src/node/tables/task-port-address.ts';
@@ -142,7 +142,7 @@ test('each host-mode port has unique internal IPv4 and IPv6 VIPs', (t) => {
       return (
         (one === other) === isSame &&
         (one6 === other6) === isSame &&
-        cidrContains(parseCidr(HOST_PORT_SUBNET), one) &&
+        cidrContains(parseCidr(TASK_PORT_SUBNET), one) &&
         ipCidrContains(parseIpv6Cidr(subnet6), one6)
       );
     }),
