@@ -5,8 +5,9 @@ import type {
   SwarmJoinRequest,
   SwarmSpec,
 } from '../core/docker-api.ts';
-import type { HttpAddress, HttpRequestOptions } from '../io/http-client.ts';
+import type { HttpRequestOptions } from '../io/http-client.ts';
 import { HttpClient, HttpError } from '../io/http-client.ts';
+import type { HttpAddress } from '../io/http-request.ts';
 import type {
   AgentStatus,
   Endpoint,

@@ -4,8 +4,6 @@ import { formatHostPort } from '../core/ip.ts';
 import type { ConnectionPool } from './connection-pool.ts';
 import { type HttpAddress, IdleTimeoutError, jsonHeaders, sendRequest } from './http-request.ts';
 
-export type { HttpAddress };
-
 /** Reason why a request got no usable response. */
 export type HttpErrorDetail =
   /**

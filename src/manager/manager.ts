@@ -1,5 +1,6 @@
 import type { Hono } from 'hono';
 import type { Clock, Log, Random } from '../core/capabilities.ts';
+import type { NodeState, TaskState } from '../core/docker-api.ts';
 import type { HistogramCounts } from '../core/histogram.ts';
 import type { Store } from '../core/store.ts';
 import type { HostRoute } from '../ipam/address-space.ts';
@@ -23,7 +24,6 @@ import {
   type JoinRequest,
   type JoinResponse,
   TASK_STATES,
-  type TaskState,
 } from './protocol/session-protocol.ts';
 import { Dispatcher } from './session/dispatcher.ts';
 import { LogRelay } from './session/log-relay.ts';
@@ -35,7 +35,7 @@ import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
 import { newId } from './state/ids.ts';
 import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
-import type { NodeRecord, NodeState } from './state/records.ts';
+import type { NodeRecord } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
 
 export interface ManagerDeps {

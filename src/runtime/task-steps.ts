@@ -1,7 +1,7 @@
+import type { TaskState } from '../core/docker-api.ts';
 import type {
   PortAssignment,
   TaskAssignment,
-  TaskState,
   TaskStatusReport,
 } from '../manager/protocol/session-protocol.ts';
 import type { TaskExit } from './task-runtime.ts';

@@ -1,8 +1,9 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
+import type { TaskState } from '../../src/core/docker-api.ts';
 import { StoreError } from '../../src/core/store-error.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
-import type { SessionMessage, TaskState } from '../../src/manager/protocol/session-protocol.ts';
+import type { SessionMessage } from '../../src/manager/protocol/session-protocol.ts';
 import { AssignmentBuilder } from '../../src/manager/session/assignments.ts';
 import { Session } from '../../src/manager/session/dispatcher.ts';
 import type { NodeRecord } from '../../src/manager/state/records.ts';

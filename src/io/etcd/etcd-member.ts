@@ -1,9 +1,9 @@
 import { readdir, rm } from 'node:fs/promises';
-import { get } from 'node:http';
 import { join } from 'node:path';
 import { text as textOf } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import { sendRequest } from '../http-request.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
 import { classifyExit, MemberError } from './member-error.ts';
 import { MEMBER_FLAGS, type MemberStart, memberFlags } from './member-flags.ts';
@@ -179,7 +179,7 @@ export class EtcdMember {
 
   async #runningVersion(): Promise<EtcdVersion | undefined> {
     const { socketDirectory, name } = this.#options;
-    const answer = await ask(join(socketDirectory, peerSocket(name)), '/version');
+    const answer = await httpGet(join(socketDirectory, peerSocket(name)), '/version');
     return answer === undefined ? undefined : parseVersion(answer);
   }
 
@@ -276,19 +276,22 @@ async function hasData(directory: string): Promise<boolean> {
 
 /** Checks whether a member serves its peer socket. `/members` responds with or without a leader. */
 async function isAnswered(socketPath: string): Promise<boolean> {
-  return (await ask(socketPath, '/members')) !== undefined;
+  return (await httpGet(socketPath, '/members')) !== undefined;
 }
 
 /** Sends an HTTP GET to a member's peer socket. Returns the body, or undefined on any failure. */
-function ask(socketPath: string, path: string): Promise<string | undefined> {
-  return new Promise((resolve) => {
-    const request = get({ socketPath, path, timeout: ANSWER_TIMEOUT_MS, agent: false });
-    request.on('response', (response) => {
-      const fulfil = (text: string): void =>
-        resolve(response.statusCode === 200 ? text : undefined);
-      textOf(response).then(fulfil, () => resolve(undefined));
+async function httpGet(socketPath: string, path: string): Promise<string | undefined> {
+  try {
+    const server = { kind: 'unix', path: socketPath } as const;
+    const response = await sendRequest({
+      server,
+      method: 'GET',
+      path,
+      idleTimeoutMs: ANSWER_TIMEOUT_MS,
     });
-    request.on('timeout', () => request.destroy());
-    request.on('error', () => resolve(undefined));
-  });
+    const text = await textOf(response);
+    return response.statusCode === 200 ? text : undefined;
+  } catch {
+    return undefined;
+  }
 }

@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import type { Swarm } from '../../core/docker-api.ts';
+import type { NodeRole, Swarm } from '../../core/docker-api.ts';
 import { parseBody } from '../http/request-body.ts';
 import { authorityOf } from '../objects/cluster-ca.ts';
 import { requestedAuthority } from '../objects/root-rotation.ts';
@@ -7,7 +7,6 @@ import { updateCluster } from '../objects/swarm.ts';
 import { clusterSpecSchema, readClusterSpec } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import { CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
-import type { NodeRole } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { checkVersion, parseFlag } from './request-query.ts';
 import { clusterObject } from './system-objects.ts';

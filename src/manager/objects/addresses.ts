@@ -1,3 +1,4 @@
+import type { IpamConfig } from '../../core/docker-api.ts';
 import { invariant } from '../../core/invariant.ts';
 import {
   type AddressPool,
@@ -20,7 +21,6 @@ import {
   releaseHolder,
   usage,
 } from '../../ipam/pool.ts';
-import type { IpamConfig } from '../spec/network-spec.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { ADDRESS_SPACE_KEY, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NetworkAddress, TaskRecord } from '../state/records.ts';

@@ -1,10 +1,11 @@
+import type { NodeRole } from '../../core/docker-api.ts';
 import type { CertificateMaker, RootAuthority } from '../../pki/authority.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
 import type { CertificateAssignment, CertificateResponse } from '../protocol/session-protocol.ts';
 import { ManagerError } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { AUTHORITY_KEY } from '../state/record-keys.ts';
-import type { AuthorityRecord, NodeRole, Rotation, Signer } from '../state/records.ts';
+import type { AuthorityRecord, Rotation, Signer } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
 /** An approved certificate request, with the identity and validity period to certify. */

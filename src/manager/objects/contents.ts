@@ -1,7 +1,7 @@
 import type { Random } from '../../core/capabilities.ts';
+import type { ContentKind } from '../../core/docker-api.ts';
 import {
   CONTENT_TABLES,
-  type ContentKind,
   type ContentRequest,
   readContentSpec,
   readData,

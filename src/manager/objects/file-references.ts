@@ -1,6 +1,6 @@
 import type { ConfigReference, SecretReference } from '../../core/container-spec.ts';
+import type { ContentKind } from '../../core/docker-api.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import type { ContentKind } from '../spec/content-spec.ts';
 import { invalid } from '../spec/manager-error.ts';
 import { fieldOf } from '../spec/task-files.ts';
 import type { StateView } from '../state/cluster-state.ts';

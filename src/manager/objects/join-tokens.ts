@@ -1,7 +1,8 @@
 import type { Random } from '../../core/capabilities.ts';
+import type { NodeRole } from '../../core/docker-api.ts';
 import { ManagerError } from '../spec/manager-error.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
-import type { AuthorityRecord, ClusterRecord, NodeRole } from '../state/records.ts';
+import type { AuthorityRecord, ClusterRecord } from '../state/records.ts';
 
 /** Computes the 32-byte SHA-256 digest of `data`. */
 export type Sha256 = (data: Uint8Array) => Uint8Array;

@@ -1,17 +1,12 @@
 import { isSameFamily } from '../../core/cidr.ts';
+import type { NodeAvailability, NodeRole, NodeState } from '../../core/docker-api.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import type { JoinRequest } from '../protocol/session-protocol.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
-import type {
-  ClusterRecord,
-  NodeAvailability,
-  NodeRecord,
-  NodeRole,
-  NodeState,
-} from '../state/records.ts';
+import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';

@@ -1,11 +1,12 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
+import type { NodeRole } from '../../core/docker-api.ts';
 import type { ClusterSpec } from '../spec/cluster-spec.ts';
 import { preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';
 import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
-import type { AuthorityRecord, NodeRole } from '../state/records.ts';
+import type { AuthorityRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { authorityOf } from './cluster-ca.ts';
 import { newTokenSecrets } from './join-tokens.ts';

@@ -1,6 +1,7 @@
+import type { UpdateState } from '../../core/docker-api.ts';
 import { revertService } from '../objects/services.ts';
 import { ManagerError } from '../spec/manager-error.ts';
-import type { ServiceRecord, TaskRecord, UpdateRecord, UpdateState } from '../state/records.ts';
+import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
 import type { Planning } from './reconcile-pass.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';

@@ -41,6 +41,7 @@
  */
 
 import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.ts';
+import type { TaskState } from '../../core/docker-api.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
 
@@ -64,7 +65,6 @@ export const TASK_STATES = [
   'remove',
   'orphaned',
 ] as const;
-export type TaskState = (typeof TASK_STATES)[number];
 
 /** Description that a node reports about itself. */
 export interface NodeDescription {

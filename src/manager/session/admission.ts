@@ -1,4 +1,5 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { NodeRole } from '../../core/docker-api.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { validityFrom } from '../../pki/certificate-life.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
@@ -17,7 +18,7 @@ import { invalid, ManagerError, nodeRemoved } from '../spec/manager-error.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
-import type { NodeRecord, NodeRole } from '../state/records.ts';
+import type { NodeRecord } from '../state/records.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 
 export interface AdmissionDeps {

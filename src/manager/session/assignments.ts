@@ -1,4 +1,5 @@
 import { toBase64 } from '../../core/base64.ts';
+import type { NodeRole } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
@@ -27,7 +28,6 @@ import type {
   ContentRecord,
   NetworkRecord,
   NodeRecord,
-  NodeRole,
   RegistryAuth,
   ServiceRecord,
   TaskRecord,

@@ -1,6 +1,7 @@
 import { type Context, Hono } from 'hono';
 import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
+import type { TaskState } from '../../core/docker-api.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/node-identity.ts';
@@ -15,7 +16,6 @@ import {
   MANAGER_STATES,
   type StatusReport,
   TASK_STATES,
-  type TaskState,
   TIMESTAMP_MS_MAX,
 } from '../protocol/session-protocol.ts';
 import { ManagerError } from '../spec/manager-error.ts';

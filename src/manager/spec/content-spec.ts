@@ -4,8 +4,6 @@ import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { labelsSchema } from './common-spec.ts';
 import { invalid } from './manager-error.ts';
 
-export type { ContentKind, ContentSpec };
-
 /** Names of the state tables that hold secrets and configs. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;
 

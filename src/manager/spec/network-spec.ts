@@ -27,8 +27,6 @@ export interface NetworkCreate extends NetworkCreateRequest {
   };
 }
 
-export type { IpamConfig };
-
 /**
  * Returns a network's IPAM configurations by address family. A configuration without a subnet
  * counts as IPv4.

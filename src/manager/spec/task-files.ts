@@ -4,9 +4,9 @@ import type {
   FileTarget,
   SecretReference,
 } from '../../core/container-spec.ts';
+import type { ContentKind } from '../../core/docker-api.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import type { FileAssignment } from '../protocol/session-protocol.ts';
-import type { ContentKind } from './content-spec.ts';
 import { invalid } from './manager-error.ts';
 
 /** Default directory of a task's secrets (moby `daemon/container/container.go`). */

@@ -1,4 +1,5 @@
-import { CONTENT_TABLES, type ContentKind } from '../spec/content-spec.ts';
+import type { ContentKind } from '../../core/docker-api.ts';
+import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import { ManagerError, notFound, type ObjectKind } from '../spec/manager-error.ts';
 import type { StateView } from './cluster-state.ts';
 import type { TableName, Tables } from './record-keys.ts';

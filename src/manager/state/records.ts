@@ -1,4 +1,12 @@
 import type {
+  ContentSpec,
+  NodeAvailability,
+  NodeRole,
+  NodeState,
+  TaskState,
+  UpdateState,
+} from '../../core/docker-api.ts';
+import type {
   GenericResourceSpec,
   PortConfig,
   ServiceSpec,
@@ -17,9 +25,7 @@ import type {
   NodeDescription,
   PortAssignment,
   ReportedManagerState,
-  TaskState,
 } from '../protocol/session-protocol.ts';
-import type { ContentSpec } from '../spec/content-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';
 
 /** Fields common to all stored objects. An object's version is the store revision of its key. */
@@ -140,19 +146,6 @@ export interface Rotation {
   /** Cross-signed certificate: the new root's subject and key, signed by the old root. PEM. */
   readonly bridge: string;
 }
-
-/** Role of a node. Managers hold the cluster state. Both roles run tasks. */
-export type NodeRole = 'worker' | 'manager';
-/**
- * Availability of a node. A paused node gets no new tasks. A draining node also loses its existing
- * tasks.
- */
-export type NodeAvailability = 'active' | 'pause' | 'drain';
-/**
- * Liveness of a node. `unknown` means that the node has not connected since its join or since a
- * recovery.
- */
-export type NodeState = 'unknown' | 'ready' | 'down';
 
 /** A host that has joined the cluster. */
 export interface NodeRecord extends ObjectRecord {
@@ -337,15 +330,6 @@ export interface DiscoveredMark {
   /** Time at which the service lost its last container. Absent while the service has containers. */
   readonly emptySinceMs?: number;
 }
-
-/** State of a rolling update (Docker `UpdateStatus.State`). */
-export type UpdateState =
-  | 'updating'
-  | 'paused'
-  | 'completed'
-  | 'rollback_started'
-  | 'rollback_paused'
-  | 'rollback_completed';
 
 /** Progress of an update or rollback, with everything that a new leader needs to resume it. */
 export interface UpdateRecord {

@@ -1,4 +1,5 @@
-import { TASK_STATES, type TaskState } from '../protocol/session-protocol.ts';
+import type { TaskState } from '../../core/docker-api.ts';
+import { TASK_STATES } from '../protocol/session-protocol.ts';
 import type { TaskRecord, TaskStatus } from './records.ts';
 
 const ORDER: ReadonlyMap<TaskState, number> = new Map(
