@@ -134,7 +134,7 @@ test('the driver refuses networks outside a cluster and allows cleanup after a l
   const [host] = hosts;
   if (host === undefined) throw new Error('Expected a host');
   t.teardown(async () => {
-    if (!t.passing) t.comment(host.agent.log.slice(-5_000));
+    if (!t.passing()) t.comment(host.agent.log.slice(-5_000));
     await stopEngines(hosts);
     await lab.close();
   });

@@ -22,7 +22,7 @@ test('an engine in Swarm mode uses cluster networks through the managed plugin',
   if (host === undefined) throw new Error('Expected a host');
   const { agent, engine } = host;
   t.teardown(async () => {
-    if (!t.passing) t.comment(agent.log.slice(-5_000));
+    if (!t.passing()) t.comment(agent.log.slice(-5_000));
     await stopEngines(cluster.hosts);
     await lab.close();
   });

@@ -55,7 +55,7 @@ test('an agent keeps serving when it cannot write to its disk', {
     t.match((await statusOf(agent)).problems?.[0], fault, 'weft status names the disk');
     const lines = agent.log
       .split('\n')
-      .filter((line) => line.includes('cannot be written, and is'));
+      .filter((line) => line.includes('cannot write to the state directory, retrying'));
     t.equal(lines.length, 1, 'one line in the log');
   };
   const recovered = async () => {
@@ -90,7 +90,8 @@ test('an agent keeps serving when it cannot write to its disk', {
     'an agent restarts on a read-only file system, reports the problem and recovers',
     async (t) => {
       // Linux cannot remount a file system read-only while files are open for writing. The test uses
-      // a read-only bind mount instead.
+      // a read-only bind mount instead. A running agent could open a file between the two commands.
+      await agent.kill();
       execFileSync('mount', ['--bind', stateDirectory, stateDirectory]);
       execFileSync('mount', ['-o', 'remount,bind,ro', stateDirectory]);
       await restarted(t, /^Cannot write to .*: its file system is read-only \(EROFS\)/);

@@ -22,7 +22,9 @@ const REPLICAS = 4;
  */
 const SLOW_MS = 90_000;
 /** Expected error for a write while the cluster has no quorum. */
-const REFUSED = { message: /(cluster's state|manager that leads) cannot be reached|No manager/ };
+const REFUSED = {
+  message: /cluster's state cannot be reached|This manager cannot reach the leader|No manager/,
+};
 
 /** Returns a map from the ID of each running task to its node ID. */
 async function placement(agent: LabAgent): Promise<ReadonlyMap<string, string>> {

@@ -174,7 +174,7 @@ test('every service, task and node has a name on every node', {
       t.same(await lookUp('web.backend'), vips);
       t.same(await lookUp('alone.front'), await dig(alone, 'alone'));
       t.same(await lookUp('www.example'), ['198.51.100.7', '2001:db8::7']);
-      t.rejects(lookUp('gone.example'), 'an unknown name does not resolve');
+      await t.rejects(lookUp('gone.example'), 'an unknown name does not resolve');
     }
     t.match(
       await within(caller, 'getent', 'hosts', 'web.1.'.concat(web[0]?.id ?? '')),

@@ -1,3 +1,4 @@
+import type { TaskState } from '../../src/core/docker-api.ts';
 import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
 import type {
   AssignmentSet,
@@ -8,7 +9,6 @@ import type {
   SessionMessage,
   StatusReport,
   TaskAssignment,
-  TaskState,
   TaskStatusReport,
 } from '../../src/manager/protocol/session-protocol.ts';
 import type { Peer } from '../../src/pki/node-identity.ts';

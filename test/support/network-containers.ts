@@ -103,7 +103,7 @@ export async function startHosts(t: Test, count: number): Promise<EngineCluster>
   const lab = new Lab();
   const cluster = await startEngineCluster(lab, count, options);
   t.teardown(async () => {
-    if (!t.passing) for (const { agent } of cluster.hosts) t.comment(agent.log.slice(-5_000));
+    if (!t.passing()) for (const { agent } of cluster.hosts) t.comment(agent.log.slice(-5_000));
     await stopEngines(cluster.hosts);
     await lab.close();
   });
