@@ -117,6 +117,6 @@ test('RotatingBackups: keeps the newest backups and removes partial files', asyn
   );
   t.equal((await readBackup(path(nameOf(3, 4)))).revision, 4);
   await store.transact([], [{ kind: 'put', key: 'a', value: 'in clear' }]);
-  await t.rejects(run(9), { message: /does not open it/ });
+  await t.rejects(run(9), { message: /the state key does not decrypt the value/ });
   t.equal(readdirSync(directory).length, 4, 'a failure removes nothing');
 });
