@@ -13,7 +13,7 @@ const KERNELS_TIMEOUT_SECONDS = 3_600;
  * Maximum number of quick test files in one process. Most of these files take less time than
  * starting a process.
  */
-const FILES_PER_PROCESS = 12;
+const FILES_PER_PROCESS = 20;
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
 
