@@ -34,7 +34,7 @@ export interface CaptureFilter {
   readonly scopes: readonly number[];
   /** ID of the only switch port to capture. */
   readonly port?: number;
-  /** Counter slot of the only peer to capture. */
+  /** Index in `PeerCounters` of the only peer to capture. */
   readonly peer?: number;
   /** Maximum number of bytes to keep of each frame. */
   readonly snaplen: number;
@@ -43,7 +43,9 @@ export interface CaptureFilter {
 interface Tap {
   readonly id: number;
   readonly scopes: Int32Array;
-  /** Kind of crossing to match: {@link PEER_BIT} for peers, 0 for switch ports, or ANY. */
+  /**
+   * Frames to capture: {@link PEER_BIT} for those of peers, 0 for those of switch ports, or ANY.
+   */
   readonly kind: number;
   readonly point: number;
   readonly snaplen: number;
@@ -64,7 +66,7 @@ export class CaptureHooks {
   active = false;
   readonly #arena: Arena;
   readonly #clock: Clock;
-  /** BOUNDED by {@link CAPTURES_MAX}. */
+  /** Running captures. The list is BOUNDED by {@link CAPTURES_MAX}. */
   #hooks: readonly Tap[] = [];
 
   constructor(arena: Arena, clock: Clock) {
@@ -161,7 +163,7 @@ export class CaptureHooks {
     captured: number,
   ): void {
     const { view } = this.#arena;
-    const base = this.#arena.base | 0; // 32 bits suffice: the arena is smaller than 4 GiB.
+    const base = this.#arena.base | 0; // The arena is under 4 GiB, so 32 address bits suffice.
     let skip = -bytes;
     for (let index = 0; index < count; index++) {
       skip += view.getInt32(iovecs + index * IOVEC_BYTES + 8, true);

@@ -52,8 +52,8 @@ export class Coalescer {
   checksumStart = 0;
   checksumOffset = 0;
   /**
-   * Arena offset of `segments` iovecs. The coalescer fills one per payload, starting at index 1.
-   * The caller fills index 0 with the headers and the first payload.
+   * Arena offset of the superframe's iovec array, which has one iovec per segment. The caller fills
+   * index 0 with the headers and the first payload. The coalescer fills the rest.
    */
   readonly iovecs: number;
   readonly #arena: Arena;
@@ -174,7 +174,7 @@ export class Coalescer {
     return (view.getUint8(l4 + 13) & ~TCP_PSH) === TCP_ACK ? bytes : 0;
   }
 
-  /** Returns the payload length of datagram `next` if it continues the run from `first`, else 0. */
+  /** Returns the payload length of datagram `next` if it can be coalesced with `first`, else 0. */
   #matches(first: number, next: number, length: number, sequence: number): number {
     const { view } = this.#arena;
     const payload = length - VXLAN_HEADER_BYTES - this.headerBytes;
@@ -186,7 +186,7 @@ export class Coalescer {
     const same =
       view.getInt32(first) === view.getInt32(next) && // VXLAN flags
       view.getInt32(first + 4) === view.getInt32(next + 4) && // VNI
-      view.getInt32(frame) === view.getInt32(nextFrame) && // MACs and type
+      view.getInt32(frame) === view.getInt32(nextFrame) && // MAC addresses and EtherType
       view.getInt32(frame + 4) === view.getInt32(nextFrame + 4) &&
       view.getInt32(frame + 8) === view.getInt32(nextFrame + 8) &&
       view.getUint16(frame + 12) === view.getUint16(nextFrame + 12);
@@ -196,7 +196,7 @@ export class Coalescer {
     if (!(this.#isIpv4 ? this.#sameIpv4(ip, nextIp) : this.#sameIpv6(ip, nextIp))) return 0;
     const l4 = frame + this.checksumStart;
     const nextL4 = nextFrame + this.checksumStart;
-    if (view.getInt32(l4) !== view.getInt32(nextL4)) return 0; // ports
+    if (view.getInt32(l4) !== view.getInt32(nextL4)) return 0; // TCP or UDP ports
     if (this.#isTcp) {
       if (view.getInt32(nextL4 + 4) !== sequence || !this.#sameTcp(l4, nextL4)) return 0;
     } else if (view.getUint16(nextL4 + UDP_CHECKSUM_OFFSET) === 0) return 0;
@@ -207,8 +207,8 @@ export class Coalescer {
   #sameIpv4(ip: number, nextIp: number): boolean {
     const { view } = this.#arena;
     return (
-      view.getUint16(ip) === view.getUint16(nextIp) && // version, IHL, TOS
-      view.getInt32(ip + 6) === view.getInt32(nextIp + 6) && // fragment, TTL, protocol
+      view.getUint16(ip) === view.getUint16(nextIp) && // IPv4 version, IHL and TOS
+      view.getInt32(ip + 6) === view.getInt32(nextIp + 6) && // IPv4 fragment fields, TTL, protocol
       view.getInt32(ip + 12) === view.getInt32(nextIp + 12) &&
       view.getInt32(ip + 16) === view.getInt32(nextIp + 16)
     );
@@ -216,8 +216,10 @@ export class Coalescer {
 
   #sameIpv6(ip: number, nextIp: number): boolean {
     const { view } = this.#arena;
-    if (view.getInt32(ip) !== view.getInt32(nextIp)) return false; // version, class, flow label
-    if (view.getUint16(ip + 6) !== view.getUint16(nextIp + 6)) return false; // protocol, hop limit
+    // Compare the IPv6 version, traffic class and flow label.
+    if (view.getInt32(ip) !== view.getInt32(nextIp)) return false;
+    // Compare the IPv6 next header and hop limit fields.
+    if (view.getUint16(ip + 6) !== view.getUint16(nextIp + 6)) return false;
     for (let at = 8; at < IPV6_HEADER_BYTES; at += 4) {
       if (view.getInt32(ip + at) !== view.getInt32(nextIp + at)) return false;
     }
@@ -227,10 +229,10 @@ export class Coalescer {
   #sameTcp(tcp: number, nextTcp: number): boolean {
     const { view } = this.#arena;
     const same =
-      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // acknowledgment number
-      view.getUint8(tcp + 12) === view.getUint8(nextTcp + 12) && // header length
+      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // TCP acknowledgment number
+      view.getUint8(tcp + 12) === view.getUint8(nextTcp + 12) && // TCP header length
       (view.getUint8(nextTcp + 13) & ~TCP_PSH) === TCP_ACK &&
-      view.getUint16(tcp + 14) === view.getUint16(nextTcp + 14); // window
+      view.getUint16(tcp + 14) === view.getUint16(nextTcp + 14); // TCP window size
     if (!same) return false;
     const end = this.headerBytes - this.checksumStart;
     for (let at = TCP_HEADER_BYTES_MIN; at < end; at += 4) {

@@ -3,7 +3,7 @@
  * layout in shared memory.
  */
 export const DROP_REASONS = [
-  // Frames from switch ports and VTEPs
+  // Reasons for dropping a frame from a switch port or a VTEP.
   'runt',
   'bad-ipv4',
   'bad-ipv6',
@@ -20,21 +20,21 @@ export const DROP_REASONS = [
   'spoofed-vtep',
   'unknown-destination',
   'no-route',
-  // Routing mesh
+  // Reasons for drops in the routing mesh.
   'no-backend',
   'backend-gone',
   'fragment-without-first',
   'unsupported-protocol',
   'no-flow',
   'no-port',
-  // Underlay
+  // Reasons for dropping a datagram to or from the underlay.
   'unknown-vtep',
   'not-vxlan',
   'unknown-vni',
   'not-local',
   'send-failed',
   'too-big',
-  // Encrypted networks
+  // Reasons for dropping traffic of encrypted networks.
   'no-session',
   'queue-full',
   'not-encrypted',
@@ -42,7 +42,7 @@ export const DROP_REASONS = [
   'bad-auth',
   'replay',
   'handshake-flood',
-  // Writes to switch ports
+  // Reasons for a failed write to a switch port.
   'port-down',
   'port-write-failed',
 ] as const;
@@ -75,7 +75,7 @@ export const TRAFFIC_COUNTERS = [
 export type TrafficCounter = (typeof TRAFFIC_COUNTERS)[number];
 
 const COUNTERS = TRAFFIC_COUNTERS.length + DROP_REASONS.length;
-/** Number of doubles per thread, rounded up to whole cache lines to avoid false sharing. */
+/** Number of counters per thread, rounded up to whole cache lines to avoid false sharing. */
 const STRIDE = Math.ceil(COUNTERS / 8) * 8;
 
 /** Allocates shared memory for the counters of `threads` packet threads. */

@@ -20,8 +20,8 @@ import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 
 /**
- * Maximum number of flow table entries on a node, 128 bytes each. A full set of the table evicts
- * the flow closest to expiry.
+ * Maximum number of flow table entries on a node, 128 bytes each. A full hash bucket evicts the
+ * flow closest to expiry.
  */
 export const FLOW_CAPACITY = 262_144;
 

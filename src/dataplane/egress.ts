@@ -110,7 +110,8 @@ export class Egress {
   /** Parsed headers and arena buffer for resending a frame that waited for a session. */
   readonly #resumed = new Packet();
   readonly #resumedFrame: number;
-  // Session and MTU for the frame being sent. Fields avoid per-packet allocations and arguments.
+  // Encryption session and MTU of the frame being sent. Keeping them in fields avoids per-packet
+  // allocations and arguments.
   #session: SendingSession | undefined;
   #mtuBytes = 0;
   readonly #headers: SegmentHeaders;
@@ -203,7 +204,8 @@ export class Egress {
       bytes.set(frame.bytes, this.#resumedFrame);
       parseFrame(view, this.#resumedFrame, frame.bytes.length, this.#resumed);
       const mtuBytes = this.send(this.#resumed, frame.offload, frame.vni, peer);
-      // The sender's next packet gets the ICMP error.
+      // Drop an oversized queued frame silently. The sender's next large packet gets the ICMP
+      // error.
       if (mtuBytes !== 0) this.#counters.drop(TOO_BIG);
       this.flush();
     }

@@ -71,7 +71,7 @@ export interface IngressDeps {
 export class Ingress {
   readonly #deps: IngressDeps;
   readonly #coalescer: Coalescer;
-  /** Number of messages dropped at the end of the last decrypted batch: 0 or 1. */
+  /** Number of forged or replayed messages that ended the last decrypted batch: 0 or 1. */
   #refused = 0;
 
   constructor(deps: IngressDeps) {
@@ -91,7 +91,7 @@ export class Ingress {
     if (received < 0) return false;
     const stride = Math.max(1, receiver.segmentBytes);
     counters.add(RECEIVES, 1);
-    // An empty datagram counts too.
+    // Count at least one datagram, because a receive of 0 bytes is an empty datagram.
     counters.add(DATAGRAMS_IN, Math.max(1, Math.ceil(received / stride)));
     counters.add(BYTES_IN, received);
     const end = receiver.buffer + received;
@@ -329,7 +329,7 @@ export class Ingress {
     packet.start = decision.answerStart;
     packet.length = decision.answerBytes;
     const mtuBytes = egress.send(packet, NOTHING_TO_OFFLOAD, vni, peer);
-    if (mtuBytes !== 0) counters.drop(TOO_BIG); // A lost reply triggers no ICMP error.
+    if (mtuBytes !== 0) counters.drop(TOO_BIG); // An oversized reply is dropped without ICMP.
     egress.flush();
   }
 }

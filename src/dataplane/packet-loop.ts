@@ -44,8 +44,8 @@ const ARENA_BYTES = 1792 * 1024;
  */
 const READ_BYTES = VNET_HEADER_BYTES + 18 + 65_535;
 /**
- * Maximum bytes of frames queued in {@link Egress} before a flush. One superframe or many small
- * frames reach it.
+ * Maximum bytes of frames queued in {@link Egress} before a flush. A single superframe can reach
+ * the limit.
  */
 const WAITING_BYTES = 32 * 1024;
 /**
@@ -57,7 +57,8 @@ const FRAME_ALIGNMENT = 64;
 /** Timeout of `epoll_wait`, and interval between sweeps for expired flows. */
 const IDLE_MS = 1_000;
 /**
- * Maximum events per second at which the loop counts as idle. Allows for PMTU probes and commands.
+ * Maximum epoll events per second at which the packet loop counts as idle. PMTU probes and commands
+ * cause a few events even without traffic.
  */
 const IDLE_EVENTS_MAX = 20;
 /** Interval between retries of a refused `UDP_SEGMENT`. Routes and devices can change. */

@@ -21,7 +21,7 @@ export type PeerCounter = (typeof PEER_COUNTERS)[number];
 export const PEER_SLOTS = 4_096;
 export const SLOT_OF_OTHERS = 0;
 
-/** Number of doubles per thread. Fills whole cache lines, which avoids false sharing. */
+/** Number of counters per thread. They fill whole cache lines, which avoids false sharing. */
 const STRIDE = PEER_SLOTS * PEER_COUNTERS.length;
 
 /** Allocates shared memory for the per-peer counters of `threads` packet threads. */

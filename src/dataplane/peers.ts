@@ -14,7 +14,9 @@ const PATH_MTU_BYTES_MIN = 576;
 /** Sending half of a `SecureSession`: encrypts the data messages for one peer. */
 export interface SendingSession {
   readonly localIndex: number;
-  /** Encrypts `length` bytes of plaintext in place, as the data message at arena offset `message`. */
+  /**
+   * Encrypts `length` bytes of plaintext in place, as the data message at arena offset `message`.
+   */
   seal(message: number, length: number): void;
 }
 
@@ -26,7 +28,9 @@ export class Peer implements Destination {
   readonly words: AddressWords;
   /** UDP port on which the peer receives VXLAN. */
   port = 0;
-  /** See {@link Destination.segmentError}. */
+  /**
+   * Errno with which the kernel refused UDP GSO to the peer. See {@link Destination.segmentError}.
+   */
   segmentError = 0;
   /** True if the peer is a cluster member. VXLAN is sent to and accepted from members only. */
   isKnown = false;

@@ -71,9 +71,9 @@ export class SegmentHeaders {
       view.setUint16(l4Start + 16, 0);
       view.setUint8(l4Start + 13, packet.tcpFlags & ~LAST_SEGMENT_FLAGS);
     } else {
-      view.setUint32(l4Start + 4, 0); // length and checksum
+      view.setUint32(l4Start + 4, 0); // Zero the UDP length and checksum.
     }
-    const skipped = protocol === PROTO_TCP ? 8 : 4; // ports, and TCP's sequence number
+    const skipped = protocol === PROTO_TCP ? 8 : 4; // Size of the ports and TCP sequence number.
     const addresses = isIpv4
       ? this.#checksum.sum16(ipStart + IPV4_ADDRESSES_AT, IPV4_ADDRESSES_BYTES)
       : this.#checksum.sum16(ipStart + IPV6_ADDRESSES_AT, IPV6_ADDRESSES_BYTES);
@@ -122,7 +122,7 @@ export class SegmentHeaders {
     sum += swap16(sequence >>> 16) + swap16(sequence & 0xffff);
     if (last) {
       view.setUint8(l4 + 13, packet.tcpFlags);
-      // The flags are the second byte of a 16-bit word.
+      // Add FIN and PSH to the checksum. The TCP flags are the second byte of a 16-bit word.
       sum += (packet.tcpFlags & LAST_SEGMENT_FLAGS) << 8;
     }
     view.setUint16(l4 + 16, ~fold16(sum) & 0xffff, true);

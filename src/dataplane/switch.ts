@@ -322,8 +322,8 @@ export class Switch {
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
     const endpoint = network?.find(this.#address);
     if (endpoint === undefined) return this.decision.toNowhere(NO_BACKEND);
-    // A packet that changes scope is routed. The gateway's source MAC shows the receiving node that
-    // the client is external.
+    // A packet from the host to an overlay network is routed and gets the gateway's source MAC.
+    // That MAC shows the receiving node that the client is external.
     return this.#toEndpoint(verdict.outScope, endpoint, scope !== verdict.outScope);
   }
 
@@ -383,8 +383,8 @@ export class Switch {
   }
 
   /**
-   * Sends a reply to the node through which its client connected. Both MACs become the gateway's
-   * MAC.
+   * Forwards a task's reply to the node through which the client connected. The source and
+   * destination MAC both become the gateway's MAC.
    */
   #viaVtep(vni: number): Decision {
     const { packet, decision } = this;

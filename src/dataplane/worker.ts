@@ -8,7 +8,7 @@ type Start = DataPlaneWorkerData & { readonly channel: MessagePort };
 
 // The first message holds the startup parameters, or null to exit without starting.
 parentPort?.once('message', (start: Start | null) => {
-  parentPort?.close(); // The loop has its own channel and never yields to the event loop.
+  parentPort?.close(); // The packet loop has its own channel and never yields to the event loop.
   if (start !== null) new PacketLoop(start, start.channel).run();
 });
 

@@ -61,7 +61,7 @@ export type ForwardEffect<Token> =
       readonly upstream: UpstreamAddress;
       readonly bytes: Uint8Array;
     }
-  /** Closes the socket of an exchange. */
+  /** Closes the socket of a query to an upstream resolver. */
   | { readonly kind: 'end'; readonly exchange: number }
   /** Reports a forwarding loop: the upstream resolver sends weft's queries back to weft. */
   | { readonly kind: 'loop'; readonly upstream: UpstreamAddress };
@@ -181,14 +181,15 @@ export class Forwarder<Token> {
     return this.#take();
   }
 
-  /** Handles a message that arrived on the socket of an exchange. */
+  /** Handles a message that arrived on the socket of an upstream query. */
   received(exchangeId: number, bytes: Uint8Array, nowMs: number): readonly ForwardEffect<Token>[] {
     const exchange = this.#exchanges.get(exchangeId);
     if (exchange === undefined) return [];
     const { pending, upstream } = exchange;
     const answer = readUpstreamAnswer(bytes, exchange.queryId, pending.query.question);
     if (answer === undefined) {
-      this.#deps.count('upstream_mismatched'); // The message is forged, late or malformed. Keep waiting for the real response.
+      // The message is forged, late or malformed. Keep waiting for the real response.
+      this.#deps.count('upstream_mismatched');
       return [];
     }
     this.#end(exchange);
@@ -209,7 +210,7 @@ export class Forwarder<Token> {
     return this.#take();
   }
 
-  /** Handles a failed exchange: the upstream resolver is unreachable or closed the connection. */
+  /** Handles a failed upstream query: the resolver is unreachable or closed the connection. */
   failed(exchangeId: number, nowMs: number): readonly ForwardEffect<Token>[] {
     const exchange = this.#exchanges.get(exchangeId);
     if (exchange === undefined) return [];

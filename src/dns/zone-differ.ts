@@ -124,7 +124,7 @@ export class ZoneDiffer {
     return this.#networks.delete(networkId) ? [{ kind: 'networkGone', id: networkId }] : [];
   }
 
-  /** Returns the changes that rebuild all networks in an empty receiver. */
+  /** Returns the zone changes that rebuild all networks from empty zones. */
   all(): ZoneChange[] {
     const networks = [...this.#networks.values()].map(({ network }) => network);
     this.#networks.clear();

@@ -24,7 +24,8 @@ export interface ZoneEndpoint {
 /** Port of a service, published in SRV records (RFC 2782). */
 export interface ZonePort {
   /**
-   * Port name for the owner name `_<name>._<protocol>.<service>`. The port number works there too.
+   * Port name in the SRV name `_<name>._<protocol>.<service>`. Clients may also query by port
+   * number.
    */
   readonly name?: string;
   readonly protocol: 'tcp' | 'udp';

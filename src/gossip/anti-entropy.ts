@@ -73,11 +73,11 @@ export class AntiEntropy {
   #memberStatesSent = 0;
   #responsesLeft = RESPONSES_MAX;
   #mismatches = 0;
-  /** Summary intervals since the last difference. */
+  /** Number of summary intervals since this node's endpoint table last differed from a peer's. */
   #equalRounds = 0;
   /**
-   * True if the last difference came less than {@link EQUAL_ROUNDS_MIN} intervals after another
-   * one.
+   * True if the last two table differences were less than {@link EQUAL_ROUNDS_MIN} summary
+   * intervals apart.
    */
   #isRecurring = true;
 
@@ -91,8 +91,8 @@ export class AntiEntropy {
   }
 
   /**
-   * True unless recent comparisons have found repeated differences. A change in transit causes a
-   * single difference.
+   * True unless the endpoint table has recently and repeatedly differed from the peers' tables. A
+   * single difference is normal while a change spreads.
    */
   get isInSync(): boolean {
     return !this.#isRecurring || this.#equalRounds >= EQUAL_ROUNDS_MIN;
@@ -260,7 +260,7 @@ export class AntiEntropy {
       const room = REPAIR_PACKETS_MAX - messages.length;
       if (room <= 0) return false;
       const part = encodeDeltas(delta, 'repair', this.#parts.messageBytesMax, room);
-      if (!part.whole) return false; // The peer will pull everything, so send nothing.
+      if (!part.whole) return false; // The peer will pull all deltas over TCP instead.
       messages.push(...part.messages);
     }
     if (messages.length > 1 && !this.#parts.isPeer(to)) {

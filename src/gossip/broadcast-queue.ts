@@ -1,7 +1,7 @@
 interface Broadcast {
   readonly name: string;
   readonly bytes: Uint8Array;
-  /** Sequence number in order of arrival. */
+  /** Sequence number of the broadcast, in order of queueing. */
   readonly id: number;
   transmits: number;
 }

@@ -53,7 +53,9 @@ export interface GossipTuning {
   readonly reconnectIntervalMs: number;
   /** Retention time of a failed member (serf `ReconnectTimeout`). */
   readonly reconnectTimeoutMs: number;
-  /** Interval between attempts on all seeds while no other member is known. Specific to weft. */
+  /**
+   * Interval between join attempts to all seeds while no other member is known. Specific to weft.
+   */
   readonly joinRetryMs: number;
   /** Timeout for broadcasting a leave (serf `BroadcastTimeout`). */
   readonly leaveTimeoutMs: number;
@@ -72,7 +74,7 @@ export interface GossipTuning {
   readonly queueMax: number;
 }
 
-/** Defaults for one site, 1 to a few thousand nodes. */
+/** Default gossip tuning for a LAN with up to a few thousand nodes. */
 export const LAN_TUNING: GossipTuning = {
   probeIntervalMs: 1_000,
   probeTimeoutMs: 500,

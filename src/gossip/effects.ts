@@ -69,7 +69,7 @@ export interface StreamPingEffect {
   readonly bytes: Uint8Array;
   /** Sequence number that the ack must carry. */
   readonly sequence: number;
-  /** Timeout after which the ack is useless. */
+  /** Timeout for the ack to the TCP ping. */
   readonly timeoutMs: number;
 }
 

@@ -186,7 +186,7 @@ function readEntry(value: MsgpackValue): DeltaEntry | undefined {
   return content && new ReadEntry(keyText, version, content);
 }
 
-/** Decoded entry. Only `content` counts as its data; the parsed value is a private cache. */
+/** Decoded entry of a delta. The entry privately caches the parsed JSON of its `content`. */
 class ReadEntry implements DeltaEntry {
   readonly key: string;
   readonly version: number;

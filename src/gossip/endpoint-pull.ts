@@ -32,9 +32,12 @@ export interface EndpointPullParts {
 
 /** State of one pull, which walks a range of leaves in a peer's table. */
 interface Walk {
-  /** First leaf of the latest request. */
+  /** First hash tree leaf of the latest pull request. */
   first: number;
-  /** End of the range (exclusive). Decreases when another pull takes over part of the range. */
+  /**
+   * End of the leaf range to pull (exclusive). Decreases when another pull takes over part of the
+   * range.
+   */
   last: number;
   untilMs: number;
   /** Number of consecutive responses without new data. */
@@ -125,7 +128,8 @@ export class EndpointPull {
       deltas.push(part);
       room -= bytes;
       if (part.version === delta.version) continue;
-      // The client's record version does not show the progress of a full delta, so send a position.
+      // A partly received full delta does not advance the client's record version. The response
+      // therefore carries a resume position.
       return answer(leaf, part.full ? { node, until: part.version } : undefined);
     }
     return answer(last);

@@ -4,7 +4,10 @@ import { type Fingerprint, leafOf } from './hash-tree.ts';
 
 /** Maximum number of entries in one record, including tombstones. Specific to weft. */
 export const RECORD_ENTRIES_MAX = 16_384;
-/** Maximum number of version ranges tracked beyond a gap. Evicted ranges are fetched again. */
+/**
+ * Maximum number of version ranges tracked after out-of-order deltas. Evicted ranges are fetched
+ * again.
+ */
 const AHEAD_MAX = 16;
 /**
  * Number of recent local changes that are indexed, so that a delta needs no scan of all entries.
@@ -15,8 +18,7 @@ const ENTRY_OVERHEAD_BYTES = 160;
 
 interface Entry extends Omit<DeltaEntry, 'value'> {
   /**
-   * Time at which a tombstone was stored. 0 for other entries, because a fractional number costs
-   * memory.
+   * Time at which a tombstone was stored. Other entries use 0, which V8 stores without allocating.
    */
   readonly changedMs: number;
 }
@@ -45,7 +47,10 @@ export class EndpointRecord {
   #fingerprint: Fingerprint | undefined;
   /** Highest version whose tombstones may have been discarded. */
   #floor = 0;
-  /** Version ranges received beyond a gap, above `version`. BOUNDED by {@link AHEAD_MAX}. */
+  /**
+   * Version ranges that arrived out of order, above `version`. The list is BOUNDED by
+   * {@link AHEAD_MAX}.
+   */
   #ahead: { readonly since: number; readonly version: number }[] = [];
   readonly #entries = new Map<string, Entry>();
   /** Keys of the latest local writes, one per version. BOUNDED by twice {@link RECENT_MAX}. */
@@ -84,7 +89,7 @@ export class EndpointRecord {
     return this.#atMs;
   }
 
-  /** True if this copy matches its version exactly, with no changes from beyond a gap. */
+  /** True if this copy of the record holds no out-of-order changes above its version. */
   get isWhole(): boolean {
     return this.#ahead.length === 0;
   }

@@ -153,7 +153,7 @@ export class EndpointSync {
     return Math.min(this.confirmation.nextMs, this.#direct.nextMs);
   }
 
-  /** True if the recent comparisons have found no difference. */
+  /** True unless the endpoint table has recently and repeatedly differed from the peers' tables. */
   get isInSync(): boolean {
     return this.#antiEntropy.isInSync;
   }
@@ -192,7 +192,7 @@ export class EndpointSync {
   /** Sends the summary of all records to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#requestedGaps.clear();
-    this.#lastApplied = undefined; // The table may drop the record and need the delta again.
+    this.#lastApplied = undefined; // A duplicate delta is needed if its record was dropped.
     this.#direct.renew();
     this.#antiEntropy.start(peers);
   }
@@ -339,8 +339,8 @@ export class EndpointSync {
 
   #broadcast(name: string, message: Uint8Array, nowMs: number): void {
     const { queue, hasten } = this.#parts;
-    // Only the first broadcast triggers an early round. A steady stream follows the gossip
-    // interval.
+    // Only a broadcast that enters an empty queue triggers an early gossip round. Further
+    // broadcasts wait for the gossip interval.
     if (queue.size === 0) hasten(nowMs);
     queue.push(name, message);
   }
@@ -382,9 +382,10 @@ class DirectBroadcast {
   offer(since: RecordVersion, nowMs: number): boolean {
     const { table, tuning, messageBytesMax, peers, lossAtMs, send } = this.#parts;
     if (this.#left === 0) return false;
-    // The packet also repeats the previous change.
+    // Include the previous change in the delta if that change still awaits its second transmission.
     const delta = table.deltaFor(since.node, this.#repeat?.since ?? since);
-    // The first version of a record goes out before its owner knows all members.
+    // A record's first version uses epidemic gossip, because its owner does not know all members
+    // yet.
     if (delta === undefined || delta.since === 0) return false;
     const members = [...peers()];
     if (members.length === 0 || members.length > DIRECT_PEERS_MAX) return false;

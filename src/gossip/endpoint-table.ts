@@ -15,7 +15,7 @@ import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
 
 /**
- * Divisor of `membersMax` that limits the number of records whose owner is not yet a known member.
+ * Records whose owner is not yet a known member are limited to `membersMax` divided by this number.
  */
 const UNKNOWN_SHARE = 4;
 
@@ -152,8 +152,8 @@ export class EndpointTable {
     const touched = new Map<string, EntryContent>();
     let record = known;
     if (known === undefined || delta.generation > known.generation) {
-      // A new record or generation must start at version 0, so the earlier changes are needed
-      // first.
+      // The first delta of a new record or generation must start at version 0. Otherwise earlier
+      // changes are missing.
       if (delta.since > 0) return { ...NOTHING_NEW, result: 'gap' };
       const full = known === undefined && !this.#hasRoomFor(delta.node);
       if (full || delta.entries.length > RECORD_ENTRIES_MAX) return NO_ROOM;

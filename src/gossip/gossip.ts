@@ -117,7 +117,7 @@ export class Gossip {
       lossAtMs: () => this.#swim.lossAtMs,
       ask: (to, payload) => outbox.push({ kind: 'ask', to, bytes: encodeUserStream(payload) }),
     });
-    // Summaries and probes share a wake-up.
+    // Send table summaries at the same time as probes, which saves a timer wake-up.
     this.#summaryTurn = new Periodic(this.#swim.nextProbeMs);
   }
 
@@ -317,7 +317,8 @@ export class Gossip {
       this.#joining = false;
       this.#serf.announceJoin();
     }
-    // A joining or returning node lacks many records, so it pulls. Anti-entropy updates the peer.
+    // A joining or returning node lacks many records, so it pulls them over TCP. The peer gets this
+    // node's records later, through anti-entropy.
     if (differs && started.purpose === 'join') this.#sync.pullFrom(started.to, now);
     return this.#finish(now);
   }
@@ -399,11 +400,11 @@ export class Gossip {
   }
 
   /**
-   * Picks random members that have tables: one member while tables are equal, more after a
-   * difference.
+   * Picks random weft members to compare endpoint tables with: one while the tables are in sync,
+   * otherwise several.
    */
   #peersToCompare(): PeerAddress[] {
-    // Differences are expected while membership changes are still spreading.
+    // Endpoint tables are expected to differ while membership changes are still spreading.
     const isOneEnough = this.#sync.isInSync || this.#swim.hasMemberBroadcasts;
     return this.#swim.pick(isOneEnough ? 1 : this.tuning.gossipNodes, hasTables);
   }
@@ -434,7 +435,7 @@ export class Gossip {
       if (shown !== undefined) this.#outbox.event({ kind: 'endpoints', ...shown });
       this.#serf.memberChanged(change, member.name);
     }
-    if (effects.length > 0) this.#settleOwners(now); // serf may add "left" events.
+    if (effects.length > 0) this.#settleOwners(now); // The serf delegate may add 'left' events.
   }
 }
 

@@ -114,7 +114,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
   let bits = 0;
   let bitCount = 0;
   let width = WIDTH_MIN;
-  /** The next code completes this dictionary entry. */
+  /** Index of the dictionary entry that the next input code completes. */
   let next = END;
   let last = NONE;
   for (;;) {

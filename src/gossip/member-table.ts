@@ -35,7 +35,7 @@ export class MemberTable {
     this.#bySlot = other.#bySlot.slice();
     this.#ring = other.#ring.slice();
     this.#ringSize = other.#ringSize;
-    this.#ringNext = this.#ringSize; // The next probe shuffles a new order.
+    this.#ringNext = this.#ringSize; // The next probe reshuffles the probe order.
     this.#live = other.#live;
     this.#troubled.clear();
     for (const member of other.#troubled.values()) this.#troubled.set(member.name, member);

@@ -216,7 +216,7 @@ export class Membership {
     const moved = update.address !== known.address || update.port !== known.port;
     const laterMs = moved ? movedAtMs(update.meta) - movedAtMs(known.meta) : 0;
     if (laterMs < 0) {
-      // The message carries a previous address of the member.
+      // The alive message is outdated: it carries a previous address of the member.
       if (isSelf) this.#aliveAboutSelf(update);
       return;
     }
@@ -228,7 +228,8 @@ export class Membership {
     } else if (update.incarnation > known.incarnation || reclaimed) {
       this.#update(known, update);
     } else if (known.state === 'dead' && this.#rateLimiter.allow(known.name, nowMs)) {
-      // Another node sees the member as alive. Notify the member so that it can refute immediately.
+      // This node considers the member dead, but another node sees it alive. Notify the member so
+      // that it can refute immediately.
       this.#notifySuspect({ ...known, address: update.address, port: update.port });
     }
   }
@@ -401,7 +402,7 @@ export class Membership {
 }
 
 function versionsValid(versions: Uint8Array): boolean {
-  if (versions.length < 3) return true; // Protocol 1 sends no versions.
+  if (versions.length < 3) return true; // memberlist protocol 1 sends no version numbers.
   const [min = 0, max = 0] = versions;
   return min > 0 && max > 0 && min <= max;
 }

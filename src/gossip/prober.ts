@@ -39,8 +39,8 @@ interface Probe {
   readonly target: PeerAddress & { readonly name: string; readonly incarnation: number };
   readonly streamPing: boolean;
   /**
-   * Deadline of the direct ping, when indirect pings start. At `untilMs`, the target becomes a
-   * suspect.
+   * Deadline for the ack to the direct ping. Indirect pings follow, and at `untilMs` the target
+   * becomes a suspect.
    */
   readonly directUntilMs: number;
   readonly untilMs: number;

@@ -11,7 +11,10 @@ export const CONFIRM_MS_MAX = 5_000;
 export const CONFIRM_RECORDS_MAX = 8;
 /** Interval between retransmissions of a request to members that have not confirmed. */
 const RESEND_INTERVAL_MS = 100;
-/** Maximum numbers of pending own requests, and of peers' requests that wait for a record. */
+/**
+ * Maximum number of this node's pending confirmation requests, and of peers' requests that wait for
+ * a record.
+ */
 const WAITS_MAX = 256;
 const HELD_MAX = 1_024;
 
@@ -118,7 +121,7 @@ export class RecordConfirmation {
       return;
     }
     const key = `${from.address} ${from.port} ${request.id}`;
-    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers soon resend their requests.
+    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers soon resend dropped requests.
     this.#held.set(key, held);
     for (const node of missing) this.#parts.fetch(node, from, nowMs);
   }

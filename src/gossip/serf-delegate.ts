@@ -107,13 +107,14 @@ export class SerfDelegate {
 
   /** Merges serf's state from a push/pull. Call after merging the push/pull's members. */
   merge(state: SerfState, nowMs: number): void {
-    // The peer has not yet used its current clock values, so witness the preceding times.
+    // serf sends the next unused time of each Lamport clock, so witness the time before it.
     this.#clock.witness(Math.max(0, state.time - 1));
     this.#events.clock.witness(Math.max(0, state.eventTime - 1));
     this.#queries.clock.witness(Math.max(0, state.queryTime - 1));
     const left = new Set(state.left);
     for (const node of left) {
-      // The state omits the time of the leave. The leave must be later than the last listed intent.
+      // serf's state omits the Lamport time of a leave. Assume one tick after the member's last
+      // intent.
       const time = Math.min((state.statusTimes.get(node) ?? 0) + 1, Number.MAX_SAFE_INTEGER);
       this.#applyIntent({ kind: 'leave', time, node }, nowMs);
     }
@@ -124,8 +125,8 @@ export class SerfDelegate {
 
   /** Broadcasts a join intent that supersedes all known intents about this node. */
   announceJoin(): void {
-    // Unlike serf, increment the clock first. Peers that merge a push/pull date this node's
-    // previous leave one tick late, and the join must be later still.
+    // Unlike serf, increment the Lamport clock first. After a push/pull, peers date this node's
+    // previous leave one tick too late. The join must be newer than that leave.
     this.#announce('join', this.#clock.increment());
   }
 
@@ -205,7 +206,8 @@ export class SerfDelegate {
     const known = this.#intents.get(node);
     if (known !== undefined && time <= known.time) return false;
     if (known === undefined && this.#intents.size >= this.#parts.tuning.membersMax) {
-      // Do not evict. An evicted intent would look new again and be rebroadcast forever.
+      // Drop the new intent instead of evicting an old intent. An evicted intent would look new
+      // again and be rebroadcast forever.
       this.#parts.outbox.count('serf_intents_full');
       return false;
     }

@@ -64,7 +64,10 @@ export type SerfDrop = 'malformed' | 'ignored' | 'unknown';
 
 /** Serf's state in a push/pull (`messagePushPull`), without the list of recent events. */
 export interface SerfState {
-  /** Next Lamport time of the member clock. `eventTime` and `queryTime` are also next times. */
+  /**
+   * Next unused Lamport time of the member clock. `eventTime` and `queryTime` hold the same for
+   * their clocks.
+   */
   readonly time: number;
   /** Lamport time of the latest intent about each member, or 0 if there was none. */
   readonly statusTimes: ReadonlyMap<string, number>;

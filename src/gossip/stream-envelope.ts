@@ -87,7 +87,8 @@ function openSealed(
   const end = SEAL_HEADER_BYTES + length;
   if (bytes.length < end) return 'more';
   const opened = open(bytes.subarray(SEAL_HEADER_BYTES, end), bytes.subarray(0, SEAL_HEADER_BYTES));
-  // Type 10 declares the data as encrypted, so an invalid version byte counts as undecryptable.
+  // The stream header marks the data as encrypted, so an invalid version byte counts as
+  // undecryptable.
   return opened === 'not-encrypted' ? 'undecryptable' : opened;
 }
 

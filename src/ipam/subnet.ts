@@ -98,7 +98,7 @@ export function parseOrRefuse<T>(parse: (text: string) => T, text: string, refus
     return parse(text);
   } catch (error) {
     if (!(error instanceof RangeError)) throw error;
-    // Both error messages quote the input, so keep only the reason from the parser's message.
+    // The IpamError quotes the input itself, so keep only the reason from the parser's message.
     const reason = error.message.slice(error.message.lastIndexOf(': ') + 2);
     throw refuse(reason, { cause: error });
   }

@@ -131,7 +131,7 @@ export class CookieJar {
       const cipher = xchacha20poly1305(this.#cookieKey, nonce, this.#lastMac1);
       this.#cookie = cipher.decrypt(sealedCookie);
     } catch {
-      return false; // The library reports an invalid tag only by throwing.
+      return false; // The cipher library throws if the authentication tag is invalid.
     }
     this.#cookieUntilMs = this.#deps.clock.nowMs() + COOKIE_MS;
     return true;

@@ -270,7 +270,7 @@ class SymmetricState {
 
 function begin(identity: HandshakeIdentity, responderKey: Uint8Array): SymmetricState {
   const state = new SymmetricState(identity.crypto, NOISE_PROTOCOL, identity.prologue);
-  state.mixHash(responderKey); // IK's pre-message: <- s
+  state.mixHash(responderKey); // Noise IK's pre-message is the responder's static key.
   return state;
 }
 

@@ -61,7 +61,7 @@ export class Keypairs {
     if (this.#next === undefined) {
       this.#previous = this.#current;
     } else {
-      // The peer is about to send with `next`, so keep `next` instead of `current`.
+      // The peer is about to send with the `next` session, so keep that session and drop `current`.
       ended.push(this.#current);
       this.#previous = this.#next;
       this.#next = undefined;

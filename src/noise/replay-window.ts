@@ -55,8 +55,8 @@ export class ReplayWindow {
     const start = this.#start;
     const newestHigh = words[start + NEWEST_HIGH] ?? 0;
     const newestLow = words[start + NEWEST_LOW] ?? 0;
-    // The difference is exact for nearby counters. For distant counters, only sign and magnitude
-    // matter.
+    // The distance from the newest counter loses precision above 2^53. Only its sign and rough size
+    // matter then.
     const ahead = ((high >>> 0) - (newestHigh >>> 0)) * 2 ** 32 + ((low >>> 0) - (newestLow >>> 0));
     if (ahead > 0) {
       this.#clearBetween(newestLow >>> 5, low >>> 5, ahead > REPLAY_WINDOW);

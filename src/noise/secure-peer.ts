@@ -248,7 +248,7 @@ export class SecurePeer {
     const finished = attempt.handshake.finish(noise);
     if (finished === undefined) return dropped('not-authentic');
     const nowMs = this.#deps.clock.nowMs();
-    this.#attempt = undefined; // The session keeps the attempt's index.
+    this.#attempt = undefined; // The new session takes over the handshake's index.
     this.#newHandshakeAtMs = NEVER;
     const keypair = sessionOf(finished.keys, receiver, sender, true, nowMs);
     const effects = this.#ended(this.#keypairs.addInitiated(keypair));
@@ -271,8 +271,8 @@ export class SecurePeer {
   }
 
   /**
-   * Adds a report to the session's total of sent messages and returns the total. Tracks only one
-   * session, because only one session sends at a time.
+   * Adds the counts of an activity report to the session's total of sent messages, and returns the
+   * total. Tracks only one session, because only one session sends at a time.
    */
   #countSent({ localIndex, sent, keepalivesSent }: SessionActivity): number {
     if (localIndex !== this.#countedIndex) this.#sentTotal = 0;

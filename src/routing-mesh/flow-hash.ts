@@ -71,7 +71,8 @@ export function pickHash(client: AddressWords, vip: AddressWords, portAndProtoco
   const isIpv4 = client.isIpv4;
   const afterClient = isIpv4 ? mixWord(0, client.w3) : mixAddress(0, client);
   const afterVip = isIpv4 ? mixWord(afterClient, vip.w3) : mixAddress(afterClient, vip);
-  return avalanche(mixWord(afterVip, portAndProtocol) ^ (isIpv4 ? 12 : 36)); // bytes hashed
+  // MurmurHash3 ends by mixing in the input length: 12 bytes for IPv4, 36 for IPv6.
+  return avalanche(mixWord(afterVip, portAndProtocol) ^ (isIpv4 ? 12 : 36));
 }
 
 /**

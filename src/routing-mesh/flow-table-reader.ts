@@ -20,7 +20,7 @@ export class FlowTableReader {
    */
   constructor(memory: Uint8Array, capacity: number) {
     this.capacity = capacity;
-    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // Unused: the table stores its own key.
+    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // Placeholder: the table has its own key.
     this.#table = new FlowTable({ memory, capacity, hashKey, sharing: 'further' });
   }
 

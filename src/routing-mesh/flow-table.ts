@@ -21,7 +21,7 @@ import { ticksBetween } from './ticks.ts';
 //    free.
 // 3. The entries.
 // Tags are separate from entries, so a lookup miss costs one cache line instead of eight.
-const MAGIC = 0x77_65_66_74; // 'weft'
+const MAGIC = 0x77_65_66_74; // The magic number is "weft" in ASCII.
 /**
  * Version of the memory format. Increment it when the layout or the numbers stored in entries
  * change.
@@ -212,7 +212,7 @@ export class FlowTable {
     if (flow.slot === NO_SLOT) return false;
     if (!this.#hasExpired(flow.slot)) return true;
     this.lock();
-    this.find(key); // Rechecks expiry: another thread may have used the flow.
+    this.find(key); // find() removes the flow unless another thread has just refreshed it.
     this.unlock();
     flow.slot = NO_SLOT;
     return false;
@@ -264,7 +264,7 @@ export class FlowTable {
     const slot = this.#vacate(set * FLOW_WAYS, keep);
     this.#lock.open(set);
     this.entries.write(slot, key, action, this.now);
-    this.#tags[tagAt(slot)] = tagOf(hash); // Written last, so a crash leaves the slot free.
+    this.#tags[tagAt(slot)] = tagOf(hash); // Write the tag last: a crash leaves the slot free.
     this.#count(slot, 1);
     return slot;
   }
@@ -339,7 +339,7 @@ export class FlowTable {
   idleTicks(slot: number): number {
     const pair = this.entries.pair(slot);
     const own = ticksBetween(this.entries.lastSeen(slot), this.now);
-    // An out-of-range pair is NO_SLOT, or a torn read by a thread without the lock.
+    // The paired slot is out of range if it is NO_SLOT, or after a torn read without the lock.
     if (pair < 0 || pair >= this.capacity) return own;
     return Math.min(own, ticksBetween(this.entries.lastSeen(pair), this.now));
   }
@@ -563,5 +563,6 @@ function writeHeader(view: DataView, capacity: number, hashKey: Uint8Array): voi
   view.setUint32(HEADER_VERSION, FLOW_TABLE_VERSION, true);
   view.setUint32(HEADER_CAPACITY, capacity, true);
   for (const [index, byte] of hashKey.entries()) view.setUint8(HEADER_HASH_KEY + index, byte);
-  view.setUint32(HEADER_MAGIC, MAGIC, true); // Written last: the magic marks the header as valid.
+  // Write the magic number last, because it marks the table header as valid.
+  view.setUint32(HEADER_MAGIC, MAGIC, true);
 }

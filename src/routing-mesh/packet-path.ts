@@ -67,7 +67,7 @@ export class PacketPath {
     this.#returns = new ReturnFlows(flows);
   }
 
-  /** See `Mesh.fromLocal`. */
+  /** Computes the verdict for a packet from a local switch port. See `Mesh.fromLocal`. */
   fromLocal(
     packet: Packet,
     view: DataView,
@@ -82,7 +82,7 @@ export class PacketPath {
     this.#decideLocal(scope);
   }
 
-  /** See `Mesh.fromHost`. */
+  /** Computes the verdict for a packet from the host to an overlay address. See `Mesh.fromHost`. */
   fromHost(
     packet: Packet,
     view: DataView,
@@ -112,7 +112,7 @@ export class PacketPath {
     if (packet.isFragment) this.#rememberFragment();
   }
 
-  /** See `Mesh.fromVtep`. */
+  /** Computes the verdict for a packet from a peer. See `Mesh.fromVtep`. */
   fromVtep(
     packet: Packet,
     view: DataView,
@@ -135,7 +135,7 @@ export class PacketPath {
     if (packet.isFragment) this.#rememberFragment();
   }
 
-  /** See `Mesh.changePort`. */
+  /** Assigns another source port to a SYN that a peer returned. See `Mesh.changePort`. */
   changePort(): boolean {
     this.#repliesKey.setReplyTo(this.#key);
     const flow = this.#flow;
@@ -143,7 +143,8 @@ export class PacketPath {
     const slot = this.#balancer.changePort(this.#repliesKey);
     if (slot >= 0) this.#flows.entries.read(slot, flow);
     this.#flows.unlock();
-    // Give up if the client's next SYN is due, because that SYN goes to another backend.
+    // Give up once the client is due to retransmit its SYN. The retransmission goes to another
+    // backend.
     if (slot < 0 || ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
@@ -290,7 +291,8 @@ export class PacketPath {
   }
 
   /**
-   * Takes the lock and removes the packet's existing flow. {@link PacketPath.#opened} must follow.
+   * Takes the flow table's lock and removes the packet's existing flow. The caller must then call
+   * {@link PacketPath.#opened}, which releases the lock.
    */
   #lockAndRemoveFlow(): void {
     const flows = this.#flows;

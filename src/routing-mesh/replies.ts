@@ -57,7 +57,7 @@ export function writeTcpReset(view: DataView, offset: number, packet: Packet): n
   view.setUint16(tcp, packet.destinationPort);
   view.setUint16(tcp + 2, packet.sourcePort);
   writeResetNumbers(view, tcp, packet);
-  view.setUint32(tcp + 14, 0); // window and checksum
+  view.setUint32(tcp + 14, 0); // Zero the TCP window and checksum.
   view.setUint16(tcp + 18, 0);
   // The pseudo-header's addresses directly precede the TCP header. Protocol and length are added
   // separately.

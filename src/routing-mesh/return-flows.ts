@@ -74,7 +74,7 @@ export class ReturnFlows {
       flows.remove(slot);
       slot = NO_SLOT;
     }
-    // A reset gets no reply.
+    // A TCP reset gets no reply, so it needs no return flow.
     if (slot === NO_SLOT && (packet.tcpFlags & TCP_RST) !== 0) return true;
     if (slot === NO_SLOT) {
       slot = flows.insert(key, ACTION_RETURN, NO_SLOT);

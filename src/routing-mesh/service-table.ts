@@ -160,7 +160,8 @@ export class Service {
   /** Checks whether both services have the same backend addresses, including draining backends. */
   hasSameAddresses(other: Service): boolean {
     if (this.backends.length !== other.backends.length) return false;
-    // Both lists are sorted by ID. A mere reordering counts as a change, which only costs a scan.
+    // Both backend lists are sorted by ID. The same addresses in another order count as a change,
+    // which only costs a flow table scan.
     return this.backends.every(({ scope, address }, index) => {
       const before = other.backends[index];
       return before?.scope === scope && before.address === address;

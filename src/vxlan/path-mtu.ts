@@ -78,7 +78,7 @@ interface Sent {
   isAnswered: boolean;
   /**
    * Serial number under which {@link PathQuality} recorded this probe as lost or answered. Set only
-   * for pulses.
+   * for minimum-size probes.
    */
   outcome?: number;
 }
@@ -231,7 +231,7 @@ export class PathMtu {
     if (pulse.outcome !== undefined) this.quality.arrivedLate(pulse.outcome);
     const attempt = this.#attempt;
     if (attempt?.pulse === pulse) {
-      // The target probe was sent before the pulse, so its reply should not take much longer.
+      // The large probe was sent before this minimum-size probe, so its reply is due soon.
       const soon = attempt.startedMs + this.quality.timeoutMs;
       attempt.deadlineMs = Math.max(nowMs, Math.min(attempt.deadlineMs, soon));
     } else if (this.#state === 'unanswered') {
