@@ -12,8 +12,8 @@ import { systemLog } from './io/system.ts';
  */
 export async function runAgent(options: AgentOptions): Promise<void> {
   limitFreeMemory();
-  // The packet threads load their code while this thread loads the rest. Packets of running tasks
-  // wait until both finish.
+  // The packet threads load their code while the main thread loads the rest of the agent. Packets
+  // of running tasks wait until all threads have loaded.
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const threads = Array.from({ length: packetThreads }, () => new PacketThread());
   const { HostAgent } = await import('./host-agent.ts');
@@ -33,7 +33,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     collectWhenIdle();
     await stopped.promise.finally(() => agent.stop());
   } finally {
-    await Promise.all(threads.map((thread) => thread.close())); // No node owns them outside a cluster.
+    await Promise.all(threads.map((thread) => thread.close())); // Outside a cluster, no node closes the packet threads.
   }
 }
 

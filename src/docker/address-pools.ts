@@ -8,10 +8,7 @@ import type { GivenPool } from './plugin-api.ts';
 import { type IpamData, type RequestPoolRequest, textsOf } from './plugin-requests.ts';
 import { conflictOf } from './requested-network.ts';
 
-/**
- * Driver and IPAM option of an engine network. The value names the cluster network that backs the
- * engine network.
- */
+/** Name of the driver and IPAM option that selects the cluster network behind an engine network. */
 export const NETWORK_OPTION = 'weft.network';
 
 /**
@@ -38,8 +35,8 @@ export class AddressPools {
   /** Pools by ID. BOUNDED by POOLS_MAX. */
   readonly #pools: Map<string, PoolRecord>;
   /**
-   * ID of the latest pool if its request named no subnet. Cleared once the pool gets a gateway or a
-   * network.
+   * ID of the latest address pool, if the engine requested that pool without a subnet. Cleared once
+   * the pool gets a gateway or a network.
    */
   #unconfirmed: string | undefined;
 
@@ -136,7 +133,7 @@ export class AddressPools {
     for (let tried = 0; ; tried += 1) {
       const number = 1 + ((first + tried) % PLACEHOLDERS);
       const gateway = `${formatIp(ipOfBits(BigInt(number), like))}/0`;
-      if (!taken.has(gateway)) return gateway; // At most POOLS_MAX gateways are taken.
+      if (!taken.has(gateway)) return gateway; // The search ends: at most POOLS_MAX gateways are taken.
     }
   }
 

@@ -52,13 +52,13 @@ export class DiscoveredContainers implements EngineListener {
   /** Discovered containers by ID. BOUNDED by CONTAINERS_MAX. */
   readonly #seen = new Map<string, EngineContainer>();
   /**
-   * Containers that received a terminating signal, each with the function that cancels its timeout.
-   * BOUNDED by the containers.
+   * Containers that received a terminating signal, each with the function that cancels its exit
+   * timeout. The map is BOUNDED by the number of containers.
    */
   readonly #leaving = new Map<string, () => void>();
   /**
-   * Token of each container's latest pending inspection. Results of earlier inspections are
-   * discarded. BOUNDED by the containers.
+   * Token that identifies each container's latest pending inspection, so that results of earlier
+   * inspections are discarded. The map is BOUNDED by the number of containers.
    */
   readonly #inspections = new Map<string, symbol>();
   /** True once the agent has listed all containers since its start. */

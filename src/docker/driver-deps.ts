@@ -14,7 +14,7 @@ export interface ClusterNetworks {
   request(request: NetworkRequest): Promise<NetworkAssignment>;
 }
 
-/** Address that this node has leased, with its IPv6 partner on a dual-stack network. */
+/** IPv4 address that this node has leased, with the paired IPv6 address on a dual-stack network. */
 export interface LeasedAddress {
   readonly address: string;
   readonly address6?: string;
@@ -25,7 +25,7 @@ export interface Leases {
   /**
    * Leases an address.
    *
-   * @param certain - Required IPv4 address, or the IPv6 partner of that address. If absent, any
+   * @param certain - Required IPv4 address, or its paired IPv6 address. If absent, any
    *   free address is leased.
    * @throws {Error} with a message for the user if no address is available
    */

@@ -19,7 +19,7 @@ const SHORT_ID_CHARS = 12;
 export interface EngineNamesDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'containers' | 'container'>;
-  /** Returns the IDs of the containers whose resolvable names are needed. */
+  /** Returns the IDs of the containers for which to track the resolvable DNS names. */
   readonly wanted: () => ReadonlySet<string>;
   /**
    * Receives the names that each container can resolve, by container ID. Containers without names
@@ -85,13 +85,16 @@ export class EngineNames implements EngineListener {
     this.update();
   }
 
-  /** Recomputes the names, for example after the set of relevant containers has changed. */
+  /**
+   * Recomputes the DNS names that each container can resolve, for example after the set of tracked
+   * containers changes.
+   */
   update(): void {
     this.#isOutdated = true;
     if (this.#isKnown && !this.#isWorking) void this.#work();
   }
 
-  /** Stops reporting changes. */
+  /** Stops reporting changes of the containers' DNS names. */
   close(): void {
     this.#isKnown = false;
   }

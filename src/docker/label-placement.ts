@@ -30,7 +30,7 @@ export interface SeenContainer {
   readonly isLeaving: boolean;
 }
 
-/** Decision about a container whose labels name a service. */
+/** Result of deciding which service and network a discovered container joins. */
 export type LabelPlacement =
   /** The container cannot join its service in its current configuration. */
   | { readonly kind: 'refused'; readonly reason: string }

@@ -147,7 +147,8 @@ export class NetworkDriver implements EngineNetworkDriver {
     try {
       return this.#address6(network, mac, Address);
     } catch (error) {
-      // The engine does not release the IPv4 address when the IPv6 address is refused.
+      // The engine does not release an endpoint's IPv4 address when the driver refuses the IPv6
+      // address.
       const first = this.#pending.get(`${network.id} ${mac}`);
       if (first !== undefined) await this.releaseAddress(PoolID, first);
       throw error;
@@ -176,8 +177,8 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   /**
-   * Returns the IPv6 partner of an endpoint's IPv4 address. The engine requests the IPv4 address
-   * first.
+   * Returns the IPv6 address that is paired with an endpoint's IPv4 address. The engine requests
+   * the IPv4 address first.
    */
   #address6(network: NetworkAssignment, mac: string, requested: string): string {
     const { subnet, subnet6, name } = network;

@@ -12,7 +12,7 @@ export interface NetworkResolverDeps {
   /** Inspects an engine network. Returns undefined if the engine has no network with that ID. */
   readonly engineNetwork: (id: string) => Promise<EngineNetwork | undefined>;
   readonly record: (id: string) => EngineNetworkRecord | undefined;
-  /** Saves the record of a resolved network. */
+  /** Saves the record of an engine network once its cluster network is known. */
   readonly save: (record: EngineNetworkRecord) => Promise<void>;
 }
 
@@ -22,7 +22,9 @@ export interface NetworkResolverDeps {
  */
 export class NetworkResolver {
   readonly #deps: NetworkResolverDeps;
-  /** Pending resolutions by engine network ID. BOUNDED by the engine's networks. */
+  /**
+   * Pending lookups of cluster networks, by engine network ID. BOUNDED by the engine's networks.
+   */
   readonly #pending = new Map<string, Promise<NetworkAssignment>>();
   /**
    * Last error message of each network, so that each error is logged once. BOUNDED by the engine's

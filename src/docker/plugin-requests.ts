@@ -121,7 +121,7 @@ export const releaseAddressSchema: z.ZodType<ReleaseAddressRequest> = z.object({
   Address: text,
 });
 
-/** Keys of `Options` (libnetwork `netlabel`, `ipamapi`). */
+/** Keys in the `Options` field of libnetwork's requests (libnetwork `netlabel`, `ipamapi`). */
 export const DRIVER_OPTIONS = 'com.docker.network.generic';
 export const INTERNAL_OPTION = 'com.docker.network.internal';
 export const IPV6_OPTION = 'com.docker.network.enable_ipv6';

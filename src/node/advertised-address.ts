@@ -39,23 +39,29 @@ export interface Advertised {
   readonly addressChoice?: Partial<AddressChoice>;
 }
 
-/** Underlay of a node, and the request or flag that selected it. See {@link AddressChoice}. */
+/**
+ * Underlay interface and address of a node, and the request or flag that selected them. See
+ * {@link AddressChoice}.
+ */
 export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
   readonly underlay: Underlay;
 }
 
 export interface AddressWatchDeps {
   readonly log: Log;
-  /** Underlay at the start of the watch. */
+  /** Underlay interface and address that the node uses when the watcher starts. */
   readonly underlay: Underlay;
   /**
    * Finds the advertised address or a replacement. `missingMs` is the time since the address was
    * lost.
    */
   readonly locate: (missingMs: number) => Promise<Underlay>;
-  /** Called when the host loses the address and when the address returns. */
+  /** Called when the host loses its advertised address, and when that address returns. */
   readonly onMissing: (isMissing: boolean) => void;
-  /** Called once, when the node must restart on another underlay. The watch is closed by then. */
+  /**
+   * Called once, when the node must restart on another underlay address or interface. The watcher
+   * has already stopped by then.
+   */
   readonly onMoved: (underlay: Underlay) => void;
 }
 
@@ -148,7 +154,7 @@ export function identityAt(
   const { advertiseAddress, addressChoice: before, listenAddress } = identity;
   const { address, device, mtuBytes } = underlay;
   const hasMoved = address !== advertiseAddress;
-  // The generation must increase even if the clock was set back.
+  // The gossip generation must increase even if the clock was set back.
   const generation = Math.max(nowMs, identity.generation + 1);
   const movedAtMs = hasMoved ? generation : before?.movedAtMs;
   const renewed = (text: string): string => {
@@ -189,7 +195,10 @@ export class AddressWatch {
   readonly #events: AddressEvents | undefined;
   readonly #timer: NodeJS.Timeout;
   #missingSinceMs: number | undefined;
-  /** Earliest time of the next periodic search. Undefined before the first search. */
+  /**
+   * Earliest time of the next periodic search for the advertised address. Undefined before the
+   * first search.
+   */
   #searchAtMs: number | undefined;
   #isClosed = false;
 
@@ -211,8 +220,8 @@ export class AddressWatch {
   }
 
   /**
-   * Schedules the next check. While the host has its address, only a kernel notification triggers a
-   * check.
+   * Schedules the next check of the advertised address. While the host has that address, only a
+   * kernel notification triggers a check.
    */
   #schedule(): void {
     if (this.#isClosed) return;
@@ -220,7 +229,10 @@ export class AddressWatch {
     else this.#events.wait(() => this.#timer.refresh());
   }
 
-  /** Searches for the address if the kernel reported a change or a search is due. Never rejects. */
+  /**
+   * Searches for the advertised address if the kernel reported a change or a periodic search is
+   * due. Never rejects.
+   */
   async #check(): Promise<void> {
     const nowMs = SYSTEM_CLOCK.nowMs();
     const hasChanged = this.#events?.take() === true;

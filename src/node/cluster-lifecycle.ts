@@ -49,7 +49,7 @@ export type ClusterLifecycleDeps = Pick<
   'log' | 'engine' | 'reconciler' | 'onFailure'
 >;
 
-/** Local results of creating or joining a cluster. */
+/** Addresses, private key and managers that this host has after creating or joining a cluster. */
 interface Joining extends ChosenAddresses {
   /** Private key of the node's certificate. */
   readonly key: string;
@@ -73,7 +73,7 @@ export class ClusterLifecycle {
   /** True while a join or init writes keys on a host that is not in a cluster yet. */
   #writesKeys = false;
   #obstacle: string | undefined;
-  /** Pending read of the membership that the previous agent saved. */
+  /** Pending read of the node identity and certificate that the previous agent saved. */
   #recalled: Promise<RecalledMember | undefined> = Promise.resolve(undefined);
   /** Identity of this host while its node starts, or restarts at another address. */
   #starting: Identity | undefined;
@@ -150,7 +150,7 @@ export class ClusterLifecycle {
    */
   loadSaved(): void {
     this.#recalled = this.#loadSaved();
-    this.#recalled.catch(() => {}); // `resume` awaits the promise and handles the error.
+    this.#recalled.catch(() => {}); // `resume` handles a failed read later.
   }
 
   async #loadSaved(): Promise<RecalledMember | undefined> {

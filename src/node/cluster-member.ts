@@ -21,7 +21,9 @@ import { ManagerRequests } from './session/manager-requests.ts';
 /** Delay before retrying a failed promotion or demotion. */
 const ROLE_RETRY_MS = 1_000;
 
-/** Manager state to report to the leader for each condition of this host's manager. */
+/**
+ * Map from the condition of this host's manager to the state that the node reports to the leader.
+ */
 const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManagerState>> = {
   leading: 'reachable',
   following: 'reachable',
@@ -302,15 +304,15 @@ export class ClusterMember {
   }
 
   async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {
-    // A superseded manager's certificate already has the manager role, so no renewal triggers the
-    // promotion.
+    // A manager that a cluster recovery superseded still has the manager role in its certificate.
+    // No certificate renewal would trigger its promotion, so start the promotion here.
     if (this.#isPromotedAgain(assignments)) void this.#keepFollowingRole();
     await this.recovery.assigned(assignments, before);
   }
 
   /**
-   * Checks whether the recovered cluster has promoted this host while its old manager is still
-   * superseded.
+   * Checks whether a recovered cluster has promoted this host while the host's manager still holds
+   * the state from before the recovery.
    */
   #isPromotedAgain(assignments: AssignmentSet | undefined): boolean {
     return (

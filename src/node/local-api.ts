@@ -100,8 +100,8 @@ export function localApi(agent: LocalAgent): Hono {
   });
   app.use(engineApi(agent.weftVersion));
   app.use(async (context, next) => {
-    // Requests wait for startup. Before that, a node would appear to be outside a cluster, and a
-    // manager would appear to be a worker.
+    // API requests wait until the agent has started. During startup, a node would appear to be
+    // outside a cluster, and a manager would appear to be a worker.
     if (await agent.hasStarted()) return await next();
     return context.json({ message: STARTING }, 503, { 'retry-after': '1' });
   });

@@ -35,7 +35,7 @@ export interface RecoveryReport extends RecoveryLosses {
 export class NodeRecovery {
   readonly watch: RecoveryWatch;
   readonly #deps: NodeRecoveryDeps;
-  /** JSON of the last announcement. */
+  /** JSON of this node's last gossip announcement of a recovered cluster. */
   #announced = '';
 
   constructor(deps: NodeRecoveryDeps) {
@@ -101,7 +101,7 @@ export class NodeRecovery {
     return false;
   }
 
-  /** Adds to the losses that `weft status` shows. */
+  /** Records tasks and changes that a cluster recovery discarded, for `weft status`. */
   async recordLosses({ changes, ...others }: RecoveryLosses): Promise<void> {
     const { identity, remember } = this.#deps;
     const cut = changes && { changes: changes.map(shortened) };

@@ -74,7 +74,7 @@ export class Node {
   #nextPortId = 1;
   /** Assignments that wait to be applied. Only the newest set is kept: see {@link NewestOnly}. */
   readonly #assignments: NewestOnly<AssignmentSet>;
-  /** Tail of the queue of steps that must run one at a time. */
+  /** Tail of the queue that serializes the node's steps, such as applying assignments. */
   #work: Promise<void> = Promise.resolve();
   /** Aborted when the node is closed. */
   readonly #stopped = new AbortController();
@@ -473,7 +473,7 @@ export class Node {
       cached && this.publishedPorts.open(cached),
     ]);
     await this.#tables.balance();
-    await this.#defineNames(cached); // Before forwarding starts, so that DNS queries find a socket.
+    await this.#defineNames(cached); // DNS sockets must be open before forwarding starts.
     await this.dataPlane.serve();
     this.#fdStore.dropOffered();
     if (cached !== undefined) await this.publishedPorts.publish(cached);
@@ -494,7 +494,7 @@ export class Node {
 
   /** Waits until this node has applied all assignments and gossip updates received so far. */
   async #applied(): Promise<void> {
-    await this.#work; // The queued steps include changes to published ports.
+    await this.#work; // The node's queue also holds changes to published ports.
     await this.#tables.apply();
   }
 

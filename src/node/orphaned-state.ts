@@ -18,8 +18,8 @@ export interface Obstacle {
   /** Message for the operator that names the faulty file and the remedy. */
   readonly message: string;
   /**
-   * Operations that the host refuses: replacing the cluster state, or any change. A worker may
-   * simply rejoin, so it refuses nothing.
+   * Operations that the host refuses because of its leftover cluster files: replacing the cluster
+   * state, or any change. A former worker may simply rejoin, so it refuses nothing.
    */
   readonly forbids: 'nothing' | 'replacement' | 'changes';
 }
@@ -158,8 +158,8 @@ export class OrphanedState {
   }
 
   /**
-   * Stops the process tasks of the lost node. Its containers are stopped when this host next joins
-   * a cluster.
+   * Stops the process tasks of the node whose files are missing or damaged. Container tasks are
+   * stopped when this host next joins a cluster.
    */
   async #endTasks(): Promise<void> {
     const { stateDirectory, netnsPrefix } = this.#options;

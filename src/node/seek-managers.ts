@@ -39,8 +39,8 @@ export async function untilReady(node: Node | undefined): Promise<void> {
 }
 
 /**
- * Checks whether a node has reported to the cluster that it follows and has applied that cluster's
- * assignments.
+ * Checks whether a node has sent a status report to its current cluster and has applied that
+ * cluster's assignments.
  */
 function isReady({ session, assignments }: Node): boolean {
   if (!session.hasReported || session.isOutdated || assignments === undefined) return false;

@@ -9,8 +9,8 @@ import { flagSchema } from '../../manager/spec/common-spec.ts';
  */
 export interface InitRequest {
   /**
-   * Address as `HOST[:PORT]`, where HOST is an IP address or an interface. The next two fields have
-   * the same format.
+   * Listen address as `HOST[:PORT]`, where HOST is an IP address or an interface. `AdvertiseAddr`
+   * and `DataPathAddr` have the same format.
    */
   readonly ListenAddr?: string | undefined;
   readonly AdvertiseAddr?: string | undefined;

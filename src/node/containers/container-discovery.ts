@@ -118,7 +118,8 @@ export class ContainerDiscovery {
    * and networks are known.
    */
   async restore(): Promise<void> {
-    // The file needs no validation: only agents write it, atomically, and a reboot deletes it.
+    // The saved records need no validation: only agents write the file, atomically, and a reboot
+    // deletes it.
     const saved = await this.#file.read().catch(() => undefined);
     this.#records = (saved ?? []) as readonly DiscoveredRecord[];
     await this.#endpoints.restore(this.#records);
@@ -139,7 +140,7 @@ export class ContainerDiscovery {
     this.#endpoints.changed();
   }
 
-  /** Records the label requests that the manager refused. */
+  /** Records the manager's reasons for rejecting discovered containers. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#endpoints.refused(refusals);
   }
@@ -162,7 +163,7 @@ export class ContainerDiscovery {
     this.#endpoints.close();
     this.#containers.close();
     await this.#unwatch();
-    await this.#file.save().catch(() => undefined); // Waits for any write in progress.
+    await this.#file.save().catch(() => undefined); // Wait for any file write in progress.
   }
 
   /**

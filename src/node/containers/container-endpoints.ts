@@ -106,7 +106,7 @@ export class ContainerEndpoints implements EndpointDevices {
       port = await ports.open(owner, { ...place, ...found });
     }
     const endpoint = this.#register(record, network, port);
-    this.#updateResolver(endpoint); // The previous agent's rules already redirect queries.
+    this.#updateResolver(endpoint); // The previous agent's DNS redirect rules still apply.
     ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
     if (tapName(port.fd) === record.device) void this.#whenMoved(endpoint);
@@ -170,7 +170,7 @@ export class ContainerEndpoints implements EndpointDevices {
     return links.map(({ name }) => name).filter(isEndpointDevice);
   }
 
-  /** Cancels all pending waits. Leaves the interfaces in place for the next agent. */
+  /** Cancels all pending endpoint setups. Leaves the interfaces in place for the next agent. */
   detach(): void {
     for (const { closed } of this.#endpoints.values()) closed.abort();
     this.#endpoints.clear();
@@ -270,15 +270,16 @@ export class ContainerEndpoints implements EndpointDevices {
   #upstreamsOf({ servers, record }: Endpoint): EngineUpstreams | undefined {
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
-    // A task's name servers are the gateways. The engine reports them only later.
+    // A task's name servers are the gateways of its networks. The engine reports these servers only
+    // later, so treat a missing list as empty.
     if (record.isTask) return { servers: servers ?? [], isHostAsked: false };
     return servers === undefined ? upstreams : { servers, isHostAsked: false };
   }
 
   /**
    * Lets the gateway query Docker's embedded DNS server if the container's queries are redirected
-   * to the gateway. Disables this if the embedded server itself forwards to the gateway, which
-   * would loop.
+   * to the gateway. Disables these queries if the embedded server itself forwards to the gateway,
+   * which would loop.
    */
   #updateResolver(endpoint: Endpoint): void {
     const { ownerId: containerId, record } = endpoint;

@@ -37,8 +37,8 @@ export interface DockerTasksDeps {
 }
 
 /**
- * Cluster and node that own the tasks, and the directory for the tasks' files as the engine sees
- * it.
+ * Options of the container runtime: the cluster ID, the node ID, and the engine's path to the
+ * tasks' files.
  */
 export interface DockerTasksOptions {
   readonly clusterId: string;
@@ -167,7 +167,7 @@ export class EngineTaskNetworks implements TaskNetworks {
    * `internal` flag must match the cluster network's, or tasks could lose external connectivity.
    */
   #suitsTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
-    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // Holds even if the creation options were lost.
+    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // The label survives a loss of the driver's records.
     const asked = this.#deps.driverState.networks.get(id)?.asked;
     const hasSubnets =
       asked?.subnet !== undefined && (network.subnet6 === undefined || asked.subnet6 !== undefined);

@@ -88,7 +88,7 @@ interface DiscoveredEntry {
   loggedProblems: string | undefined;
 }
 
-/** Placement of a container that is a member of a service. */
+/** Service and network of a discovered container that has joined its service. */
 type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
 
 /**
@@ -101,11 +101,14 @@ type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
 export class DiscoveredEndpoints {
   readonly #deps: DiscoveredEndpointsDeps;
   /**
-   * Entries, keyed by container id. BOUNDED by the watched containers plus those still being
-   * cleaned up.
+   * State of each discovered container, keyed by container id. The map is BOUNDED by the watched
+   * containers plus those still being cleaned up.
    */
   readonly #entries = new Map<string, DiscoveredEntry>();
-  /** Label requests of this node's containers that the manager refused. BOUNDED by the manager. */
+  /**
+   * Manager's reasons for rejecting discovered containers of this node. The list is BOUNDED by the
+   * manager's response.
+   */
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
   #saved = '[]';
@@ -163,7 +166,7 @@ export class DiscoveredEndpoints {
     this.#reportAndSave();
   }
 
-  /** Records and logs the label requests that the manager refused. */
+  /** Records and logs the manager's reasons for rejecting discovered containers. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#refusals = refusals;
     for (const [id, entry] of this.#entries) this.#logProblems(id, entry);
@@ -340,7 +343,7 @@ export class DiscoveredEndpoints {
     if (text === '') return;
     const { name } = seen.container;
     const { log } = this.#deps;
-    // Waiting is no reason for a warning, because the wait is usually short.
+    // A container usually waits only briefly for its service or network, so log no warning.
     if (entry.placement?.kind === 'waiting')
       log.info({ container: name, id, problems }, 'discovered container is waiting');
     else log.warn({ container: name, id, problems }, 'cannot apply the labels of a container');
@@ -379,7 +382,7 @@ export class DiscoveredEndpoints {
   }
 }
 
-/** Creates an empty entry. */
+/** Creates the initial state of a newly discovered container. */
 function newEntry(): DiscoveredEntry {
   return {
     seen: undefined,

@@ -194,12 +194,15 @@ export class DockerIntegration {
     this.#networks?.managerAnswers();
   }
 
-  /** Records the label requests that the manager refused. */
+  /** Records the manager's reasons for rejecting discovered containers. */
   labelsRefused(refusals: readonly LabelRefusal[]): void {
     this.#discovery?.refused(refusals);
   }
 
-  /** Resolves once the engine has been unreachable for longer than a leaving node waits. */
+  /**
+   * Resolves once the engine has been unreachable for so long that a leaving node stops waiting for
+   * it.
+   */
   async whenLost(): Promise<void> {
     await this.docker.isAwayFor(LEAVE_TIMEOUT_MS);
   }

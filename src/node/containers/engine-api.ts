@@ -156,7 +156,7 @@ async function version(ours: Response, engine: EngineConnection): Promise<Respon
     MinAPIVersion: minimums.sort(compareVersions).at(-1),
     Components: [
       ...(own.Components ?? []),
-      // Docker reported no components before 18.09.
+      // Before 18.09, Docker's `/version` response had no `Components` field.
       ...(Components ?? [{ Name: 'Engine', Version: engineVersion }]),
     ],
   });
@@ -333,7 +333,7 @@ function capitalize(text: string): string {
 
 /** Cancels a response's body, which releases the connection. */
 function discard(response: Response): void {
-  response.body?.cancel().catch(() => undefined); // A broken body needs no cleanup.
+  response.body?.cancel().catch(() => undefined); // A failed body stream needs no cleanup.
 }
 
 /**

@@ -48,7 +48,7 @@ type Arrival =
  * would leak one reaction on an idle reader for each line from the other readers.
  */
 class Arrivals {
-  /** Results not yet consumed. BOUNDED: one per reader. */
+  /** Read results that await the consumer. The queue is BOUNDED to one result per reader. */
   readonly #arrived: Arrival[] = [];
   #open: number;
   #wake: () => void = () => {};
@@ -94,7 +94,7 @@ class Arrivals {
   }
 }
 
-/** Reader that rereaders only whole lines from a byte stream. */
+/** Reader that returns only whole lines from a byte stream. */
 class LineReader {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
   #partialLine: Uint8Array = new Uint8Array(0);

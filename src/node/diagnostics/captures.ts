@@ -136,7 +136,7 @@ export class Captures {
       if (file.isComplete || (isStopped && chunk.length === 0)) break;
       if (isStopped) continue;
       if (over.aborted || clock.nowMs() >= deadlineMs) {
-        await running.stop(); // The ring buffer may still hold unread frames.
+        await running.stop(); // Later iterations read the frames left in the ring buffer.
         isStopped = true;
       } else if (chunk.length === 0) {
         const pauseMs = Math.min(POLL_INTERVAL_MS, deadlineMs - clock.nowMs());

@@ -62,7 +62,10 @@ export interface DiagnosticsDeps {
   readonly entries: () => readonly VisibleEntry[];
   /** Index of the endpoints and VTEPs that the nodes announce. */
   readonly view: Pick<EndpointIndex, 'endpoints' | 'vteps'>;
-  /** See {@link DrainingDeps.settled}. */
+  /**
+   * Waits until all live nodes have applied the announcements of this node and of `nodes`. See
+   * {@link DrainingDeps.settled}.
+   */
   readonly settled: DrainingDeps['settled'];
   /** DNS server of this node. Undefined if this node serves no DNS. */
   readonly names: Names | undefined;

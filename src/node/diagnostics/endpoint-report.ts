@@ -13,7 +13,7 @@ export interface EndpointRequest {
   readonly node?: string | undefined;
 }
 
-/** Known objects, for translating ids to names. */
+/** Networks, services and tasks that this node knows, for translating ids to names. */
 export interface EndpointNames {
   readonly networks: readonly Named[];
   readonly services: readonly Named[];

@@ -35,7 +35,7 @@ export interface FlowEndpoint {
   readonly serviceId: string;
 }
 
-/** Known objects, for translating the addresses of flows to names. */
+/** Cluster objects that this node knows, for translating the addresses of flows to names. */
 export interface FlowNames {
   readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
   readonly services: readonly (Named & {

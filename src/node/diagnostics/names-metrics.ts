@@ -81,7 +81,7 @@ const COUNTED: readonly Counted[] = [
   },
 ];
 
-/** Metrics without labels. */
+/** DNS metrics that have no labels. */
 const SINGLE: readonly (readonly [
   name: string,
   kind: 'counter' | 'gauge',

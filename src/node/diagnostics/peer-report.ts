@@ -29,7 +29,7 @@ export interface PeerReport {
   readonly address: string;
   readonly port: number;
   readonly datagrams: Directions;
-  /** Payload bytes of the datagrams. */
+  /** Payload bytes of the datagrams exchanged with the peer. */
   readonly bytes: Directions;
   readonly drops: Directions;
 }

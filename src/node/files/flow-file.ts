@@ -22,7 +22,7 @@ export function flowFileIn(runDirectory: string): string {
 export function flowFileProblem(runDirectory: string): string | undefined {
   const path = flowFileIn(runDirectory);
   const file = statSync(path, { throwIfNoEntry: false });
-  if (file === undefined) return undefined; // This host is not in a cluster.
+  if (file === undefined) return undefined; // A host outside a cluster has no flow table.
   const { blocks, bavail, bsize } = statfsSync(runDirectory);
   const isUnlimited = blocks === 0; // A tmpfs with size=0 has no limit.
   const neededBytes = flowTableBytes(FLOW_CAPACITY) - file.blocks * BLOCK_BYTES;
@@ -47,6 +47,6 @@ export async function nextGeneration(
   const text = await readFile(path, 'utf8').catch(() => '');
   const ofBoot = /^\d{1,15}\n$/.test(text) ? Number(text) : 0;
   const generation = Math.max(nowMs, last + 1, ofBoot + 1);
-  await replaceFile(path, `${generation}\n`).catch(() => {}); // The identity file normally has a copy.
+  await replaceFile(path, `${generation}\n`).catch(() => {}); // The identity file also stores the generation.
   return generation;
 }

@@ -44,7 +44,7 @@ export class NodeCertificate {
   #requestedAtMs = -Infinity;
   #failures = 0;
   #isClosed = false;
-  /** Tail of the queue of steps that must run one at a time. */
+  /** Tail of the queue that serializes changes to the certificate. */
   #work: Promise<void> = Promise.resolve();
 
   constructor(deps: NodeCertificateDeps, identity: TlsIdentity) {

@@ -64,7 +64,7 @@ export interface WantedPorts {
 export function hostParts(state: HostNetworkState): readonly HostPart[] {
   const { table, dockerUser } = state;
   return [
-    // Repair the settings first: the kernel rejects IPv6 addresses on an interface with IPv6
+    // Repair the sysctl settings first: the kernel rejects IPv6 addresses on an interface with IPv6
     // disabled.
     {
       name: 'forwarding',
@@ -128,8 +128,9 @@ function interfacePart({ device, routes, recreate, exclusively }: HostNetworkSta
 }
 
 /**
- * Returns the part that checks only the next hops, whose removal causes no kernel event. A missing
- * next hop triggers a full comparison, because an interface that goes down also loses its routes.
+ * Returns the reconciler's check of the host interface's next hops, whose removal causes no kernel
+ * event. A missing next hop triggers a full comparison, because an interface that goes down also
+ * loses its routes.
  */
 function nextHopsPart(state: HostNetworkState): HostPart {
   const { device, routes, exclusively } = state;
@@ -192,7 +193,7 @@ export class PortRules {
     });
     this.#recordConflicts(wanted, holders);
     const free = wanted.filter((_, index) => holders[index] === undefined);
-    this.#applied = undefined; // Stays undefined if the update fails.
+    this.#applied = undefined; // A failed nftables update must not count as applied.
     await this.#deps.table.replace(free, gateways);
     this.#applied = key;
   }

@@ -1,7 +1,10 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
 import type { KernelSubsystem } from '../../io/linux/kernel-changes.ts';
 
-/** Kinds of differences, as they appear in the metric `weft_host_repairs_total`. */
+/**
+ * Kinds of differences between the host's observed and desired network state, as the metric
+ * `weft_host_repairs_total` labels them.
+ */
 export type HostDifferenceKind =
   | 'interface'
   | 'address'
@@ -58,17 +61,18 @@ const RETRY_DELAY_MS_MAX = 60_000;
 /** Maximum number of log lines for one comparison. */
 const LINES_MAX = 20;
 /**
- * Timeout after which a difference that has not recurred is forgotten, and is logged as new again.
+ * Timeout after which the reconciler forgets a difference that has not recurred. The next
+ * occurrence is then logged as new.
  */
 const FORGET_MS = 600_000;
 /** Maximum number of differences to remember for rate-limiting the log. */
 const DIFFERENCES_MAX = 4_096;
 /**
- * Maximum fraction of time to spend on comparing one part. Comparisons are slow on hosts with very
- * many routes.
+ * Maximum fraction of time to spend on checking one part of the host's network state. Checks are
+ * slow on hosts with very many routes.
  */
 const COST_RATIO = 0.02;
-/** Maximum delay that follows a slow comparison. */
+/** Maximum delay before the reconciler repeats a slow check of the host's network state. */
 const THROTTLE_MS_MAX = 1_500;
 
 interface Watched {
@@ -129,14 +133,17 @@ export class HostReconciler {
     this.#timer = setInterval(() => void this.check(), POLL_INTERVAL_MS);
   }
 
-  /** Stops the comparisons and waits for any comparison in progress. */
+  /** Stops checking the host's network state, and waits for any check in progress. */
   async close(): Promise<void> {
     clearInterval(this.#timer);
     this.#watched.clear();
     await this.#checking;
   }
 
-  /** Compares the parts that are due, and those whose subsystem has changed. */
+  /**
+   * Checks each part of the host's network state whose interval has elapsed or whose kernel
+   * subsystem reported a change.
+   */
   async check(): Promise<void> {
     if (this.#checking !== undefined) return await this.#checking;
     this.#checking = this.#checkAll().finally(() => {

@@ -62,7 +62,7 @@ export class PortPublisher implements HostPorts {
    */
   #hostInterface: HostInterface | undefined;
   readonly #retrying: NodeJS.Timeout;
-  /** True if the last update failed and must be retried. */
+  /** True if the last update of the published ports failed and must be retried. */
   #hasFailed = false;
   /** Functions that stop the reconciler from watching the parts of the host's state. */
   #watches: readonly (() => Promise<void>)[] = [];
@@ -136,7 +136,7 @@ export class PortPublisher implements HostPorts {
     this.#hasFailed = false;
   }
 
-  /** Sets up the host interface and registers its parts with the reconciler. */
+  /** Sets up the host interface, and makes the reconciler watch its addresses, routes and rules. */
   async #setUp(): Promise<void> {
     const { reconciler, signal } = this.#deps;
     const isFirst = await this.#hostInterface?.setUp();
@@ -180,7 +180,7 @@ export class PortPublisher implements HostPorts {
     return ports;
   }
 
-  /** Implements {@link HostPorts.release}. */
+  /** Releases a task's host-mode ports and stops publishing them. */
   async release(taskId: string): Promise<void> {
     const { signal, failed } = this.#deps;
     if (!this.#taskPorts.release(taskId) || signal.aborted) return;

@@ -396,7 +396,8 @@ export class ClusterStore {
     if (this.#stateKey === undefined) {
       const known = await this.#files.stateKey.read();
       if (known?.kind === 'locked') throw new StoreError({ code: 'STORE_LOCKED' });
-      // A newly generated key could not decrypt the existing cluster state.
+      // A missing state key is an error, because a new key could not decrypt the existing cluster
+      // state.
       if (known === undefined) throw this.#files.stateKey.missing();
       this.#stateKey = known.key;
     }
@@ -461,7 +462,7 @@ export function fileState(
     isShared: false,
     store,
     sealed,
-    head: async () => 0, // This process is the only writer, so it has seen every write.
+    head: async () => 0, // This process is the only SQLite writer, so it never lags.
     stand: (_, onChange) => {
       const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
       queueMicrotask(() => onChange(state));

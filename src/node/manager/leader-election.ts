@@ -19,14 +19,15 @@ import { pause } from '../common/pause.ts';
 import { type Candidacy, type Leader, type ManagerState, noLeader } from './cluster-store.ts';
 
 /**
- * Path of the leader's heartbeat stream. The leader sends one byte (a pulse) every {@link PULSE_MS}
+ * Path of the leader's heartbeat stream. The leader sends one heartbeat byte every {@link PULSE_MS}
  * until its term ends.
  */
 export const PULSE_PATH = '/weft/v1/pulse';
-/** Interval between two pulses of the leader. */
+/** Interval between two heartbeats of the leader. */
 const PULSE_MS = 500;
 /**
- * Timeout after which a silent leader counts as dead or partitioned. Equals three missed pulses.
+ * Timeout after which a silent leader counts as dead or partitioned. Equals three missed
+ * heartbeats.
  */
 const SILENCE_MS = 1_500;
 /** Timeout for reconnecting to the leader after the heartbeat connection broke. */
@@ -34,7 +35,10 @@ const RECONNECT_TIMEOUT_MS = 1_000;
 /** Delay between attempts to connect to an unreachable leader. */
 const RETRY_MS = 500;
 
-/** Interval between the first two announcements of a recovery. Each later interval doubles. */
+/**
+ * Interval between the first two announcements of a cluster recovery to former managers. Each later
+ * interval doubles.
+ */
 const ANNOUNCE_MS_MIN = 1_000;
 /** Maximum interval between two announcements of a recovery. */
 const ANNOUNCE_MS_MAX = 15_000;
@@ -53,7 +57,7 @@ export interface LeaderElectionDeps {
 interface LeaderWatchDeps {
   readonly trust: () => ManagerTrust;
   readonly log: Log;
-  /** Called on the first pulse of each connection. */
+  /** Called on the first heartbeat of each connection to the leader. */
   readonly onPulse: () => void;
   /**
    * Called when the leader does not respond. `wasReachable` is true if the leader responded until
@@ -136,7 +140,7 @@ export class LeaderElection {
    */
   outage(): Promise<never> {
     const { promise, reject } = Promise.withResolvers<never>();
-    promise.catch(() => {}); // The rejection may arrive after the caller stopped waiting.
+    promise.catch(() => {}); // Avoid an unhandled rejection if the caller has stopped waiting.
     this.#deps.state.head().catch((error: unknown) => {
       if (error instanceof StoreError) reject(error);
     });
@@ -246,7 +250,7 @@ class LeaderWatch {
     this.#deps = deps;
   }
 
-  /** Switches the watch to `leader`. Undefined stops the watch. */
+  /** Starts monitoring the heartbeats of `leader`, or stops monitoring if `leader` is undefined. */
   follow(leader: Leader | undefined): void {
     this.#stop.abort();
     this.#stop = new AbortController();
@@ -275,9 +279,9 @@ class LeaderWatch {
   }
 
   /**
-   * Reads the leader's pulses until they stop.
+   * Reads the leader's heartbeats until they stop.
    *
-   * @returns true if at least one pulse arrived
+   * @returns true if at least one heartbeat arrived
    */
   async #listen({ address }: Leader, signal: AbortSignal, firstMs: number): Promise<boolean> {
     const { host, port } = splitHostPort(address, MANAGER_PORT);
@@ -297,7 +301,7 @@ class LeaderWatch {
         timer = setTimeout(() => silence.abort(), SILENCE_MS);
       }
     } catch {
-      // The cause does not matter. The result depends only on whether a pulse arrived.
+      // The error does not matter. The caller only needs to know whether a heartbeat arrived.
     } finally {
       clearTimeout(timer);
     }
@@ -306,7 +310,7 @@ class LeaderWatch {
 }
 
 /**
- * Returns the response body for {@link PULSE_PATH}: a stream of pulses that ends when `signal`
+ * Returns the response body for {@link PULSE_PATH}: a stream of heartbeats that ends when `signal`
  * aborts.
  */
 export function pulses(signal: AbortSignal): ReadableStream<Uint8Array> {
@@ -323,7 +327,7 @@ export function pulses(signal: AbortSignal): ReadableStream<Uint8Array> {
       };
       either.addEventListener('abort', end, { once: true });
     },
-    cancel: () => over.abort(), // The watching manager has disconnected.
+    cancel: () => over.abort(), // The manager that read the heartbeats has disconnected.
   });
 }
 
@@ -356,7 +360,7 @@ async function announceRecovery(
         .map((rival) =>
           new ManagerClient(rival, trust).announceRecovery(side, AbortSignal.any([term])),
         );
-      await Promise.allSettled(sent); // Most of these hosts are lost or are not managers.
+      await Promise.allSettled(sent); // Ignore failures: most recipients are lost or are not managers.
     }
     await pause(waitMs, term);
   }

@@ -25,8 +25,8 @@ const CONNECT_TIMEOUT_MS = 2_000;
 /** Delay before retrying a leader that did not respond. A change of leader ends the delay early. */
 const RETRY_MS = 200;
 /**
- * Timeout for reading the store's latest revision. Without a quorum, reads then return this
- * manager's local view.
+ * Timeout for reading the store's latest revision. After the timeout, as without a quorum, this
+ * manager serves reads from its local state.
  */
 const HEAD_TIMEOUT_MS = 2_000;
 /** Timeout for this manager to catch up with the store's latest revision. */
@@ -82,7 +82,7 @@ export class LeaderProxy {
     if (manager.isLeading) {
       const answer = await manager.api.fetch(request);
       if (copy === request || !answer.headers.has(FENCED_HEADER)) return answer;
-      await election.nextChange(LEADER_TIMEOUT_MS); // This manager was deposed, and soon learns of the new leader.
+      await election.nextChange(LEADER_TIMEOUT_MS); // This manager was deposed: wait for the new leader.
     }
     const answer = await this.#forwardToLeader(copy, path, {});
     return answer instanceof Response ? answer : await manager.api.fetch(answer);
@@ -224,7 +224,8 @@ function withBody(
   body: Uint8Array | ReadableStream | null,
 ): Request {
   const init = { method, headers, signal, duplex: 'half' } as const;
-  // The cast is safe, because the type of the backing buffer does not matter here.
+  // The cast of `body` is safe, because `Request` does not depend on the type of the backing
+  // buffer.
   return new Request(url, {
     ...init,
     body: body as Uint8Array<ArrayBuffer> | ReadableStream | null,
@@ -245,7 +246,7 @@ function refusal(message: string, status = 503): Response {
  */
 export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
   if (body === null) return null;
-  const chunks: Uint8Array[] = []; // BOUNDED by BODY_BYTES_MAX
+  const chunks: Uint8Array[] = []; // The buffer is BOUNDED by BODY_BYTES_MAX.
   let bytes = 0;
   for await (const chunk of body) {
     bytes += chunk.length;

@@ -57,7 +57,9 @@ export class ManagedEtcd {
   readonly #tunnels: PeerTunnels;
   /** Local etcd member. The first caller starts the member, and later callers share the promise. */
   #member: Promise<EtcdMember> | undefined;
-  /** Controller that {@link ManagedEtcd.release} aborts. */
+  /**
+   * Controller that aborts when {@link ManagedEtcd.release} detaches from the local etcd member.
+   */
   readonly #release = new AbortController();
   #client: EtcdClient | undefined;
   #reclaimedAtMs = Number.NEGATIVE_INFINITY;
@@ -242,7 +244,7 @@ export class ManagedEtcd {
   async release(): Promise<void> {
     this.#release.abort();
     this.#client?.close();
-    const member = await this.#member?.catch(() => undefined); // `start` reports errors.
+    const member = await this.#member?.catch(() => undefined); // `start` reports a failed startup.
     await member?.release();
     await this.#tunnels.close();
   }

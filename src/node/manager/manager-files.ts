@@ -196,7 +196,8 @@ export class ManagerFiles {
    */
   async erase(): Promise<void> {
     if (await this.hasState()) {
-      // A full disk must not prevent the deletion.
+      // Ignore a failed write of the marker file, because a full disk must not prevent the
+      // deletion.
       await this.setIncomplete().catch(() => {});
     }
     await this.stateKey.remove();
@@ -326,7 +327,7 @@ async function isLocked(path: string): Promise<boolean> {
       return line.kind === 'header' && line.header.stateKey.lock !== 'none';
     }
   } catch {
-    // The restore command reports an unreadable backup.
+    // Ignore an unreadable backup here, because the restore command reports that error.
   }
   return false;
 }

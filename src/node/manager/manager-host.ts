@@ -177,7 +177,7 @@ export class ManagerHost {
     const host = new ManagerHost(options, nodeId);
     try {
       await host.serve(identity);
-      // Opening the store reports a damaged file later.
+      // Ignore a damaged file here. Opening the cluster store reports the damage later.
       await host.#clusterStore.prepare().catch(() => {});
       const stateKey = await host.#files.stateKey.read().catch(() => undefined);
       host.#isLocked = stateKey?.kind === 'locked';
@@ -561,7 +561,8 @@ export class ManagerHost {
         ? this.#pulse()
         : await this.#receiveRecovery(peer.identity.nodeId, request);
     }
-    // Refuse immediately, so that the node tries another manager instead of waiting.
+    // A locked or joining manager refuses immediately, so that the node tries another manager
+    // instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
     const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
     return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);

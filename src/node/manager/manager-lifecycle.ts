@@ -53,10 +53,13 @@ export interface ManagerLifecycleOptions {
   readonly adviceFor: (error: unknown) => Promise<string | undefined>;
 }
 
-/** Node's side of a recovery, as far as the manager on the same host needs it. */
+/**
+ * Interface through which a manager follows cluster recoveries and reports losses to its host's
+ * node.
+ */
 export interface HostRecovery {
   readonly watch: RecoveryWatch;
-  /** Adds to the losses that `weft status` shows. */
+  /** Records tasks and changes that a cluster recovery discarded, for `weft status`. */
   recordLosses(losses: RecoveryLosses): Promise<void>;
 }
 
@@ -342,7 +345,7 @@ export class ManagerLifecycle {
         throw error;
       });
     } finally {
-      // The store may have finished opening after the shutdown.
+      // The cluster store may have finished opening after the manager was shut down.
       if (this.#retirement.signal.aborted) await clusterStore.close();
     }
   }
@@ -436,7 +439,7 @@ export class RunningManager {
   stand(own: Leader): LeaderElection {
     const { trust, log, onConditionChanged: onChange } = this.#options;
     const { manager, state } = this;
-    manager.follow(); // The manager that created the cluster has led without an election.
+    manager.follow(); // A new cluster's manager led without an election until now.
     const election = new LeaderElection({ manager, state, trust, log, onChange }, own);
     this.#election = election;
     this.#proxy = new LeaderProxy({ manager, state, election, trust, log });

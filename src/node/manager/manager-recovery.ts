@@ -98,8 +98,8 @@ export class ManagerRecovery {
   async force(nodeId: string): Promise<RecoveredSide> {
     const { options, files, clusterStore, lifecycle } = this.#deps;
     const hasMember = (await files.settings()).kind === 'members';
-    // A forced etcd member has a quorum by itself. The marker stops it from leading if the recovery
-    // is never recorded.
+    // After `--force-new-cluster`, this etcd member has a quorum by itself. The marker file stops
+    // the manager from leading if the recovery is never recorded.
     if (hasMember) await files.forcing.write({});
     this.#isForcing = true;
     try {
@@ -138,8 +138,8 @@ export class ManagerRecovery {
     if (lifecycle.running === undefined && this.rival.managers.includes(address))
       await lifecycle.waitUntilReady();
     if ((await files.settings().catch(() => undefined))?.kind === 'etcd') {
-      // A forced cluster keeps its external etcd, so this manager's own store may contain the
-      // recovery.
+      // `--force-new-cluster` keeps using the same external etcd, so this manager's own store may
+      // already record the recovery.
       if (lifecycle.running === undefined) return;
       await lifecycle.running.proxy?.isCurrent();
     }
@@ -178,7 +178,7 @@ export class ManagerRecovery {
     await files.superseded.write(side);
     const inventory = this.#inventory(side);
     try {
-      await clusterStore.forceNew(); // The remaining managers may lack the quorum for a read.
+      await clusterStore.forceNew(); // Reading the old state needs a quorum, which may be lost.
       await this.#save(await inventory);
     } finally {
       await clusterStore.stop();

@@ -67,8 +67,8 @@ export class Names {
   #sources: NamesSources = { networks: [], services: [] };
   #zones: ZoneBuilder | undefined;
   /**
-   * Network ids last sent to the DNS server for each client on several networks, keyed by the
-   * client's address.
+   * Network ids of each DNS client that is on several networks, as last sent to the DNS server.
+   * Keyed by the client's address.
    */
   #clients = new Map<string, readonly string[]>();
   /** Inputs from which the DNS server's listening addresses were last computed. */
@@ -220,7 +220,7 @@ export class Names {
         : [{ address: parseIp(stub.host), port: stub.port, scope: { kind: 'host' } }];
     const listens = [...gateways, ...own];
     const text = JSON.stringify(listens);
-    if (text === this.#listens) return; // The server retries busy addresses by itself.
+    if (text === this.#listens) return; // The DNS server itself retries addresses that are in use.
     this.#listens = text;
     this.#server.listen(listens);
   }

@@ -26,7 +26,7 @@ export interface ZoneChanges {
   readonly nodes?: readonly ZoneNode[];
 }
 
-/** Service on one network, as assigned and without its endpoints. */
+/** DNS data of a service on one network, without the service's endpoints. */
 type ServiceFrame = Omit<ZoneService, 'endpoints'>;
 
 /** Parsed assignment of a network and its services. */

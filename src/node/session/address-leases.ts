@@ -47,8 +47,8 @@ interface Lease extends LeasedAddress {
 }
 
 /**
- * Purpose of a lease for a discovered container, whose network attachment the engine does not
- * manage.
+ * Value of `purpose` that marks the lease of a discovered container, whose interface the agent
+ * creates without the engine.
  */
 export const LABELLED = 'labels';
 
@@ -75,7 +75,7 @@ const CLAIMS_MAX = 256;
 const UNANSWERED_MAX = 256;
 /** Number of random bytes in a lease ID. */
 const LEASE_ID_BYTES = 16;
-/** Placeholder for the holder until the engine names the container. */
+/** Placeholder name of a lease's holder until the engine reports the container's name. */
 const UNNAMED = 'a container';
 
 const leaseSchema = z.object({
@@ -163,7 +163,7 @@ export class AddressLeases implements Leases {
   ): Promise<LeasedAddress> {
     const spare = this.#spares(network.id).find((lease) => fits(lease, certain));
     const lease = spare ?? (await this.#claimOrReuse(network, certain, use));
-    const { purpose: _, service: __, ...bare } = lease; // Drop the previous holder's use.
+    const { purpose: _, service: __, ...bare } = lease; // Drop the last holder's purpose and service.
     this.#put({ ...bare, holder: UNNAMED, ...use });
     await this.#saved.save();
     this.#tendSoon();
@@ -176,7 +176,7 @@ export class AddressLeases implements Leases {
     if (lease === undefined || lease.holder === holder) return;
     const named = { ...lease, holder };
     this.#put(named);
-    this.#request([named]).catch(() => undefined); // The name is only for display.
+    this.#request([named]).catch(() => undefined); // Ignore failures: the name is only for display.
   }
 
   async giveBack(networkId: string, address: string): Promise<void> {
@@ -368,8 +368,8 @@ export class AddressLeases implements Leases {
     newClaims: readonly (LeaseClaim & { readonly holder?: string })[],
   ): Promise<ReadonlyMap<string, string>> {
     const ids = new Set(newClaims.map(({ leaseId }) => leaseId));
-    // Repeated claims go first. Otherwise the manager could grant their addresses to the new
-    // claims.
+    // Send the claims for already held addresses first. Otherwise the manager could grant those
+    // addresses to the new claims.
     const repeated = this.#reused().filter(({ leaseId }) => !ids.has(leaseId));
     const claims = [...repeated.slice(0, CLAIMS_MAX / 2), ...newClaims];
     // An address must not be reused while its release is in flight.
@@ -418,7 +418,8 @@ export class AddressLeases implements Leases {
       }
       const { leaseId, networkId, holder } = claim;
       const known = this.#leases.get(leaseId);
-      // The lease was released while the request that names its container was in flight.
+      // Skip a lease that was released while the request to record its container's name was in
+      // flight.
       if (known === undefined && claim.address !== undefined && this.#returned.has(leaseId))
         continue;
       const { address, address6 } = outcome;
@@ -437,8 +438,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Handles a refused repeated claim, whose address may now have another holder. The container
-   * keeps the address until it exits.
+   * Handles the manager's refusal to grant an already held address again. The address may now have
+   * another holder, but the container keeps it until the container exits.
    */
   #lost(leaseId: string, refusal: string): void {
     const lease = this.#leases.get(leaseId);

@@ -67,11 +67,11 @@ export class LogAnswers {
         await client.sendLog(requestId, lines, answer.signal);
       }
     } catch (error) {
-      // Usually the client that was reading the log has disconnected.
+      // An upload usually fails because the client that was reading the log has disconnected.
       log.debug({ ...fields, error: String(error) }, 'log upload ended early');
     } finally {
       this.#open.delete(requestId);
-      answer.abort(); // A followed log stays open until the abort.
+      answer.abort(); // A log read with `follow` stays open until it is aborted.
     }
   }
 

@@ -43,7 +43,10 @@ export interface RecoveryWatchDeps {
 export class RecoveryWatch {
   readonly #deps: RecoveryWatchDeps;
   #followed: RecoveredSide | undefined;
-  /** Announced clusters by node ID. BOUNDED by the gossip members and the managers. */
+  /**
+   * Recovered cluster that each node announces, by node ID. The map is BOUNDED by the gossip
+   * members and the managers.
+   */
   readonly #announced = new Map<string, RecoveredSide>();
   readonly #stop = new AbortController();
   #isAsking = false;
@@ -67,7 +70,10 @@ export class RecoveryWatch {
     return [...this.#announced.keys()];
   }
 
-  /** Switches to a cluster if its recovery is newer than the followed recovery. Never rejects. */
+  /**
+   * Switches to a recovered cluster if its recovery is newer than that of this host's current
+   * cluster. Never rejects.
+   */
   async follow(side: RecoveredSide): Promise<void> {
     if (!isBefore(this.#followed?.recovery, side.recovery)) return;
     this.#followed = side;
@@ -92,8 +98,8 @@ export class RecoveryWatch {
   }
 
   /**
-   * Announced cluster with the newest recovery, if that recovery is newer than the followed
-   * recovery.
+   * Most recently recovered cluster that any node announces. Undefined unless that cluster is newer
+   * than this host's current cluster.
    */
   get #unconfirmed(): RecoveredSide | undefined {
     let found: RecoveredSide | undefined;

@@ -88,7 +88,7 @@ export interface SessionClientDeps {
    * that recovery.
    */
   readonly followed?: () => RecoveredSide | undefined;
-  /** Returns the recovery that the node's current assignments name. */
+  /** Returns the cluster recovery that is recorded in the node's current assignments. */
   readonly assignedRecovery?: () => Recovery | undefined;
 }
 
@@ -126,7 +126,7 @@ export class SessionClient {
   /** True if the node's description has changed since the last report. */
   #hasNewDescription = false;
   #hasOtherLabels = false;
-  /** Reason why the last attempt failed. */
+  /** Reason why the last connection attempt failed. */
   #failure: string | undefined;
   /**
    * Error message from a recovered cluster that does not know this node. Cleared by the next
@@ -492,7 +492,7 @@ export class SessionClient {
       this.#deps.events.labelsRefused?.(response.labelRefusals ?? []);
     } catch (error) {
       if (await this.#isRemoved(error, client.manager)) return;
-      this.#full = true; // A full report resends the lost changes.
+      this.#full = true; // The next report is a full one, so that no change is lost.
       this.#deps.log.warn({ error: String(error) }, 'status report failed');
     }
     if (this.#changed.size > 0 || this.#hasPendingChanges) this.#reportIn(REPORT_DELAY_MS);

@@ -96,8 +96,8 @@ const endpointSchema = z.object({
   state: z.enum(['warm', 'active', 'draining']),
   primary: z.boolean(),
   reserve: z.literal(true).exactOptional(),
-  // Ignore invalid values in these fields: a later version may change them, which must not hide the
-  // endpoint.
+  // Ignore invalid values in the following optional fields. A later version may change their
+  // format, and the endpoint must then stay visible.
   names: z.array(z.string().regex(HOSTNAME)).max(ENDPOINT_NAMES_MAX).optional().catch(undefined),
   weight: z.int().min(0).max(ENDPOINT_WEIGHT_MAX).optional().catch(undefined),
   closedPorts: z

@@ -100,8 +100,8 @@ export class ClusterGossip {
   /** True if a broadcast of new announcements is scheduled for the end of this event loop turn. */
   #isBroadcastScheduled = false;
   /**
-   * Confirmation requests that start at the end of this event loop turn. The key lists the nodes
-   * whose announcements need confirmation.
+   * Pending requests for peers to confirm announcements. The requests are sent at the end of this
+   * event loop turn. Each key lists the nodes whose announcements need confirmation.
    */
   readonly #confirmations = new Map<string, Promise<readonly string[]>>();
   #closed = false;
@@ -376,7 +376,8 @@ export class ApplyTimes {
   readonly #nowMs: () => number;
   readonly #seconds = new Histogram(BOUNDS);
   /**
-   * Arrival times of the changes not yet applied. BOUNDED: emptied whenever changes are applied.
+   * Arrival times of the gossip changes not yet applied. The list is BOUNDED, because applying the
+   * changes empties it.
    */
   #receivedMs: number[] = [];
 

@@ -44,15 +44,15 @@ export class DesiredTables {
   /** Keys of each service's VIPs, keyed by service id. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
   /**
-   * True if the network definitions changed. This flag and the next two sets mark the pending
-   * recomputations.
+   * True if the network definitions changed and need recomputing. `#changedVnis` and `#changedVips`
+   * mark the other pending recomputations.
    */
   #networksChanged = false;
   readonly #changedVnis = new Set<number>();
   readonly #changedVips = new Set<string>();
   /**
-   * Networks in the forwarding tables once all emitted commands are applied. The next three maps
-   * hold the other tables.
+   * Networks in the forwarding tables once all emitted commands are applied. `#vteps`, `#endpoints`
+   * and `#services` hold the other tables.
    */
   #networks: ReadonlyMap<number, SetNetwork> = new Map();
   #vteps: ReadonlyMap<Ip, SetVtep> = new Map();

@@ -105,7 +105,7 @@ export class Encryption {
         endpoint: { address: vtep, port },
       })),
     );
-    this.#perform(effects); // Must run while the maps still hold the removed peers.
+    this.#perform(effects); // Closing sessions needs the removed peers' addresses.
     this.#vteps.clear();
     this.#nodeIds.clear();
     for (const { nodeId, vtep } of peers) {
@@ -128,7 +128,7 @@ export class Encryption {
         return;
       case 'sessionConfirmed': {
         const { localIndex } = event;
-        this.#apply([{ kind: 'confirmSession', localIndex }]); // Informs all packet threads.
+        this.#apply([{ kind: 'confirmSession', localIndex }]); // Confirm on all packet threads.
         this.#perform(channels.confirmed(localIndex));
         return;
       }

@@ -194,7 +194,7 @@ class EndpointLog {
     const isFull =
       snapshotChars !== undefined &&
       this.#changesChars > Math.max(snapshotChars, CHANGES_CHARS_MIN);
-    this.#snapshotChars = undefined; // A failed write then forces a new snapshot.
+    this.#snapshotChars = undefined; // If the write fails, the next write starts a new snapshot.
     try {
       if (snapshotChars === undefined || isFull) {
         this.#snapshotChars = await replaceLines(this.#path, this.#entryLines());

@@ -119,10 +119,11 @@ export class TableSync {
   readonly #dataPlane: SyncedPlane;
   readonly #log: Log;
   readonly #changes: () => readonly DataPlaneCommand[];
-  /** Latest update run, which may already have finished. */
+  /** Latest update of the forwarding tables, which may already have finished. */
   #run: Promise<void> = Promise.resolve();
   /**
-   * True while a run is in progress and will still check for further changes before it finishes.
+   * True while an update of the forwarding tables is in progress and will still check for further
+   * changes.
    */
   #isRunning = false;
   #isRerunNeeded = false;
@@ -175,8 +176,8 @@ export class TableSync {
         await this.#applyChanges(this.#changes());
       }
     } finally {
-      // Clear the flag in the same tick as the last check. A later caller would otherwise wait for
-      // a finished run.
+      // Clear `#isRunning` in the same tick as the last check for changes. A later caller would
+      // otherwise rely on an update that has already finished.
       this.#isRunning = false;
     }
   }

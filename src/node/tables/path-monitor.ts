@@ -4,7 +4,10 @@ import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
 import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
 import type { RoundTrips } from '../../vxlan/path-quality.ts';
 
-/** Maximum number of peers probed per turn. `TURN_MS` is the minimum interval between turns. */
+/**
+ * Maximum number of peers to probe at once. `TURN_MS` is the minimum interval between two such
+ * batches.
+ */
 const PEERS_PER_TURN = 4;
 const TURN_MS = 10;
 /**
@@ -104,8 +107,8 @@ export class PathMonitor {
     else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
     const commands = this.#changedMtu(path);
     if (commands.length > 0) this.#deps.apply(commands);
-    // Reschedule an idle path. The timeout timer of its answered probe would otherwise wake the
-    // thread needlessly.
+    // Reschedule the timer once a path is idle. The timeout of the answered probe would otherwise
+    // wake the main thread needlessly.
     if (this.#isIdle(path)) this.#scheduleTurn();
     else this.#wakeBy(path.prober.dueMs);
   }

@@ -98,8 +98,8 @@ export class TaskPorts {
     });
     const wanted = requested.flatMap(({ port, before }) => (before === undefined ? [port] : []));
     const host = await this.#readListeners(wanted);
-    // No await may follow, so that no concurrent claim can take a port between check and
-    // allocation.
+    // The rest of this method must not await. A concurrent claim could otherwise take a port
+    // between the check and the allocation.
     try {
       return requested.map(({ port, before }) =>
         before === undefined ? this.#find(task, port, host) : this.#take(task, before),
@@ -136,7 +136,7 @@ export class TaskPorts {
   async #readListeners(ports: readonly PortAssignment[]): Promise<HostView> {
     const { portHolders, listeningPorts, portRange } = this.#deps;
     const holders = await portHolders(ports.filter((port) => !isDynamic(port)).map(nameOf));
-    const listening = new Map<string, ReadonlySet<number>>(); // BOUNDED by the protocols
+    const listening = new Map<string, ReadonlySet<number>>(); // The map is BOUNDED by the number of protocols.
     for (const protocol of new Set(ports.filter(isDynamic).map((port) => port.protocol))) {
       listening.set(protocol, await listeningPorts(protocol));
     }

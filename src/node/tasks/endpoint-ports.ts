@@ -54,7 +54,7 @@ export interface Membership {
   readonly serviceId: string;
   readonly networkId: string;
   readonly weight?: number;
-  /** State to announce while the owner itself is `active`. */
+  /** State to announce for the container's endpoint while the container itself is `active`. */
   readonly state: EndpointState;
 }
 
@@ -97,10 +97,13 @@ interface Entry {
   /** Announced state of the owner's endpoints. Undefined until the first announcement. */
   state: EndpointState | undefined;
   reserve: boolean;
-  /** See {@link EndpointRecord.closedPorts}. */
+  /**
+   * Published TCP ports on which the owner does not listen. See {@link EndpointRecord.closedPorts}.
+   */
   closedPorts: readonly PortRange[];
   /**
-   * True if the entry stays without endpoints, because they come and go with the task's container.
+   * True if the owner stays registered even without endpoints, which come and go with the task's
+   * container.
    */
   isExpected: boolean;
   readonly ports: Port[];

@@ -19,7 +19,7 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly announceState: Attachments['announceState'];
   /** Announces the published TCP ports on which a task does not listen. */
   readonly closePorts: EndpointPorts['closePorts'];
-  /** See {@link TaskExecutor.processDirectory}. */
+  /** Returns the procfs directory of a task's main process, or undefined if no process is known. */
   readonly processDirectory: TaskExecutor['processDirectory'];
   readonly isRunning: (taskId: string) => boolean;
   /** Signal that cancels all readiness checks and drains. */
@@ -29,8 +29,8 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
 /** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
 /**
- * Number of status requests that guarantee a full polling round of every packet thread, wherever in
- * its round the thread is.
+ * Number of consecutive status requests after which every packet thread has polled all its inputs
+ * at least once.
  */
 const READ_TURNS = 3;
 
@@ -121,9 +121,10 @@ export class TaskFlows {
    */
   async end(task: TaskAssignment): Promise<void> {
     const { log, dataPlane, signal, processDirectory } = this.#deps;
-    this.#readinessChecks.get(task.id)?.abort(); // Prevents a late `active` announcement.
+    this.#readinessChecks.get(task.id)?.abort(); // The task must not be announced as `active` again.
     if (this.#isBalanced(task)) await this.#draining.drain(task);
-    // The responses prove that the packet threads have read all packets that arrived earlier.
+    // The status responses prove that the packet threads have read all packets that arrived
+    // earlier.
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
     if (directory === undefined) return;
