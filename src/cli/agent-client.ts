@@ -211,7 +211,7 @@ export class AgentClient {
     );
   }
 
-  /** Replaces the cluster's spec, and rotates the secret that `rotated` names. */
+  /** Replaces the cluster's spec. Also rotates the join token or unlock key given in `rotated`. */
   async updateSwarm(swarm: Swarm, spec: SwarmSpec, rotated?: RotatedSecret): Promise<void> {
     const query = rotated === undefined ? {} : { [`rotate${rotated}`]: 1 };
     await this.#update('the cluster', '/swarm', swarm, { query, body: spec });
@@ -396,9 +396,9 @@ export class AgentClient {
   }
 
   /**
-   * Updates the object at `url`.
+   * Sends an update of the API object at `url`.
    *
-   * @throws {CliError} CONFLICT if the object's spec differs from the spec in `seen`
+   * @throws {CliError} CONFLICT if another writer changed the spec after the caller read `seen`
    */
   #update(
     subject: string,
@@ -497,7 +497,7 @@ function hasStatus(error: unknown, status: number): boolean {
 }
 
 function path(family: string, reference: string): string {
-  // An empty reference would produce the URL that lists all objects.
+  // With an empty name or ID, the URL would list all objects instead of selecting one.
   if (reference === '')
     throw refused(`Cannot look up ${family} by an empty name: expected a name or an ID`);
   return `/${family}/${encodeURIComponent(reference)}`;

@@ -22,8 +22,8 @@ const HOSTNAME = new RegExp(`^(?=.{1,253}$)${HOSTNAME_LABEL}(\\.${HOSTNAME_LABEL
 /** Pattern of an IPv4 or IPv6 address, or of an interface name (at most 15 bytes, IFNAMSIZ). */
 const IP_OR_INTERFACE = /^([0-9a-fA-F:.]{2,39}|[^\s/:]{1,15})$/;
 /**
- * Maximum number of packet threads. A sender spreads its flows four ways, so more than four threads
- * help only hosts with many peers.
+ * Maximum number of packet threads. Each peer spreads its flows over four UDP source ports, so more
+ * than four threads help only hosts with many peers.
  */
 const PACKET_THREADS_MAX = 8;
 /**

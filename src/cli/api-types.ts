@@ -125,7 +125,7 @@ export interface AgentStatus {
     readonly node?: string;
     readonly address?: string;
     readonly state?: string;
-    /** Age of the session that encrypts outgoing data. */
+    /** Age of the channel's session that encrypts outgoing data. */
     readonly ageSeconds?: number;
   }[];
   readonly gossip?: {

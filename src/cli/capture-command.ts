@@ -4,7 +4,7 @@ import { refused, usageError } from './cli-error.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import { duration, integer, nonEmpty } from './values.ts';
 
-/** Minimum snapshot length in bytes: one Ethernet header. The maximum is one superframe. */
+/** Minimum and maximum number of bytes to capture per frame. The minimum is one Ethernet header. */
 const SNAPLEN_MIN = 14;
 const SNAPLEN_MAX = 262_144;
 
@@ -51,7 +51,7 @@ async function capture(cli: Cli, network: string, options: CaptureOptions): Prom
   const chunks = await client.capture(id, toQuery(network, options));
   const restore = terminal.onInterrupt(() => {
     restore(); // A second Ctrl-C exits without waiting for the agent.
-    client.endCapture(id).catch(() => {}); // The request may fail if the capture has ended.
+    client.endCapture(id).catch(() => {}); // Ignore errors: the capture may be over.
   });
   try {
     for await (const chunk of chunks) {
@@ -99,7 +99,9 @@ export class CaptureBlocks {
    * capture ends.
    */
   dropped = 0;
-  /** Bytes of the incomplete last block. BOUNDED by one block: a frame and its options. */
+  /**
+   * Buffer for the incomplete last pcapng block. The buffer is BOUNDED by the size of one block.
+   */
   #rest = new Uint8Array(0);
 
   /** Appends a chunk of the stream and returns the blocks that are now complete. */

@@ -146,8 +146,8 @@ export function addImageFlags(command: Command): void {
     '--with-registry-auth',
     'Send the registry credentials from "docker login" to the nodes',
   );
-  // Scripts written for Docker pass this flag. It has no effect, because weft's nodes resolve
-  // images themselves.
+  // `--no-resolve-image` exists only for scripts written for Docker. The flag has no effect,
+  // because weft's nodes resolve images themselves.
   command.addOption(new Option('--no-resolve-image').hideHelp());
 }
 
@@ -177,7 +177,7 @@ export async function forEachTarget(
     } catch (error) {
       if (!isExpected(error)) throw error;
       failures.push(error);
-      if (error.detail.code === 'UNREACHABLE') break; // The other targets would fail too.
+      if (error.detail.code === 'UNREACHABLE') break; // No target can succeed without the agent.
     }
   }
   const [first, ...more] = failures;

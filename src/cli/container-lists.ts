@@ -206,7 +206,7 @@ function additions<Name extends ListName>(
   flags: ContainerListFlags,
   name: Name,
 ): readonly Lists[Name][] {
-  // TypeScript cannot infer that the mapped type has these keys for every `Name`.
+  // The cast is needed because TypeScript cannot infer the flags' keys for a generic `Name`.
   const lists = flags as Readonly<Record<string, readonly Lists[Name][] | undefined>>;
   return [...(lists[name] ?? []), ...(lists[`${name}Add`] ?? [])];
 }
@@ -221,7 +221,8 @@ function changed<Name extends ListName>(
   const added = additions(flags, name);
   const removed = flags[`${name}Rm`] ?? [];
   if (added.length + removed.length === 0) return undefined;
-  const items = new Map((current ?? []).map((item) => [keyOf(item), item])); // BOUNDED by both lists
+  // The map is BOUNDED by the current and added items.
+  const items = new Map((current ?? []).map((item) => [keyOf(item), item]));
   for (const key of removed) items.delete(key);
   for (const item of added) items.set(keyOf(item), item);
   return [...items.values()];

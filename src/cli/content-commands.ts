@@ -20,8 +20,8 @@ import {
 import { label, nonEmpty, type Pair } from './values.ts';
 
 /**
- * Maximum size of the input file (docker/cli `secret/create.go`). The limit is generous, so that
- * the agent reports the real one.
+ * Maximum size of the input file for a secret or config (docker/cli `secret/create.go`). This limit
+ * exceeds the agent's limit, so the user normally sees the agent's error.
  */
 const BYTES_MAX = 2 * 1_000 * 1_024;
 

@@ -74,7 +74,7 @@ function isOfThisRun(service: Service, task: Task): boolean {
 
 /** Groups tasks by slot, or by node for a global service. Each group has the newest task first. */
 function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
-  const groups = new Map<string, Task[]>(); // BOUNDED by the tasks of one service
+  const groups = new Map<string, Task[]>(); // The map is BOUNDED by the tasks of one service.
   const newestFirst = tasks.toSorted((a, b) =>
     (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''),
   );

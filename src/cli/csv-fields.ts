@@ -9,7 +9,7 @@ const FIELD = /(?:"((?:[^"]|"")*)"|([^",][^,]*)?)(,|$)/y;
  * @throws {InvalidArgumentError} if a quote is not closed
  */
 export function csvFields(text: string): string[] {
-  const fields: string[] = []; // BOUNDED by the length of the text
+  const fields: string[] = []; // The list is BOUNDED by the length of the CSV text.
   FIELD.lastIndex = 0;
   for (;;) {
     const match = FIELD.exec(text);

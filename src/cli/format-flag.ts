@@ -102,7 +102,7 @@ export async function writeObjects(
   objects: readonly unknown[],
   format: string,
 ): Promise<void> {
-  const missing = new Set<string>(); // BOUNDED by the names in the template
+  const missing = new Set<string>(); // The set is BOUNDED by the template's field names.
   const template = makeTemplate(format, {
     functions: DOCKER_FUNCTIONS,
     missingField: (name, fields) => {
@@ -118,7 +118,7 @@ export async function writeObjects(
 }
 
 async function refuseUnknown(names: ReadonlySet<string>): Promise<void> {
-  const known = new Set<string>(); // BOUNDED by the document
+  const known = new Set<string>(); // The set is BOUNDED by the size of the API specification.
   const collect = (value: Json | undefined): void => {
     if (typeof value !== 'object' || value === null) return;
     for (const [key, inner] of Object.entries(value)) {

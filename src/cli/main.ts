@@ -94,7 +94,7 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
       writeOut: (text) => terminal.write(text),
       writeErr: (text) => terminal.writeError(text),
     });
-  const families = new Map<unknown, Family>(); // BOUNDED by the top-level commands
+  const families = new Map<unknown, Family>(); // The map is BOUNDED by the top-level commands.
   for (const family of listFamilies(runAgent)) {
     families.set(program.command(family.name).description(family.description), family);
   }

@@ -49,7 +49,8 @@ export async function withNetworks(
   remove: readonly string[] = [],
 ): Promise<TaskSpec> {
   if (add.length + remove.length === 0) return template;
-  const networks = new Map((template.Networks ?? []).map((each) => [each.Target, each])); // BOUNDED by the flags
+  // The map is BOUNDED by the current and added networks.
+  const networks = new Map((template.Networks ?? []).map((each) => [each.Target, each]));
   for (const name of remove) networks.delete((await client.network(name)).Id);
   for (const { target, aliases, driverOptions } of add) {
     const { Id: id = target } = await client.network(target);

@@ -22,7 +22,7 @@ import { label, nonEmpty, type Pair } from './values.ts';
 import { changeSpec } from './version-conflicts.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
-  // Two spaces pad the other IDs to the width of this node's ID and its asterisk.
+  // An asterisk marks this node's ID. The other IDs get two spaces, so the widths match.
   ['ID', (row) => `${row.ID}${row.Self === true ? ' *' : '  '}`],
   ['HOSTNAME', 'Hostname'],
   ['STATUS', 'Status'],

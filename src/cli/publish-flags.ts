@@ -48,7 +48,7 @@ function shortForm(text: string): PortConfig[] {
 }
 
 function longForm(text: string): PortConfig {
-  const fields = new Map<string, string>(); // BOUNDED by the length of the flag
+  const fields = new Map<string, string>(); // The map is BOUNDED by the length of the flag.
   for (const field of text.split(',')) {
     const [, key, value] = /^(target|published|protocol|mode)=(.*)$/.exec(field) ?? [];
     if (key === undefined || value === undefined || fields.has(key)) {
@@ -170,7 +170,7 @@ interface PortRange {
  * `*:8080-8082->80-82/tcp`.
  */
 export function formatPorts(ports: readonly PortConfig[], mode: 'ingress' | 'host'): string {
-  const ranges: PortRange[] = []; // BOUNDED by the ports
+  const ranges: PortRange[] = []; // The list is BOUNDED by the number of published ports.
   const chosen = ports
     .filter((port) => (port.PublishMode ?? 'ingress') === mode)
     .map(

@@ -130,7 +130,8 @@ function changedKinds(
   const { genericResourceRm: removed = [] } = flags;
   const added = [...(flags.genericResource ?? []), ...(flags.genericResourceAdd ?? [])];
   if (added.length + removed.length === 0) return undefined;
-  const kinds = new Map((current ?? []).map((resource) => [kindOf(resource), resource])); // BOUNDED by the spec
+  // The map is BOUNDED by the current and added resources.
+  const kinds = new Map((current ?? []).map((resource) => [kindOf(resource), resource]));
   for (const kind of removed) {
     if (!kinds.delete(kind)) {
       throw refused(`Cannot remove generic resource ${kind}: the service does not reserve it`);

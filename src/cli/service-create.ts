@@ -178,7 +178,7 @@ async function readEnvironmentFiles(
   terminal: Terminal,
   files: readonly string[],
 ): Promise<string[]> {
-  const variables: string[] = []; // BOUNDED by the files
+  const variables: string[] = []; // The list is BOUNDED by the size of the env files.
   for (const file of files) {
     const data = await readInputFile(terminal, file, ENVIRONMENT_BYTES_MAX);
     const lines = new TextDecoder().decode(data).split(/\r?\n/);

@@ -110,7 +110,9 @@ class LinePrefixes {
   readonly #client: AgentClient;
   readonly #names: Names;
   readonly #options: LogsOptions;
-  /** Prefixes by task ID. BOUNDED by the tasks that write to this log while it is shown. */
+  /**
+   * Cache of line prefixes by task ID. The cache is BOUNDED by the tasks that appear in the log.
+   */
   readonly #prefixes = new Map<string, string>();
 
   constructor(client: AgentClient, names: Names, options: LogsOptions) {
@@ -193,7 +195,9 @@ export class LogFrameError extends Error {
  * Parser that extracts frames from Docker's multiplexed log stream, regardless of chunk boundaries.
  */
 export class LogDemultiplexer {
-  /** Bytes of the incomplete last frame. BOUNDED by one frame and one chunk. */
+  /**
+   * Buffer for the incomplete last log frame. The buffer is BOUNDED by one frame plus one chunk.
+   */
   #pending: Uint8Array = new Uint8Array();
   readonly #decoder = new TextDecoder();
 
@@ -284,6 +288,6 @@ function decode(text: string): string {
   try {
     return decodeURIComponent(text.replaceAll('+', ' '));
   } catch {
-    return text; // Keep a text with a stray % unchanged.
+    return text; // Text with invalid percent-encoding stays unchanged.
   }
 }

@@ -202,9 +202,9 @@ export class RestartLoops {
   #earlier: ReadonlySet<string> | undefined;
   /**
    * IDs of the tasks that exited during the wait, by slot. The manager's task history is too short
-   * for counting.
+   * to count restarts. The map is BOUNDED by the tasks of one service during one wait.
    */
-  readonly #ended = new Map<string, Set<string>>(); // BOUNDED by the tasks of one service during a wait
+  readonly #ended = new Map<string, Set<string>>();
 
   /**
    * Records the result of one poll.

@@ -117,7 +117,7 @@ function checkOwners({ name: stack, services, networks }: StackPlan, found: Foun
  */
 function checkPorts(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
   const own = new Set(plan.services.map(({ spec }) => spec.Name));
-  const holders = new Map<string, string>(); // BOUNDED by the published ports of the cluster
+  const holders = new Map<string, string>(); // The map is BOUNDED by the cluster's published ports.
   for (const [name, service] of found.services) {
     if (own.has(name) || pruned.includes(service)) continue;
     for (const port of service.Endpoint?.Ports ?? []) {

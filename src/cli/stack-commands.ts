@@ -166,7 +166,7 @@ const STACK_COLUMNS: readonly Column[] = [
  */
 async function listStacks(cli: Cli, options: ListOptions): Promise<void> {
   const services = await cli.client().services({ label: [NAMESPACE_LABEL] });
-  const counts = new Map<string, number>(); // BOUNDED by the services of the cluster
+  const counts = new Map<string, number>(); // The map is BOUNDED by the cluster's services.
   for (const service of services) {
     const stack = service.Spec?.Labels?.[NAMESPACE_LABEL] ?? '';
     counts.set(stack, (counts.get(stack) ?? 0) + 1);

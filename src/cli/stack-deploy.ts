@@ -58,7 +58,7 @@ export class StackDeployment {
     try {
       return await this.#apply(found, pruned);
     } catch (error) {
-      // A concurrent deployment created the object. Do not remove that deployment's stack.
+      // A name conflict indicates a concurrent deployment, whose stack must not be removed.
       if (isNameTaken(error) && error instanceof Error) {
         throw refused(
           `Cannot deploy stack ${this.#plan.name}: it was changed meanwhile (${error.message}), check it and run the command again`,
@@ -164,7 +164,8 @@ export class StackDeployment {
     specs: readonly DataSpec[],
     found: ReadonlyMap<string, Content>,
   ): Promise<Map<string, string>> {
-    const ids = new Map<string, string>(); // BOUNDED by the secrets or configs of the cluster
+    // The map is BOUNDED by the cluster's secrets or configs.
+    const ids = new Map<string, string>();
     for (const [name, content] of found) ids.set(name, content.ID ?? name);
     for (const spec of specs) {
       if (found.has(spec.Name)) continue;
@@ -194,7 +195,7 @@ export class StackDeployment {
     return { id, name, isExpectedToRun: this.#warnAll(warnings) };
   }
 
-  /** Prints the warnings. Returns true if existing are none. */
+  /** Prints the given warnings. Returns true if there are no warnings. */
   #warnAll(warnings: readonly string[] | null | undefined): boolean {
     for (const warning of warnings ?? []) this.#warn(warning);
     return (warnings ?? []).length === 0;

@@ -39,7 +39,7 @@ class StackFiles {
   readonly #terminal: Terminal;
   /**
    * Cache of file contents by path. Standard input is readable only once, and files could change
-   * between reads. BOUNDED by the files.
+   * between reads. The cache is BOUNDED by the stack's input files.
    */
   readonly #contents = new Map<string, Promise<Uint8Array | undefined>>();
   /** Path that stands for standard input: `-` resolved against the working directory. */

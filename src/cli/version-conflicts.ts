@@ -97,7 +97,10 @@ function hasSameSpecs(a: Updatable, b: Updatable): boolean {
   return isDeepStrictEqual([a.Spec, a.PreviousSpec], [b.Spec, b.PreviousSpec]);
 }
 
-/** Checks whether `ours` lacks a value that `theirs` has added to `base`. */
+/**
+ * Checks whether writing the spec `ours` would drop a value that another writer added. `base` is
+ * the original spec, and `theirs` is the other writer's spec.
+ */
 function overwrites(base: unknown, theirs: unknown, ours: unknown): boolean {
   const known = new Set([...leavesOf(base, ''), ...leavesOf(ours, '')]);
   return leavesOf(theirs, '').some((leaf) => !known.has(leaf));

@@ -7,7 +7,7 @@ export async function abortable<Result>(
   work: Promise<Result>,
   signal: AbortSignal,
 ): Promise<Result> {
-  work.catch(() => {}); // Prevents an unhandled rejection after an abort.
+  work.catch(() => {}); // Prevent an unhandled rejection if `work` fails after an abort.
   signal.throwIfAborted();
   let leave: () => void = () => {};
   const aborted = new Promise<never>((_resolve, reject) => {

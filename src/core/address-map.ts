@@ -16,8 +16,8 @@ class Entry<Value> extends AddressWords {
 
 /**
  * Hash map with IPv4 and IPv6 addresses as keys. A lookup by {@link AddressWords} allocates
- * nothing.
- * BOUNDED by its owner. The hash is not keyed, so only trusted code may choose the addresses.
+ * nothing. The caller must keep the map BOUNDED. The hash is not keyed, so only trusted code may
+ * choose the addresses.
  */
 export class AddressMap<Value> {
   // Collision chains by hash. Hashes are signed 32-bit integers, which V8 looks up without

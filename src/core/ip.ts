@@ -28,7 +28,7 @@ export function parseIpv6(text: string): Ipv6 {
   try {
     if (!/[%/]/.test(text)) return new Address6(text).correctForm() as Ipv6;
   } catch {
-    // The error below names the expected form.
+    // Replace the parser's error with a RangeError that shows the expected address format.
   }
   throw new RangeError(
     `Cannot read ${JSON.stringify(text)} as an IPv6 address: expected eight groups of hex digits, as in fd00::1`,

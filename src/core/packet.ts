@@ -161,7 +161,7 @@ function parseIpv4Header(view: DataView, packet: Packet): ParseFault {
     totalBytes < headerBytes ||
     totalBytes > available;
   if (malformed) return 'bad-ipv4';
-  const fragment = view.getUint16(ip + 6) & 0x3fff; // Masks the more-fragments flag and the 13-bit offset.
+  const fragment = view.getUint16(ip + 6) & 0x3fff; // Keep the MF flag and the fragment offset.
   packet.family = 4;
   packet.ipStart = ip;
   packet.ipHeaderBytes = headerBytes;

@@ -15,7 +15,7 @@ export function portRanges(ports: Iterable<number>): readonly PortRange[] {
 /** Checks whether one of the ranges contains `port`. */
 export function isInRanges(ranges: readonly PortRange[], port: number): boolean {
   for (let index = 0; index < ranges.length; index += 1) {
-    const range = ranges[index]; // An iterator would allocate on the packet path.
+    const range = ranges[index]; // Use an index: an iterator would allocate for every packet.
     if (range !== undefined && port >= range[0] && port <= range[1]) return true;
   }
   return false;

@@ -93,7 +93,7 @@ function describe(detail: StoreErrorDetail): string {
         `Cannot read ${JSON.stringify(detail.key)} of the cluster's state: the state key does not decrypt ` +
         'the value, which was written with another state key or modified afterwards'
       );
-    case 'STORE_LOCKED': // This message and the next two imitate moby and swarmkit.
+    case 'STORE_LOCKED': // The three messages about unlocking imitate moby and swarmkit.
       return (
         'Swarm is encrypted and needs to be unlocked before it can be used. ' +
         'Please use "docker swarm unlock" to unlock it.'

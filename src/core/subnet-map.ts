@@ -31,11 +31,11 @@ class Length<Value> {
 
 /**
  * Map from IPv4 and IPv6 subnets to values, with longest-prefix match. A lookup costs one hash
- * lookup per distinct prefix length, and such lengths are few.
- * BOUNDED by its owner.
+ * lookup per distinct prefix length, and such lengths are few. The caller must keep the map
+ * BOUNDED.
  */
 export class SubnetMap<Value> {
-  /** Tables by prefix length, longest first. BOUNDED by the bits of an address. */
+  /** Subnet tables, longest prefix first. The list is BOUNDED by the possible prefix lengths. */
   #lengths: readonly Length<Value>[] = [];
   readonly #key = new AddressWords();
 

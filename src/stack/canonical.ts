@@ -96,7 +96,9 @@ const dependencies: Form = (node) => {
   return map(entries, node.place);
 };
 
-/** Returns a form that expands each list item `a` to `{key: a}` and adds the defaults in `rest`. */
+/**
+ * Returns a function that expands each list item `a` to `{key: a}` and adds the defaults in `rest`.
+ */
 function itemsAs(key: string, rest: readonly (readonly [string, boolean])[] = []): Form {
   return (node) => {
     if (node.kind !== 'list') return node;

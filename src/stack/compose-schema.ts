@@ -22,7 +22,7 @@ function validator(): ValidateFunction {
 export function schemaProblems(root: MapNode, completeness: Completeness): Problem[] {
   const validate = validator();
   if (validate(toPlain(root))) return [];
-  const failures = new Map<string, Failure>(); // BOUNDED by the nodes of the tree
+  const failures = new Map<string, Failure>(); // The map is BOUNDED by the Compose file's size.
   const waived = new Set<string>();
   for (const error of validate.errors ?? []) {
     if (IGNORED.has(error.keyword)) continue;

@@ -46,7 +46,7 @@ export function convertMounts(
     ...service.sections('volumes').flatMap((volume) => convertMount(volume, volumes, stack)),
     ...service.texts('tmpfs').map((text) => convertTmpfs(service, text)),
   ];
-  const seen = new Set<string>(); // BOUNDED by the mounts
+  const seen = new Set<string>(); // The set is BOUNDED by the number of mounts.
   for (const { Target: target } of mounts) {
     if (seen.has(target)) service.fail('volumes', `two mounts have the target ${target}`);
     seen.add(target);

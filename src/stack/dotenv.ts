@@ -48,7 +48,7 @@ export function readDotenv(text: string, lookup: Lookup): Map<string, string> {
 class DotenvReader {
   readonly #text: string;
   readonly #lookup: Lookup;
-  readonly #values = new Map<string, string>(); // BOUNDED by the text
+  readonly #values = new Map<string, string>(); // The map is BOUNDED by the env file's size.
   #position = 0;
 
   constructor(text: string, lookup: Lookup) {
@@ -165,7 +165,7 @@ function withoutEscapes(text: string): string {
     const code = sequence[1] ?? '';
     if (code !== '0') return ESCAPED[code] ?? sequence;
     const octal = sequence.slice(2);
-    // Go requires exactly three octal digits. Any other sequence stays unchanged.
+    // As in Go, an octal escape needs exactly three digits. Any other sequence stays unchanged.
     return /^[0-3][0-7]{2}$/.test(octal)
       ? String.fromCharCode(Number.parseInt(octal, 8))
       : sequence;

@@ -80,7 +80,7 @@ class ServiceEnvironment {
 
   /** Reads the variables of all files listed under `key`. Later files override earlier files. */
   async #read(service: MapNode, key: string): Promise<Map<string, TreeNode>> {
-    const variables = new Map<string, TreeNode>(); // BOUNDED by the files
+    const variables = new Map<string, TreeNode>(); // The map is BOUNDED by the files' total size.
     const named = service.entries.get(key);
     if (named?.kind !== 'list') return variables;
     for (const [index, item] of named.items.entries()) {

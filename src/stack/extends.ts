@@ -48,7 +48,7 @@ export async function applyExtends(
 class ExtendsResolver {
   readonly #scope: LoadScope;
   readonly #loadBase: Load<string>;
-  /** Cache of loaded files, by path. BOUNDED by the files that `extends` refers to. */
+  /** Cache of loaded files, by path. The cache is BOUNDED by the files that `extends` refers to. */
   readonly #files = new Map<string, MapNode>();
 
   constructor(scope: LoadScope, loadBase: Load<string>) {

@@ -7,7 +7,10 @@ import { list, map, scalar, type TreeNode, type TreePath, textOf, withEntry } fr
  */
 export type Form = (node: TreeNode, path: TreePath, report: (problem: Problem) => void) => TreeNode;
 
-/** Table of key paths (`key` or `outer.key`), each with the form that expands its value. */
+/**
+ * Table of key paths (`key` or `outer.key`), each with the function that expands its value to the
+ * long syntax.
+ */
 export type Forms = readonly (readonly [path: string, form: Form])[];
 
 /** Expands the entries of a mapping that `forms` lists. Skips entries tagged `!reset`. */

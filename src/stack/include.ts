@@ -84,7 +84,7 @@ async function variablesOf(
     const bytes = await files.optionalBytes(path, referrer);
     return bytes === undefined ? new Map() : files.parseVariables(bytes, path, scope.lookup);
   }
-  const variables = new Map<string, string>(); // BOUNDED by the files
+  const variables = new Map<string, string>(); // The map is BOUNDED by the env files' size.
   for (const text of texts(named)) {
     if (text === '/dev/null') continue;
     const path = resolvePath(scope.projectDirectory, text);

@@ -95,7 +95,7 @@ export const extraHosts: Form = (node, path, report) => {
     return map(entries, node.place);
   }
   if (node.kind !== 'list') return node;
-  const hosts = new Map<string, TreeNode[]>(); // BOUNDED by the list
+  const hosts = new Map<string, TreeNode[]>(); // The map is BOUNDED by the number of host entries.
   for (const [index, item] of node.items.entries()) {
     const [, host, addresses] = /^([^=:\s]+)[=:](.+)$/.exec(textOf(item) ?? '') ?? [];
     if (host === undefined || addresses === undefined) {

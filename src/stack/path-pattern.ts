@@ -22,7 +22,10 @@ export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
 
 /** Lookup table from path patterns to values. The first matching pattern wins. */
 export class PathTable<T> {
-  /** Rows grouped by pattern length, so a lookup tests few patterns. BOUNDED by the table. */
+  /**
+   * Rows grouped by pattern length, so a lookup tests few patterns. The map is BOUNDED by the rows
+   * given to the constructor.
+   */
   readonly #byLength = new Map<number, (readonly [PathPattern, T])[]>();
 
   constructor(rows: readonly (readonly [pattern: string, value: T])[]) {

@@ -33,10 +33,7 @@ export interface Project {
   readonly lookup: Lookup;
 }
 
-/**
- * Referrer for files that the command line specifies. Errors about these files have no source
- * location.
- */
+/** Placeholder source location for errors about files that the command line names. */
 const COMMAND_LINE: Referrer = { place: NOWHERE, path: [] };
 
 /**
@@ -74,7 +71,7 @@ async function readVariables(
   projectDirectory: string,
   { envFiles, environment }: ProjectOptions,
 ): Promise<Map<string, string>> {
-  const variables = new Map<string, string>(); // BOUNDED by the files
+  const variables = new Map<string, string>(); // The map is BOUNDED by the env files' size.
   const lookup: Lookup = (name) => environment[name] ?? variables.get(name);
   const paths = envFiles.length > 0 ? envFiles : [resolvePath(projectDirectory, '.env')];
   for (const path of paths) {

@@ -14,8 +14,8 @@ export class Section {
   readonly path: TreePath;
   readonly node: MapNode;
   readonly #report: Report;
-  readonly #read = new Set<string>(); // BOUNDED by the supported keys
-  readonly #inner: Section[] = []; // BOUNDED by the tree
+  readonly #read = new Set<string>(); // The set is BOUNDED by the supported Compose keys.
+  readonly #inner: Section[] = []; // The list is BOUNDED by the Compose file's size.
 
   constructor(node: MapNode, path: TreePath, report: Report) {
     this.node = node;

@@ -24,7 +24,7 @@ export interface Referrer {
 export class SourceFiles {
   readonly #readFile: ReadFile;
   readonly #workingDirectory: string;
-  /** Warnings in order of discovery. BOUNDED by the files: each value warns once. */
+  /** Warnings in order of discovery. The list is BOUNDED by one warning per value in the files. */
   readonly warnings: Problem[] = [];
 
   /**

@@ -100,7 +100,7 @@ function checkPublished(
   sections: readonly (readonly [string, Section])[],
   services: readonly ServicePlan[],
 ): void {
-  const holders = new Map<string, string>(); // BOUNDED by the ports
+  const holders = new Map<string, string>(); // The map is BOUNDED by the stack's published ports.
   for (const [index, { key, spec }] of services.entries()) {
     for (const port of spec.EndpointSpec.Ports) {
       if (port.PublishedPort === undefined || port.PublishMode !== 'ingress') continue;

@@ -192,7 +192,7 @@ class DocumentReader {
  * library searches the document for every alias.
  */
 function targetsOf(document: Document.Parsed): Map<Alias, unknown> {
-  const anchors = new Map<string, unknown>(); // BOUNDED by the document
+  const anchors = new Map<string, unknown>(); // The map is BOUNDED by the YAML document's size.
   const targets = new Map<Alias, unknown>();
   visit(document, {
     Node: (_, node) => {

@@ -32,7 +32,7 @@ const TOKENS: readonly (readonly [Token['kind'], RegExp])[] = [
  * Splits a template into text and actions. Applies trim markers (`{{-`, `-}}`) and drops comments.
  */
 export function splitTemplate(text: string): Part[] {
-  const parts: Part[] = []; // BOUNDED by the text
+  const parts: Part[] = []; // The list is BOUNDED by the template's length.
   let at = 0;
   let trimsStart = false;
   for (;;) {
@@ -75,7 +75,7 @@ function readAction(text: string, open: number, start: number): ReadAction {
       trimsAfter: comment[1] !== undefined,
     };
   }
-  const tokens: Token[] = []; // BOUNDED by the text
+  const tokens: Token[] = []; // The list is BOUNDED by the template's length.
   let at = start;
   for (;;) {
     const end = match(END, text, at);

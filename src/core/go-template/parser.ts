@@ -32,7 +32,8 @@ export function parseTemplate(text: string, functions: ReadonlySet<string>): Par
 class Parser {
   readonly #parts: readonly Part[];
   readonly #functions: ReadonlySet<string>;
-  readonly #definitions = new Map<string, readonly Node[]>(); // BOUNDED by the text
+  // The map is BOUNDED by the template's length.
+  readonly #definitions = new Map<string, readonly Node[]>();
   #at = 0;
   #depth = 0;
   #ranges = 0;
@@ -52,7 +53,7 @@ class Parser {
 
   /** Parses nodes up to the next `else`, the next `end`, or the end of the template. */
   #list(): { readonly nodes: Node[]; readonly end: Action | undefined } {
-    const nodes: Node[] = []; // BOUNDED by the text
+    const nodes: Node[] = []; // The list is BOUNDED by the template's length.
     for (let part = this.#parts[this.#at]; part !== undefined; part = this.#parts[this.#at]) {
       this.#at += 1;
       if (part.kind === 'text') {
@@ -147,7 +148,7 @@ class Parser {
     const { variables, isAssignment } = canDeclare
       ? this.#declared(action)
       : { variables: [], isAssignment: false };
-    const commands: Operand[][] = []; // BOUNDED by the text
+    const commands: Operand[][] = []; // The list is BOUNDED by the template's length.
     do {
       commands.push(this.#command(action));
     } while (action.takes('|'));
@@ -171,7 +172,7 @@ class Parser {
   }
 
   #command(action: Action): Operand[] {
-    const operands: Operand[] = []; // BOUNDED by the text
+    const operands: Operand[] = []; // The list is BOUNDED by the template's length.
     for (;;) {
       const token = action.peek;
       if (token === undefined || (token.kind === 'symbol' && ['|', ')'].includes(token.text)))
@@ -190,7 +191,7 @@ class Parser {
 
   #operand(action: Action): Operand {
     const value = this.#value(action);
-    const fields: string[] = []; // BOUNDED by the text
+    const fields: string[] = []; // The list is BOUNDED by the template's length.
     for (let token = action.peek; token?.kind === 'field' && !token.isSpaced; token = action.peek) {
       fields.push(token.text);
       action.next();
@@ -200,7 +201,8 @@ class Parser {
 
   #value(action: Action): Value {
     const token = action.peek;
-    // `.Name` is a field of the dot. The caller consumes the field token.
+    // `.Name` reads a field of the template's current value (Go's "dot"). The caller consumes the
+    // field token.
     if (token?.kind === 'field') {
       action.unspace();
       return { kind: 'dot' };
@@ -273,7 +275,10 @@ class Action {
     this.#tokens = this.#tokens.slice(1);
   }
 
-  /** Removes the space before the next token, so that a field attaches to the implied dot. */
+  /**
+   * Removes the space before the next token, so that `.Name` parses as a field of the template's
+   * current value.
+   */
   unspace(): void {
     const [first, ...rest] = this.#tokens;
     if (first !== undefined) this.#tokens = [{ ...first, isSpaced: false }, ...rest];

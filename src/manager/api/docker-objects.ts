@@ -325,7 +325,8 @@ function networkStatus(view: StateView, network: NetworkRecord): NetworkStatus {
   if (usage === undefined) return { IPAM: { Subnets: {} } };
   const IPsInUse = usage.used;
   const status = { IPsInUse, DynamicIPsAvailable: Math.max(0, usage.capacity - usage.used) };
-  // An endpoint has the same offset in the IPv4 and IPv6 subnets, so both have the same counts.
+  // An endpoint has the same offset in the IPv4 and IPv6 subnets, so both subnets report the same
+  // usage.
   const subnets = [network.subnet, ...(network.subnet6 === undefined ? [] : [network.subnet6])];
   return { IPAM: { Subnets: Object.fromEntries(subnets.map((subnet) => [subnet, status])) } };
 }

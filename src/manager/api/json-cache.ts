@@ -2,7 +2,7 @@ import type { ObjectHeader } from '../../core/docker-api.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
 /**
- * Cached JSON of one record. The JSON is valid while the networks table last changed at
+ * Cached JSON of one record. The JSON is valid while the networks table is still at revision
  * `networksAt`.
  */
 interface ObjectText {

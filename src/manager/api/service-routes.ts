@@ -215,7 +215,8 @@ async function heldPorts(
   const mine = new Set(previous?.ports.map(portName));
   const isNew = ingress.some((port) => port.PublishedPort === 0 || !mine.has(portName(port)));
   if (portHolders === undefined || !isNew) return { requested: [], automatic: new Set() };
-  // A later check refuses another service's port and names that service.
+  // Skip the ports that services publish. Port allocation reports those conflicts later, with the
+  // service's name.
   const published = new Set([...state.all('services')].flatMap(({ ports }) => ports.map(portName)));
   const requested = ingress
     .filter((port) => port.PublishedPort !== 0)
@@ -273,7 +274,7 @@ function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
       AUTH_HEADER,
     );
   }
-  // A client that should send credentials but has none sends only empty fields.
+  // A client without saved registry credentials sends a header whose fields are all empty.
   const isEmpty = Object.values(fields).every((value) => value === '' || value === null);
   return { kind: 'given', value: isEmpty ? undefined : header };
 }
@@ -285,6 +286,6 @@ function fieldsOf(header: string): object | undefined {
     const value: unknown = JSON.parse(text);
     return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : undefined;
   } catch {
-    return undefined; // The decoding error could quote the credentials.
+    return undefined; // Discard the decoding error, which could quote the credentials.
   }
 }

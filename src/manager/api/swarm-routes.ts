@@ -28,7 +28,8 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
     const rotatedTokens: NodeRole[] = [];
     if (isRequested('rotateWorkerToken')) rotatedTokens.push('worker');
     if (isRequested('rotateManagerToken')) rotatedTokens.push('manager');
-    // Without autolock there is no unlock key, so this flag has no effect, as in the engine.
+    // As in Docker, `rotateManagerUnlockKey` has no effect without autolock, because no unlock key
+    // exists.
     const rotatesUnlockKey = isRequested('rotateManagerUnlockKey');
     checkVersion(c.req.query('version'), state.revisionOf(CLUSTER_KEY));
     const caRequest = {

@@ -145,7 +145,7 @@ const LIMITS = {
   CPUSet: false,
   PidsLimit: true,
   OomKillDisable: false,
-  // weft uses no bridge, so these values only suppress the clients' warnings.
+  // weft uses no bridge. The bridge netfilter fields are true only to suppress clients' warnings.
   BridgeNfIptables: true,
   BridgeNfIp6tables: true,
 } as const;

@@ -53,8 +53,8 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
 }
 
 /**
- * Returns undefined for a record that is marked as removed. The store keeps such a record while it
- * is still in use.
+ * Returns `record`, or undefined if the record is marked as removed. The store keeps a removed
+ * record while it is still in use.
  */
 function unlessRemoved(record: unknown): unknown {
   const isRemoved =

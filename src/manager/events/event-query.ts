@@ -14,8 +14,8 @@ export interface EventQuery {
 }
 
 /**
- * Filters that select objects by name or ID. The cluster produces events for only the first five
- * kinds.
+ * Event filters that select objects by name or ID. weft produces no events for daemons, containers,
+ * plugins and volumes.
  */
 const OBJECT_FILTERS: readonly (EventKind | 'daemon' | 'container' | 'plugin' | 'volume')[] = [
   'node',
@@ -88,7 +88,7 @@ export function matchesFilters(event: ClusterEvent, filters: Filters): boolean {
     passes(filters, 'type', (type) => type === event.Type) &&
     passes(filters, 'event', (action) => action === event.Action) &&
     passes(filters, 'scope', (scope) => scope === event.scope) &&
-    // Like the engine, this check ignores the object's kind and accepts a prefix of the ID or name.
+    // As in Docker, object filters ignore the object's kind and match a prefix of the ID or name.
     OBJECT_FILTERS.every((kind) =>
       passes(filters, kind, (wanted) => ID.startsWith(wanted) || name.startsWith(wanted)),
     ) &&

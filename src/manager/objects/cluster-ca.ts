@@ -13,7 +13,7 @@ export interface Grant {
   /** Certificate signing request (PKCS #10, PEM). */
   readonly request: string;
   readonly identity: NodeIdentity;
-  /** Milliseconds since the Unix epoch. */
+  /** Start of the certificate's validity, in milliseconds since the Unix epoch. */
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
 }

@@ -14,7 +14,7 @@ import type { Draft } from '../state/state-writer.ts';
 
 export interface ContentContext {
   readonly random: Random;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 

@@ -29,10 +29,10 @@ const PORTS_MAX = 1_000;
 
 /** Inputs of one reconciliation pass over the discovered services. */
 export interface DiscoveryPass {
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
   readonly random: Random;
-  /** Schedules another pass. */
+  /** Schedules another reconciliation pass for the time `atMs`. */
   readonly wakeAt: (atMs: number) => void;
 }
 
@@ -299,7 +299,10 @@ function specFor(
   };
 }
 
-/** Collects the label requests that one pass refuses. BOUNDED by the containers and their ports. */
+/**
+ * Collector of the requests in container labels that one reconciliation pass refuses. Its size is
+ * BOUNDED by the containers and their ports.
+ */
 class LabelRefusals {
   /** Refusals by node ID. */
   readonly #refusals = new Map<string, LabelRefusal[]>();

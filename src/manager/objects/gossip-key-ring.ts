@@ -124,7 +124,8 @@ export function rotationDueMs(
 ): number | undefined {
   const { primarySinceMs, mode, stepSinceMs } = ring;
   if (rotationMs === 0 || primarySinceMs === undefined) return undefined;
-  if (mode !== 'strict' || stepSinceMs !== undefined) return undefined; // A change is in progress.
+  // Never rotate during a key change.
+  if (mode !== 'strict' || stepSinceMs !== undefined) return undefined;
   // A primary key dated far in the future means that the clock was set back. Its age is unknown, so
   // rotate now.
   return primarySinceMs - nowMs > rotationMs ? nowMs : primarySinceMs + rotationMs;

@@ -26,8 +26,8 @@ import {
 import type { Sha256 } from './join-tokens.ts';
 
 /**
- * Interval between gossip key rotations by default, as in swarmkit
- * `manager/keymanager/keymanager.go`.
+ * Interval between gossip key rotations, unless the cluster configures another (swarmkit
+ * `manager/keymanager/keymanager.go`).
  */
 export const KEY_ROTATION_MS_DEFAULT: number = 12 * 3_600_000;
 /**
@@ -43,7 +43,7 @@ const ID_DIGITS = 10;
 export interface KeyContext {
   readonly random: Random;
   readonly sha256: Sha256;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 

@@ -53,7 +53,7 @@ export function inventoryOf(view: StateView): Inventory {
 export function lostChanges(state: ClusterState, recovered: Inventory): readonly string[] {
   const own = recoveriesOf(clusterOf(state));
   const theirs = without(recovered.recoveries, own);
-  // The two states are the same up to the first recovery that only one of them has.
+  // The local and the recovered state diverge at the first recovery that they do not share.
   const forks = [...theirs, ...without(own, recovered.recoveries)];
   const commonRevision = Math.min(...forks.map(({ revision }) => revision));
   const forkedAtMs = Math.min(...forks.map(({ atMs }) => atMs));

@@ -19,7 +19,7 @@ const PREDEFINED_NAMES: readonly string[] = ['bridge', 'host', 'none', 'default'
 
 export interface NetworkContext {
   readonly random: Random;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
   /** Host routes that a new subnet must not overlap. */
   readonly hostRoutes: readonly HostRoute[];

@@ -26,7 +26,7 @@ export interface JoinContext {
   /** Public key of the node's certificate, as SubjectPublicKeyInfo in base64. */
   readonly certifiedKey: string;
   readonly cluster: ClusterRecord;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 

@@ -146,7 +146,7 @@ function takenPorts(
   view: StateView,
   ownId: string | undefined,
 ): ReadonlyMap<PortName, readonly PortOwner[]> {
-  const taken = new Map<PortName, PortOwner[]>(); // BOUNDED by the ports of all services.
+  const taken = new Map<PortName, PortOwner[]>(); // The map is BOUNDED by the published ports.
   for (const service of view.all('services')) {
     if (service.id === ownId) continue;
     for (const other of service.ports) {

@@ -54,8 +54,9 @@ export function recoverCluster(
     if (node.id === nodeId) draft.save('nodes', { ...node, role: 'manager' });
     else if (node.hasLeft !== true) draft.save('nodes', awaitedNode(node, facts.kind, nowMs));
   }
-  // The original cluster allocates from the first part of each range. A restored cluster whose host
-  // is not yet a manager uses the last part.
+  // Each address range is split into parts, so that forks of the cluster do not collide. The
+  // original cluster uses the first part. A recovery on a former worker or a new host uses the last
+  // part.
   const index = managers.findIndex((node) => node.id === nodeId);
   skipAllAddresses(draft, ((index < 0 ? managers.length : index) + 1) / (managers.length + 2));
   return recovery;

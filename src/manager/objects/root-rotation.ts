@@ -10,7 +10,7 @@ export interface RootCaRequest {
   readonly config: NonNullable<ClusterSpecRequest['CAConfig']>;
   /** True if the request's `ForceRotate` counter differs from the cluster's counter. */
   readonly isForced: boolean;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 

@@ -38,7 +38,7 @@ const KEPT: RegistryAuthChange = { kind: 'kept', from: 'current' };
 
 export interface ServiceContext {
   readonly random: Random;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
   /** Ports on this node that something other than a service uses. */
   readonly heldPorts: ReadonlySet<PortName>;

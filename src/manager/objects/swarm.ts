@@ -25,7 +25,7 @@ export interface ClusterChange {
   /** New CA record, which starts or cancels a root rotation. Undefined keeps the current record. */
   readonly authority?: AuthorityRecord | undefined;
   readonly random: Random;
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 

@@ -14,7 +14,7 @@ export interface TaskPlace {
   /** ID of the task that must finish before the new task starts. */
   readonly replaces?: string;
   readonly restartsAtMs?: readonly number[];
-  /** Update round that creates the task. */
+  /** Number of the service update or rollback that creates the task. */
   readonly round?: number;
 }
 

@@ -50,7 +50,8 @@ export function claimGeneric(
     const free = left.get(kind);
     if (free === undefined) return undefined;
     if ('count' in free) {
-      const count = discrete?.Value ?? Number.POSITIVE_INFINITY; // A name never matches a count.
+      // A count cannot satisfy a request by name.
+      const count = discrete?.Value ?? Number.POSITIVE_INFINITY;
       if (count > free.count) return undefined;
       left.set(kind, { count: free.count - count });
       assigned.push({ DiscreteResourceSpec: { Kind: kind, Value: count } });

@@ -73,7 +73,7 @@ function nameOf(architecture: string): string {
 }
 
 function hasRoomForReplica({ tasksByService }: Candidate, task: TaskRecord): boolean {
-  const replicasMax = task.spec.Placement?.MaxReplicas ?? 0; // 0 means no limit.
+  const replicasMax = task.spec.Placement?.MaxReplicas ?? 0; // 0 means unlimited replicas per node.
   return replicasMax === 0 || (tasksByService.get(task.serviceId) ?? 0) < replicasMax;
 }
 

@@ -60,8 +60,9 @@ function isRolledBack(
 }
 
 /**
- * Shuts down the tasks of a slot other than its holder. With `stop-first` order, they stop at once.
- * With `start-first` order, each stops when the holder runs or when it must be replaced anyway.
+ * Shuts down all tasks of a slot except the task that occupies the slot. With `stop-first` order,
+ * the extra tasks stop at once. With `start-first` order, an extra task stops when the new task
+ * runs, or when it must be replaced anyway.
  */
 function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): void {
   const { holder, others } = slot;
@@ -178,8 +179,8 @@ function policiesOf(spec: TaskSpec): string {
 }
 
 /**
- * Clears `isFinal` on the tasks whose slots a rollback refills, which turns those tasks into
- * history.
+ * Frees the slots that a rollback refills. Clearing `isFinal` turns each slot's last task into
+ * ordinary task history.
  */
 function endRevived(plan: Planning, service: ServiceRecord): void {
   for (const task of [...plan.draft.tasksOfService(service.id)]) {

@@ -122,7 +122,7 @@ export class Reconciler {
       let startedAtMs = clock.nowMs();
       let workedMs = 0;
       const { nextAtMs, notices } = await writer.write((draft) => {
-        startedAtMs = clock.nowMs(); // Exclude the wait in the writer's queue.
+        startedAtMs = clock.nowMs(); // The pass duration excludes the time in the write queue.
         const pass = new ReconcilePass({ nowMs: clock.epochMs(), random, historyLimit });
         const wakeAt = (atMs: number): void => pass.wakeAt(atMs);
         const labels = reconcileDiscoveredServices(draft, { nowMs: pass.nowMs, random, wakeAt });
@@ -204,7 +204,7 @@ function planServices(
       continue;
     }
     const changes = draft.changes;
-    reapTasks(draft, inputs, nodes, pass); // Allocation may need the freed addresses.
+    reapTasks(draft, inputs, nodes, pass); // Reap first: new tasks may need the freed addresses.
     due.push({ inputs, isReaped: draft.changes !== changes });
   }
   for (const { inputs, isReaped } of due) {
@@ -289,7 +289,8 @@ function allocateTasks(draft: Draft, pass: ReconcilePass): void {
 }
 
 function refuse(draft: Draft, task: TaskRecord, err: string, pass: ReconcilePass): void {
-  if (task.status.err === err) return; // Saving again would trigger passes forever.
+  // Saving the same error would trigger endless reconciliation.
+  if (task.status.err === err) return;
   const status = { state: 'new', message: 'pending task allocation', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));
 }

@@ -48,8 +48,8 @@ export function decideRestart(
   if (reason !== 'finished') {
     return { kind: 'restart', startAtMs: nowMs, restartsAtMs: task.restartsAtMs };
   }
-  const attemptsMax = policy.MaxAttempts ?? 0; // 0 means no limit.
-  const windowMs = millisecondsOf(policy.Window ?? 0); // 0 means an unbounded window.
+  const attemptsMax = policy.MaxAttempts ?? 0; // 0 means unlimited restarts.
+  const windowMs = millisecondsOf(policy.Window ?? 0); // 0 means that all past restarts count.
   const since = windowMs === 0 ? Number.NEGATIVE_INFINITY : nowMs - windowMs;
   const recent = task.restartsAtMs.filter((atMs) => atMs > since);
   if (attemptsMax > 0 && recent.length >= attemptsMax) return { kind: 'give-up' };

@@ -29,7 +29,7 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   if (outdated.length === 0 && !isInProgress(update)) return;
   if (!isInProgress(update) || update.slots === undefined) {
     begin(plan, service, outdated.length);
-    return; // begin() calls this function again with the updated record.
+    return; // begin() continues the rolling update with the saved service record.
   }
   const policy = updatePolicyOf(service);
   const busy = countBusy(plan, [...touched.values(), ...leftBehind(tasks, service)], policy);
@@ -170,7 +170,7 @@ function watch(
   const { draft, pass } = plan;
   const { nowMs } = pass;
   const fromMs = update.watchedFromMs ?? nowMs;
-  const wasSetBack = fromMs > nowMs; // The clock was set back, so the elapsed time is unknown.
+  const wasSetBack = fromMs > nowMs; // After a backward clock step, the elapsed time is unknown.
   if (wasSetBack || fromMs + watchMs <= nowMs) {
     draft.save('services', completed(service, nowMs));
     return;

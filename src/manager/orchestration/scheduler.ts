@@ -94,7 +94,8 @@ function assign(
 
 function postpone(draft: Draft, task: TaskRecord, refusals: Refusals, pass: ReconcilePass): void {
   const err = refusals.explain();
-  if (task.status.err === err) return; // Saving again would trigger passes forever.
+  // Saving the same error would trigger endless reconciliation.
+  if (task.status.err === err) return;
   const status = { state: 'pending', message: 'pending task scheduling', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));
 }

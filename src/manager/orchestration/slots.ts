@@ -23,9 +23,9 @@ export interface Slot {
 }
 
 /**
- * Groups a service's tasks by slot, keyed by slot number or node ID. A slot may have no holder. If
- * several tasks should run, the holder is the task with the current version, else a running task,
- * else the newest.
+ * Groups a service's tasks by slot, keyed by slot number or node ID. A slot may be unoccupied. If
+ * several tasks should run, the task with the current version occupies the slot. Failing that,
+ * a running task does, or else the newest task.
  */
 export function slotsOf(
   tasks: Iterable<TaskRecord>,

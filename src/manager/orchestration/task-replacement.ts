@@ -11,7 +11,8 @@ import { decideRestart, type ReplacementReason } from './restart.ts';
 export function reasonToReplace(plan: Planning, holder: TaskRecord): ReplacementReason | undefined {
   if (holder.isFinal) return undefined;
   const { state } = holder.status;
-  if (holder.desiredState === 'complete' && state === 'complete') return undefined; // A job's task is done.
+  // Completed job tasks are never replaced.
+  if (holder.desiredState === 'complete' && state === 'complete') return undefined;
   if (state === 'orphaned') return 'node-lost';
   if (isFinished(state)) return 'finished';
   if (holder.nodeId === undefined) return undefined;

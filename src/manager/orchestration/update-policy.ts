@@ -10,8 +10,8 @@ export const UPDATE_DEFAULTS = {
   order: 'stop-first',
 } as const;
 /**
- * Margin by which the final monitor period exceeds the update delay, if the delay is at least
- * `Monitor` (swarmkit `updater.go`).
+ * Margin for an update's final monitor period (swarmkit `updater.go`). If `Delay` is at least
+ * `Monitor`, that period lasts `Delay` plus this margin.
  */
 const WATCH_AFTER_DELAY_MS = 1_000;
 

@@ -292,7 +292,7 @@ export interface FileAssignment {
   readonly path: string;
   readonly uid: number;
   readonly gid: number;
-  /** Permission bits. */
+  /** Permission bits of the file. */
   readonly mode: number;
 }
 
@@ -494,7 +494,7 @@ export interface AssignmentChange {
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
-  /** Gossip settings. This field and the next two are present only if they changed. */
+  /** Gossip settings. `gossip`, `gossipKeys` and `recovery` are present only if they changed. */
   readonly gossip?: GossipSettings;
   readonly gossipKeys?: GossipKeysAssignment;
   readonly recovery?: Recovery;
@@ -535,7 +535,7 @@ export type LogSessionMessage =
 
 /** One line of a task's output, or part of a line. */
 export interface LogRecord {
-  /** Milliseconds since the Unix epoch. */
+  /** Time of the log line, in milliseconds since the Unix epoch. */
   readonly timestampMs: number;
   readonly stream: 'stdout' | 'stderr';
   /** Text without the trailing newline. */
@@ -564,7 +564,7 @@ export interface TaskStatusReport {
    * none.
    */
   readonly ports?: readonly PortAssignment[];
-  /** Milliseconds since the Unix epoch. */
+  /** Time of the task status, in milliseconds since the Unix epoch. */
   readonly timestampMs: number;
 }
 

@@ -66,7 +66,10 @@ export class AssignmentBuilder {
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
-  /** Cluster-wide host reach setting with which the cached network assignments were built. */
+  /**
+   * Cluster default for whether hosts can reach overlays, as used for the cached network
+   * assignments.
+   */
   #hostReach: boolean | undefined;
   readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
   readonly #tasks = new WeakMap<TaskRecord, TaskAssignment>();

@@ -57,7 +57,7 @@ interface QueuedReport {
 
 /**
  * Leader's side of the node sessions, like swarmkit's dispatcher. Sends assignments, stores status
- * reports and marks silent nodes as down. {@link module:session-protocol} defines the messages.
+ * reports and marks silent nodes as down. session-protocol.ts defines the messages.
  */
 export class Dispatcher {
   /** Admission and authentication of nodes. */
@@ -67,13 +67,13 @@ export class Dispatcher {
   readonly #deps: DispatcherDeps;
   readonly #builder: AssignmentBuilder;
   readonly #liveness = new NodeLiveness(() => this.#heartbeatMs);
-  /** Open sessions by node ID. BOUNDED by the nodes of the cluster. */
+  /** Open sessions by node ID. The map is BOUNDED by the nodes of the cluster. */
   readonly #sessions = new Map<string, Session>();
   readonly #reports: WriteBatcher<QueuedReport>;
   readonly #cancels = new Map<'update' | 'ping' | 'liveness', CancelSchedule>();
   #endSubscription: (() => void) | undefined;
   #stopped = false;
-  /** Interval with which the next ping was scheduled. */
+  /** Interval with which the next keepalive ping to the nodes was scheduled. */
   #pingMs = 0;
 
   constructor(deps: DispatcherDeps) {
@@ -257,8 +257,8 @@ export class Dispatcher {
     this.#cancels.get('liveness')?.();
     this.#cancels.delete('liveness');
     if (deadlineMs === undefined) return;
-    // Check within one timeout at the latest. After the heartbeat interval shrinks, a report can
-    // move a deadline earlier.
+    // Schedule the liveness check at most one heartbeat timeout ahead. After the heartbeat interval
+    // shrinks, a node's report can move its deadline earlier.
     const latestMs = this.#deps.clock.nowMs() + this.#liveness.downAfterMs;
     this.#plan('liveness', Math.min(deadlineMs, latestMs), () => this.#markSilentNodes());
   }
@@ -354,7 +354,8 @@ export class Session {
         if (this.#isBehind) this.update();
       },
       cancel: () => {
-        // cancel() also runs after end() if the node disconnects before reading everything.
+        // The session may have ended already: a node can disconnect before reading the last
+        // messages.
         if (this.#controller === undefined) return;
         this.#controller = undefined;
         options.onEnd();

@@ -52,8 +52,8 @@ export class LeaseRequests {
   readonly #writer: StateWriter;
   readonly #clock: Clock;
   /**
-   * IDs of the leases claimed during each node's current session. BOUNDED by the lease limit per
-   * node.
+   * IDs of the leases claimed during each node's current session. Each set is BOUNDED by the lease
+   * limit per node.
    */
   readonly #claimed = new Map<string, Set<string>>();
 
@@ -69,8 +69,8 @@ export class LeaseRequests {
   }
 
   /**
-   * Starts tracking a node's claims. The node's first report will list only the leases claimed
-   * before it was built.
+   * Starts tracking a node's lease claims. The node's first status report may omit leases that were
+   * claimed after the report was built.
    */
   sessionOpened(nodeId: string): void {
     this.#claimed.set(nodeId, new Set());

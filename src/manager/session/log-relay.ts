@@ -228,7 +228,7 @@ class RelayedLog {
         if ('message' in line) this.refuse(line.message);
         else yield line;
       }
-      // close() also ends the loop above, and must not be mistaken for the end of the upload.
+      // Reading also stops when close() is called. In that case the node may still be uploading.
       this.#isEnded ||= !this.#isClosed;
     } catch (error) {
       this.close(logUnavailable(`${this.#name} broke off its answer: ${(error as Error).message}`));

@@ -134,7 +134,7 @@ type Arrival<T> =
  * callback on an idle source for every line of the other sources.
  */
 async function* merge<T>(sources: readonly AsyncIterator<T>[]): AsyncGenerator<T, void> {
-  /** BOUNDED: the queue holds at most one arrival per source. */
+  /** Queue of results not yet yielded. The queue is BOUNDED by one result per source. */
   const arrived: Arrival<T>[] = [];
   let wake = (): void => {};
   const readNext = (source: AsyncIterator<T>): void => {

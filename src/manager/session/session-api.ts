@@ -214,7 +214,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     } catch (error) {
       throw refusalOfRelay(env.peer, error);
     }
-    return JSON.parse(forwarded) as Peer; // A manager forwards only peers that it has verified.
+    return JSON.parse(forwarded) as Peer; // The forwarding manager has verified the client.
   };
   const nodeOf = (context: Context<{ Bindings: SessionBindings }>): NodeRecord =>
     admission.authenticate(peerOf(context));

@@ -10,7 +10,7 @@ import type { Draft } from '../state/state-writer.ts';
 import { isFinished, stateOrder, withReportedStatus } from '../state/task-states.ts';
 
 export interface ReportContext {
-  /** Milliseconds since the Unix epoch. */
+  /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
   /** IDs of the leases that the node has claimed in this session. */
   readonly claimed: ReadonlySet<string>;
@@ -52,7 +52,7 @@ export function applyReport(
  */
 export function hasChanges(view: StateView, node: NodeRecord, report: StatusReport): boolean {
   return (
-    report.leases !== undefined || // applyReport() compares the leases.
+    report.leases !== undefined || // Any lease list may require releasing leases.
     report.tasks.length > 0 ||
     node.state !== 'ready' ||
     changesNodeRecord(node, report) ||

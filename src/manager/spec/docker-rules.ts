@@ -90,7 +90,7 @@ function templatesOf({ Source = '', Target = '', VolumeOptions }: Mount): readon
 }
 
 function checkTargets(mounts: readonly Mount[]): void {
-  const targets = new Set<string>(); // BOUNDED by the mounts
+  const targets = new Set<string>(); // The set is BOUNDED by the number of mounts.
   for (const { Target = '' } of mounts) {
     if (targets.has(Target)) {
       throw invalid(`ContainerSpec: duplicate mount point: ${Target}`, `${PATH}.Mounts`);

@@ -180,7 +180,7 @@ export class ClusterState implements StateView {
   }
 
   #applyTransaction(events: readonly StoreEvent[], revision = revisionOf(events)): void {
-    if (revision <= this.#revision) return; // The listing already included this transaction.
+    if (revision <= this.#revision) return; // The cache already contains this transaction.
     for (const event of events) {
       if (event.kind === 'put') this.#put(event.entry);
       else this.#remove(event.key, event.revision);

@@ -433,7 +433,7 @@ export interface TaskRecord extends ObjectRecord {
   readonly genericResources?: readonly GenericResourceSpec[];
   /** Job execution that the task belongs to. */
   readonly jobIteration?: number;
-  /** Update round that created the task. Absent if no update created the task. */
+  /** Number of the service update or rollback that created the task. Absent for other tasks. */
   readonly round?: number;
   /** Time at which the leader first saw the task running or finished. Absent until then. */
   readonly upAtMs?: number;
