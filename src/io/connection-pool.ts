@@ -49,9 +49,9 @@ function newAgent(): Agent {
   const https = process.getBuiltinModule('node:https');
   return new https.Agent({
     keepAlive: true,
-    keepAliveMsecs: IDLE_TIMEOUT_MS, // This avoids TCP probes between requests.
+    keepAliveMsecs: IDLE_TIMEOUT_MS, // The long delay avoids TCP keepalive probes between requests.
     timeout: IDLE_TIMEOUT_MS,
     maxFreeSockets: IDLE_CONNECTIONS_MAX,
-    maxCachedSessions: 0, // A resumed session would skip certificate verification.
+    maxCachedSessions: 0, // A resumed TLS session would skip certificate verification.
   });
 }

@@ -73,7 +73,7 @@ export async function dockerProxy(
   { engine, isForEngine }: DockerProxy,
   serve: (socket: Socket) => void,
 ): Promise<void> {
-  socket.on('error', () => undefined); // The socket's owner handles the 'close' that follows.
+  socket.on('error', () => undefined); // The socket's owner cleans up on 'close' after an error.
   const opening = await readOpening(socket);
   if (opening === undefined) {
     socket.destroySoon();
@@ -110,7 +110,7 @@ export async function dockerProxy(
  */
 async function readOpening(socket: Socket): Promise<Opening | undefined> {
   const { promise, resolve } = Promise.withResolvers<Opening | undefined>();
-  let bytes = Buffer.alloc(0); // BOUNDED by HEAD_BYTES_MAX and one chunk
+  let bytes = Buffer.alloc(0); // The buffer is BOUNDED by HEAD_BYTES_MAX plus one chunk.
   const onData = (chunk: Buffer): void => {
     bytes = Buffer.concat([bytes, chunk]);
     const headBytes = headLength(bytes);

@@ -43,7 +43,7 @@ type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory';
 
 /** Parser and limits for {@link readStream}. */
 interface StreamReading {
-  /** Unused reader. Each reader parses exactly one message. */
+  /** New parser for this stream. Each parser reads exactly one message. */
   readonly reader: StreamReader;
   /** Timeout for the complete message, however slowly its bytes arrive. */
   readonly timeoutMs: number;
@@ -155,7 +155,10 @@ export class GossipTransport {
     });
   }
 
-  /** Responds to a 'confirm' event, after this node has applied the announcements in question. */
+  /**
+   * Responds to a peer's confirmation request, after this node has applied the requested
+   * announcements.
+   */
   confirm(asked: Parameters<Gossip['confirm']>[0]): void {
     this.#perform(this.#gossip.confirm(asked));
   }
@@ -306,7 +309,7 @@ export class GossipTransport {
     const socket = connect({ host: to.address, port: to.port });
     this.#streamsOut.set(key, socket);
     socket.on('close', () => this.#end(socket, key));
-    socket.on('error', () => {}); // The 'close' event follows and ends the exchange.
+    socket.on('error', () => {}); // After a socket error, the 'close' handler ends the exchange.
     return socket;
   }
 
@@ -324,7 +327,7 @@ export class GossipTransport {
     }
     this.#streamsIn.add(socket);
     socket.on('close', () => this.#streamsIn.delete(socket));
-    socket.on('error', () => {}); // The 'close' event follows and cleans up.
+    socket.on('error', () => {}); // The 'close' handler cleans up after a socket error.
     void this.#serve(socket);
   }
 

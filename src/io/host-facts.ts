@@ -22,8 +22,8 @@ export interface LostUnderlay {
   /** Preferred interface for the new address. Empty if the interface is unknown. */
   readonly device: string;
   /**
-   * True to also allow the default route's interface. If `device` is empty, the only interface with
-   * an address is allowed too.
+   * True if the new address may also come from the default route's interface. If `device` is empty,
+   * the only interface with an address qualifies too.
    */
   readonly anyDevice: boolean;
   /** Name of the agent's host interface, which is never chosen. */
@@ -223,6 +223,6 @@ function distribution(): string | undefined {
   try {
     return /^PRETTY_NAME="?([^"\n]*)"?$/m.exec(readFileSync(OS_RELEASE, 'utf8'))?.[1];
   } catch {
-    return undefined; // The file is optional.
+    return undefined; // /etc/os-release is optional.
   }
 }

@@ -250,7 +250,7 @@ export class HttpClient {
     bytesMax: number,
     signal: AbortSignal | undefined,
   ): Promise<string> {
-    const chunks: Uint8Array[] = []; // BOUNDED by `bytesMax`
+    const chunks: Uint8Array[] = []; // The total size of the chunks is BOUNDED by `bytesMax`.
     let bytes = 0;
     for await (const chunk of this.#chunks(response, signal)) {
       bytes += chunk.byteLength;
@@ -325,7 +325,7 @@ async function sendStream(
   // Keep the idle timeout until the socket connects, to detect an unreachable server.
   request.once('socket', (socket) => socket.once('connect', () => request.setTimeout(0)));
   request.flushHeaders(); // The server must see the request before the first chunk exists.
-  await pipeline(watched(), request).catch(() => {}); // The caller has already received the error.
+  await pipeline(watched(), request).catch(() => {}); // `onFailure` or the request reports upload errors.
 }
 
 function isSuccess(status: number | undefined): boolean {

@@ -90,7 +90,7 @@ export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage>
       );
     }
     request.on('error', (error) => {
-      if (hasResponse) return; // The response body reports the failure.
+      if (hasResponse) return; // After the headers, the body stream reports connection errors.
       if (signal?.aborted !== true && isStaleConnection(request, error)) {
         resolve(sendRequest({ ...outgoing, pool: undefined }));
       } else reject(mapError(error, isSent));
@@ -101,7 +101,7 @@ export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage>
     });
     if (outgoing.headers?.upgrade !== undefined) {
       request.once('upgrade', (response, socket, head) => {
-        socket.on('error', () => {}); // An error closes the socket, and its owner handles the close.
+        socket.on('error', () => {}); // The socket's owner cleans up on 'close' after an error.
         if (head.length > 0) socket.unshift(head);
         resolve(response);
       });

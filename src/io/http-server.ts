@@ -95,7 +95,7 @@ export async function serveHttp(
     isFileMissing: async () => address.kind === 'unix' && (await isMissing(address.path)),
     restoreFile: async () => {
       if (address.kind !== 'unix') return;
-      server.close(); // This stops listening at once but keeps open connections.
+      server.close(); // close() stops listening at once but keeps existing connections open.
       await mkdir(dirname(address.path), { recursive: true, mode: 0o755 });
       await open();
     },
@@ -148,7 +148,7 @@ export async function serveTls(
   server.keepAliveTimeout = IDLE_TIMEOUT_MS;
   server.headersTimeout = HEADERS_TIMEOUT_MS;
   server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
-    socket.on('error', () => {}); // The socket's owner handles the 'close' that follows.
+    socket.on('error', () => {}); // The socket's owner cleans up on 'close' after an error.
     const peer = peerBehind(socket);
     if (peer.kind === 'node') onUpgrade(request, socket, peer);
     else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
@@ -166,7 +166,7 @@ export async function serveTls(
 }
 
 function trackConnections(server: Server): ReadonlySet<Socket> {
-  const connections = new Set<Socket>(); // BOUNDED by the process's file descriptors
+  const connections = new Set<Socket>(); // The set is BOUNDED by the file descriptor limit.
   server.on('connection', (socket) => {
     connections.add(socket);
     socket.once('close', () => connections.delete(socket));

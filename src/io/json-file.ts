@@ -49,7 +49,7 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
     try {
       await write(fd, `${JSON.stringify(value, null, 2)}\n`);
     } finally {
-      closeSync(fd); // All data is written, so closing needs no thread pool.
+      closeSync(fd); // The data is already on the disk, so a synchronous close is fast.
     }
     await rename(temporary, path);
   } catch (error) {

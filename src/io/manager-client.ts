@@ -68,8 +68,8 @@ export class ManagerClient {
 
   /** Joins this host to the manager's cluster. */
   async join(request: JoinRequest): Promise<JoinResponse> {
-    // The manager has just presented its root certificate, so a slow handshake means a busy
-    // manager.
+    // Allow a long TLS handshake. The manager has just presented its root certificate, so it is
+    // reachable and at worst busy.
     const options = {
       body: request,
       timeoutMs: JOIN_TIMEOUT_MS,
@@ -95,7 +95,7 @@ export class ManagerClient {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
       pool: this.#pool,
-      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // No other manager accepts this session's reports.
+      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager: no other has this session.
     })) as StatusResponse;
   }
 

@@ -94,7 +94,8 @@ export class Metrics {
         ...configuration,
         async collect() {
           this.reset();
-          if (source.labels.length === 0) this.remove(); // reset() would report a misleading 0.
+          // Without remove(), an unlabeled gauge that has no sample would report 0.
+          if (source.labels.length === 0) this.remove();
           for (const { labels, value } of await source.read()) this.set(labels, value);
         },
       });
@@ -103,7 +104,7 @@ export class Metrics {
     new Counter({
       ...configuration,
       async collect() {
-        this.reset(); // The source reports the total, not an increment.
+        this.reset(); // Start from 0, because the source reports the counter's total.
         for (const { labels, value } of await source.read()) this.inc(labels, value);
       },
     });

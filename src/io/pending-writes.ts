@@ -60,7 +60,7 @@ export class PendingWrites {
 
   async #retry(): Promise<void> {
     for (const [path, attempt] of [...this.#attempts]) {
-      if (this.#attempts.get(path) !== attempt) continue; // A newer write has replaced this attempt.
+      if (this.#attempts.get(path) !== attempt) continue; // Skip a replaced or canceled write.
       try {
         await attempt();
         if (this.#attempts.get(path) === attempt) this.settle(path);

@@ -224,7 +224,7 @@ export interface ProcessStat {
  */
 export function parseProcessStat(line: string): ProcessStat | undefined {
   const fields = line.slice(line.lastIndexOf(')') + 2).split(' ');
-  const [state = ''] = fields; // Index 0 is field 3, so index 19 is field 22.
+  const [state = ''] = fields; // `fields` starts at field 3 of proc(5), so index 19 is field 22.
   const startTicks = Number(fields[19]);
   return state === '' || !Number.isInteger(startTicks) ? undefined : { state, startTicks };
 }

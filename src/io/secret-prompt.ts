@@ -23,9 +23,9 @@ export async function promptSecret(prompt: string): Promise<string> {
     });
     lines.once('SIGINT', () => {
       isInterrupted = true;
-      lines.close(); // Closing restores the terminal's echo.
-      // A SIGINT handler would run later. The promise stays pending, so that the caller cannot
-      // continue meanwhile.
+      lines.close(); // Closing readline restores the terminal's echo.
+      // A SIGINT handler may delay the exit. The prompt's promise stays pending, so that the caller
+      // cannot continue meanwhile.
       process.exitCode = INTERRUPTED;
       process.kill(process.pid, 'SIGINT');
     });

@@ -63,7 +63,7 @@ export class UnauthenticatedClients {
     const client = this.#clients.get(request.socket);
     if (client === undefined) return answer();
     response.shouldKeepAlive = false;
-    const body = await readBody(request).catch(() => undefined); // The connection has closed.
+    const body = await readBody(request).catch(() => undefined); // The read fails on a disconnect.
     if (body === undefined) {
       request.socket.destroy();
     } else if (body === 'too large') {

@@ -1,7 +1,7 @@
 import { type Cipheriv, createCipheriv, createDecipheriv, randomBytes } from 'node:crypto';
 import { invariant } from '../core/invariant.ts';
 
-/** Size of a key. */
+/** Size of an XAES-256-GCM key, in bytes. */
 export const XAES_KEY_BYTES = 32;
 /** Size of a nonce. Random nonces of this size are safe for 2^80 messages under one key. */
 export const XAES_NONCE_BYTES = 24;
@@ -87,7 +87,7 @@ export class XaesGcm {
     try {
       decipher.final();
     } catch {
-      return undefined; // The tag does not match.
+      return undefined; // The authentication tag does not match.
     }
     return plaintext;
   }

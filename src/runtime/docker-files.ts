@@ -80,7 +80,7 @@ export class DockerFiles {
 
   #serially<Result>(step: () => Promise<Result>): Promise<Result> {
     const done = this.#work.then(step);
-    this.#work = done.catch(() => {}); // The caller gets the error through `done`.
+    this.#work = done.catch(() => {}); // A failed step must not block later steps.
     return done;
   }
 

@@ -36,7 +36,7 @@ interface Piece {
 }
 
 async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // BOUNDED by one frame plus one chunk.
+  let pending = Buffer.alloc(0); // The buffer is BOUNDED by one log frame plus one chunk.
   for await (const chunk of bytes) {
     pending = pending.length === 0 ? Buffer.from(chunk) : Buffer.concat([pending, chunk]);
     let at = 0;
@@ -55,7 +55,7 @@ async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> 
 }
 
 async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // BOUNDED by FRAME_BYTES_MAX plus one chunk.
+  let pending = Buffer.alloc(0); // The buffer is BOUNDED by FRAME_BYTES_MAX plus one chunk.
   for await (const chunk of bytes) {
     pending = Buffer.concat([pending, chunk]);
     let at = 0;

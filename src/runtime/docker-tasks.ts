@@ -47,8 +47,8 @@ export class DockerTasks {
   }
 
   /**
-   * Subscribes to the engine's events. Open all known tasks first, because each connection removes
-   * the containers of unknown tasks.
+   * Subscribes to the engine's events. Start tracking all known tasks first, because each
+   * connection to the engine removes the containers of untracked tasks.
    */
   follow(): void {
     this.#unfollow = this.#deps.watcher.follow({

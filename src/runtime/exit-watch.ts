@@ -202,8 +202,8 @@ export async function awaitEntry(
 ): Promise<boolean> {
   for (const kind of kinds) {
     const host = await readlink(`/proc/self/ns/${kind}`);
-    // BOUNDED: the commands of confinedLaunch() either enter the namespace or exit. The loop polls
-    // because Linux has no event for setns(2).
+    // The wait is BOUNDED, because the commands of confinedLaunch() either enter the namespace or
+    // exit. The loop polls because Linux has no event for setns(2).
     while ((await readlink(`/proc/${identity.pid}/ns/${kind}`).catch(() => host)) === host) {
       if (!(await isRunning(identity))) return false;
       await delay(START_POLL_INTERVAL_MS);

@@ -25,7 +25,8 @@ export class SecretStore {
    */
   readonly #contents = new Map<string, Uint8Array>();
   /**
-   * State of the directory. The state is unknown at startup and after a failed mount or removal.
+   * State of the directory that holds the secret files. The state is unknown at startup and after a
+   * failed mount or removal.
    */
   #state: 'unknown' | 'ready' | 'removed' = 'unknown';
 

@@ -204,8 +204,8 @@ export class TaskLog {
     options.signal?.addEventListener('abort', wake);
     try {
       while (options.signal?.aborted !== true) {
-        // Subscribe and sample the flag before reading, so that a record that arrives during the
-        // read is not missed.
+        // Subscribe to changes and check for the log's end before reading. A record that arrives
+        // during the read is then not missed.
         const change = new Promise<void>((resolve) => this.#followers.push(resolve));
         const wasOver = this.#isOver;
         yield* this.#readFrom(at, options.signal);
@@ -219,7 +219,7 @@ export class TaskLog {
 
   #serially(step: () => Promise<void>): Promise<void> {
     const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // The caller gets the error through `done`, and the next step still runs.
+    this.#tail = done.catch(() => {}); // A failed step must not block later steps.
     return done;
   }
 

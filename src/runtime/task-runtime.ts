@@ -16,9 +16,12 @@ export interface TaskExit {
 
 /** Details of a task that failed too many consecutive health checks. */
 export interface UnhealthyTask {
-  /** Output of the last check, or the reason why it did not finish. BOUNDED to 4 KiB. */
+  /**
+   * Output of the last health check, or the reason why the check did not finish. The text is
+   * BOUNDED to 4 KiB.
+   */
   readonly output: string;
-  /** Latest check results, oldest first. BOUNDED to five. */
+  /** Latest health check results, oldest first. The list is BOUNDED to five results. */
   readonly results: readonly { readonly exitCode: number | undefined; readonly output: string }[];
 }
 

@@ -136,8 +136,8 @@ export class TaskWorker {
   }
 
   async #begin(adopted: AdoptedTask | undefined): Promise<void> {
-    // A task past `assigned` came from the store. Resume such a task without a save first, because
-    // it may be waiting for its network.
+    // A task beyond the state `assigned` was loaded from disk. Resume such a task without saving it
+    // first, because the task may be waiting for its network.
     if (adopted === undefined && this.status.state === 'assigned') await this.#save();
     else await this.#resume(adopted);
   }
@@ -165,7 +165,7 @@ export class TaskWorker {
   async #resume(adopted: AdoptedTask | undefined): Promise<void> {
     const { state } = this.status;
     if (hasEnded(state)) {
-      await this.#release(); // The previous agent may have been killed during the release.
+      await this.#release(); // The previous agent may have died while releasing the task.
     } else if (state === 'running' || state === 'starting') {
       await this.#resumeStarted(adopted);
     } else if (state === 'ready') {
@@ -381,7 +381,7 @@ export class TaskWorker {
   }
 
   async #become(change: StatusChange): Promise<void> {
-    if (this.#isClosed) return; // Another agent may drive the task by now.
+    if (this.#isClosed) return; // After close(), another agent may manage the task.
     const status = advanceStatus(this.status, change, this.#deps.clock.epochMs());
     this.#record = { ...this.#record, status };
     await this.#save();

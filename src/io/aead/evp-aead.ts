@@ -62,7 +62,7 @@ export class EvpAead implements AeadProvider {
     this.#arena = arena;
     this.#ad = arena.allocate(16);
     this.#secret = arena.allocate(KEY_BYTES + NONCE_BYTES);
-    this.#params = arena.allocate(2 * OSSL_PARAM_BYTES); // An all-zero entry ends the array.
+    this.#params = arena.allocate(2 * OSSL_PARAM_BYTES); // An all-zero OSSL_PARAM ends the array.
     const parameterName = arena.allocate(TLS_AD_PARAMETER.length);
     for (const [index, character] of [...TLS_AD_PARAMETER].entries()) {
       arena.bytes[parameterName + index] = character.charCodeAt(0);

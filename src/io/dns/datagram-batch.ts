@@ -26,7 +26,10 @@ const RECEIVED_MAX = 64;
  */
 const QUERY_BYTES_MAX = 2_048;
 const NAME_STRIDE = 32;
-/** Number of datagram slots. Slot 0 is reserved for the datagram that Node received. */
+/**
+ * Number of datagram slots in a batch. Slot 0 is reserved for the first datagram, which Node.js
+ * itself receives.
+ */
 const SLOTS = 1 + RECEIVED_MAX;
 /**
  * Size of one slot: the client's `sockaddr`, and an `mmsghdr`, `iovec` and buffer for each
@@ -71,7 +74,10 @@ export class DatagramBatch {
     }
   }
 
-  /** Starts a batch, and stores in slot 0 the sender of the datagram that Node received. */
+  /**
+   * Starts a batch. Stores in slot 0 the source address of the first datagram, which Node.js itself
+   * received.
+   */
   begin(address: string, port: number, isIpv6: boolean): void {
     this.#isIpv6 = isIpv6;
     this.#memory.set(this.#clients.name(address), this.#nameAt(0));
@@ -83,7 +89,7 @@ export class DatagramBatch {
     this.#isIpv6 = isIpv6;
     const messages = this.#base + this.#receivedAt(1);
     const count = Math.max(0, recvmmsg(fd, messages, RECEIVED_MAX, MSG_DONTWAIT, 0));
-    for (let slot = 1; slot <= count; slot += 1) this.#allowName(slot); // Prepares the slots for the next call.
+    for (let slot = 1; slot <= count; slot += 1) this.#allowName(slot);
     return count;
   }
 
@@ -96,7 +102,7 @@ export class DatagramBatch {
     const isCut = (this.#view.getUint32(message + MSG_FLAGS, true) & MSG_TRUNC) !== 0;
     const length = isCut ? HEADER_BYTES : this.#view.getUint32(message + MSGHDR_BYTES, true);
     const start = this.#queries + slot * QUERY_BYTES_MAX;
-    return new Uint8Array(this.#memory.buffer, start, length); // subarray() is ten times slower.
+    return new Uint8Array(this.#memory.buffer, start, length); // `subarray()` is ten times slower than this constructor.
   }
 
   /** Returns the source address of the datagram in a slot, without an IPv6 zone. */
@@ -139,7 +145,7 @@ export class DatagramBatch {
       const sent = sendmmsg(fd, messages, count - next, MSG_DONTWAIT);
       if (sent > 0) next += sent;
       else if (errno() !== EINTR) {
-        next += 1; // Skips the response that failed.
+        next += 1; // Skip the response that the kernel rejected.
         unsent += 1;
       }
     }

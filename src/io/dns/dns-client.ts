@@ -49,7 +49,7 @@ function exchange(
       reject(error);
     };
     signal.addEventListener('abort', () => fail(new Error('it does not answer')));
-    let received = Buffer.alloc(0); // BOUNDED by the length of one message
+    let received = Buffer.alloc(0); // The buffer is BOUNDED by the length of one DNS message.
     socket.on('error', fail);
     socket.on('end', () => fail(new Error('it closed the connection')));
     socket.on('data', (chunk: Buffer) => {

@@ -25,7 +25,7 @@ export const DNS_COUNTERS = [
   'dropped_unsent',
   'connections_refused',
   'socket_errors',
-  // Forwarding to upstream resolvers.
+  // Counters of the queries that are forwarded to upstream resolvers.
   'forwarded',
   'forward_shared',
   'forward_refused_full',

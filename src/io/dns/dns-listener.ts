@@ -131,7 +131,7 @@ export class DnsListener {
   }
 
   #send(answer: Uint8Array, name: Uint8Array): void {
-    if (this.#isClosed) return; // The file descriptor may have been reused.
+    if (this.#isClosed) return; // The closed socket's descriptor number may have been reused.
     const { length } = answer;
     const sent = sendto(this.#udpFd, answer, length, MSG_DONTWAIT, name, name.length);
     if (sent < 0) this.#delegate.unsent();
@@ -175,7 +175,7 @@ class DnsStreams {
     }
     this.#connections.add(socket);
     this.#clients.set(client, ofClient + 1);
-    socket.on('error', () => {}); // A 'close' event follows.
+    socket.on('error', () => {}); // The 'close' handler cleans up after a socket error.
     socket.on('close', () => {
       this.#connections.delete(socket);
       const left = (this.#clients.get(client) ?? 1) - 1;
@@ -195,7 +195,7 @@ class DnsStreams {
     const isFull = (): boolean =>
       unanswered >= PIPELINED_MAX || socket.writableLength > UNREAD_BYTES_MAX;
     const advance = (): void => {
-      isAdvancing = true; // Stops synchronous replies from reentering advance().
+      isAdvancing = true; // The flag stops synchronous replies from reentering advance().
       for (let message = isFull() ? undefined : frames.next(); message !== undefined; ) {
         unanswered += 1;
         idle.refresh();

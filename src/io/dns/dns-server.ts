@@ -58,7 +58,10 @@ export class DnsServer {
    * `setVisible`.
    */
   readonly #visibility = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
-  /** Resolvers, keyed by the text of the container's address. BOUNDED by the containers of this host. */
+  /**
+   * Docker's embedded DNS servers, keyed by container address. The map is BOUNDED by the containers
+   * of this host.
+   */
   readonly #engineResolvers = new Map<string, EngineResolver>();
   #nodes: readonly ZoneNode[] = [];
   #forward: ForwardOptions;
@@ -114,8 +117,9 @@ export class DnsServer {
   }
 
   /**
-   * Sets Docker's embedded DNS server of the container at `address`: queries of that container for names that weft does
-   * not know go there. Undefined removes it.
+   * Registers Docker's embedded DNS server for the container at `address`. That server receives the
+   * container's queries for names that weft does not serve. An undefined `resolver` removes the
+   * registration.
    */
   setEngineResolver(address: Ip, resolver: EngineResolver | undefined): void {
     const client = formatIp(address);
@@ -230,10 +234,15 @@ export class DnsServer {
   }
 }
 
-/** The sockets of a DNS server whose thread has not started. The kernel queues their queries and connections. */
+/**
+ * Sockets of a DNS server whose thread has not started. The kernel queues incoming queries and
+ * connections meanwhile.
+ */
 class WaitingSockets {
   readonly #onQuery: () => void;
-  /** Sockets by the id of their command. BOUNDED by the addresses to listen on. */
+  /**
+   * Sockets, keyed by the ID of their `listen` command. The map is BOUNDED by the listen addresses.
+   */
   readonly #waiting = new Map<number, Waiting>();
 
   /** @param onQuery - Called when a datagram or a connection is pending. */

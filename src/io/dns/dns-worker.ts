@@ -27,4 +27,4 @@ parentPort?.on('message', (commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
 });
 flushCompileCache();
-collectGarbageWhenIdle(() => {}); // Updates of large networks leave much garbage.
+collectGarbageWhenIdle(() => {}); // DNS record updates of large networks leave much garbage.

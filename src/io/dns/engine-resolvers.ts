@@ -111,7 +111,7 @@ export class EngineResolvers implements UpstreamDelegate {
     if (question === undefined) return;
     const { query, queryId, transport } = question;
     const answer = readUpstreamAnswer(bytes, queryId, query.question);
-    if (answer === undefined) return; // The matching response may still arrive.
+    if (answer === undefined) return; // Ignore an invalid response: a valid one may follow.
     if (answer.isTruncated && transport === 'udp') {
       this.#end(question);
       question.transport = 'tcp';

@@ -116,7 +116,7 @@ export class ListenSet {
    */
   set(wanted: readonly DnsListen[]): void {
     const before = new Set(this.#listens);
-    // Existing entries, keyed by address with both the requested port and the bound port.
+    // Index each existing listen address twice: by its requested port and by its bound port.
     const byAddress = new Map(
       this.#listens.flatMap((listen) => [
         [keyOf(listen.wanted), listen],

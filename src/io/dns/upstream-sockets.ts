@@ -45,7 +45,7 @@ export class UpstreamSockets {
       if (transport === 'udp') this.#sendUdp(exchange, upstream, bytes, fd);
       else this.#sendTcp(exchange, upstream, bytes, fd);
     } catch {
-      if (!this.#open.has(exchange)) this.#open.set(exchange, () => {}); // Out of descriptors.
+      if (!this.#open.has(exchange)) this.#open.set(exchange, () => {}); // No descriptor was free.
       setImmediate(() => this.#failed(exchange));
     }
   }
@@ -89,7 +89,7 @@ export class UpstreamSockets {
       fd === undefined ? connect({ host: address, port }) : connected(fd, address, port);
     this.#open.set(exchange, () => socket.destroy());
     const frames = new StreamFrames();
-    socket.on('error', () => {}); // A 'close' event follows.
+    socket.on('error', () => {}); // The 'close' handler reports a socket error as a failure.
     socket.on('close', () => this.#failed(exchange));
     socket.on('data', (chunk: Uint8Array) => {
       frames.push(chunk);
@@ -114,7 +114,7 @@ export class UpstreamSockets {
  */
 function connected(fd: number, address: string, port: number): Socket {
   const name = socketAddress(parseIp(address), port);
-  connectSocket(fd, name, name.length); // The first write reports any error.
+  connectSocket(fd, name, name.length); // A connection error surfaces at the first write.
   return new Socket({ fd });
 }
 

@@ -219,7 +219,10 @@ function toRefusal(error: unknown): EngineRefusal | undefined {
 class ResponseTooLargeError extends Error {}
 
 interface SocketLimits {
-  /** Signal that aborts with the cause once the connection has closed. */
+  /**
+   * Signal that aborts when the connection closes or fails. The abort reason is the connection
+   * error.
+   */
   readonly closed: AbortSignal;
   /** Ends the timeout and the size limit. The reader of a streamed response applies its own limits. */
   readonly end: () => void;
@@ -242,7 +245,7 @@ function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketL
   socket.on('error', (error) => closed.abort(error));
   socket.once('close', () => {
     signal?.removeEventListener('abort', destroy);
-    // The delay lets dockerode deliver a complete response first.
+    // Defer the hang-up error, so that dockerode can deliver a complete response first.
     const error = Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' });
     setImmediate(() => closed.abort(error));
   });

@@ -190,7 +190,7 @@ export class EngineClient {
       filters: { type: ['container', 'network'] },
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
-    this.#negotiated = undefined; // The engine may have been upgraded.
+    this.#negotiated = undefined; // An upgraded engine may have another API version.
     const call = { apiVersion: await this.apiVersion(), timeoutMs: RESPONSE_TIMEOUT_MS, signal };
     const stream = await callEngine(this.#engine, call, (docker) => docker.getEvents(query));
     connected();
@@ -202,7 +202,7 @@ export class EngineClient {
 
   async #call(send: (docker: Docker) => Promise<unknown>): Promise<unknown> {
     const apiVersion = await this.apiVersion();
-    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // This timeout covers the body too.
+    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // The timeout includes the response body.
     return await callEngine(
       this.#engine,
       { apiVersion, timeoutMs: RESPONSE_TIMEOUT_MS, signal },

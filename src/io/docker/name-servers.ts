@@ -55,7 +55,7 @@ function daemonServers(text: string | undefined): readonly Ip[] {
     const { dns }: { dns?: unknown } = JSON.parse(text ?? '{}');
     return Array.isArray(dns) ? addresses(dns.map(String)) : [];
   } catch {
-    return []; // The engine would not start with an invalid file.
+    return []; // The engine would not start with an invalid daemon.json.
   }
 }
 

@@ -45,7 +45,7 @@ const SINGLE_TIMEOUT_MS = 1_000;
 
 /** Timeout error for streams, whose responses have no gRPC deadline. */
 const SILENT = Object.assign(new Error('no answer in time'), {
-  code: 4, // DEADLINE_EXCEEDED
+  code: 4, // gRPC status DEADLINE_EXCEEDED
   details: 'no answer in time',
 });
 
@@ -56,7 +56,7 @@ export interface EtcdClientOptions {
   readonly endpoints: readonly string[];
   readonly tls?: EtcdTls;
   readonly credentials?: EtcdUser;
-  /** Sentence that errors end with while no member knows a leader. */
+  /** Advice that is appended to error messages while etcd has no leader. */
   readonly quorumAdvice?: string | undefined;
   readonly log: Log;
   /** Timeout for a call, including all attempts. Defaults to 10 s. */
@@ -208,7 +208,7 @@ export class EtcdClient {
       open: async (): Promise<EtcdStream<'Watch/Watch'>> => {
         const endpoint = this.#endpoint();
         const metadata = await this.#credentials.metadata(endpoint, SINGLE_TIMEOUT_MS);
-        metadata.set('hasleader', 'true'); // Else a partitioned member stalls the watch.
+        metadata.set('hasleader', 'true'); // Without `hasleader`, a partitioned member stalls the watch.
         const stream = endpoint.stream('Watch/Watch', metadata);
         owners.set(stream, endpoint);
         return stream;
@@ -269,8 +269,8 @@ export class EtcdClient {
   }
 
   /**
-   * Switches to the next member and moves all watches there, unless another call has already left
-   * `endpoint`.
+   * Fails over from `endpoint` to the next etcd member, and moves all watches there. Does nothing
+   * if another call has already failed over.
    */
   #leave(endpoint: EtcdEndpoint): void {
     if (endpoint !== this.#endpoint() || this.#endpoints.length === 1) return;

@@ -34,7 +34,8 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
   'grpc.initial_reconnect_backoff_ms': RECONNECT_MS_MIN,
   'grpc.max_reconnect_backoff_ms': RECONNECT_MS_MAX,
-  // BOUNDED by the stored data: listings are paginated, and a transaction arrives in one message.
+  // The message size is BOUNDED by the stored data: listings are paginated, and a transaction
+  // arrives in one message.
   'grpc.max_receive_message_length': -1,
   // `EtcdClient` decides when to retry, and on which member.
   'grpc.enable_retries': 0,
@@ -111,7 +112,7 @@ export class EtcdEndpoint {
       this.#client.makeUnaryRequest(
         path,
         requestSerialize,
-        // The types in etcd-protocol.ts describe the loader's output.
+        // The cast is safe, because etcd-protocol.ts describes the output of @grpc/proto-loader.
         (bytes) => responseDeserialize(bytes) as UnaryMethods[M]['response'],
         request,
         metadata,

@@ -46,9 +46,9 @@ export interface MemberOptions extends MemberPlace {
   readonly start: MemberStart;
   readonly log: Log;
   /**
-   * Called when the member exits permanently, with MEMBER_REMOVED or MEMBER_DATA_LOST. After other
-   * members invite this host again, erase the member and rejoin. Without other members, its data is
-   * the only remaining copy.
+   * Called when the etcd member exits permanently, with MEMBER_REMOVED or MEMBER_DATA_LOST. The
+   * caller should erase the member and rejoin only after other members invite this host again.
+   * Without other members, the local data is the only remaining copy.
    */
   readonly onLost: (error: MemberError) => void;
   /** Signal that ends supervision like {@link EtcdMember.release}, even during startup. */
@@ -141,7 +141,7 @@ export class EtcdMember {
     }
     const ended = this.#process.ended(this.#release.signal);
     const isAnswering = await this.#answers(ended, ADOPTION_MS);
-    if (this.#release.signal.aborted) return true; // A released member must not be restarted.
+    if (this.#release.signal.aborted) return true; // Do not restart etcd after supervision ends.
     if (isAnswering) await this.#version.noteFirst();
     if (!isAnswering) log.warn({ pid }, 'restarting etcd: it does not respond');
     return isAnswering;
@@ -234,7 +234,7 @@ export class EtcdMember {
       if (isLost(reason)) return onLost(reason);
       log.warn({ error: reason, pauseMs }, 'etcd has exited: restarting it');
       if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) pauseMs = RESTART_MS_MIN;
-      await delay(pauseMs, undefined, { signal }).catch(() => {}); // Rejects on abort.
+      await delay(pauseMs, undefined, { signal }).catch(() => {}); // An abort only ends the delay.
       if (signal.aborted) return;
       pauseMs = Math.min(2 * pauseMs, RESTART_MS_MAX);
       try {

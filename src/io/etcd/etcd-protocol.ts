@@ -161,7 +161,7 @@ export interface UnaryMethods {
   'Maintenance/Alarm': Method<
     {
       readonly action: 'GET' | 'ACTIVATE' | 'DEACTIVATE';
-      /** Member of the alarm. With GET, 0 selects all members. */
+      /** ID of the etcd member that the alarm applies to. With GET, 0 selects all members. */
       readonly memberID: Int64;
       readonly alarm: 'NONE' | 'NOSPACE';
     },

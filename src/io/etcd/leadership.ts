@@ -71,8 +71,9 @@ export class Leadership {
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
   /**
-   * Earlier leases of this candidate. A leader key attached to such a lease counts as vacant. That
-   * key can appear late, when etcd recovers. BOUNDED by the attempts since the last leader.
+   * Earlier etcd leases of this candidate. A leader key attached to such a lease counts as vacant.
+   * Such a key can appear late, when etcd recovers. The set is BOUNDED by the election attempts
+   * since the last leader.
    */
   readonly #spentLeases = new Set<Int64>();
   /** Earliest time to campaign after resigning, so that other candidates can win first. */
@@ -193,7 +194,8 @@ export class Leadership {
   }
 
   /**
-   * Records that there is no leader, and schedules a campaign for the key at revision `vacancy`.
+   * Records that there is no leader, and schedules an attempt to acquire the leader key. `vacancy`
+   * is the revision that the key must still have.
    */
   #stand(vacancy: number): void {
     this.#vacancy = vacancy;

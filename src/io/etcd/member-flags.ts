@@ -29,12 +29,12 @@ export const MEMBER_FLAGS: readonly string[] = [
   '--election-timeout=750',
   '--pre-vote',
   `--max-txn-ops=${ETCD_TXN_OPS}`,
-  // This is the maximum that etcd recommends (etcdserver/server.go).
+  // 10 MiB is the largest request size that etcd recommends (etcdserver/server.go).
   `--max-request-bytes=${10 * 1024 * 1024}`,
-  // The quota is twice the history that 100 transactions of 2 KB per second accumulate before
-  // compaction.
+  // The database quota is twice the history that accumulates before compaction, at 100 transactions
+  // of 2 KB per second.
   `--quota-backend-bytes=${4 * 1024 ** 3}`,
-  // A manager that was partitioned for an hour can still resume its watches.
+  // The retained history lets a manager resume its watches after a partition of one hour.
   '--auto-compaction-mode=periodic',
   '--auto-compaction-retention=90m',
   // Raft entries stay in memory until the next snapshot.

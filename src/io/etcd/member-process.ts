@@ -128,7 +128,7 @@ export class MemberProcess {
   async ended(signal: AbortSignal): Promise<void> {
     const identity = await this.find();
     while (!signal.aborted && identity !== undefined && (await isRunning(identity))) {
-      await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // Rejects on abort.
+      await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // An abort ends the delay.
     }
   }
 

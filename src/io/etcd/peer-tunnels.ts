@@ -107,13 +107,13 @@ export class PeerTunnels {
   setPeers(names: readonly string[]): Promise<void> {
     this.#peers = names;
     const done = this.#change.then(() => this.#setPeers(names));
-    this.#change = done.catch(() => {}); // The caller receives the error from `done`.
+    this.#change = done.catch(() => {}); // The caller of setPeers() still receives the error.
     return done;
   }
 
   /** Accepts a tunnel from another manager and connects it to the local member. */
   accept(stream: Duplex): void {
-    stream.on('error', () => {}); // A 'close' event follows.
+    stream.on('error', () => {}); // The 'close' handler cleans up after a stream error.
     if (this.#isClosed || this.#accepted >= CONNECTIONS_MAX) {
       stream.destroy();
       return;
@@ -204,7 +204,7 @@ export class PeerTunnels {
   async #carry(socket: Socket, name: string, listener: PeerListener): Promise<void> {
     const { log } = this.#options;
     const nowMs = SYSTEM_CLOCK.nowMs();
-    socket.on('error', () => {}); // A 'close' event follows.
+    socket.on('error', () => {}); // The 'close' handler cleans up after a socket error.
     if (!listener.isReachable && nowMs < listener.retryAtMs) {
       socket.destroy();
       return;
@@ -235,7 +235,7 @@ export class PeerTunnels {
       reject(new Error(`No connection within ${CONNECT_TIMEOUT_MS} ms`));
     }, CONNECT_TIMEOUT_MS);
     const connecting = this.#options.connect(name).then((stream) => {
-      stream.on('error', () => {}); // A 'close' event follows.
+      stream.on('error', () => {}); // The 'close' handler cleans up after a stream error.
       if (isLate) stream.destroy();
       return stream;
     });

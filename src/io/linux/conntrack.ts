@@ -83,7 +83,7 @@ export async function forgetUdpFlows(
         const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_DELETE;
         const isRemoved = await socket.ask({ what: 'forget a connection', type, body }).then(
           () => true,
-          () => false, // The entry expired after the dump.
+          () => false, // The conntrack entry expired after it was listed.
         );
         if (isRemoved) removed += 1;
       }

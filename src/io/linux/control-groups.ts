@@ -154,7 +154,7 @@ export class ControlGroups {
     const hierarchy = this.#hierarchies.get('pids');
     if (hierarchy === undefined) return;
     const path = join(hierarchy.path, PARENT, name, 'pids.max');
-    await writeFile(path, '0', { flag: 'r+' }).catch(() => {}); // The cgroup is missing.
+    await writeFile(path, '0', { flag: 'r+' }).catch(() => {}); // Ignore a missing cgroup.
   }
 
   /**
@@ -165,7 +165,7 @@ export class ControlGroups {
   async remove(name: string): Promise<void> {
     for (const directory of this.#directories(name)) {
       await removeGroup(directory);
-      await rmdir(dirname(directory)).catch(() => {}); // Fails while other cgroups remain.
+      await rmdir(dirname(directory)).catch(() => {}); // The parent stays while it has other cgroups.
     }
   }
 
@@ -276,7 +276,7 @@ async function setMemoryLimit(
   bytes: number,
 ): Promise<void> {
   const ifThere = (error: NodeJS.ErrnoException): void => {
-    if (error.code !== 'ENOENT') throw error; // The file is missing without swap accounting.
+    if (error.code !== 'ENOENT') throw error; // Swap limit files exist only with swap accounting.
   };
   if (version === 2) {
     await put('memory.max', String(bytes));

@@ -278,7 +278,7 @@ export class DatagramQueue {
     const segmentBytes = view.getUint16(control + CMSGHDR_BYTES, true);
     const total = this.#sizes[index] ?? 0;
     let vector = view.getUint32(message + MSG_IOV, true) - base;
-    /** Bytes of `vector` that have been sent. */
+    /** Number of bytes of the current iovec that have been sent. */
     let offset = 0;
     let sent = 0;
     let sentBytes = 0;

@@ -22,111 +22,123 @@ export function open(path: string, flags: number, mode = 0): number {
   return openFile(path, flags, mode);
 }
 
-/** ftruncate(2). */
+/** Sets the size of a file with ftruncate(2). */
 export const ftruncate: Syscall<[fd: number, length: number]> = declare(
   'int ftruncate(int fd, int64_t length)',
 );
-/** posix_fallocate(3): returns the error's number, and does not set errno. */
+/**
+ * Preallocates file space with posix_fallocate(3). Returns the error number instead of setting
+ * errno.
+ */
 export const posixFallocate: Syscall<[fd: number, offset: number, length: number]> = declare(
   'int posix_fallocate(int fd, int64_t offset, int64_t length)',
 );
-/** close(2). */
+/** Closes a descriptor with close(2). */
 export const close: Syscall<[fd: number]> = declare('int close(int fd)');
-/** ioctl(2) with a buffer. */
+/** Calls ioctl(2) with a buffer as its argument. */
 export const ioctlBuffer: Syscall<[fd: number, request: number, argument: Uint8Array]> = declare(
   'int ioctl(int fd, unsigned long request, void *argument)',
 );
-/** ioctl(2) with a plain number. */
+/** Calls ioctl(2) with an integer as its argument. */
 export const ioctlNumber: Syscall<[fd: number, request: number, argument: number]> = declare(
   'int ioctl(int fd, unsigned long request, uintptr_t argument)',
 );
-/** setns(2): changes a namespace of the calling thread only. */
+/** Moves only the calling thread into a namespace, with setns(2). */
 export const setns: Syscall<[fd: number, namespaceType: number]> = declare(
   'int setns(int fd, int nstype)',
 );
-/** unshare(2): gives the calling thread namespaces of its own. */
+/** Gives the calling thread its own namespaces, with unshare(2). */
 export const unshare: Syscall<[flags: number]> = declare('int unshare(int flags)');
-/** mount(2). */
+/** Mounts a filesystem with mount(2). */
 export const mount: Syscall<
   [source: string | null, target: string, type: string | null, flags: number, data: string | null]
 > = declare(
   'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)',
 );
-/** umount2(2). */
+/** Unmounts a filesystem with umount2(2). */
 export const umount2: Syscall<[target: string, flags: number]> = declare(
   'int umount2(const char *target, int flags)',
 );
-/** chroot(2). Affects only the calling thread if that thread has unshared `CLONE_FS`. */
+/**
+ * Changes the root directory with chroot(2). Affects only the calling thread if that thread has
+ * unshared `CLONE_FS`.
+ */
 export const chroot: Syscall<[path: string]> = declare('int chroot(const char *path)');
-/** chdir(2). Node's `process.chdir` is unavailable on worker threads. */
+/**
+ * Changes the working directory with chdir(2). Node's `process.chdir` is unavailable on worker
+ * threads.
+ */
 export const chdir: Syscall<[path: string]> = declare('int chdir(const char *path)');
-/** socket(2). */
+/** Creates a socket with socket(2). */
 export const socket: Syscall<[domain: number, type: number, protocol: number]> = declare(
   'int socket(int domain, int type, int protocol)',
 );
-/** pipe2(2); `pair` receives two 32-bit descriptors. */
+/** Creates a pipe with pipe2(2). `pair` receives two 32-bit descriptors. */
 export const pipe2: Syscall<[pair: Uint8Array, flags: number]> = declare(
   'int pipe2(void *pair, int flags)',
 );
-/** socketpair(2); `pair` receives two 32-bit descriptors. */
+/** Creates connected sockets with socketpair(2). `pair` receives two 32-bit descriptors. */
 export const socketpair: Syscall<
   [domain: number, type: number, protocol: number, pair: Uint8Array]
 > = declare('int socketpair(int domain, int type, int protocol, void *pair)');
-/** bind(2). */
+/** Binds a socket to an address with bind(2). */
 export const bind: Syscall<[fd: number, address: Uint8Array, length: number]> = declare(
   'int bind(int fd, void *address, int length)',
 );
-/** listen(2). */
+/** Marks a socket as listening with listen(2). */
 export const listen: Syscall<[fd: number, backlog: number]> = declare(
   'int listen(int fd, int backlog)',
 );
-/** connect(2). */
+/** Connects a socket with connect(2). */
 export const connect: Syscall<[fd: number, address: Uint8Array, length: number]> = declare(
   'int connect(int fd, void *address, int length)',
 );
-/** getsockopt(2); `length` holds the size of `value`. */
+/** Reads a socket option with getsockopt(2). `length` holds the size of `value`. */
 export const getsockopt: Syscall<
   [fd: number, level: number, name: number, value: Uint8Array, length: Uint8Array]
 > = declare('int getsockopt(int fd, int level, int name, void *value, void *length)');
-/** getsockname(2); `length` holds a `socklen_t`, which is overwritten. */
+/**
+ * Reads a socket's local address with getsockname(2). `length` holds a `socklen_t`, which the
+ * kernel overwrites.
+ */
 export const getsockname: Syscall<[fd: number, address: Uint8Array, length: Uint8Array]> = declare(
   'int getsockname(int fd, void *address, void *length)',
 );
-/** setsockopt(2). */
+/** Sets a socket option with setsockopt(2). */
 export const setsockopt: Syscall<
   [fd: number, level: number, name: number, value: Uint8Array, length: number]
 > = declare('int setsockopt(int fd, int level, int name, void *value, int length)');
-/** eventfd(2). */
+/** Creates an event descriptor with eventfd(2). */
 export const eventfd: Syscall<[initial: number, flags: number]> = declare(
   'int eventfd(unsigned int initial, int flags)',
 );
-/** epoll_create1(2). */
+/** Creates an epoll instance with epoll_create1(2). */
 export const epollCreate: Syscall<[flags: number]> = declare('int epoll_create1(int flags)');
-/** epoll_ctl(2). */
+/** Changes the descriptors that an epoll instance watches, with epoll_ctl(2). */
 export const epollCtl: Syscall<
   [epoll: number, operation: number, fd: number, event: Uint8Array | null]
 > = declare('int epoll_ctl(int epfd, int op, int fd, void *event)');
-/** epoll_wait(2); `events` is an address. */
+/** Waits for events with epoll_wait(2). `events` is the memory address of the result array. */
 export const epollWait: Syscall<
   [epoll: number, events: number, maxEvents: number, timeoutMs: number]
 > = declare('int epoll_wait(int epfd, uintptr_t events, int maxevents, int timeout)');
-/** read(2) into an address. */
+/** Calls read(2) with the buffer given as a memory address. */
 export const readAt: Syscall<[fd: number, address: number, length: number]> = declare(
   'int64_t read(int fd, uintptr_t address, uintptr_t length)',
 );
-/** write(2) from an address. */
+/** Calls write(2) with the buffer given as a memory address. */
 export const writeAt: Syscall<[fd: number, address: number, length: number]> = declare(
   'int64_t write(int fd, uintptr_t address, uintptr_t length)',
 );
-/** write(2) from a buffer: for cold paths. */
+/** Calls write(2) with a JavaScript buffer, for code that is not performance-critical. */
 export const writeBuffer: Syscall<[fd: number, data: Uint8Array, length: number]> = declare(
   'int64_t write(int fd, void *data, uintptr_t length)',
 );
-/** writev(2); `vectors` is the address of an iovec array. */
+/** Calls writev(2). `vectors` is the address of an iovec array. */
 export const writev: Syscall<[fd: number, vectors: number, count: number]> = declare(
   'int64_t writev(int fd, uintptr_t vectors, int count)',
 );
-/** sendto(2) from buffers: for cold paths. */
+/** Calls sendto(2) with JavaScript buffers, for code that is not performance-critical. */
 export const sendto: Syscall<
   [
     fd: number,
@@ -139,26 +151,26 @@ export const sendto: Syscall<
 > = declare(
   'int64_t sendto(int fd, void *data, uintptr_t length, int flags, void *address, int addressLength)',
 );
-/** sendmsg(2); `message` is the address of a msghdr. */
+/** Calls sendmsg(2). `message` is the address of a msghdr. */
 export const sendmsg: Syscall<[fd: number, message: number, flags: number]> = declare(
   'int64_t sendmsg(int fd, uintptr_t message, int flags)',
 );
-/** sendmmsg(2); `messages` is the address of an array of mmsghdr. */
+/** Calls sendmmsg(2). `messages` is the address of an mmsghdr array. */
 export const sendmmsg: Syscall<[fd: number, messages: number, count: number, flags: number]> =
   declare('int sendmmsg(int fd, uintptr_t messages, unsigned int count, int flags)');
-/** recvmmsg(2) without a timeout; `messages` is the address of an array of mmsghdr. */
+/** Calls recvmmsg(2) without a timeout. `messages` is the address of an mmsghdr array. */
 export const recvmmsg: Syscall<
   [fd: number, messages: number, count: number, flags: number, timeout: 0]
 > = declare(
   'int recvmmsg(int fd, uintptr_t messages, unsigned int count, int flags, uintptr_t timeout)',
 );
-/** recvmsg(2); `message` is the address of a msghdr. */
+/** Calls recvmsg(2). `message` is the address of a msghdr. */
 export const recvmsg: Syscall<[fd: number, message: number, flags: number]> = declare(
   'int64_t recvmsg(int fd, uintptr_t message, int flags)',
 );
-/** malloc_trim(3): returns the free memory of all malloc arenas to the kernel. */
+/** Returns the free memory of all malloc arenas to the kernel, with malloc_trim(3). */
 export const mallocTrim: Syscall<[keepBytes: number]> = declare('int malloc_trim(size_t pad)');
-/** mallopt(3). */
+/** Sets a parameter of glibc's allocator with mallopt(3). */
 export const mallopt: Syscall<[parameter: number, value: number]> = declare(
   'int mallopt(int param, int value)',
 );
@@ -184,7 +196,7 @@ export function pidfdGetfd(pidfd: number, fd: number): number {
   return syscall3(SYS_PIDFD_GETFD, pidfd, fd, 0);
 }
 
-/** madvise(2). */
+/** Advises the kernel about the use of a memory range, with madvise(2). */
 export const madvise: Syscall<[address: number, length: number, advice: number]> = declare(
   'int madvise(uintptr_t address, size_t length, int advice)',
 );
@@ -202,7 +214,7 @@ export function errno(): number {
   return koffi.errno();
 }
 
-/** memfd_create(2): creates an anonymous file in memory. */
+/** Creates an anonymous file in memory with memfd_create(2). */
 export const memfdCreate: Syscall<[name: string, flags: number]> = declare(
   'int memfd_create(const char *name, unsigned int flags)',
 );
@@ -256,13 +268,16 @@ export function mapAt(
  * passed as addresses.
  */
 export interface Evp {
-  /** EVP_aes_256_gcm(3): returns the address of the cipher. */
+  /** Returns the address of the AES-256-GCM cipher, from EVP_aes_256_gcm(3). */
   readonly aes256Gcm: () => number;
-  /** EVP_CIPHER_CTX_new(3); 0 on failure. */
+  /** Creates a cipher context with EVP_CIPHER_CTX_new(3). Returns 0 on failure. */
   readonly newContext: () => number;
-  /** EVP_CIPHER_CTX_free(3). */
+  /** Frees a cipher context with EVP_CIPHER_CTX_free(3). */
   readonly freeContext: (context: number) => void;
-  /** EVP_CipherInit_ex(3) without an engine: 1, or 0 on failure. */
+  /**
+   * Initializes a cipher context with EVP_CipherInit_ex(3), without an OpenSSL engine. Returns 1 on
+   * success and 0 on failure.
+   */
   readonly init: (
     context: number,
     cipher: number,
@@ -271,11 +286,11 @@ export interface Evp {
     iv: number,
     encrypt: number,
   ) => number;
-  /** EVP_CIPHER_CTX_ctrl(3). */
+  /** Sends a control command to a cipher context with EVP_CIPHER_CTX_ctrl(3). */
   readonly control: (context: number, type: number, length: number, argument: number) => number;
-  /** EVP_CIPHER_CTX_set_params(3); `params` is the address of an OSSL_PARAM array. */
+  /** Calls EVP_CIPHER_CTX_set_params(3). `params` is the address of an OSSL_PARAM array. */
   readonly setParams: (context: number, params: number) => number;
-  /** EVP_Cipher(3): negative on failure. */
+  /** Encrypts or decrypts data with EVP_Cipher(3). Returns a negative number on failure. */
   readonly cipher: (context: number, output: number, input: number, length: number) => number;
 }
 

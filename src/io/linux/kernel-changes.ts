@@ -13,8 +13,8 @@ const SOCK_RAW_CLOEXEC_NONBLOCK = 0x8_0803;
 const SOL_SOCKET = 1;
 const SO_RCVBUF = 8;
 /**
- * Multicast groups for links, and for IPv4 and IPv6 addresses, routes and rules: RTMGRP_* masks,
- * plus groups 8 and 19.
+ * Bit mask of the rtnetlink multicast groups for links, and for IPv4 and IPv6 addresses, routes and
+ * rules. The rule groups are 8 and 19, and the other bits are RTMGRP_* values.
  */
 const ROUTE_GROUPS = 0x1 | 0x10 | 0x40 | 0x80 | 0x100 | 0x400 | 0x4_0000;
 const NFNLGRP_NFTABLES = 7;

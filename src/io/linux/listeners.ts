@@ -109,7 +109,7 @@ export async function portHolders(
   readTable: ReadTable = readSocketTable,
 ): Promise<ReadonlyMap<PortName, string>> {
   const asked = new Set(ports);
-  const inodes = new Map<PortName, number[]>(); // BOUNDED by the given ports
+  const inodes = new Map<PortName, number[]>(); // The map is BOUNDED by the number of `ports`.
   for (const protocol of ['tcp', 'udp'] as const) {
     if (!ports.some((name) => name.startsWith(protocol))) continue;
     for (const listener of await allListeners(protocol, readTable)) {
@@ -173,7 +173,7 @@ export async function dynamicPortRange(): Promise<{ first: number; last: number 
 async function processesWithSockets(
   inodes: ReadonlySet<number>,
 ): Promise<ReadonlyMap<number, string>> {
-  const found = new Map<number, string>(); // BOUNDED by the given sockets
+  const found = new Map<number, string>(); // The map is BOUNDED by the number of `inodes`.
   if (inodes.size === 0) return found;
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
   // The lowest process id is the likeliest owner: workers inherit the socket of their parent.

@@ -78,8 +78,8 @@ function ipv6Sysctls(device: string): Sysctls {
     [`${conf}/autoconf`]: '0',
     [`${conf}/router_solicitations`]: '0',
     [`${conf}/accept_dad`]: '0',
-    [`${conf}/addr_gen_mode`]: '1', // IN6_ADDR_GEN_MODE_NONE (linux/if_link.h)
-    [`${conf}/disable_ipv6`]: '0', // Must be last: enabling IPv6 applies the settings above.
+    [`${conf}/addr_gen_mode`]: '1', // 1 is IN6_ADDR_GEN_MODE_NONE (linux/if_link.h).
+    [`${conf}/disable_ipv6`]: '0', // Enable IPv6 last, so that the other sysctls apply.
   };
 }
 

@@ -63,8 +63,8 @@ export async function changeNftElements(
     WHAT,
   );
   const address = netlinkAddress(OWN_CHANGES_PORT_ID);
-  // A failed bind is harmless. This change then looks like another program's, which causes one
-  // extra table comparison.
+  // A failed bind is harmless. Without the reserved netlink port ID, weft mistakes this change for
+  // another program's and compares the table once more.
   bind(fd, address, address.length);
   // Writing and closing can wait for a transaction of another program, so both run in the thread pool.
   try {

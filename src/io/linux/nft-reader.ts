@@ -43,10 +43,10 @@ const NFTA_DATA_VALUE = 1;
  * handles and counters, change with each load.
  */
 const DEFINING_ATTRIBUTES = {
-  chain: [3, 4, 5, 7], // name, hook, policy, type
-  rule: [2, 4], // chain, expressions
-  set: [2, 3, 4, 5, 6, 7], // name, flags, key type and length, data type and length
-  object: [2, 3, 4], // name, type, data
+  chain: [3, 4, 5, 7], // A chain's name, hook, policy and type.
+  rule: [2, 4], // A rule's chain and expressions.
+  set: [2, 3, 4, 5, 6, 7], // A set's name, flags, and the type and length of key and data.
+  object: [2, 3, 4], // A stateful object's name, type and data.
 } as const;
 const FAMILIES = { inet: 1, ip: 2, ip6: 10 } as const;
 const NOTHING = new Uint8Array();

@@ -178,7 +178,7 @@ export const LINUX_PROBES: HostProbes = {
       await runCommand(['nft', '--check', PROBE_RULES]);
       return true;
     } catch {
-      return false; // The caller then reports the outdated version as the cause.
+      return false; // The caller blames the outdated kernel or nftables version.
     }
   },
 };

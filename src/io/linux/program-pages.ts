@@ -19,7 +19,7 @@ export interface Mapping {
 export function releaseProgramPages(): void {
   const smaps = readFileSync('/proc/self/smaps', 'utf8');
   for (const { address, bytes } of programMappings(smaps, readlinkSync('/proc/self/exe'))) {
-    madvise(address, bytes, MADV_DONTNEED); // On failure, the pages stay resident.
+    madvise(address, bytes, MADV_DONTNEED); // If madvise fails, the pages just stay resident.
   }
 }
 

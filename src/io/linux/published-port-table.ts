@@ -66,7 +66,10 @@ export class PublishedPortTable {
   readonly #targets: readonly IpCidr[];
   readonly #rules: NftTable;
   readonly #timeouts: NftTable;
-  /** The last successful change; undefined while the kernel's table is unknown. */
+  /**
+   * Ports and gateways from the last successful update. Undefined while the contents of the
+   * kernel's table are unknown.
+   */
   #published: Published | undefined;
   /** Last queued operation. Operations run one at a time, so the latest change wins. */
   #tail: Promise<void> = Promise.resolve();
@@ -250,7 +253,7 @@ export class PublishedPortTable {
 
   #serially(change: () => Promise<void>): Promise<void> {
     const done = this.#tail.then(change);
-    this.#tail = done.catch(() => {}); // A failure reaches its caller and does not block the queue.
+    this.#tail = done.catch(() => {}); // A failed change must not block later changes.
     return done;
   }
 }

@@ -213,7 +213,7 @@ function reasonOf(code: string): string {
 function placeAll(scratch: string, files: readonly SecretFile[]): Placement {
   const covers: Tree[] = [];
   const additions = new Map<string, Tree[]>();
-  /** Trees, keyed by mount point. */
+  /** Files and directory trees to mount, keyed by mount point. */
   const trees = new Map<string, Tree>();
   for (const file of files) {
     named(file.path, () => {
@@ -292,7 +292,7 @@ function write(path: string, root: string, file: SecretFile): void {
   }
   writeFileSync(path, file.data, { flag: 'wx', mode: 0o600 });
   chownSync(path, file.uid, file.gid);
-  chmodSync(path, file.mode); // Must follow chown, which clears setuid and setgid.
+  chmodSync(path, file.mode); // chmod must follow chown, which clears setuid and setgid.
 }
 
 /**
@@ -363,6 +363,6 @@ function makeMountPoint(path: string, isDirectory: boolean): void {
 function enterRoot(scratch: string, root: string): void {
   check(chdir(root), 'chdir', `enter ${root}`);
   moveMount('.', '/');
-  detachMount(scratch); // This path still resolves below the old root.
+  detachMount(scratch); // `scratch` still resolves below the old root directory.
   check(chroot('.'), 'chroot', 'change the root');
 }

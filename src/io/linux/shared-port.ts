@@ -66,7 +66,7 @@ export function openSender(address: Ip, index: number, count: number): number {
   for (let attempt = 1; ; attempt += 1) {
     const fd = openUdp(address, 0);
     const suits = udpPort(fd) % count === index;
-    // Any other port also works, but loads the receiver's sockets unevenly.
+    // The last attempt accepts any source port, which only loads the receiver's sockets unevenly.
     if (suits || attempt === ATTEMPTS_MAX) return fd;
     close(fd);
   }

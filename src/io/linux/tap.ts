@@ -241,7 +241,7 @@ export function openTapIn(netnsPath: string, device: string, queues: number): Ta
  * descriptor closes.
  */
 export function releaseTap(fd: number): void {
-  ioctlNumber(fd, TUNSETPERSIST, 0); // Fails harmlessly if the device was already deleted.
+  ioctlNumber(fd, TUNSETPERSIST, 0); // The ioctl fails harmlessly for a deleted device.
 }
 
 /** Closes the descriptors of a TAP. The device remains, because it is persistent. */

@@ -156,7 +156,7 @@ export function kernelPathMtu(address: Ip): number | undefined {
   const fd = socket(isV6 ? AF_INET6 : AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
   if (fd < 0) return undefined;
   try {
-    const name = socketAddress(address, 9); // Any port works, because nothing is sent.
+    const name = socketAddress(address, 9); // Any port works, because the socket sends nothing.
     if (connect(fd, name, name.length) < 0) return undefined;
     const value = option(0);
     const [level, mtu] = isV6 ? [IPPROTO_IPV6, IPV6_MTU] : [IPPROTO_IP, IP_MTU];

@@ -73,7 +73,7 @@ export class VxlanReceiver {
     this.#isIpv6 = isIpv6;
     this.fd = fd;
     this.hasGro = setOption(this.fd, SOL_UDP, UDP_GRO, ON, 4) >= 0;
-    this.#buffers = arena.allocate(BUFFER_STRIDE * BATCH) + 2; // Aligns inner IP headers to 4 bytes.
+    this.#buffers = arena.allocate(BUFFER_STRIDE * BATCH) + 2; // +2 aligns inner IP headers to 4 bytes.
     this.#names = arena.allocate(NAME_STRIDE * BATCH);
     this.#controls = arena.allocate(CONTROL_STRIDE * BATCH);
     this.#messages = arena.allocate(MMSGHDR_BYTES * BATCH);

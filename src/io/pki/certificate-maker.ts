@@ -67,7 +67,7 @@ function checkAuthority({ certificate: pem, key }: RootAuthority): void {
     );
   }
   if (!certificate.ca) throw new Error('certificate not a CA');
-  readFacts(pem); // This rejects BER, whose subject cannot be extracted.
+  readFacts(pem); // readFacts() rejects a BER certificate, whose subject cannot be extracted.
   requireStrongKey(certificate.publicKey);
   if (!certificate.checkPrivateKey(privateKey(key))) throw new Error('certificate key mismatch');
 }

@@ -32,7 +32,7 @@ export async function newCertificateRequest(): Promise<CertificateRequest> {
   const noSubject = encodeDer(DER_SEQUENCE);
   const noAttributes = encodeDer(DER_CONTEXT_0);
   const info = encodeDer(
-    DER_SEQUENCE, // CertificationRequestInfo (RFC 2986 4.1)
+    DER_SEQUENCE, // The sequence is a CertificationRequestInfo (RFC 2986 4.1).
     encodeDer(DER_INTEGER, Buffer.of(0)),
     noSubject,
     publicKey.export({ type: 'spki', format: 'der' }),
@@ -74,7 +74,7 @@ export function issuerOf({
     throw new Error('Cannot identify the issuer: the issuing CA certificate is missing');
   }
   const [statement = own.raw] = derParts(own.raw);
-  const [, , , subject = statement] = derParts(statement); // TBSCertificate (RFC 5280 4.1)
+  const [, , , subject = statement] = derParts(statement); // `statement` is a TBSCertificate (RFC 5280 4.1).
   return {
     subject: Buffer.from(subject).toString('base64'),
     publicKey: issuer.publicKey.export({ type: 'spki', format: 'der' }).toString('base64'),

@@ -38,7 +38,7 @@ export async function remoteAuthority(
   for (const certificate of await certificatesOf(manager, timeoutMs)) {
     if (expected.equals(sha256(certificate.raw))) return certificate.toString();
   }
-  // The first sentence matches swarmkit's `ca/certificates.go`.
+  // The error message's first sentence matches swarmkit's `ca/certificates.go`.
   throw new HttpError(
     { code: 'BAD_REPLY' },
     `remote CA does not match fingerprint. Expected: ${expected.toString('hex')}. The join token is of another cluster than ${nameOf(manager)}`,
@@ -123,7 +123,7 @@ function handshake(socket: TLSSocket, name: string, timeoutMs: number): Promise<
  * chain.
  */
 function shownBy(socket: TLSSocket): X509Certificate[] {
-  const certificates: X509Certificate[] = []; // BOUNDED by OpenSSL: a chain has 100 KB at most
+  const certificates: X509Certificate[] = []; // The list is BOUNDED by OpenSSL's 100 KB chain limit.
   let certificate = socket.getPeerX509Certificate();
   for (; certificate !== undefined; certificate = certificate.issuerCertificate) {
     certificates.push(certificate);

@@ -11,15 +11,18 @@ export const ETCD_TXN_OPS = 10_240;
 const PAGE_ENTRIES = 1_000;
 
 /**
- * Head key of the store, with the etcd revision at which it was read. No store transaction lies
- * between the two.
+ * Result of reading the head key, which records the store's last transaction. No later transaction
+ * exists up to the etcd revision `atRevision`.
  */
 export interface HeadReading {
   readonly head: Head;
   readonly atRevision: number;
 }
 
-/** Head key and entries of the store at one revision. Entries are sorted by key. */
+/**
+ * Entries of the store and the record of its last transaction, read at one revision. Entries are
+ * sorted by key.
+ */
 export interface Listing extends HeadReading {
   readonly kvs: readonly KeyValue[];
 }
@@ -58,7 +61,7 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the head key with a linearizable read.
+   * Reads the head key, which records the store's last transaction. The read is linearizable.
    *
    * @param revision - Revision of etcd at which to read. Defaults to the latest.
    * @returns undefined if the store has not been created yet

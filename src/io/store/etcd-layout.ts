@@ -2,11 +2,14 @@ import type { KeyValue } from '../etcd/etcd-protocol.ts';
 import { prefixEnd } from './keys.ts';
 import type { StoredEntry } from './transaction.ts';
 
-/** Name of the head key. It sorts just before {@link ENTRIES}, so one watch range covers both. */
+/**
+ * Name of the head key, which records the store's last transaction. The key sorts just before
+ * {@link ENTRIES}, so one watch range covers both.
+ */
 const HEAD = 'head';
 const ENTRIES = 'keys/';
 
-/** The value of the head key, which every transaction writes. */
+/** Record of the store's last transaction. Every transaction writes this record to the head key. */
 export interface HeadValue {
   /** Store revision before the first transaction. */
   readonly base: number;
@@ -16,7 +19,7 @@ export interface HeadValue {
   readonly after: number;
 }
 
-/** Value and revisions of the head key. */
+/** Value and revisions of the head key, which records the store's last transaction. */
 export interface Head {
   readonly value: HeadValue;
   /** Revision in etcd of the last transaction. */
@@ -80,7 +83,7 @@ export class EtcdLayout {
   }
 }
 
-/** Parses the head key. */
+/** Parses the head key, which records the store's last transaction. */
 export function toHead(kv: KeyValue): Head {
   return {
     value: JSON.parse(kv.value.toString()) as HeadValue,

@@ -25,7 +25,7 @@ export interface WriterDeps {
   readonly follower: EtcdFollower;
   /** Difference between etcd's revisions and the store's revisions. */
   readonly offset: number;
-  /** See {@link HeadValue}. */
+  /** Store revision before the first transaction, as in {@link HeadValue}. */
   readonly base: number;
 }
 
@@ -49,9 +49,9 @@ interface Situation {
   /** Revision of etcd at the time of the read. */
   readonly atRevision: number;
   readonly isFenced: boolean;
-  /** First key whose condition fails. */
+  /** First key whose transaction condition fails. Undefined if all conditions hold. */
   readonly conflict: string | undefined;
-  /** True if any key in {@link Write.doubtful} exists. */
+  /** True if any key that a delete-only transaction names exists (see {@link Write.doubtful}). */
   readonly isChange: boolean;
 }
 

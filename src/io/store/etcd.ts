@@ -19,7 +19,7 @@ import { EtcdWriter } from './etcd-writer.ts';
 import { decodeEntry } from './transaction.ts';
 
 export interface EtcdStoreOptions {
-  /** Client to use. Closing the store does not close the client. */
+  /** Client of the etcd cluster. Closing the store does not close the client. */
   readonly client: EtcdClient;
   /** Key prefix. The store owns the etcd keys that start with `PREFIXhead` or `PREFIXkeys/`. */
   readonly prefix: string;

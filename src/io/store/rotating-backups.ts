@@ -7,7 +7,7 @@ import { type BackupSource, writeBackup } from './backup.ts';
 export interface BackupSchedule {
   /** Number of backups to keep, at least 1. */
   readonly keep: number;
-  /** Maximum interval. */
+  /** Maximum interval between automatic backups. */
   readonly intervalMs: number;
   /**
    * Interval between a cluster's first two backups. Later intervals double up to `intervalMs`,

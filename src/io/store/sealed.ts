@@ -200,7 +200,7 @@ export class ValueSealing {
    */
   check(key: string, sealed: Json): string {
     this.#decrypt(key, sealed);
-    return sealed as string; // Only a string can pass decryption.
+    return sealed as string; // The cast is safe: decryption throws for any other type.
   }
 
   #decrypt(key: string, sealed: Json): Buffer {

@@ -135,7 +135,7 @@ export class StateKeyFile {
 
   /** Writes the key file. Writes run in call order, so the last call wins. */
   async #write(key: Uint8Array, unlockKey?: string): Promise<void> {
-    if (unlockKey !== undefined) parseUnlockKey(unlockKey); // wrapKey would also accept a passphrase.
+    if (unlockKey !== undefined) parseUnlockKey(unlockKey); // Reject a passphrase, which wrapKey() allows.
     const before = this.#writing;
     const write = async (): Promise<void> => {
       await before;
@@ -144,7 +144,7 @@ export class StateKeyFile {
       await replaceFile(this.#path, `${text}\n`);
     };
     const written = write();
-    this.#writing = written.catch(() => {}); // The caller gets the error from `written`.
+    this.#writing = written.catch(() => {}); // A failed write must not block later writes.
     await written;
   }
 
