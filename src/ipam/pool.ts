@@ -269,7 +269,7 @@ function checkRequested(pool: PoolState, { address, address6 }: AddressRequest):
   const requested = address === undefined ? undefined : parseRequested(address, subnet);
   const paired = address6 === undefined ? undefined : pairedWith(pool.ipv6, subnet, address6);
   const found = requested ?? paired;
-  invariant(found !== undefined, 'An address is requestedText for by value');
+  invariant(found !== undefined, 'a request for a specific address finds that address');
   const requestedText = address ?? address6 ?? '';
   if (paired !== undefined && paired !== found) {
     const reason = `${address6} is paired with ${formatIpv4(paired)}, expected a matching IPv4 and IPv6 address`;

@@ -331,7 +331,7 @@ export class ClusterLifecycle {
    */
   #postponePromotion(cause: HttpError): LocalApiError {
     this.#member?.retryRole();
-    const message = `This node has joined, and becomes a manager by itself once this is resolved: ${cause.message}`;
+    const message = `This node has joined, and becomes a manager automatically once this is resolved: ${cause.message}`;
     return new LocalApiError(503, message, { cause });
   }
 

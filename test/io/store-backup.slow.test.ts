@@ -191,10 +191,7 @@ test('detects an entry removed from a locked backup without the state key', asyn
   const sha256 = createHash('sha256').update(body).digest('hex');
   const { mac } = JSON.parse(rest.join('').trimEnd().split('\n').at(-1) ?? '');
   writeFileSync(path, `${body}${JSON.stringify({ entries: 1, sha256, mac })}\n`);
-  t.match(
-    (await refusalOf(path, unlockKey))?.message,
-    /somebody without its state key has changed/,
-  );
+  t.match((await refusalOf(path, unlockKey))?.message, /it was modified without its state key/);
 });
 
 test('writes no backup of a store with a value that does not decrypt', async (t) => {

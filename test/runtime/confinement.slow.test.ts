@@ -147,7 +147,7 @@ test('prepare() rejects invalid limits and file paths with the reason', async (t
     [{ files: [file(path)] }, { code: 'FILE_REFUSED', what: 'secret password', reason }] as const;
   for (const [overrides, detail] of [
     wrong('/etc', 'a directory is there'),
-    wrong('/etc/passwd/x', 'what is to hold it is no directory'),
+    wrong('/etc/passwd/x', 'its parent is not a directory'),
     wrong('/proc/weft-test', "/proc is the kernel's own"),
     wrong('/sys/fs/weft-test', /kernel's own/),
     wrong('relative', 'it is no absolute path'),

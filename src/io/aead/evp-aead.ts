@@ -90,7 +90,7 @@ export class EvpAead implements AeadProvider {
     const seal = this.#transform(context, header, LENGTH_EXCESS_SEALING);
     return {
       seal: (offset, length) =>
-        invariant(seal(offset, length), 'OpenSSL seals what it has room and a key for'),
+        invariant(seal(offset, length), 'OpenSSL has a key and room for the tag'),
       close: () => this.#evp.freeContext(context),
     };
   }

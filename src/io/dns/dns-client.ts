@@ -30,11 +30,11 @@ export async function queryServer(
   const where = formatIpPort(server.address, server.port);
   const bytes = await exchange(server, writer.finish()).catch((error: unknown) => {
     const reason = error instanceof Error ? error.message : String(error);
-    throw new Error(`Cannot ask ${where}: ${reason}`, { cause: error });
+    throw new Error(`Cannot query ${where}: ${reason}`, { cause: error });
   });
   const message = readMessage(bytes);
   if (message?.header.id === 1 && message.questions[0]?.type === type) return { message, bytes };
-  throw new Error(`Cannot ask ${where}: the response does not match the query`);
+  throw new Error(`Cannot query ${where}: the response does not match the query`);
 }
 
 function exchange(

@@ -15,7 +15,11 @@ const UCRED_BYTES = 12;
  * @throws {SyscallError} if no process listens on the socket
  */
 export function listenerPid(socketPath: string): number {
-  const fd = check(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0), 'socket', 'ask for a process');
+  const fd = check(
+    socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0),
+    'socket',
+    'find the listening process',
+  );
   try {
     const path = new TextEncoder().encode(socketPath);
     const address = new Uint8Array(2 + path.length + 1);

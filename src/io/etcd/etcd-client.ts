@@ -155,7 +155,7 @@ export class EtcdClient {
   ): Promise<UnaryMethods[M]['response']> {
     const endpoint = this.#endpoints.find((each) => each.url === url);
     if (endpoint === undefined) {
-      throw new RangeError(`Cannot ask ${url}: expected one of ${this.endpoints.join(', ')}`);
+      throw new RangeError(`Cannot query ${url}: expected one of ${this.endpoints.join(', ')}`);
     }
     for (let attempt = 1; ; attempt += 1) {
       try {

@@ -201,7 +201,7 @@ function named<T>(path: string, action: () => T): T {
 
 function reasonOf(code: string): string {
   if (code === 'EEXIST') return 'another secret or config is there';
-  if (code === 'ENOTDIR') return 'what is to hold it is no directory';
+  if (code === 'ENOTDIR') return 'its parent is not a directory';
   if (code === 'EISDIR') return 'a directory is there';
   if (code === 'ELOOP') return 'its symbolic links lead nowhere';
   if (code === 'ENAMETOOLONG') return 'its name is too long';

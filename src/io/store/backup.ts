@@ -102,7 +102,7 @@ export async function readBackup(path: string, secret?: string): Promise<Backup>
     // The hash has now ruled out file damage, so a decryption failure must mean a wrong secret.
     const stateKey = await openKey(path, header, secret);
     if (line.line !== formatTrailer(line.sum, stateKey)) {
-      const reason = 'somebody without its state key has changed it';
+      const reason = 'it was modified without its state key';
       throw new BackupError({ code: 'BACKUP_DAMAGED', path, reason });
     }
     const { time, clusterId, revision } = header;

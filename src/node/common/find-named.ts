@@ -47,7 +47,7 @@ export function findNamed<Item extends Named>(
   const quoted = JSON.stringify(reference);
   if (first !== undefined) {
     const ids = list(found.map(({ id, name }) => `${id} (${name})`));
-    throw new LocalApiError(400, `Cannot tell ${quoted} among the ${these}: it may be ${ids}`);
+    throw new LocalApiError(400, `Cannot identify ${quoted} among the ${these}: it may be ${ids}`);
   }
   const names = candidates.map(({ name }) => name);
   const expected = names.length === 0 ? 'there are none' : `expected ${list(names)}`;

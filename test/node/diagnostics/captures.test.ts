@@ -71,7 +71,7 @@ for (const [name, request, status, message] of [
     'an ambiguous network',
     { network: 'net-' },
     400,
-    'Cannot tell "net-" among the networks: it may be net-i (ingress), net-web (web) or net-db (db)',
+    'Cannot identify "net-" among the networks: it may be net-i (ingress), net-web (web) or net-db (db)',
   ],
   [
     'a task of another network',
@@ -89,7 +89,7 @@ for (const [name, request, status, message] of [
     'an ambiguous task',
     { network: 'web', task: 'aa' },
     400,
-    'Cannot tell "aa" among the tasks of this node on the network web: it may be aaa1 (web.1) or aab2 (web.2)',
+    'Cannot identify "aa" among the tasks of this node on the network web: it may be aaa1 (web.1) or aab2 (web.2)',
   ],
   [
     'an unknown peer',
