@@ -20,8 +20,8 @@ class Entry<Value> extends AddressWords {
  * choose the addresses.
  */
 export class AddressMap<Value> {
-  // Collision chains by hash. Hashes are signed 32-bit integers, which V8 looks up without
-  // allocating.
+  // Hash collision chains, keyed by the hash of the IP address. Hashes are signed 32-bit integers,
+  // which V8 looks up without allocating.
   readonly #chains = new Map<number, Entry<Value>>();
   #size = 0;
 
@@ -29,17 +29,20 @@ export class AddressMap<Value> {
     return this.#size;
   }
 
-  /** Returns the value for `address`. Allocates nothing. */
+  /** Looks up an IP address in the map. The lookup allocates no memory. */
   find(address: AddressWords): Value | undefined {
     return this.#entry(address)?.value;
   }
 
-  /** Returns the value for `ip`. Allocates, so the packet path uses {@link find} instead. */
+  /**
+   * Looks up an IP address in the map. Allocates memory, so the packet path uses {@link find}
+   * instead.
+   */
   get(ip: Ip): Value | undefined {
     return this.find(AddressWords.of(ip));
   }
 
-  /** Sets or replaces the value for `ip`. */
+  /** Adds an IP address to the map, or replaces the value stored for that address. */
   set(ip: Ip, value: Value): void {
     const address = AddressWords.of(ip);
     const known = this.#entry(address);
@@ -52,7 +55,7 @@ export class AddressMap<Value> {
     this.#size += 1;
   }
 
-  /** Deletes the value for `ip`. Returns true if the value existed. */
+  /** Removes an IP address from the map. Returns true if the map contained the address. */
   delete(ip: Ip): boolean {
     const address = AddressWords.of(ip);
     const hash = hashOf(address);
@@ -71,7 +74,7 @@ export class AddressMap<Value> {
     return false;
   }
 
-  /** Yields all values, in no particular order. */
+  /** Yields all values of the address map, in no particular order. */
   *values(): Generator<Value> {
     for (const first of this.#chains.values()) {
       for (let entry: Entry<Value> | undefined = first; entry !== undefined; entry = entry.next) {

@@ -11,10 +11,13 @@ export class AddressWords {
   w0 = 0;
   w1 = 0;
   w2 = 0;
-  /** Least significant word, which holds a whole IPv4 address. */
+  /** Least significant 32 bits of the address. An IPv4 address fits entirely in this word. */
   w3 = 0;
 
-  /** Converts `ip` to words. Allocates, so the packet path must not call this method. */
+  /**
+   * Converts an IP address to four 32-bit words. Allocates memory, so the packet path must not call
+   * this method.
+   */
   static of(ip: Ip): AddressWords {
     const words = new AddressWords();
     words.set(...ipWords(ip));
@@ -91,7 +94,7 @@ export class AddressWords {
     return delta;
   }
 
-  /** Converts the words to an {@link Ip}. Allocates. */
+  /** Converts the four 32-bit words to an {@link Ip} address. Allocates memory. */
   toIp(): Ip {
     return ipFromWords(this.w0, this.w1, this.w2, this.w3);
   }

@@ -25,7 +25,8 @@ export function parseBase64(text: string): Uint8Array | undefined {
  * @returns undefined if `text` is not canonical base64
  */
 export function base64Bytes(text: string): number | undefined {
-  // Only the last group can have nonzero padding bits.
+  // Only the last four base64 characters can hold padding bits, so only they need the
+  // canonical-form check.
   const end = parseBase64(text.slice(-GROUP_LENGTH));
   if (end === undefined || !BASE64.test(text)) return undefined;
   return (Math.max(0, text.length - GROUP_LENGTH) / GROUP_LENGTH) * GROUP_BYTES + end.length;

@@ -1,4 +1,4 @@
-/** Source of time. Pure code and tests receive a clock instead of reading the system's. */
+/** Source of time. Code receives a clock as a parameter, so that tests can control time. */
 export interface Clock {
   /** Returns monotonic time in milliseconds. Only differences between two values are meaningful. */
   nowMs(): number;

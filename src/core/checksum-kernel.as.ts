@@ -9,7 +9,7 @@ export function sum16(start: usize, length: u32): u32 {
   const end = start + length;
   let low = i64x2.splat(0);
   let high = i64x2.splat(0);
-  // The loop adds 32-bit lanes to 64-bit sums, so no carry is lost.
+  // The checksum loop adds 32-bit SIMD lanes into 64-bit sums, so no carry is lost.
   while (at + 32 <= end) {
     const first = v128.load(at);
     const second = v128.load(at, 16);

@@ -33,7 +33,7 @@ export function ipBits(ip: Ip): bigint {
 }
 
 /**
- * Converts an integer to an address of the same family as `like`.
+ * Converts an integer to an IP address, in the address family of the parameter `like`.
  *
  * @throws {RangeError} if `bits` is out of range for that family
  */
@@ -45,7 +45,10 @@ export function ipOfBits(bits: bigint, like: Ip): Ip {
   return isIpv6(like) ? parseIpv6(Address6.fromBigInt(bits).correctForm()) : Number(bits);
 }
 
-/** Returns the subnet with base address `bits` and length `prefix`, in the family of `like`. */
+/**
+ * Builds a subnet from an integer base address and a prefix length. The parameter `like` selects
+ * IPv4 or IPv6.
+ */
 export function cidrOfBits(bits: bigint, prefix: number, like: IpCidr): IpCidr {
   return isIpv6Cidr(like)
     ? { address: ipOfBits(bits, like.address), prefix }

@@ -4,8 +4,8 @@
  */
 export interface HealthConfig {
   /**
-   * Command to run: `['NONE']`, `['CMD', …argv]` or `['CMD-SHELL', commandLine]`. An empty list
-   * selects the image's command.
+   * Health check command: `['NONE']`, `['CMD', …argv]` or `['CMD-SHELL', commandLine]`. An empty
+   * list selects the image's own health check.
    */
   readonly Test?: readonly string[];
   readonly Interval?: number;
@@ -54,7 +54,7 @@ export interface FileTarget {
   readonly Name?: string;
   readonly UID?: string;
   readonly GID?: string;
-  /** Permission bits of the file. */
+  /** Permission bits of the secret or config file in the container. */
   readonly Mode?: number;
 }
 
@@ -101,7 +101,10 @@ export interface Ulimit {
 
 /** Container or process that a task runs (Docker `TaskSpec.ContainerSpec`). */
 export interface ContainerSpec {
-  /** Container image. The process runtime ignores the image and runs `Command` and `Args`. */
+  /**
+   * Container image. A task that runs as a plain host process ignores the image and runs `Command`
+   * and `Args`.
+   */
   readonly Image?: string;
   readonly Labels?: Readonly<Record<string, string>>;
   readonly Command?: readonly string[];
@@ -121,7 +124,7 @@ export interface ContainerSpec {
   /** Delay between the stop signal and SIGKILL, in nanoseconds. */
   readonly StopGracePeriod?: number;
   readonly HealthCheck?: HealthConfig;
-  /** Lines of /etc/hosts: `address name…`. */
+  /** Extra lines for the container's /etc/hosts, in the form `address name…`. */
   readonly Hosts?: readonly string[];
   readonly DNSConfig?: {
     readonly Nameservers?: readonly string[];

@@ -12,13 +12,16 @@ import type {
   TaskSpec,
 } from './service-spec.ts';
 
-/** User metadata of an object. */
+/** Labels of a Docker object: key-value metadata that the user sets. */
 export type Labels = Readonly<Record<string, string>>;
 
 /** Options of a network driver. */
 export type DriverOptions = Readonly<Record<string, string>>;
 
-/** Version of an object. An update must send the current `Index`. */
+/**
+ * Version of a Swarm object. An update request must send the current `Index`, so that concurrent
+ * changes are detected.
+ */
 export interface ObjectVersion {
   readonly Index: number;
 }
@@ -37,9 +40,9 @@ export interface Service extends ObjectHeader {
   readonly PreviousSpec?: ServiceSpec;
   readonly Endpoint: ServiceEndpoint;
   readonly UpdateStatus?: UpdateStatus;
-  /** Current execution of a job. `JobIteration` counts the executions. */
+  /** Current run of a Swarm job. `JobIteration` counts the job's runs. */
   readonly JobStatus?: { readonly JobIteration: ObjectVersion; readonly LastExecution: string };
-  /** Task counts. Only a list that was requested with `status=true` has them. */
+  /** Task counts of the service. Present only in the response of `GET /services?status=true`. */
   readonly ServiceStatus?: ServiceStatus;
 }
 
@@ -153,10 +156,13 @@ export interface Node extends ObjectHeader {
     readonly State: NodeState;
     readonly Message?: string;
     readonly Addr: string;
-    /** True if no interface of the node has `Addr`. Docker does not have this field. */
+    /**
+     * True if no network interface of the node has the node's IP address (`Addr`). Docker does not
+     * have this field.
+     */
     readonly AddrMissing?: boolean;
   };
-  /** Status of the node's manager. Absent on workers. */
+  /** Leadership and reachability of a manager node. Absent on workers. */
   readonly ManagerStatus?: ManagerStatus;
 }
 
@@ -189,7 +195,10 @@ export interface EnginePlugin {
 export interface ManagerStatus {
   readonly Leader?: boolean;
   readonly Reachability: 'reachable' | 'unreachable' | 'unknown';
-  /** Reason why the manager does not serve yet. Docker does not have this field. */
+  /**
+   * Reason why the manager does not serve requests yet: locked or still starting. Docker does not
+   * have this field.
+   */
   readonly State?: 'locked' | 'starting';
   readonly Addr: string;
 }
@@ -199,7 +208,7 @@ export interface TlsInfo {
   /** Trusted root certificates in PEM format. */
   readonly TrustRoot: string;
   readonly CertIssuerSubject: string;
-  /** SubjectPublicKeyInfo of the issuer, in base64. */
+  /** Public key (SubjectPublicKeyInfo) of the CA that issues node certificates, in base64. */
   readonly CertIssuerPublicKey: string;
 }
 
@@ -248,7 +257,10 @@ export interface Network extends NetworkSummary {
   /** Endpoints on the network, by ID. */
   readonly Containers: Readonly<Record<string, NetworkContainer>>;
   readonly Peers?: readonly NetworkPeer[];
-  /** Services on the network, by name. Only a response to `verbose=true` has them. */
+  /**
+   * Services on the network, by name. Present only if the network was inspected with
+   * `verbose=true`.
+   */
   readonly Services?: Readonly<Record<string, NetworkService>>;
   readonly Status: NetworkStatus;
 }
@@ -298,7 +310,7 @@ export type ContentKind = 'secret' | 'config';
 export interface ContentSpec {
   readonly Name: string;
   readonly Labels: Labels;
-  /** File content in padded base64. */
+  /** Data of the secret or config, in padded base64. */
   readonly Data: string;
 }
 
@@ -342,7 +354,10 @@ export interface SwarmJoinRequest extends NodeSettings {
   readonly RemoteAddrs: readonly string[];
 }
 
-/** Settings of a new node. Each address is `HOST[:PORT]`, where HOST is an IP address or interface. */
+/**
+ * Settings of a node for `swarm init` and `swarm join`. Each address is `HOST[:PORT]`, where HOST
+ * is an IP address or interface.
+ */
 interface NodeSettings {
   readonly ListenAddr?: string;
   readonly AdvertiseAddr?: string;

@@ -34,8 +34,8 @@ export function humanDuration(ms: number): string {
 }
 
 /**
- * Describes a clock offset, such as `1h05m behind` or `7s ahead of`. The caller appends the other
- * clock's name.
+ * Describes the offset between two clocks, such as `1h05m behind` or `7s ahead of`. The caller
+ * appends the reference clock's name.
  */
 export function describeOffset(offsetMs: number): string {
   return `${shortDuration(Math.abs(offsetMs))} ${offsetMs < 0 ? 'behind' : 'ahead of'}`;

@@ -1,13 +1,13 @@
 /** Read-only view of a {@link Histogram}. */
 export interface HistogramCounts {
   /**
-   * Inclusive upper bounds of the buckets, ascending. A value above the last bound falls into no
-   * bucket.
+   * Inclusive upper bounds of the histogram's buckets, ascending. A sample above the last bound
+   * falls into no bucket.
    */
   readonly bounds: readonly number[];
-  /** Number of values in each bucket. The counts are not cumulative. */
+  /** Number of samples in each histogram bucket. The counts are not cumulative. */
   readonly counts: readonly number[];
-  /** Number of all values, including values above the last bound. */
+  /** Total number of samples in the histogram, including samples above the highest bucket. */
   readonly count: number;
   readonly sum: number;
 }
@@ -19,7 +19,7 @@ export class Histogram implements HistogramCounts {
   #count = 0;
   #sum = 0;
 
-  /** @param bounds - Upper bounds of the buckets, ascending. */
+  /** @param bounds - Upper bounds of the histogram's buckets, ascending. */
   constructor(bounds: readonly number[]) {
     this.bounds = bounds;
     this.#counts = bounds.map(() => 0);

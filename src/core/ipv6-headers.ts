@@ -27,7 +27,8 @@ const EXTENSION_HEADERS_MAX = 8;
 /** Upper-layer protocol and fragment state of an IPv6 packet, filled by {@link walkIpv6Headers}. */
 export interface Ipv6Upper {
   /**
-   * Upper-layer protocol number, or the routing header's number if that header has segments left.
+   * Upper-layer protocol number of the IPv6 packet. 43 (routing header) if a routing header still
+   * has segments left.
    */
   protocol: number;
   /** Offset of the upper-layer header. For a non-first fragment, offset of the fragment's data. */
@@ -71,8 +72,8 @@ export function walkIpv6Headers(
       sawFragmentHeader = true;
       readFragmentHeader(view, at, upper);
     }
-    // With segments left, the checksum covers the final destination, not the current one (RFC 8200
-    // section 8.1).
+    // Stop at a routing header with segments left. The transport checksum then covers the final
+    // destination, not the IPv6 header's destination (RFC 8200 section 8.1).
     if (next === ROUTING && view.getUint8(at + 3) !== 0) break;
     next = view.getUint8(at);
     at += bytes;
@@ -93,8 +94,8 @@ function isExtensionHeader(next: number): boolean {
 }
 
 /**
- * Returns the size of an extension header. The length field counts 8-byte units, minus 1. In the
- * authentication header, the field counts 4-byte units, minus 2.
+ * Returns the size of an IPv6 extension header in bytes. Its length field counts 8-byte units,
+ * minus 1. In the authentication header, the field counts 4-byte units, minus 2.
  */
 function extensionHeaderBytes(view: DataView, at: number, header: number): number {
   if (header === PROTO_IPV6_FRAGMENT) return 8;

@@ -1,9 +1,10 @@
 /**
- * Pure function that converts a value to the next format version. Throws if the value is damaged.
+ * Pure function that converts stored JSON data to the next version of its format. Throws if the
+ * data is damaged.
  */
 export type Migration = (value: Readonly<Record<string, unknown>>) => unknown;
 
-/** Error for a value whose format version is newer than this weft supports. */
+/** Error for stored data whose format version is newer than this release of weft supports. */
 export class NewerFormatError extends Error {
   override readonly name = 'NewerFormatError';
   readonly found: number;
@@ -21,7 +22,10 @@ export function newerFormat(found: number, supported: number): string {
   return `was written by a newer weft (format ${found}; this one reads up to ${supported})`;
 }
 
-/** Returns the latest version of a format, which is the version that this weft writes. */
+/**
+ * Returns the latest version of a storage format, which is the version that this release of weft
+ * writes.
+ */
 export function latestVersion(migrations: readonly Migration[]): number {
   return migrations.length + 1;
 }

@@ -10,14 +10,17 @@ export const ENCRYPTED_OPTION = 'encrypted';
 /** Docker's option for the MTU of a network. Managers refuse the option with an explanation. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu';
 
-/** Option that lets hosts reach a network: `true` or `false`. The default is the cluster's setting. */
+/**
+ * Network option that lets the hosts themselves reach an overlay: `true` or `false`. The default is
+ * the cluster's setting.
+ */
 export const HOST_REACH_OPTION = 'weft.host-reach';
 
 /** Driver options that a network can have. */
 export const NETWORK_OPTIONS: readonly string[] = [ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION];
 
-/** Values of {@link ENCRYPTED_OPTION}. */
+/** Accepted values of the network option `encrypted`. */
 export const ENCRYPTED_VALUES = ['', 'true'] as const;
 
-/** Values of {@link HOST_REACH_OPTION}. */
+/** Accepted values of the network option `weft.host-reach`. */
 export const HOST_REACH_VALUES = ['true', 'false'] as const;

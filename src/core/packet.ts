@@ -42,14 +42,17 @@ export type ParseFault = 'none' | 'runt' | 'bad-ipv4' | 'bad-ipv6' | 'bad-l4';
 
 /**
  * Parsed Ethernet frame. Callers reuse the object with {@link parseFrame}, so parsing allocates
- * nothing per packet. All offsets count from the start of the parsed view.
+ * nothing per packet. All offsets count from the start of the buffer view, not of the frame.
  */
 export class Packet implements Ipv6Upper {
   /** Offset of the Ethernet header. `length` is the frame's size in bytes. */
   start = 0;
   length = 0;
   etherType = 0;
-  /** IP version. 0 marks a non-IP frame, for which the following fields are meaningless. */
+  /**
+   * IP version of the packet. 0 marks a non-IP frame, whose IP and transport fields are
+   * meaningless.
+   */
   family: 0 | 4 | 6 = 0;
   ipStart = 0;
   /** Size of the IP header, including IPv4 options and IPv6 extension headers. */
@@ -58,15 +61,18 @@ export class Packet implements Ipv6Upper {
   ipTotalBytes = 0;
   /** IP protocol number. For IPv6, the protocol after the extension headers. */
   protocol = 0;
-  /** Source and destination addresses. For IPv6, the fields hold only the last four bytes. */
+  /**
+   * Source and destination IP addresses of the packet. For IPv6, the fields hold only the last four
+   * bytes.
+   */
   source: Ipv4 = 0;
   destination: Ipv4 = 0;
-  /** Offsets of the source and destination addresses. */
+  /** Buffer offsets of the packet's source and destination IP addresses. */
   sourceStart = 0;
   destinationStart = 0;
   /** Fragment identification: 16 bits for IPv4, a signed 32-bit integer for IPv6. */
   identification = 0;
-  /** True for every fragment, the first one included. */
+  /** True if the packet is an IP fragment, including the first fragment. */
   isFragment = false;
   /** True for a fragment other than the first. Such a fragment has no transport header. */
   isLaterFragment = false;
@@ -79,8 +85,8 @@ export class Packet implements Ipv6Upper {
   destinationPort = 0;
   tcpFlags = 0;
   /**
-   * True for ICMP over IPv4 and ICMPv6 over IPv6, even for non-first fragments, which have no
-   * `icmpType`.
+   * True if the packet is ICMP (IPv4) or ICMPv6 (IPv6). Also true for non-first fragments, although
+   * they have no `icmpType`.
    */
   isIcmp = false;
   /** ICMP or ICMPv6 type, -1 for other protocols. */
@@ -92,7 +98,7 @@ export function isEchoRequest(packet: Packet): boolean {
   return packet.icmpType === (packet.family === 6 ? ICMPV6_ECHO_REQUEST : ICMP_ECHO_REQUEST);
 }
 
-/** Writes `mac` at `offset`. */
+/** Writes a MAC address into a buffer at `offset`. */
 export function writeMacWords(view: DataView, offset: number, mac: MacWords): void {
   view.setUint16(offset, mac.macHigh);
   view.setInt32(offset + 2, mac.macLow);
@@ -161,7 +167,7 @@ function parseIpv4Header(view: DataView, packet: Packet): ParseFault {
     totalBytes < headerBytes ||
     totalBytes > available;
   if (malformed) return 'bad-ipv4';
-  const fragment = view.getUint16(ip + 6) & 0x3fff; // Keep the MF flag and the fragment offset.
+  const fragment = view.getUint16(ip + 6) & 0x3fff; // Keep the More Fragments flag and the fragment offset.
   packet.family = 4;
   packet.ipStart = ip;
   packet.ipHeaderBytes = headerBytes;

@@ -12,10 +12,10 @@ export function portRanges(ports: Iterable<number>): readonly PortRange[] {
   return ranges;
 }
 
-/** Checks whether one of the ranges contains `port`. */
+/** Checks whether a port lies in any of the given port ranges. */
 export function isInRanges(ranges: readonly PortRange[], port: number): boolean {
   for (let index = 0; index < ranges.length; index += 1) {
-    const range = ranges[index]; // Use an index: an iterator would allocate for every packet.
+    const range = ranges[index]; // Loop by index: an iterator would allocate memory for every packet.
     if (range !== undefined && port >= range[0] && port <= range[1]) return true;
   }
   return false;

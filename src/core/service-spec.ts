@@ -5,7 +5,7 @@ export interface PortConfig {
   readonly Name?: string;
   readonly Protocol: 'tcp' | 'udp';
   readonly TargetPort: number;
-  /** Port number on the nodes. 0 requests automatic allocation. */
+  /** Port number that the service publishes on the nodes. 0 requests automatic allocation. */
   readonly PublishedPort: number;
   /**
    * Scope of the port. `ingress` publishes on every node through the routing mesh, `host` only on
@@ -26,11 +26,11 @@ export interface EndpointSpec {
 
 /** Rules for restarting a task that has exited. Absent fields have Docker Swarm's defaults. */
 export interface RestartPolicy {
-  /** Condition for a restart. The default is `any`. */
+  /** Condition under which an exited task is restarted. The default is `any`. */
   readonly Condition?: 'none' | 'on-failure' | 'any' | '';
-  /** Delay before a restart, in nanoseconds. */
+  /** Delay before an exited task is restarted, in nanoseconds. */
   readonly Delay?: number;
-  /** Maximum number of restarts. 0 means unlimited. */
+  /** Maximum number of attempts to restart a task. 0 means unlimited. */
   readonly MaxAttempts?: number;
   /** Period in which restarts count toward `MaxAttempts`, in nanoseconds. 0 means unlimited. */
   readonly Window?: number;
@@ -47,7 +47,7 @@ export interface PlacementPreference {
 /** Rules for choosing the nodes of a service's tasks. */
 export interface Placement {
   readonly Constraints?: readonly string[];
-  /** Spread preferences, most important first. */
+  /** Placement preferences that spread tasks over node labels, most important first. */
   readonly Preferences?: readonly PlacementPreference[];
   /** Maximum number of the service's tasks per node. 0 means unlimited. */
   readonly MaxReplicas?: number;
@@ -97,7 +97,10 @@ export interface TaskSpec {
     readonly Name?: string;
     readonly Options?: Readonly<Record<string, string>>;
   };
-  /** Counter for forced updates. Changing the counter replaces all tasks. */
+  /**
+   * Counter behind `docker service update --force`. Changing the counter replaces all tasks of the
+   * service.
+   */
   readonly ForceUpdate?: number;
   readonly Runtime?: 'container' | '';
 }
@@ -107,14 +110,20 @@ export interface TaskSpec {
  * nanoseconds.
  */
 export interface UpdateConfig {
-  /** Maximum number of slots to update at a time. 0 updates all slots at once. */
+  /**
+   * Maximum number of replicas that a rolling update replaces at a time. 0 replaces all replicas at
+   * once.
+   */
   readonly Parallelism?: number;
-  /** Delay between two batches of slots. */
+  /** Delay between two batches of replicas in a rolling update. */
   readonly Delay?: number;
   readonly FailureAction?: 'pause' | 'continue' | 'rollback' | '';
-  /** Period during which the update monitors each new task for failure. */
+  /** Period during which a rolling update monitors each new task for failure. */
   readonly Monitor?: number;
-  /** Maximum share of failed slots, from 0 to 1. More failures trigger `FailureAction`. */
+  /**
+   * Maximum share of replicas that may fail during a rolling update, from 0 to 1. More failures
+   * trigger `FailureAction`.
+   */
   readonly MaxFailureRatio?: number;
   readonly Order?: 'stop-first' | 'start-first' | '';
 }
@@ -129,7 +138,7 @@ export interface ServiceMode {
   readonly ReplicatedJob?: {
     /** Maximum number of the job's tasks that run at once. The default is 1. */
     readonly MaxConcurrent?: number;
-    /** Number of tasks that must complete. The default is `MaxConcurrent`. */
+    /** Number of tasks that must complete to finish the job. The default is `MaxConcurrent`. */
     readonly TotalCompletions?: number;
   };
   readonly GlobalJob?: Readonly<Record<string, never>>;
@@ -163,7 +172,10 @@ export function isJob(spec: ServiceSpec): boolean {
   return spec.Mode?.ReplicatedJob !== undefined || spec.Mode?.GlobalJob !== undefined;
 }
 
-/** Returns a service's mode under the name that filters and the CLI use. */
+/**
+ * Returns the name of a service's mode, such as `replicated` or `global-job`, as list filters and
+ * the CLI spell it.
+ */
 export function modeOf(
   spec: ServiceSpec,
 ): 'replicated' | 'global' | 'replicated-job' | 'global-job' {

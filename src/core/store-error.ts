@@ -1,51 +1,69 @@
 import { newerFormat } from './migration.ts';
 
-/** Reason why a store cannot be opened or used. */
+/** Reason why the cluster store cannot be opened or used. */
 export type StoreErrorDetail =
-  /** The store file is missing, although a cluster state is expected. */
+  /**
+   * The cluster store's database file is missing, although this host should have a cluster state.
+   */
   | { readonly code: 'STORE_MISSING'; readonly path: string }
-  /** The store file is damaged. */
+  /** The cluster store's database file is damaged. */
   | { readonly code: 'STORE_CORRUPT'; readonly path: string; readonly reason: string }
-  /** The file is not a weft store. weft left the file unchanged. */
+  /** The file at the database path is not a weft cluster store. weft left the file unchanged. */
   | { readonly code: 'STORE_FOREIGN'; readonly path: string; readonly reason: string }
-  /** The store file has an unsupported schema version. weft left the file unchanged. */
+  /**
+   * The cluster store's database file has an unsupported schema version. weft left the file
+   * unchanged.
+   */
   | {
       readonly code: 'STORE_VERSION';
       readonly path: string;
       readonly found: number;
       readonly expected: number;
     }
-  /** Another process has the store file open. */
+  /** Another process has the cluster store's database file open. */
   | { readonly code: 'STORE_BUSY'; readonly path: string }
   /**
-   * The operating system reported an error, such as missing permissions or a full or failing disk.
+   * The operating system reported an error for the database file, such as missing permissions or a
+   * full or failing disk.
    */
   | { readonly code: 'STORE_UNAVAILABLE'; readonly path: string; readonly reason: string }
   /** The etcd servers are unreachable or have no quorum. The error may be temporary. */
   | { readonly code: 'STORE_NO_QUORUM'; readonly reason: string }
-  /** Another manager has become the leader, so the store rejected the write. */
+  /** Another manager has become the leader, so the cluster store rejected this manager's write. */
   | { readonly code: 'STORE_FENCED' }
-  /** A newer weft wrote the value under `key`. This weft left the value unchanged. */
+  /**
+   * A newer release of weft wrote this cluster store entry in an unsupported format. The entry was
+   * left unchanged.
+   */
   | {
       readonly code: 'RECORD_VERSION';
       readonly key: string;
       readonly found: number;
       readonly supported: number;
     }
-  /** The state key cannot decrypt the value under `key`. */
+  /** An entry of the cluster store cannot be decrypted with the cluster state's encryption key. */
   | { readonly code: 'STORE_SEALED'; readonly key: string }
-  /** The state key is locked until an operator provides the unlock key. */
+  /**
+   * The cluster state's encryption key is locked (autolock) until an operator provides the unlock
+   * key.
+   */
   | { readonly code: 'STORE_LOCKED' }
-  /** The given unlock key is malformed, or does not decrypt the state key. */
+  /** The given unlock key is malformed, or does not decrypt the cluster state's encryption key. */
   | { readonly code: 'UNLOCK_KEY_MALFORMED' }
   | { readonly code: 'UNLOCK_KEY_WRONG' }
-  /** The state key's file is unusable. weft left the file unchanged. */
+  /** The file with the cluster state's encryption key is unusable. weft left the file unchanged. */
   | { readonly code: 'STATE_KEY_UNUSABLE'; readonly path: string; readonly reason: string }
-  /** The target store of a copy must be empty, but already contains `key`. */
+  /**
+   * The cluster state can only be copied into an empty store, but the destination store already
+   * contains `key`.
+   */
   | { readonly code: 'STORE_NOT_EMPTY'; readonly key: string }
-  /** A copy into the store was interrupted. */
+  /**
+   * The store is incomplete, because copying or restoring the cluster state into the store was
+   * interrupted.
+   */
   | { readonly code: 'STORE_UNFINISHED' }
-  /** The store is already closed. */
+  /** The cluster store is already closed. */
   | { readonly code: 'STORE_CLOSED' };
 
 /** Failure of a cluster store. Match on `detail.code`, never on `message`. */
@@ -93,7 +111,7 @@ function describe(detail: StoreErrorDetail): string {
         `Cannot read ${JSON.stringify(detail.key)} of the cluster's state: the state key does not decrypt ` +
         'the value, which was written with another state key or modified afterwards'
       );
-    case 'STORE_LOCKED': // The three messages about unlocking imitate moby and swarmkit.
+    case 'STORE_LOCKED': // The three error messages about autolock imitate the wording of moby and swarmkit.
       return (
         'Swarm is encrypted and needs to be unlocked before it can be used. ' +
         'Please use "docker swarm unlock" to unlock it.'

@@ -7,7 +7,7 @@ export type Json =
   | readonly Json[]
   | { readonly [key: string]: Json | undefined };
 
-/** Key and value in a store, with their revisions. */
+/** Key-value pair in the cluster store, with its creation and modification revisions. */
 export interface StoreEntry {
   readonly key: string;
   readonly value: Json;
@@ -18,15 +18,15 @@ export interface StoreEntry {
 }
 
 /**
- * Precondition of a transaction: `key` must have this revision. Revision 0 means that the key must
- * not exist.
+ * Precondition of a cluster store transaction: `key` must have this revision. Revision 0 means that
+ * the key must not exist.
  */
 export interface StoreCondition {
   readonly key: string;
   readonly revision: number;
 }
 
-/** Write within a transaction. A transaction may write each key only once. */
+/** Put or delete within a cluster store transaction. A transaction may write each key only once. */
 export type StoreOp =
   | { readonly kind: 'put'; readonly key: string; readonly value: Json }
   | { readonly kind: 'delete'; readonly key: string };
@@ -36,7 +36,9 @@ export type StoreResult =
   | { readonly ok: true; readonly revision: number }
   | { readonly ok: false; readonly conflict: string; readonly revision: number };
 
-/** Change of a key, as reported to a watcher. `previous` is absent if the key is new. */
+/**
+ * Change of a cluster store key, as reported to a watcher. `previous` is absent if the key is new.
+ */
 export type StoreEvent =
   | { readonly kind: 'put'; readonly entry: StoreEntry; readonly previous?: StoreEntry }
   | {
@@ -57,8 +59,8 @@ export interface Store {
    */
   list(prefix: string): Promise<{ readonly entries: StoreEntry[]; readonly revision: number }>;
   /**
-   * Applies all `ops` if every condition holds, and none otherwise. Resolves after the writes are
-   * durable.
+   * Runs a transaction: applies all writes if every condition holds, and none otherwise. Resolves
+   * after the writes are durable.
    *
    * @returns `ok: false` and the first conflicting key if a condition failed
    */

@@ -18,7 +18,8 @@ class Length<Value> {
   }
 
   /**
-   * Returns the value of the subnet that contains an address.
+   * Looks up the subnet that contains an address, among the subnets of one prefix length. Returns
+   * the value stored for that subnet.
    *
    * @param key - Scratch object for the masked address.
    */
@@ -35,11 +36,14 @@ class Length<Value> {
  * BOUNDED.
  */
 export class SubnetMap<Value> {
-  /** Subnet tables, longest prefix first. The list is BOUNDED by the possible prefix lengths. */
+  /**
+   * Hash tables of subnets, one per prefix length, longest prefix first. BOUNDED by the number of
+   * possible prefix lengths.
+   */
   #lengths: readonly Length<Value>[] = [];
   readonly #key = new AddressWords();
 
-  /** Returns the value of the smallest subnet that contains `address`. Allocates nothing. */
+  /** Looks up an IP address in the subnet map by longest-prefix match. Allocates no memory. */
   find(address: AddressWords): Value | undefined {
     const lengths = this.#lengths;
     for (let index = 0; index < lengths.length; index += 1) {
@@ -50,14 +54,15 @@ export class SubnetMap<Value> {
   }
 
   /**
-   * Returns the value of exactly `subnet`. Allocates, so the packet path must not call this method.
+   * Looks up a subnet in the map by exact match. Allocates memory, so the packet path must not call
+   * this method.
    */
   get(subnet: IpCidr): Value | undefined {
     const bits = bitsOf(subnet);
     return this.#lengths.find((one) => one.bits === bits)?.subnets.get(subnet.address);
   }
 
-  /** Sets or replaces the value for `subnet`. */
+  /** Adds a subnet to the map, or replaces the value stored for that subnet. */
   set(subnet: IpCidr, value: Value): void {
     const bits = bitsOf(subnet);
     let length = this.#lengths.find((one) => one.bits === bits);
@@ -68,7 +73,7 @@ export class SubnetMap<Value> {
     length.subnets.set(subnet.address, value);
   }
 
-  /** Deletes the value for `subnet`. Returns true if the value existed. */
+  /** Removes a subnet from the map. Returns true if the map contained the subnet. */
   delete(subnet: IpCidr): boolean {
     const bits = bitsOf(subnet);
     const length = this.#lengths.find((one) => one.bits === bits);

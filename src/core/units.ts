@@ -1,4 +1,4 @@
-/** Nanoseconds per unit of Go's `time.ParseDuration`. */
+/** Nanoseconds per duration unit, for the units that Go's `time.ParseDuration` accepts. */
 const GO_UNITS: Readonly<Record<string, number>> = {
   ns: 1,
   us: 1e3,
@@ -8,7 +8,9 @@ const GO_UNITS: Readonly<Record<string, number>> = {
   m: 60e9,
   h: 3_600e9,
 };
-/** Nanoseconds per unit of the Compose specification, which adds days and weeks. */
+/**
+ * Nanoseconds per duration unit in a Compose file. Compose accepts Go's units, plus days and weeks.
+ */
 const COMPOSE_UNITS: Readonly<Record<string, number>> = {
   ...GO_UNITS,
   d: 86_400e9,
@@ -68,7 +70,7 @@ const NANOCPUS_PER_CPU = 1e9;
 export function parseNanoCpus(text: string): number | undefined {
   if (!/^(\d+\.?\d*|\.\d+)$/.test(text)) return undefined;
   const nano = Math.round(Number(text) * NANOCPUS_PER_CPU);
-  // Docker refuses more than nine decimals (docker/cli `opts.ParseCPUs`).
+  // Docker refuses a CPU count with more than nine decimals (docker/cli `opts.ParseCPUs`).
   const decimals = text.split('.')[1]?.replace(/0+$/, '') ?? '';
   return Number.isSafeInteger(nano) && decimals.length <= 9 ? nano : undefined;
 }

@@ -1,31 +1,39 @@
 import type { UpstreamAnswer } from './upstream-answer.ts';
 
-/** Maximum number of cached responses, and their maximum total size. No RFC sets these limits. */
+/**
+ * Maximum number of cached DNS responses, and their maximum total size. No RFC sets these limits.
+ */
 const ENTRIES_MAX = 4_096;
 const BYTES_MAX = 2 * 1024 * 1024;
-/** Estimated memory overhead of a cache entry, and of each record in the entry. */
+/**
+ * Estimated memory overhead in bytes of a cached DNS response, and of each resource record in the
+ * response.
+ */
 const ENTRY_BYTES = 300;
 const RECORD_BYTES = 150;
 /**
- * Maximum time after expiry during which a stale response is served (RFC 8767 section 5: 1 to 3
+ * Maximum time after expiry during which a stale DNS response is served (RFC 8767 section 5: 1 to 3
  * days).
  */
 const STALE_MS_MAX = 86_400_000;
 
-/** Upstream response in the cache. */
+/** Cached response of an upstream DNS resolver. */
 export interface CachedAnswer {
   readonly answer: UpstreamAnswer;
   readonly storedAtMs: number;
-  /** Expiry time. An expired response is served only if no upstream resolver responds. */
+  /**
+   * Expiry time of the cached DNS response. An expired response is served only if no upstream
+   * resolver responds.
+   */
   readonly expiresAtMs: number;
 }
 
 /**
- * LRU cache of upstream responses, keyed by question.
- * BOUNDED by {@link ENTRIES_MAX} and {@link BYTES_MAX}.
+ * LRU cache of upstream DNS responses, keyed by query name and type. BOUNDED by {@link ENTRIES_MAX}
+ * and {@link BYTES_MAX}.
  */
 export class AnswerCache {
-  /** Entries, least recently used first. */
+  /** Cached DNS responses, least recently used first. */
   readonly #entries = new Map<string, CachedAnswer>();
   #bytes = 0;
 
@@ -33,13 +41,14 @@ export class AnswerCache {
     return this.#entries.size;
   }
 
-  /** Estimated memory use of all entries. */
+  /** Estimated memory use of all cached DNS responses, in bytes. */
   get bytes(): number {
     return this.#bytes;
   }
 
   /**
-   * Returns the cached response for `key`. The response may be stale by up to {@link STALE_MS_MAX}.
+   * Returns the cached DNS response for a query name and type. The response may be stale by up to
+   * {@link STALE_MS_MAX}.
    */
   get(key: string, nowMs: number): CachedAnswer | undefined {
     const entry = this.#entries.get(key);

@@ -7,15 +7,15 @@ import { RCODE, TYPE } from './protocol.ts';
 import { WEFT_DOMAIN, type ZonePort } from './zone.ts';
 import type { Match, Scope, Zones } from './zones.ts';
 
-/** TTL of this node's own responses, both positive and negative. */
+/** TTL of the DNS responses for weft's own names, both positive and negative. */
 export const LOCAL_TTL_SECONDS = 5;
 /**
  * Maximum number of addresses in a response. 2,000 AAAA records with compressed names take 56 KB.
  */
 export const ADDRESSES_MAX = 2_000;
 /**
- * Maximum number of SRV records in a response. With 100-byte targets and two addresses each, they
- * take 48 KB.
+ * Maximum number of SRV records in a DNS response. With 100-byte target names and two addresses per
+ * target, 256 records take 48 KB.
  */
 export const SERVICES_MAX = 256;
 
@@ -27,7 +27,7 @@ export interface LocalAnswer {
   readonly additionals: readonly NewRecord[];
 }
 
-/** Client that sent a query. */
+/** Client that sent a DNS query. */
 export interface Client {
   readonly scope: Scope;
   /** IP address of the client, in canonical text form. */
@@ -89,14 +89,15 @@ function found(question: Question, matches: readonly Match[], random: Random): L
 }
 
 /**
- * Returns the addresses of a matched name. A service resolves to its VIPs or, without VIPs, to its
- * eligible backends.
+ * Returns the IP addresses for a queried DNS name. A service resolves to its VIPs or, without VIPs,
+ * to the backends that may get new connections.
  */
 function addressesOf({ named }: Match): readonly AddressData[] {
   if (named.kind === 'ports') return [];
   if (named.kind === 'endpoints') {
     const serving = named.endpoints.filter(({ endpoint }) => endpoint.serves);
-    // A task's own name resolves even while the task is not an eligible backend.
+    // A task's own DNS name resolves even while the task may not get new connections from its
+    // service.
     const list = serving.length > 0 ? serving : named.endpoints;
     return ofEach(list, (entry) => entry.addresses);
   }
@@ -126,7 +127,9 @@ function addresses(question: Question, all: readonly AddressData[], random: Rand
   return records(question, type, contents);
 }
 
-/** Port of an eligible backend, with the backend's name as the SRV target. */
+/**
+ * Data for one SRV record: a port of a service's backend, and the backend's DNS name as the target.
+ */
 interface ServingPort {
   readonly port: number;
   readonly target: string;
@@ -207,8 +210,8 @@ function negativeAnswer(question: Question, rcode: number): LocalAnswer {
 }
 
 /**
- * Returns the owner name for the SOA record (RFC 2308 section 3): `weft` for its subdomains,
- * otherwise `name`.
+ * Returns the owner name for the SOA record of a negative response (RFC 2308 section 3). Names
+ * under `.weft` use `weft`, and any other name uses itself.
  */
 function zoneOf(name: string): string {
   return nameKey(name).endsWith(`.${WEFT_DOMAIN}`) ? WEFT_DOMAIN : name;

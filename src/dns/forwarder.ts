@@ -6,33 +6,47 @@ import { type Query, upstreamQuery } from './query.ts';
 import { answerFor, readUpstreamAnswer, type UpstreamAnswer } from './upstream-answer.ts';
 import { type Upstream, type UpstreamAddress, Upstreams } from './upstreams.ts';
 
-/** Maximum number of pending questions, in total and per client. No RFC sets these limits. */
+/**
+ * Maximum number of concurrent upstream DNS lookups, in total and per client. No RFC sets these
+ * limits.
+ */
 export const QUESTIONS_MAX = 2_048;
 export const QUESTIONS_PER_CLIENT_MAX = 1_024;
-/** Maximum number of client queries that wait for the same pending question. */
+/** Maximum number of client queries that wait for the same upstream DNS lookup. */
 const WAITING_MAX = 256;
 /**
- * Timeout for resolving a question. It is shorter than the timeouts of Docker's resolver (4 s) and
- * libc (5 s).
+ * Timeout of an upstream DNS lookup, including retries. Shorter than the timeouts of Docker's
+ * resolver (4 s) and libc (5 s).
  */
 const QUESTION_TIMEOUT_MS = 3_500;
-/** Delay before waiting clients get a stale response from the cache (RFC 8767 section 5). */
+/**
+ * Delay before clients of a slow upstream lookup get a stale DNS response from the cache (RFC 8767
+ * section 5).
+ */
 const STALE_AFTER_MS = 1_800;
-/** TTL of a stale response, and the failure recheck timer (both from RFC 8767 section 5). */
+/**
+ * TTL of a stale DNS response, and the delay before its failed upstream lookup is retried (RFC 8767
+ * section 5).
+ */
 const STALE_TTL_SECONDS = 30;
 const STALE_RECHECK_MS = 30_000;
-/** Delay before a failed question is forwarded again (RFC 9520 section 3.2: at least 1 s). */
+/**
+ * Delay before a failed DNS lookup may be sent upstream again (RFC 9520 section 3.2: at least 1 s).
+ */
 const FAILURE_MS = 1_000;
-/** Maximum number of cached resolution failures. */
+/** Maximum number of failed DNS lookups that the forwarder remembers. */
 const FAILURES_MAX = 4_096;
-/** Maximum number of attempts per question, including retries of the same upstream resolver. */
+/** Maximum number of attempts per upstream DNS lookup, including retries of the same resolver. */
 const ATTEMPTS_MAX = 5;
-/** Maximum number of open upstream queries per question. A further query cancels the oldest. */
+/**
+ * Maximum number of unanswered upstream queries per DNS lookup. A further query cancels the oldest
+ * query.
+ */
 const EXCHANGES_MAX = 3;
 
 /**
- * Client query that waits for a response. The forwarder returns `token` to its caller with the
- * response.
+ * Client's DNS query that waits for a response. The forwarder returns the opaque `token` with the
+ * response, to identify the client.
  */
 export interface WaitingQuery<Token> {
   readonly query: Query;
@@ -41,9 +55,12 @@ export interface WaitingQuery<Token> {
   readonly token: Token;
 }
 
-/** I/O action that the forwarder's caller must perform. The order of the actions matters. */
+/**
+ * Socket operation or report that the DNS forwarder asks its caller to perform. The caller must
+ * keep the order.
+ */
 export type ForwardEffect<Token> =
-  /** Sends a response to the client that `token` identifies. */
+  /** Sends a DNS response to the client that `token` identifies. */
   | {
       readonly kind: 'reply';
       readonly token: Token;
@@ -68,12 +85,12 @@ export type ForwardEffect<Token> =
 
 export interface ForwarderDeps {
   readonly random: Random;
-  /** Builds an error response without records. */
+  /** Builds a DNS error response without resource records. */
   readonly failure: (query: Query, rcode: number) => Uint8Array;
   readonly count: (name: ForwardCounter, by?: number) => void;
 }
 
-/** Names of the forwarder's counters. */
+/** Names of the DNS forwarder's metric counters. */
 export type ForwardCounter =
   | 'forwarded'
   | 'forward_shared'
@@ -89,15 +106,17 @@ export type ForwardCounter =
   | 'upstream_mismatched'
   | 'upstream_loops';
 
-/** Question that was forwarded upstream and is not resolved yet. */
+/** DNS lookup that was forwarded to upstream resolvers and has no result yet. */
 interface PendingQuestion<Token> {
   readonly key: string;
   readonly query: Query;
   readonly client: string;
   readonly startMs: number;
-  /** Client queries that wait for the response. BOUNDED by {@link WAITING_MAX}. */
+  /** Client queries that wait for this upstream DNS lookup. BOUNDED by {@link WAITING_MAX}. */
   readonly waiting: WaitingQuery<Token>[];
-  /** Open upstream queries, oldest first. BOUNDED by {@link EXCHANGES_MAX}. */
+  /**
+   * Unanswered upstream queries of this DNS lookup, oldest first. BOUNDED by {@link EXCHANGES_MAX}.
+   */
   readonly exchanges: Exchange<Token>[];
   readonly upstreams: readonly Upstream[];
   attempts: number;
@@ -129,9 +148,15 @@ export class Forwarder<Token> {
   readonly #cache = new AnswerCache();
   readonly #pending = new Map<string, PendingQuestion<Token>>();
   readonly #exchanges = new Map<number, Exchange<Token>>();
-  /** Number of pending questions per client address. A question counts against its first client. */
+  /**
+   * Number of pending upstream DNS lookups per client address. A shared lookup counts only for the
+   * client that started it.
+   */
   readonly #clients = new Map<string, number>();
-  /** Time of each question's last failure, oldest first. BOUNDED by {@link FAILURES_MAX}. */
+  /**
+   * Time of the last failed upstream lookup for each DNS name and type, oldest first. BOUNDED by
+   * {@link FAILURES_MAX}.
+   */
   readonly #failures = new Map<string, number>();
   #effects: ForwardEffect<Token>[] = [];
   #lastExchange = 0;
@@ -151,8 +176,8 @@ export class Forwarder<Token> {
   }
 
   /**
-   * Number of pending questions. The caller must call {@link Forwarder.tick} while the number is
-   * above 0.
+   * Number of pending upstream DNS lookups. The caller must call {@link Forwarder.tick} while the
+   * number is above 0.
    */
   get questions(): number {
     return this.#pending.size;
@@ -188,7 +213,8 @@ export class Forwarder<Token> {
     const { pending, upstream } = exchange;
     const answer = readUpstreamAnswer(bytes, exchange.queryId, pending.query.question);
     if (answer === undefined) {
-      // The message is forged, late or malformed. Keep waiting for the real response.
+      // The DNS message from upstream is forged, late or malformed. Keep waiting for the real
+      // response.
       this.#deps.count('upstream_mismatched');
       return [];
     }
@@ -201,7 +227,7 @@ export class Forwarder<Token> {
       this.#send(pending, upstream, 'tcp', nowMs);
     } else if (isUseful) this.#finish(pending, answer, nowMs);
     else if (answer.rcode === RCODE.formErr && upstream.hasEdns) {
-      upstream.hasEdns = false; // The resolver predates EDNS (RFC 6891 section 7).
+      upstream.hasEdns = false; // Retry without EDNS, which the resolver lacks (RFC 6891 section 7).
       this.#send(pending, upstream, 'udp', nowMs);
     } else {
       pending.refusal = answer;
@@ -222,8 +248,8 @@ export class Forwarder<Token> {
   }
 
   /**
-   * Runs due retries and timeouts. The caller must call this about every 50 ms while questions are
-   * pending.
+   * Runs the due retries and timeouts of upstream DNS lookups. Must be called about every 50 ms
+   * while lookups are pending.
    */
   tick(nowMs: number): readonly ForwardEffect<Token>[] {
     for (const pending of [...this.#pending.values()]) {
@@ -298,8 +324,8 @@ export class Forwarder<Token> {
   }
 
   /**
-   * Tries the next upstream resolver after an error. Gives up once all were tried and no query is
-   * open.
+   * Tries the next upstream resolver after an error. Fails the lookup once all resolvers were tried
+   * and no query awaits a response.
    */
   #advance(pending: PendingQuestion<Token>, nowMs: number): void {
     if (!this.#pending.has(pending.key)) return;
@@ -351,8 +377,8 @@ export class Forwarder<Token> {
   }
 
   /**
-   * Caches the failure of a question. Sends each waiting client a stale response, if cached, or an
-   * error.
+   * Ends a failed DNS lookup and caches the failure. Sends each waiting client a stale response, if
+   * cached, or an error.
    */
   #giveUp(pending: PendingQuestion<Token>, nowMs: number): void {
     this.#forget(pending);
@@ -367,7 +393,9 @@ export class Forwarder<Token> {
     for (const waiting of pending.waiting) this.#fail(waiting, refusal?.rcode);
   }
 
-  /** Sends the stale cached response, if any, to all clients that wait for the question. */
+  /**
+   * Sends the stale cached DNS response, if any, to all clients that wait for an upstream lookup.
+   */
   #releaseStale(pending: PendingQuestion<Token>, nowMs: number): void {
     if (pending.waiting.length === 0) return;
     const cached = this.#cache.get(pending.key, nowMs);
@@ -398,7 +426,8 @@ export class Forwarder<Token> {
   }
 
   #fail({ query, token }: WaitingQuery<Token>, upstreamRcode?: number): void {
-    // Pass REFUSED on: the upstream resolver does not serve the name, so the client need not retry.
+    // Forward REFUSED to the client: the upstream resolver does not serve the name, so the client
+    // need not retry.
     const rcode = upstreamRcode === RCODE.refused ? RCODE.refused : RCODE.servFail;
     this.#effects.push({ kind: 'reply', token, bytes: this.#deps.failure(query, rcode), rcode });
   }

@@ -21,7 +21,7 @@ export function addressData(address: Ip): AddressData {
   return { type: isV6 ? TYPE.aaaa : TYPE.a, bytes };
 }
 
-/** Task or container in a network's name index. */
+/** Task or container in the DNS name index of a network. */
 export class EndpointEntry {
   readonly endpoint: ZoneEndpoint;
   readonly #service: string | undefined;
@@ -34,8 +34,8 @@ export class EndpointEntry {
   }
 
   /**
-   * Record data of the endpoint's addresses. Built lazily, because most endpoints are never
-   * queried.
+   * RDATA of the endpoint's A and AAAA records. Built on first use, because most endpoints are
+   * never queried.
    */
   get addresses(): readonly AddressData[] {
     this.#addresses ??= this.endpoint.addresses.map(addressData);
@@ -55,8 +55,8 @@ export class EndpointEntry {
   }
 
   /**
-   * Returns the lookup keys of the endpoint's names. A task named `SERVICE.SLOT.ID` also gets the
-   * key `SERVICE.SLOT`, which stays valid when the task is replaced.
+   * Returns the DNS names under which the endpoint is indexed. A task named `SERVICE.SLOT.ID` is
+   * also indexed as `SERVICE.SLOT`, which stays valid when the task is replaced.
    */
   keys(): ReadonlySet<string> {
     const keys = new Set<string>();
@@ -73,7 +73,7 @@ export class EndpointEntry {
   }
 }
 
-/** Service in a network's name index. */
+/** Service in the DNS name index of a network. */
 export class ServiceEntry {
   #head: ServiceHead;
   #vips: readonly AddressData[] | undefined;
@@ -94,13 +94,13 @@ export class ServiceEntry {
     this.#vips = undefined;
   }
 
-  /** Record data of the service's VIPs, built on first use. */
+  /** RDATA of the A and AAAA records for the service's VIPs, built on first use. */
   get vips(): readonly AddressData[] {
     this.#vips ??= this.#head.vips.map(addressData);
     return this.#vips;
   }
 
-  /** Eligible backends of the service. */
+  /** Backends of the service that may get new connections. */
   get serving(): readonly EndpointEntry[] {
     this.#serving ??= [...this.endpoints.values()].filter(({ endpoint }) => endpoint.serves);
     return this.#serving;
@@ -114,7 +114,10 @@ export class ServiceEntry {
     return nameOf(this.#head.name);
   }
 
-  /** Invalidates the cached list of eligible backends. Must be called after `endpoints` changes. */
+  /**
+   * Invalidates the cached list of backends that may get new connections. Must be called after the
+   * service's endpoints change.
+   */
   changed(): void {
     this.#serving = undefined;
   }

@@ -5,7 +5,7 @@ import { HEADER_BYTES, type NamingData, TYPE } from './protocol.ts';
 /** Header of a DNS message (RFC 1035 section 4.1.1). */
 export interface Header {
   readonly id: number;
-  /** Second 16-bit word of the header: flags, OPCODE and RCODE. */
+  /** Second 16-bit word of the DNS header: flags, OPCODE and RCODE. */
   readonly flags: number;
   readonly questions: number;
   readonly answers: number;
@@ -13,7 +13,7 @@ export interface Header {
   readonly additionals: number;
 }
 
-/** Entry of the question section (RFC 1035 section 4.1.2). */
+/** Entry in the question section of a DNS message (RFC 1035 section 4.1.2). */
 export interface Question {
   /** QNAME, with the letter case that it has in the message. */
   readonly name: string;
@@ -21,7 +21,7 @@ export interface Question {
   readonly class: number;
 }
 
-/** Resource record, with offsets into the message that contains the record. */
+/** DNS resource record, with its byte offsets in the DNS message. */
 export interface RecordView {
   readonly name: string;
   readonly type: number;
@@ -32,7 +32,8 @@ export interface RecordView {
    */
   readonly ttl: number;
   /**
-   * Offsets of the record's first byte, its TTL, its RDATA, and the first byte after the record.
+   * Offsets in the DNS message: the resource record's start, its TTL, its RDATA, and the first byte
+   * after the record.
    */
   readonly start: number;
   readonly ttlAt: number;
@@ -44,7 +45,7 @@ export interface RecordView {
 export interface Message {
   readonly header: Header;
   readonly questions: readonly Question[];
-  /** Offset of the answer section. */
+  /** Byte offset of the answer section in the DNS message. */
   readonly questionsEnd: number;
   readonly answers: readonly RecordView[];
   readonly authorities: readonly RecordView[];
@@ -59,7 +60,7 @@ export type RecordData =
   | { readonly kind: 'texts'; readonly texts: readonly Uint8Array[] }
   | { readonly kind: 'unknown'; readonly bytes: Uint8Array };
 
-/** Reads the header of a message. Returns undefined if the message is too short. */
+/** Reads the header of a DNS message. Returns undefined if the message is too short. */
 export function readHeader(bytes: Uint8Array): Header | undefined {
   if (bytes.length < HEADER_BYTES) return undefined;
   return {
@@ -73,7 +74,7 @@ export function readHeader(bytes: Uint8Array): Header | undefined {
 }
 
 /**
- * Reads the question at `offset` and returns it with its end offset. Returns undefined if the
+ * Reads the DNS question at `offset` and returns it with its end offset. Returns undefined if the
  * question is malformed.
  */
 export function readQuestion(

@@ -1,9 +1,9 @@
 import { labelBytes, splitName } from './name.ts';
 import { CLASS_IN, HEADER_BYTES, MESSAGE_BYTES_MAX, type NamingData, TYPE } from './protocol.ts';
 
-/** RDATA of a record to write. */
+/** RDATA of a resource record for an outgoing DNS message. */
 export type RecordContent =
-  /** Raw RDATA of any type, such as an address. */
+  /** RDATA of any record type, already in wire format, such as the address of an A record. */
   | { readonly kind: 'bytes'; readonly bytes: Uint8Array }
   | NamingData
   | {
@@ -14,9 +14,12 @@ export type RecordContent =
       readonly numbers: readonly [number, number, number, number, number];
     };
 
-/** Resource record to write. */
+/** Resource record for an outgoing DNS message. */
 export interface NewRecord {
-  /** Owner name: the root, or a name that passes {@link isName}. */
+  /**
+   * Owner name of the resource record: the root (an empty string), or a valid DNS name (see
+   * {@link isName}).
+   */
   readonly name: string;
   readonly type: number;
   /** TTL in seconds. */
@@ -24,11 +27,11 @@ export interface NewRecord {
   readonly content: RecordContent;
 }
 
-/** Message sections that hold resource records, in wire order. */
+/** Sections of a DNS message that hold resource records, in wire order. */
 export type Section = 'answer' | 'authority' | 'additional';
 const SECTION_AT = { answer: 6, authority: 8, additional: 10 } as const;
 
-/** Maximum offset that a compression pointer can encode. */
+/** Maximum offset that a DNS name compression pointer can encode. */
 const POINTER_MAX = 0x3fff;
 const POINTER = 0xc000;
 
@@ -41,13 +44,13 @@ export class MessageWriter {
   readonly #bytes = new Uint8Array(MESSAGE_BYTES_MAX);
   readonly #view = new DataView(this.#bytes.buffer);
   /**
-   * Compression table: the offset of each name suffix written so far. BOUNDED by the labels of a
-   * message.
+   * DNS name compression table: the offset of each name suffix written so far. BOUNDED by the
+   * labels of one message.
    */
   readonly #names = new Map<string, number>();
   /**
-   * Name and offset of a raw question that is not in the compression table yet. The name is '' if
-   * there is none.
+   * QNAME and offset of a question copied from the query, until that name enters the compression
+   * table. Otherwise the name is ''.
    */
   #questionName = '';
   #questionAt = 0;
@@ -56,7 +59,7 @@ export class MessageWriter {
   #isOver = false;
 
   /**
-   * Starts a new message and discards the previous message.
+   * Starts a new DNS message and discards the previous message.
    *
    * @param limitBytes - Maximum size of the message.
    */
@@ -71,20 +74,23 @@ export class MessageWriter {
     this.#isOver = false;
   }
 
-  /** Sets bits in the header's flags word. */
+  /** Sets flag bits, such as TC, in the header of the DNS message. */
   flag(flags: number): void {
     this.#view.setUint16(2, this.#view.getUint16(2) | flags);
   }
 
   /**
-   * Reserves `reservedBytes` of the size limit for a final record. Passing 0 releases the
-   * reservation.
+   * Reserves room within the DNS message's size limit for a last record, such as OPT. Reserving 0
+   * bytes releases the room.
    */
   reserve(limitBytes: number, reservedBytes: number): void {
     this.#limit = Math.min(limitBytes, MESSAGE_BYTES_MAX) - reservedBytes;
   }
 
-  /** Writes a question of class IN. Returns false if the question does not fit. */
+  /**
+   * Writes a DNS question of class IN. Returns false if the question exceeds the message's size
+   * limit.
+   */
   question(name: string, type: number): boolean {
     const start = this.#at;
     this.#name(name, true);
@@ -111,8 +117,8 @@ export class MessageWriter {
   }
 
   /**
-   * Writes a record of class IN. Sections must be written in wire order. Returns false if the
-   * record does not fit.
+   * Writes a DNS resource record of class IN. Sections must be written in wire order. Returns false
+   * if the record exceeds the message's size limit.
    */
   record(section: Section, record: NewRecord): boolean {
     const start = this.#at;
@@ -138,18 +144,22 @@ export class MessageWriter {
     return this.#done(start, SECTION_AT.additional);
   }
 
-  /** Returns a view of the message. The view is valid until the next call of `begin`. */
+  /**
+   * Returns the written DNS message without copying. The bytes are valid until the next message is
+   * started.
+   */
   message(): Uint8Array {
     return new Uint8Array(this.#bytes.buffer, 0, this.#at);
   }
 
-  /** Returns a copy of the message. */
+  /** Returns a copy of the written DNS message. */
   finish(): Uint8Array {
     return this.#bytes.slice(0, this.#at);
   }
 
   /**
-   * Counts the entry written at `start` in the header, or rolls the entry back if it overflowed.
+   * Increments the DNS header's count for the question or record just written. Discards that
+   * question or record instead if it exceeded the size limit.
    */
   #done(start: number, countAt: number): boolean {
     if (!this.#isOver) {
@@ -167,7 +177,7 @@ export class MessageWriter {
     else if (content.kind === 'name') this.#name(content.name, true);
     else if (content.kind === 'service') {
       for (const number of [content.priority, content.weight, content.port]) this.#word(number);
-      this.#name(content.target, false); // RFC 2782 forbids compressing the target.
+      this.#name(content.target, false); // RFC 2782 forbids compressing an SRV record's target name.
     } else {
       this.#name(content.primary, true);
       this.#name(content.mailbox, true);
@@ -177,7 +187,8 @@ export class MessageWriter {
 
   #name(name: string, isCompressed: boolean): void {
     if (this.#questionName !== '') {
-      // Fast path: most records repeat the question's name, so a pointer avoids splitting the name.
+      // Fast path: most DNS records repeat the query's name, so write a compression pointer without
+      // splitting the name into labels.
       if (isCompressed && name === this.#questionName) {
         this.#word(POINTER | this.#questionAt);
         return;
@@ -216,7 +227,7 @@ export class MessageWriter {
       this.#all(bytes);
       return;
     }
-    // Fast path: a label without escapes is written without allocating a buffer.
+    // Fast path: a DNS label without escape sequences is written without allocating a buffer.
     this.#byte(label.length);
     for (let index = 0; index < label.length; index += 1) this.#byte(label.charCodeAt(index));
   }

@@ -9,7 +9,10 @@ import { HEADER_BYTES } from './protocol.ts';
  * `\DDD` (RFC 1035 section 5.1). Equal names therefore have equal ASCII text, ignoring case.
  */
 
-/** Maximum size of a label, and of a name including its length bytes (RFC 1035 section 2.3.4). */
+/**
+ * Maximum size of a DNS label, and of a whole DNS name including its length bytes (RFC 1035 section
+ * 2.3.4).
+ */
 export const LABEL_BYTES_MAX = 63;
 export const NAME_BYTES_MAX = 255;
 
@@ -24,7 +27,7 @@ const BACKSLASH = 0x5c;
 const POINTER = 0xc0;
 const ENCODER = new TextEncoder();
 
-/** Decoded name, and the offset of the first byte after the name. */
+/** Decoded DNS name, and the offset of the first byte after the name in the message. */
 export interface ReadName {
   readonly name: string;
   readonly end: number;
@@ -70,7 +73,9 @@ export function readName(bytes: Uint8Array, offset: number): ReadName | undefine
   }
 }
 
-/** Converts the bytes of a label to escaped text. */
+/**
+ * Converts the wire bytes of a DNS label to text, escaping dots, backslashes and unprintable bytes.
+ */
 function labelText(bytes: Uint8Array, start: number, end: number): string {
   let text = '';
   for (let at = start; at < end; at += 1) {
@@ -82,12 +87,15 @@ function labelText(bytes: Uint8Array, start: number, end: number): string {
   return text;
 }
 
-/** Returns the lookup key of a name. DNS names are case-insensitive (RFC 4343). */
+/** Returns a DNS name in lower case, for lookups. DNS names are case-insensitive (RFC 4343). */
 export function nameKey(name: string): string {
   return name.toLowerCase();
 }
 
-/** Splits a name into its labels, which stay escaped. The root has no labels. */
+/**
+ * Splits a DNS name into its labels, without decoding escape sequences. The root name has no
+ * labels.
+ */
 export function splitName(name: string): string[] {
   if (name === '') return [];
   if (!name.includes('\\')) return name.split('.');
@@ -132,7 +140,7 @@ export function isName(name: string): boolean {
   return wireBytes <= NAME_BYTES_MAX;
 }
 
-/** Converts the escaped text of a label to its wire bytes. */
+/** Converts a DNS label from text with escape sequences to its wire bytes. */
 export function labelBytes(label: string): Uint8Array {
   if (!label.includes('\\')) return ENCODER.encode(label);
   const bytes: number[] = [];

@@ -18,25 +18,30 @@ export type Named =
   | {
       readonly kind: 'ports';
       readonly services: readonly ServiceEntry[];
-      /** Name or number of the port. Undefined for a name such as `_tcp.web`. */
+      /**
+       * Port name or number from an SRV name such as `_http._tcp.web`. Undefined for a name such as
+       * `_tcp.web`.
+       */
       readonly port: string | undefined;
       readonly protocol: string;
     }
   | { readonly kind: 'endpoints'; readonly endpoints: readonly EndpointEntry[] };
 
-/** Prefix of the name that resolves to all tasks of a service. */
+/**
+ * Prefix of the DNS name `tasks.SERVICE`, which resolves to the service's tasks instead of its VIP.
+ */
 const TASKS = 'tasks.';
 /**
  * Pattern of an SRV owner name, `_port._protocol.service` (RFC 2782). The port label is optional.
  */
 const PORT_NAME = /^(?:_([^.]+)\.)?_(tcp|udp)\.(.+)$/;
 
-/** Service or endpoint that owns an address. */
+/** Service or endpoint that has a given IP address, for reverse DNS lookups. */
 export type Owner = ServiceEntry | EndpointEntry;
 
 /**
- * Index of the names and addresses of one network. An update touches only the changed entries.
- * BOUNDED by the network's services and endpoints.
+ * Index of the DNS names and IP addresses of one overlay network. An update touches only the
+ * changed services and endpoints. BOUNDED by the network's services and endpoints.
  */
 export class NetworkIndex {
   readonly id: string;
@@ -53,7 +58,9 @@ export class NetworkIndex {
   readonly #byAlias = new Map<string, ServiceEntry[]>();
   readonly #byEndpoint = new Map<string, EndpointEntry[]>();
   readonly #byAddress = new Map<Ip, Owner[]>();
-  /** Number of indexed names below each ancestor domain. */
+  /**
+   * Number of indexed DNS names below each ancestor domain, used to recognize empty non-terminals.
+   */
   readonly #parents = new Map<string, number>();
 
   constructor(head: {
@@ -69,7 +76,7 @@ export class NetworkIndex {
     this.#subnet6 = head.subnet6;
   }
 
-  /** Returns a copy of the index with a new network name or new subnets. */
+  /** Returns a copy of a network's DNS index, with a new network name or new subnets. */
   renamed(head: ConstructorParameters<typeof NetworkIndex>[0]): NetworkIndex {
     const index = new NetworkIndex(head);
     for (const service of this.#services.values()) {
@@ -81,7 +88,9 @@ export class NetworkIndex {
     return index;
   }
 
-  /** Adds or updates a service. An update keeps the service's endpoints. */
+  /**
+   * Adds or updates a service in the network's DNS index. An update keeps the service's endpoints.
+   */
   setService(head: ServiceHead): void {
     const known = this.#services.get(head.name);
     if (known !== undefined) this.#unlistService(known);
@@ -91,7 +100,7 @@ export class NetworkIndex {
     this.#listService(service);
   }
 
-  /** Removes a service and its endpoints. */
+  /** Removes a service and its endpoints from the network's DNS index. */
   removeService(name: string): void {
     const service = this.#services.get(name);
     if (service === undefined) return;
@@ -101,8 +110,8 @@ export class NetworkIndex {
   }
 
   /**
-   * Removes and adds backends of a service, or standalone endpoints if `serviceName` is undefined.
-   * Ignores an unknown service.
+   * Removes and adds endpoints of a service in the DNS index. Without `serviceName`, changes the
+   * endpoints that belong to no service. Ignores an unknown service.
    */
   change(
     serviceName: string | undefined,
@@ -125,7 +134,10 @@ export class NetworkIndex {
     service?.changed();
   }
 
-  /** Looks up a lowercase name. Returns undefined if the network has no such name. */
+  /**
+   * Looks up a lowercase DNS name on one network. Returns undefined if the network has no such
+   * name.
+   */
   find(key: string): Named | undefined {
     const services = this.#servicesOf(key);
     if (services !== undefined) return { kind: 'services', services };
@@ -138,7 +150,9 @@ export class NetworkIndex {
     return key.startsWith('_') ? this.#findPort(key) : undefined;
   }
 
-  /** Checks whether `key` contains a dot and is a service alias but not a service name. */
+  /**
+   * Checks whether a DNS name contains a dot and is a service's alias, but not a service's name.
+   */
   hasDottedAlias(key: string): boolean {
     return key.includes('.') && !this.#byName.has(key) && this.#byAlias.has(key);
   }
@@ -154,7 +168,7 @@ export class NetworkIndex {
     return this.#byName.get(key) ?? this.#byAlias.get(key);
   }
 
-  /** Checks whether the index has subdomains of `key`. */
+  /** Checks whether the network has any DNS name below the domain `key`. */
   hasBelow(key: string): boolean {
     return this.#parents.has(key);
   }
@@ -165,7 +179,10 @@ export class NetworkIndex {
     return this.#subnet6 !== undefined && ipCidrContains(this.#subnet6, address);
   }
 
-  /** Returns the owner of an address. A service takes precedence over an endpoint. */
+  /**
+   * Returns the service or endpoint that has an IP address. A service's VIP takes precedence over
+   * an endpoint's address.
+   */
   owner(address: Ip): Owner | undefined {
     const owners = this.#byAddress.get(address);
     return owners?.find((owner) => owner instanceof ServiceEntry) ?? owners?.[0];

@@ -23,7 +23,7 @@ export const TYPE = {
 /** Class IN (Internet), the only class that this server supports. */
 export const CLASS_IN = 1;
 
-/** Response codes. */
+/** DNS response codes (RCODE). */
 export const RCODE = {
   noError: 0,
   formErr: 1,
@@ -31,11 +31,14 @@ export const RCODE = {
   nxDomain: 3,
   notImp: 4,
   refused: 5,
-  /** Extended RCODE of EDNS. The OPT record holds its upper eight bits (RFC 6891 section 6.1.3). */
+  /**
+   * BADVERS, the extended RCODE for an unsupported EDNS version. The OPT record holds its upper
+   * eight bits (RFC 6891 section 6.1.3).
+   */
   badVers: 16,
 } as const;
 
-/** Bits of the header's flags word (RFC 1035 section 4.1.1, RFC 4035 section 3.2). */
+/** Flag bits of the DNS header (RFC 1035 section 4.1.1, RFC 4035 section 3.2). */
 export const FLAG = {
   response: 0x8000,
   authoritative: 0x0400,

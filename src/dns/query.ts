@@ -1,16 +1,19 @@
 import type { Question } from './message-reader.ts';
 import { FLAG, HEADER_BYTES, opcodeOf, TYPE, UDP_BYTES_MAX } from './protocol.ts';
 
-/** Fields of a well-formed query that are needed to build the response. */
+/** Fields of a well-formed DNS query that are needed to build the response. */
 export interface Query {
   readonly id: number;
   /** Flags word of the header, including RD (recursion desired) and CD (checking disabled). */
   readonly flags: number;
   readonly question: Question;
-  /** Question in wire format. The response copies these bytes to preserve the letter case. */
+  /**
+   * Question section of the DNS query, in wire format. The response copies these bytes to preserve
+   * the letter case.
+   */
   readonly questionBytes: Uint8Array;
   readonly hasEdns: boolean;
-  /** Maximum size of the response. */
+  /** Maximum size of the DNS response to this query, in bytes. */
   readonly answerBytesMax: number;
 }
 

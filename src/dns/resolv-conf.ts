@@ -6,7 +6,7 @@ const STUBS: ReadonlySet<string> = new Set(['127.0.0.53', '127.0.0.54']);
 
 /** Settings from a `resolv.conf` file (resolv.conf(5)). */
 export interface ResolvConf {
-  /** Addresses from the `nameserver` lines, not validated. */
+  /** Addresses from the `nameserver` lines of resolv.conf, not validated. */
   readonly nameservers: readonly string[];
   readonly search: readonly string[];
 }
@@ -21,7 +21,7 @@ export function parseResolvConf(text: string): ResolvConf {
       .trim()
       .split(/\s+/);
     if (keyword === 'nameserver') nameservers.push(...values.slice(0, 1));
-    else if (keyword === 'search' || keyword === 'domain') search = values; // The last `search` or `domain` line wins.
+    else if (keyword === 'search' || keyword === 'domain') search = values; // In resolv.conf, the last `search` or `domain` line wins.
   }
   return { nameservers, search };
 }

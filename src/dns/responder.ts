@@ -17,30 +17,30 @@ import {
 import { answerFlags, EDNS_BYTES, type Query } from './query.ts';
 import type { Zones } from './zones.ts';
 
-/** Client that sent a query, with its transport and source port. */
+/** Client that sent a DNS query, with the transport (UDP or TCP) and the source port. */
 export interface Sender extends Client {
   readonly transport: 'udp' | 'tcp';
   readonly port: number;
   /**
-   * Returns true for names that must be forwarded even if a local zone has them. By default, local
-   * zones win.
+   * Returns true for DNS names that must be forwarded even if weft's own zones contain them. By
+   * default, weft's zones take precedence.
    */
   readonly isForeign?: (name: string) => boolean;
 }
 
-/** Reason for dropping a message without a response. */
+/** Reason for dropping a received DNS message without a response. */
 export type DropReason = 'short' | 'response' | 'reflection';
 
 /**
- * Action to take for a received message:
+ * Action to take for a received DNS message:
  * - `answer`: send `bytes` to the client
- * - `foreign`: pass the query to the forwarder
+ * - `foreign`: forward the query upstream
  * - `drop`: send nothing
  */
 export type Reaction =
   | {
       readonly kind: 'answer';
-      /** Response in a shared buffer. The next response overwrites the buffer. */
+      /** Encoded DNS response, in a reused buffer. The next response overwrites the buffer. */
       readonly bytes: Uint8Array;
       readonly rcode: number;
       /** QTYPE of the query, or 0 if the question was not parsed. */
@@ -60,7 +60,10 @@ interface Edns {
   readonly version: number;
 }
 
-/** Authoritative DNS responder for this node's zones. No received message makes it throw. */
+/**
+ * Authoritative DNS responder for this node's zones. The responder never throws, even for a
+ * malformed message.
+ */
 export class Responder {
   /** True if unknown single-label names are forwarded upstream, as Docker's resolver does. */
   forwardsSingleLabels = true;
@@ -73,7 +76,7 @@ export class Responder {
     this.#random = random;
   }
 
-  /** Parses a received message and decides whether to answer, forward or drop it. */
+  /** Parses a received DNS message and decides whether to answer, forward or drop it. */
   react(bytes: Uint8Array, from: Sender): Reaction {
     const header = readHeader(bytes);
     if (header === undefined) return { kind: 'drop', reason: 'short' };
@@ -98,12 +101,12 @@ export class Responder {
     });
   }
 
-  /** Builds an error response for a query that failed or was refused. */
+  /** Builds a DNS error response for a query that failed or was refused. */
   failure(query: Query, rcode: number): Uint8Array {
     return this.#write(query, emptyAnswer(rcode), 0).slice();
   }
 
-  /** Decides whether to answer or forward a query that is already parsed. */
+  /** Decides whether to answer a parsed DNS query locally or to forward it upstream. */
   reactTo(from: Omit<Sender, 'port'>, ednsVersion: number, query: Query): Reaction {
     const { type, class: recordClass } = query.question;
     const fail = (rcode: number): Reaction => {
@@ -135,7 +138,7 @@ export class Responder {
     return { kind: 'answer', bytes, rcode: answer.rcode, type: query.question.type };
   }
 
-  /** Encodes a response, truncated to the client's size limit. */
+  /** Encodes a DNS response, truncated to the client's size limit. */
   #write(query: Query, answer: LocalAnswer, flags: number): Uint8Array {
     const writer = this.#writer;
     const { question, answerBytesMax } = query;
@@ -153,7 +156,7 @@ export class Responder {
     return writer.message();
   }
 
-  /** Builds a header-only error response for a message whose question was not parsed. */
+  /** Builds a header-only DNS error response for a query whose question section was not parsed. */
   #bare(id: number, flags: number, rcode: number): Reaction {
     this.#writer.begin(id, answerFlags(flags) | rcode, UDP_BYTES_DEFAULT);
     return { kind: 'answer', bytes: this.#writer.message(), rcode, type: 0 };

@@ -1,7 +1,7 @@
 const LENGTH_BYTES = 2;
 /**
- * Initial size of a message buffer. The buffer grows with the received bytes, not with the length
- * prefix.
+ * Initial size of the buffer for a DNS message over TCP. The buffer grows as bytes arrive, so a
+ * large length prefix alone costs no memory.
  */
 const FIRST_BYTES = 512;
 const NOTHING = new Uint8Array();
@@ -12,22 +12,30 @@ const NOTHING = new Uint8Array();
  */
 export class StreamFrames {
   #input: Uint8Array = NOTHING;
-  /** High byte of a length prefix whose low byte has not arrived yet. */
+  /**
+   * First byte of a DNS message's two-byte TCP length prefix, while the second byte has not
+   * arrived.
+   */
   #high: number | undefined;
-  /** Length of the current message. Undefined between messages. */
+  /**
+   * Length of the DNS message that is being read from the TCP stream. Undefined between messages.
+   */
   #length: number | undefined;
   #message: Uint8Array = NOTHING;
   #filled = 0;
 
   /**
-   * Adds received bytes. The caller must first call {@link StreamFrames.next} until it returns
-   * undefined.
+   * Passes bytes from the TCP stream to the decoder. The caller must first consume all earlier
+   * bytes by calling {@link StreamFrames.next} until it returns undefined.
    */
   push(chunk: Uint8Array): void {
     this.#input = chunk;
   }
 
-  /** Returns the next complete message in its own buffer, or undefined if more bytes are needed. */
+  /**
+   * Returns the next complete DNS message of the TCP stream, or undefined if more bytes are needed.
+   * Each message has its own buffer.
+   */
   next(): Uint8Array | undefined {
     while (this.#length === undefined) {
       const byte = this.#input[0];

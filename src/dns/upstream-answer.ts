@@ -9,7 +9,7 @@ import { nameKey } from './name.ts';
 import { FLAG, HEADER_BYTES, OPCODE_QUERY, opcodeOf, RCODE, rcodeOf, TYPE } from './protocol.ts';
 import { answerFlags, EDNS_BYTES, type Query, writeEdns } from './query.ts';
 
-/** Maximum cache time of a positive response, and of a negative response (RFC 2308). */
+/** Maximum cache time of a positive DNS response, and of a negative DNS response (RFC 2308). */
 const TTL_SECONDS_MAX = 3_600;
 const NEGATIVE_TTL_SECONDS_MAX = 300;
 /** Maximum valid TTL. A TTL with the highest bit set counts as 0 (RFC 2181 section 8). */
@@ -17,20 +17,23 @@ const TTL_SECONDS_VALID = 0x7fff_ffff;
 
 /** Response from an upstream resolver, reusable for every client with the same question. */
 export interface UpstreamAnswer {
-  /** Message without its OPT record, because EDNS applies to a single hop. */
+  /** Upstream DNS response without its OPT record, because EDNS applies to a single hop. */
   readonly bytes: Uint8Array;
   readonly rcode: number;
   readonly isTruncated: boolean;
-  /** Time for which the response may be cached. */
+  /** Time for which the DNS response may be cached, in seconds. */
   readonly ttlSeconds: number;
   readonly records: readonly RecordView[];
   readonly questionsEnd: number;
-  /** Number of answer records and of authority records. These records come first in `records`. */
+  /**
+   * Number of records in the DNS response's answer section and in its authority section. Both
+   * sections precede the additional records in `records`.
+   */
   readonly answers: number;
   readonly authorities: number;
 }
 
-/** Checks whether two questions are equal, ignoring letter case. */
+/** Checks whether two DNS questions have the same name, type and class, ignoring letter case. */
 function isSameQuestion(a: Question, b: Question): boolean {
   return a.type === b.type && a.class === b.class && nameKey(a.name) === nameKey(b.name);
 }
@@ -65,8 +68,8 @@ function toAnswer(bytes: Uint8Array, message: Message, question: Question): Upst
   const { header, answers, authorities, additionals, questionsEnd } = message;
   const opt = additionals.findIndex(({ type }) => type === TYPE.opt);
   const optRecord = additionals[opt];
-  // Drop the OPT record and all later records. Their offsets would shift, and clients do not need
-  // them.
+  // Drop the OPT record and all records after it. Removing OPT would shift their offsets, and
+  // clients do not need them.
   const kept = optRecord === undefined ? additionals : additionals.slice(0, opt);
   const extended = optRecord === undefined ? 0 : (optRecord.ttl >>> 24) << 4;
   const records = [...answers, ...authorities, ...kept];
@@ -82,7 +85,7 @@ function toAnswer(bytes: Uint8Array, message: Message, question: Question): Upst
   };
 }
 
-/** Returns the cache time of a response in seconds, or 0 if the response must not be cached. */
+/** Returns the cache time of a DNS response in seconds, or 0 if the response must not be cached. */
 function ttlOf(bytes: Uint8Array, message: Message, question: Question): number {
   const { header, answers, authorities } = message;
   const rcode = rcodeOf(header.flags);
@@ -142,7 +145,7 @@ export function answerFor(
   return bytes;
 }
 
-/** Returns the offset after the first `count` records of a response. */
+/** Returns the byte offset after the first `count` resource records of a DNS response. */
 function endOf(answer: UpstreamAnswer, count: number): number {
   return answer.records[count - 1]?.end ?? answer.questionsEnd;
 }

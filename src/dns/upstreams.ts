@@ -12,7 +12,10 @@ export interface UpstreamAddress {
 export const UPSTREAMS_MAX = 8;
 /** Weight of the newest sample in the smoothed round-trip time (RFC 6298 section 2). */
 const SMOOTHING = 1 / 8;
-/** Maximum number of consecutive failures. An upstream resolver that reaches it counts as dead. */
+/**
+ * Maximum number of consecutive failed queries. At this limit, an upstream resolver counts as dead
+ * and is tried last.
+ */
 const FAILURES_MAX = 2;
 /**
  * Interval between probes of an unused upstream resolver. A probe is a duplicate query that
@@ -20,15 +23,15 @@ const FAILURES_MAX = 2;
  */
 const PROBE_MS = 10_000;
 /**
- * Maximum number of consecutive queries that an upstream resolver sends back to weft. Reaching it
- * indicates a forwarding loop.
+ * Maximum number of consecutive forwarded queries that an upstream resolver may send back to weft.
+ * At this limit, weft assumes a forwarding loop.
  */
 const RETURNS_MAX = 3;
 /** Delay before an upstream resolver is used again after a forwarding loop. */
 const LOOP_MS = 60_000;
 /**
- * Minimum and maximum timeout of one attempt. Within these limits, the timeout is four round-trip
- * times.
+ * Minimum and maximum timeout of one query to an upstream resolver. Within these limits, the
+ * timeout is four round-trip times.
  */
 const ATTEMPT_MS_MIN = 300;
 const ATTEMPT_MS_MAX = 800;
@@ -51,7 +54,10 @@ export class Upstream implements UpstreamAddress {
     this.port = port;
   }
 
-  /** Records a successful response and updates the smoothed round-trip time. */
+  /**
+   * Records a successful response from an upstream resolver, and updates the resolver's smoothed
+   * round-trip time.
+   */
   answered(roundTripMs: number): void {
     this.#failures = 0;
     this.#returns = 0;
@@ -59,7 +65,7 @@ export class Upstream implements UpstreamAddress {
     this.#roundTripMs = mean + SMOOTHING * (roundTripMs - mean);
   }
 
-  /** Records a timeout or a transport failure. */
+  /** Counts a timeout or a transport failure of a query to this upstream resolver. */
   failed(): void {
     this.#failures += 1;
   }
@@ -91,7 +97,10 @@ export class Upstream implements UpstreamAddress {
     return Math.min(ATTEMPT_MS_MAX, Math.max(ATTEMPT_MS_MIN, expectedMs));
   }
 
-  /** Smoothed round-trip time for sorting. An unmeasured resolver has infinity and sorts last. */
+  /**
+   * Smoothed round-trip time, by which upstream resolvers are ranked. Infinity for an unmeasured
+   * resolver, which therefore ranks last.
+   */
   get expectedMs(): number {
     return this.#roundTripMs ?? Number.POSITIVE_INFINITY;
   }
@@ -101,7 +110,10 @@ export class Upstream implements UpstreamAddress {
     this.#queriedAtMs = nowMs;
   }
 
-  /** Checks whether the resolver has been unused long enough to need a probe. */
+  /**
+   * Checks whether an upstream resolver has been unused long enough to need a new round-trip
+   * measurement.
+   */
   isProbeDue(nowMs: number): boolean {
     return nowMs >= this.#queriedAtMs + PROBE_MS;
   }
@@ -140,7 +152,10 @@ export class Upstreams {
       );
   }
 
-  /** Returns a resolver, other than `queried`, that is due for a probe. */
+  /**
+   * Returns an upstream resolver that is due for a round-trip measurement, other than the resolver
+   * just queried.
+   */
   toProbe(queried: Upstream, nowMs: number): Upstream | undefined {
     return this.#all.find(
       (one) => one !== queried && !one.isLooping(nowMs) && one.isProbeDue(nowMs),
@@ -148,7 +163,9 @@ export class Upstreams {
   }
 }
 
-/** Compares two numbers. Subtraction would give NaN for two infinite values. */
+/**
+ * Compares two numbers for sorting. Avoids subtraction, which gives NaN for two infinite values.
+ */
 function compare(a: number, b: number): number {
   return a === b ? 0 : a < b ? -1 : 1;
 }

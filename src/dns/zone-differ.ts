@@ -7,16 +7,16 @@ import type {
 } from './zone.ts';
 
 /**
- * Last published list of endpoints, with the ID of each. The list holds one service's backends or a
- * network's standalone endpoints.
+ * Endpoint list that the DNS zones last received, with a numeric ID for each endpoint. The list
+ * holds one service's backends or a network's standalone endpoints.
  */
 class EndpointNumbers {
   #list: readonly ZoneEndpoint[] = [];
   #ids = new Map<ZoneEndpoint, number>();
 
   /**
-   * Replaces the list. Returns the removed IDs and added endpoints, or undefined if nothing
-   * changed.
+   * Replaces the list of endpoints. Returns the IDs of the removed endpoints and the added
+   * endpoints, or undefined if nothing changed.
    */
   update(
     list: readonly ZoneEndpoint[],
@@ -51,7 +51,8 @@ class EndpointNumbers {
     ids: Map<ZoneEndpoint, number>,
     newId: () => number,
   ): NumberedEndpoint[] {
-    // Group the old IDs by content. Several endpoints may have equal content.
+    // Group the previous endpoints' IDs by names, addresses and eligibility. Several endpoints may
+    // be equal in all three.
     const known = new Map<string, number[]>();
     for (const [endpoint, id] of fresh.length > 0 ? left : []) {
       const content = contentOf(endpoint);
@@ -79,24 +80,24 @@ interface KnownService {
 
 interface KnownNetwork {
   network: ZoneNetwork;
-  /** Services by name. BOUNDED by the network's services. */
+  /** Services of the network's previous snapshot, by name. BOUNDED by the network's services. */
   readonly services: Map<string, KnownService>;
   readonly others: EndpointNumbers;
 }
 
 /**
- * Converter from full network snapshots to incremental zone changes. Objects that are identical to
- * the previous snapshot's are skipped, so reusing objects makes a diff cheap. Objects with equal
- * content produce no change either.
- * BOUNDED by the networks passed to `set`.
+ * Converter from full snapshots of a network's services and endpoints to incremental DNS zone
+ * changes. Objects reused from the previous snapshot are skipped without comparison, which makes a
+ * diff cheap. New objects with equal content produce no change either. BOUNDED by the networks
+ * passed to `set`.
  */
 export class ZoneDiffer {
   readonly #networks = new Map<string, KnownNetwork>();
   #lastId = 0;
 
   /**
-   * Stores a network's snapshot. Returns the changes since the previous snapshot, in the order to
-   * apply them.
+   * Stores a snapshot of a network's services and endpoints. Returns the DNS zone changes since the
+   * previous snapshot, in the order to apply them.
    */
   set(network: ZoneNetwork): ZoneChange[] {
     const changes: ZoneChange[] = [];
@@ -119,12 +120,12 @@ export class ZoneDiffer {
     return changes;
   }
 
-  /** Removes a network and returns the resulting zone changes. */
+  /** Removes a network and returns the resulting DNS zone changes. */
   remove(networkId: string): ZoneChange[] {
     return this.#networks.delete(networkId) ? [{ kind: 'networkGone', id: networkId }] : [];
   }
 
-  /** Returns the zone changes that rebuild all networks from empty zones. */
+  /** Returns the DNS zone changes that recreate the records of all networks from scratch. */
   all(): ZoneChange[] {
     const networks = [...this.#networks.values()].map(({ network }) => network);
     this.#networks.clear();

@@ -8,15 +8,18 @@ import type { Ip } from '../core/ip.ts';
  */
 export const WEFT_DOMAIN = 'weft';
 
-/** Task or container on one network. */
+/** Task or container on one network, with the data that its DNS records need. */
 export interface ZoneEndpoint {
-  /** Name of the task, or name and aliases of the container. Lookups ignore case. */
+  /**
+   * DNS names of the endpoint: the task's name, or the container's name and aliases. Lookups ignore
+   * case.
+   */
   readonly names: readonly string[];
-  /** IPv4 address, IPv6 address, or both. */
+  /** Addresses of the endpoint: IPv4, IPv6, or both. */
   readonly addresses: readonly Ip[];
   /**
-   * True if the endpoint is an eligible backend. Lookups of a service return only eligible
-   * backends.
+   * True if the endpoint may get new connections of its service. DNS lookups of a service return
+   * only such endpoints.
    */
   readonly serves: boolean;
 }
@@ -33,7 +36,7 @@ export interface ZonePort {
   readonly port: number;
 }
 
-/** Service on one network. */
+/** Service on one network, with the data that its DNS records need. */
 export interface ZoneService {
   readonly name: string;
   readonly aliases: readonly string[];
@@ -58,19 +61,19 @@ export interface ZoneNetwork {
   readonly endpoints: readonly ZoneEndpoint[];
 }
 
-/** Host name and addresses of a node. They resolve on every network. */
+/** Host name and addresses of a node. Clients on every network can resolve the node's name. */
 export interface ZoneNode {
   readonly hostname: string;
   readonly addresses: readonly Ip[];
 }
 
-/** Endpoint with an ID. A later zone change uses the ID to remove the endpoint. */
+/** Endpoint with a numeric ID. A later DNS zone change uses the ID to remove the endpoint. */
 export interface NumberedEndpoint {
   readonly id: number;
   readonly endpoint: ZoneEndpoint;
 }
 
-/** Service without its endpoints. */
+/** Name, aliases, VIPs and ports of a service, without the service's endpoints. */
 export interface ServiceHead {
   readonly name: string;
   readonly aliases: readonly string[];
@@ -96,14 +99,17 @@ export type ZoneChange =
   | {
       readonly kind: 'endpoints';
       readonly networkId: string;
-      /** Name of the endpoints' service. Undefined for standalone endpoints. */
+      /**
+       * Name of the service whose endpoints changed. Undefined for endpoints that belong to no
+       * service.
+       */
       readonly service: string | undefined;
       readonly gone: readonly number[];
       readonly added: readonly NumberedEndpoint[];
     }
   | { readonly kind: 'nodes'; readonly nodes: readonly ZoneNode[] }
   /**
-   * Further networks whose names the client at `address` may resolve. An empty list removes the
-   * entry.
+   * Additional networks whose DNS names the client at `address` may resolve. An empty list leaves
+   * only the network that the query arrives on.
    */
   | { readonly kind: 'asker'; readonly address: Ip; readonly networkIds: readonly string[] };

@@ -4,12 +4,12 @@ import { nameKey, nameOf, parentsOf } from './name.ts';
 import { type Named, NetworkIndex, type Owner } from './network-index.ts';
 import { WEFT_DOMAIN, type ZoneChange, type ZoneNode } from './zone.ts';
 
-/** Origin of the queries that a socket receives: one network, or the host. */
+/** Origin of the DNS queries that a socket receives: one overlay network, or the host itself. */
 export type Scope =
   | { readonly kind: 'network'; readonly networkId: string }
   | { readonly kind: 'host' };
 
-/** Result of a name lookup on one network. */
+/** Result of a DNS name lookup on one overlay network. */
 export interface Match {
   readonly network: NetworkIndex;
   readonly named: Named;
@@ -47,14 +47,20 @@ const SUFFIX = `.${WEFT_DOMAIN}`;
  */
 export class Zones {
   readonly #networks = new Map<string, NetworkIndex>();
-  /** Networks by lowercase name. Two networks can briefly share a name after a cluster change. */
+  /**
+   * Networks by lowercase name. Two networks can briefly have the same name while this node catches
+   * up with the cluster state.
+   */
   readonly #byName = new Map<string, NetworkIndex[]>();
   #nodes = new Map<string, AddressData[]>();
   #nodeParents = new Set<string>();
-  /** IDs of each client's networks, keyed by client address. BOUNDED by the registered clients. */
+  /**
+   * IDs of the networks whose names each DNS client may resolve, by client address. BOUNDED by the
+   * registered clients.
+   */
   readonly #clientNetworks = new Map<string, readonly string[]>();
 
-  /** Applies one incremental change to the zones. */
+  /** Applies one incremental change to this node's DNS zones. */
   apply(change: ZoneChange): void {
     if (change.kind === 'network') this.#setNetwork(change);
     else if (change.kind === 'networkGone') this.#removeNetwork(change.id);
@@ -85,7 +91,7 @@ export class Zones {
     return [...ids].flatMap((id) => this.#networks.get(id) ?? []);
   }
 
-  /** Resolves the lowercase name `key` on the `visible` networks. */
+  /** Resolves a lowercase DNS name on the networks that the client may see. */
   resolve(key: string, scope: Scope, visible: readonly NetworkIndex[]): Resolved {
     if (key === WEFT_DOMAIN) return { kind: 'empty' };
     if (key.endsWith(SUFFIX)) return this.#below(key.slice(0, -SUFFIX.length), scope, visible);
@@ -95,8 +101,9 @@ export class Zones {
   }
 
   /**
-   * Finds the owner of an address on the `visible` networks. Returns `foreign` for an address
-   * outside all known subnets, and `absent` if no owner is visible.
+   * Finds the service or endpoint that has an IP address, for a PTR query. Returns `foreign` for an
+   * address outside all overlay subnets. Returns `absent` if no network that the client may see has
+   * the address.
    */
   owner(
     address: Ip,
@@ -129,7 +136,7 @@ export class Zones {
     return undefined;
   }
 
-  /** Checks whether `key.weft` has subdomains that the client may see. */
+  /** Checks whether a name under `.weft` has subdomains that the DNS client may see. */
   #hasBelow(key: string, visible: readonly NetworkIndex[]): boolean {
     for (const [name, networks] of splits(key, this.#byName)) {
       if (networks.some((one) => visible.includes(one) && one.hasBelow(name))) return true;
@@ -186,8 +193,8 @@ export class Zones {
 }
 
 /**
- * Checks whether a lookup matched only a dotted alias such as `web.backend`. That alias must not
- * hide service `web` on network `backend`.
+ * Checks whether a DNS lookup matched only a service alias that contains a dot, such as
+ * `web.backend`. That alias must not hide service `web` on network `backend`.
  */
 function isDottedAlias(key: string, found: Resolved): boolean {
   return (
@@ -196,8 +203,8 @@ function isDottedAlias(key: string, found: Resolved): boolean {
 }
 
 /**
- * Yields each split of `key` into a name and the networks that its suffix names, longest suffix
- * first.
+ * Yields each way to read a DNS name as `NAME.NETWORK` with an existing network, longest network
+ * name first.
  */
 function* splits(
   key: string,
@@ -209,7 +216,10 @@ function* splits(
   }
 }
 
-/** Resolves an unqualified name on `networks`, which must list the query's network first. */
+/**
+ * Resolves a DNS name without a network suffix on the given networks. The network that the query
+ * arrived on must come first.
+ */
 function plain(key: string, scope: Scope, networks: readonly NetworkIndex[]): Resolved | undefined {
   return scope.kind === 'host' ? onHost(key, networks) : onNetworks(key, networks);
 }

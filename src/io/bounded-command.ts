@@ -1,17 +1,17 @@
 import { spawn } from 'node:child_process';
 
-/** Environment and limits for a command that might never exit. */
+/** Environment, timeout and output limit for a child process that might never exit. */
 export interface BoundedCommandOptions {
   readonly directory: string;
-  /** Complete environment of the command. No variables are inherited. */
+  /** Complete environment of the child process. No variables are inherited. */
   readonly env: Readonly<Record<string, string>>;
-  /** Timeout after which the command is killed. The maximum is 2^31 - 1. */
+  /** Timeout in milliseconds after which the child process is killed. The maximum is 2^31 - 1. */
   readonly timeoutMs: number;
-  /** Maximum size of the captured output. Further output is dropped. */
+  /** Maximum size of the output captured from the child process. Further output is dropped. */
   readonly outputBytesMax: number;
 }
 
-/** Exit status and output of a command. */
+/** Exit status and output of a child process. */
 export interface BoundedResult {
   /** Exit code, or undefined if a signal terminated the command. */
   readonly exitCode: number | undefined;
@@ -20,14 +20,14 @@ export interface BoundedResult {
   readonly timedOut: boolean;
 }
 
-/** Handle of a running command. */
+/** Handle of a running child process. */
 export interface CommandRun {
   /**
    * Promise that resolves after the command has exited and its process group has been killed. The
    * promise never rejects.
    */
   readonly ended: Promise<BoundedResult>;
-  /** Kills the command's process group. */
+  /** Kills the child process and its whole process group. */
   readonly kill: () => void;
 }
 
@@ -38,8 +38,8 @@ export interface CommandRun {
 const DRAIN_MS = 100;
 
 /**
- * Runs a command in a new session, with limits on its run time and output. Kills any processes that
- * remain in its process group afterwards.
+ * Runs a program in a new session (setsid), with limits on its run time and output. Kills any
+ * processes that remain in its process group afterwards.
  *
  * @param argv - Absolute path of the program, followed by its arguments.
  * @throws {Error} the operating system's error if the process cannot be created

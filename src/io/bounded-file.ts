@@ -38,7 +38,7 @@ export async function readBounded(
   bytesMax: number,
   what: string,
 ): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = []; // The total size of the chunks is BOUNDED by `bytesMax`.
+  const chunks: Uint8Array[] = []; // The data read from the stream is BOUNDED by `bytesMax`.
   let length = 0;
   for await (const chunk of stream) {
     length += chunk.length;

@@ -15,8 +15,8 @@ export class ConnectionPool {
   #isClosed = false;
 
   /**
-   * Returns the `agent` option for a request. A changed certificate or CA closes the existing
-   * connections.
+   * Returns the Node.js `https.Agent` that pools connections for a request. A changed client
+   * certificate or CA closes the existing connections.
    */
   agentFor(options: ConnectionOptions): Agent | false {
     if (this.#isClosed) return false;
@@ -45,11 +45,11 @@ export class ConnectionPool {
 }
 
 function newAgent(): Agent {
-  // A static import would load TLS for every CLI command.
+  // Load node:https on demand. A static import would load TLS for every CLI command.
   const https = process.getBuiltinModule('node:https');
   return new https.Agent({
     keepAlive: true,
-    keepAliveMsecs: IDLE_TIMEOUT_MS, // The long delay avoids TCP keepalive probes between requests.
+    keepAliveMsecs: IDLE_TIMEOUT_MS, // This long delay avoids TCP keepalive probes between requests.
     timeout: IDLE_TIMEOUT_MS,
     maxFreeSockets: IDLE_CONNECTIONS_MAX,
     maxCachedSessions: 0, // A resumed TLS session would skip certificate verification.

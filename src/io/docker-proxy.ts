@@ -1,10 +1,16 @@
 import type { Socket } from 'node:net';
 import { type Engine, EngineError } from './engine.ts';
 
-/** Engine and routing rule for the requests that the agent does not handle itself. */
+/**
+ * Docker Engine to proxy to, and the rule that selects which API requests the agent passes to that
+ * engine.
+ */
 export interface DockerProxy {
   readonly engine: Engine;
-  /** Checks whether a request is for the engine. `path` excludes the query. */
+  /**
+   * Checks whether an API request must be proxied to the Docker Engine. `path` excludes the query
+   * string.
+   */
   readonly isForEngine: (method: string, path: string) => boolean;
 }
 
@@ -17,23 +23,24 @@ export interface RequestHead {
    */
   readonly target: string;
   readonly version: string;
-  /** Header fields in their original order and capitalization. */
+  /** HTTP header fields in their original order and capitalization. */
   readonly fields: readonly (readonly [name: string, value: string])[];
 }
 
-/** First bytes received on a connection. */
+/** First bytes received on a connection to the Docker API proxy. */
 interface Opening {
-  /** All bytes read so far. */
+  /** All bytes read from the client's connection so far. */
   readonly bytes: Buffer;
   /**
-   * Length of the request head within `bytes`, or 0 if the bytes do not begin with a complete head.
+   * Length of the HTTP request line and headers in the received bytes. 0 if the headers are
+   * incomplete.
    */
   readonly headBytes: number;
 }
 
 /**
- * Maximum size of a request head, four times Node's own limit. Larger heads go to Node's server,
- * which rejects them.
+ * Maximum size of an HTTP request line plus headers, four times the limit of Node.js. The proxy
+ * passes requests with larger headers to Node's HTTP server, which rejects them.
  */
 const HEAD_BYTES_MAX = 64 * 1024;
 const LINE_FEED = 10;
@@ -45,7 +52,7 @@ const CARRIAGE_RETURN = 13;
  */
 const INSPECTION = /^(?:\/v\d+\.\d+)?\/(?:(?:containers|images|plugins)\/.+\/json|volumes\/[^/]+)$/;
 
-/** Byte sequence that ends a request head. */
+/** Byte sequence that ends the headers of an HTTP request. */
 const HEAD_END = '\r\n\r\n';
 /**
  * Pattern of a request line (RFC 9112 section 3). The method is a token, and the target contains no
@@ -73,7 +80,7 @@ export async function dockerProxy(
   { engine, isForEngine }: DockerProxy,
   serve: (socket: Socket) => void,
 ): Promise<void> {
-  socket.on('error', () => undefined); // The socket's owner cleans up on 'close' after an error.
+  socket.on('error', () => undefined); // Ignore socket errors: cleanup runs on the 'close' event.
   const opening = await readOpening(socket);
   if (opening === undefined) {
     socket.destroySoon();
@@ -110,7 +117,7 @@ export async function dockerProxy(
  */
 async function readOpening(socket: Socket): Promise<Opening | undefined> {
   const { promise, resolve } = Promise.withResolvers<Opening | undefined>();
-  let bytes = Buffer.alloc(0); // The buffer is BOUNDED by HEAD_BYTES_MAX plus one chunk.
+  let bytes = Buffer.alloc(0); // The buffered HTTP headers are BOUNDED by HEAD_BYTES_MAX plus one chunk.
   const onData = (chunk: Buffer): void => {
     bytes = Buffer.concat([bytes, chunk]);
     const headBytes = headLength(bytes);
@@ -125,7 +132,10 @@ async function readOpening(socket: Socket): Promise<Opening | undefined> {
   return opening;
 }
 
-/** Checks whether the first line is still incomplete or ends with CRLF, as HTTP requires. */
+/**
+ * Checks whether the received bytes can still be an HTTP request. The first line must be incomplete
+ * or end with CRLF.
+ */
 function mayBecomeHead(bytes: Buffer): boolean {
   const end = bytes.indexOf(LINE_FEED);
   return end < 0 || (end > 1 && bytes[end - 1] === CARRIAGE_RETURN);
@@ -162,7 +172,7 @@ function join(client: Socket, upstream: Socket, onNoResponse: (cause?: unknown) 
   upstream.once('end', onEnd).once('close', onEnd);
   upstream.once('close', () => hasResponded() && client.destroySoon());
   client.once('close', () => {
-    // If the client aborted, discard the data that the engine has not read yet.
+    // If the client aborted, discard the request data that the Docker Engine has not read yet.
     if (client.readableEnded) upstream.destroySoon();
     else upstream.destroy();
   });
@@ -172,8 +182,8 @@ function join(client: Socket, upstream: Socket, onNoResponse: (cause?: unknown) 
 }
 
 /**
- * Returns the status line for an unavailable engine. Without an engine, inspections get 404 so that
- * `docker inspect` tries the next object type.
+ * Returns the HTTP status line for a request while the Docker Engine is unavailable. On a host
+ * without an engine, inspect requests get 404, so that `docker inspect` tries the next object type.
  */
 function statusLineOf(method: string, path: string, { status }: EngineError): string {
   if (status === 503) return '503 Service Unavailable';
@@ -182,8 +192,8 @@ function statusLineOf(method: string, path: string, { status }: EngineError): st
 }
 
 /**
- * Sends an error response in place of the engine. Discards further input until the client closes
- * the connection.
+ * Sends an HTTP error response when the Docker Engine is unavailable. Discards further input until
+ * the client closes the connection.
  */
 function refuse(socket: Socket, head: RequestHead, error: EngineError): void {
   const { method, target } = head;
@@ -230,7 +240,7 @@ export function parseRequestHead(bytes: Buffer): RequestHead | undefined {
   return { method, target, version, fields };
 }
 
-/** Serializes a request head. */
+/** Serializes the request line and headers of an HTTP request. */
 export function formatRequestHead({ method, target, version, fields }: RequestHead): Buffer {
   const lines = fields.map(([name, value]) => `${name}: ${value}\r\n`);
   return Buffer.from(`${method} ${target} ${version}\r\n${lines.join('')}\r\n`, 'latin1');

@@ -8,14 +8,14 @@ import { jsonHeaders, sendRequest } from './http-request.ts';
 
 /** Reason why the engine is unavailable. */
 export type EngineErrorDetail =
-  /** The socket does not exist, or the agent is configured without an engine. */
+  /** The Docker Engine's socket does not exist, or the agent is configured without an engine. */
   | { readonly code: 'NO_ENGINE' }
   /** The engine refused the connection, closed it before responding, or timed out. */
   | { readonly code: 'ENGINE_AWAY' };
 
 /**
- * Error for an unavailable engine. The message is a clause that callers embed in a sentence: "…,
- * and no engine serves …".
+ * Error for an unavailable Docker Engine. The error message is a sentence fragment that callers
+ * embed in their own messages.
  */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
@@ -26,7 +26,10 @@ export class EngineError extends Error {
     this.detail = detail;
   }
 
-  /** HTTP status that corresponds to the error code. */
+  /**
+   * HTTP status for the error: 501 if the host has no Docker Engine, 503 if the engine does not
+   * respond.
+   */
   get status(): 501 | 503 {
     return this.detail.code === 'NO_ENGINE' ? 501 : 503;
   }
@@ -35,7 +38,7 @@ export class EngineError extends Error {
 /** Request that the agent sends to the engine on behalf of an API client. */
 export interface EngineRequest {
   readonly method: string;
-  /** Path and query, as the client sent them. */
+  /** URL path and query string of the request, as the API client sent them. */
   readonly target: string;
   readonly body?: string;
   /** Timeout for the response headers. The default is no limit. */
@@ -57,8 +60,8 @@ export class Engine {
   /** Path of the engine's socket. Undefined if the agent is configured without an engine. */
   readonly socketPath: string | undefined;
   /**
-   * Name of this agent in the `Via` header of its requests to the engine. An incoming request with
-   * this name has looped.
+   * Name of this agent in the `Via` header of its requests to the Docker Engine. An incoming
+   * request with this name reveals a proxy loop.
    */
   readonly via: string = `weft-${randomUUID()}`;
   readonly #ownSocketPath: string;
@@ -72,8 +75,8 @@ export class Engine {
   }
 
   /**
-   * Checks whether a request has already passed through this agent, which means that the engine
-   * socket leads back here.
+   * Checks whether an HTTP request has already passed through this agent. In that case the
+   * configured Docker Engine socket loops back to the agent.
    *
    * @param via - Members of the request's `Via` header.
    */
@@ -81,7 +84,7 @@ export class Engine {
     return via.some((hop) => hop.trim().endsWith(` ${this.via}`));
   }
 
-  /** Clause for error messages that explains why there is no engine. */
+  /** Sentence fragment for error messages that explains why the agent has no Docker Engine. */
   get absence(): string {
     return this.socketPath === undefined
       ? 'this agent uses none (--engine-socket none)'
@@ -131,11 +134,14 @@ export class Engine {
     try {
       return toResponse(response);
     } catch (error) {
-      throw this.failure(error); // `Response` rejects a status outside 200 to 599.
+      throw this.failure(error); // The fetch `Response` class rejects a status outside 200 to 599.
     }
   }
 
-  /** Returns the error for an engine whose connection failed before the response. */
+  /**
+   * Returns the error for a connection to the Docker Engine that failed before the response
+   * arrived.
+   */
   away(cause?: unknown): EngineError {
     const reason = cause instanceof Error ? reasonOf(cause) : 'it closed the connection';
     return new EngineError(

@@ -1,6 +1,6 @@
 import { newerFormat } from '../core/migration.ts';
 
-/** Reason why a file of weft cannot be read or written. */
+/** Reason why one of weft's own files cannot be read or written. */
 export type FileErrorDetail =
   /** The file is damaged. weft has left the file unchanged. */
   | { readonly code: 'FILE_DAMAGED'; readonly path: string; readonly reason: string }
@@ -25,7 +25,10 @@ const DISK_FAULTS: Readonly<Record<string, string>> = {
 };
 
 export interface FileErrorOptions extends ErrorOptions {
-  /** Command or step that fixes the problem. The advice is appended to the message. */
+  /**
+   * Advice on how the user can fix the file problem, such as a command to run. The advice is
+   * appended to the error message.
+   */
   readonly advice?: string | undefined;
 }
 

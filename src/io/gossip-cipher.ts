@@ -5,11 +5,14 @@ const TAG_BYTES = 16;
 
 type GcmName = 'aes-128-gcm' | 'aes-192-gcm' | 'aes-256-gcm';
 
-/** AES-GCM for gossip messages, using Node's OpenSSL. Each key is imported once and then cached. */
+/**
+ * AES-GCM for gossip messages, using the OpenSSL of Node.js. Each raw key is converted to a
+ * `KeyObject` once and then cached.
+ */
 export class NodeGossipCipher implements GossipCipher {
   /**
-   * Cache of imported keys, keyed by the byte array of the raw key. A {@link Keyring} keeps the
-   * same array while the key is installed.
+   * Cache of Node.js `KeyObject`s, keyed by the identity of the raw key's byte array. The gossip
+   * {@link Keyring} keeps the same array while the key is installed.
    */
   readonly #keys = new WeakMap<Uint8Array, { readonly name: GcmName; readonly key: KeyObject }>();
 
@@ -40,7 +43,7 @@ export class NodeGossipCipher implements GossipCipher {
     try {
       cipher.final();
     } catch {
-      return undefined; // The authentication tag does not match.
+      return undefined; // The message's AES-GCM authentication tag does not match.
     }
     return new Uint8Array(plaintext.buffer, plaintext.byteOffset, plaintext.length);
   }

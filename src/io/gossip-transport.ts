@@ -14,14 +14,22 @@ import { formatPeer, type PeerAddress } from '../gossip/peer-address.ts';
 import type { StreamDrop, StreamMessage, StreamReader } from '../gossip/push-pull.ts';
 import { REFUSALS } from '../gossip/stream-envelope.ts';
 
-/** Maximum number of inbound TCP streams (memberlist `maxPushPullRequests`). */
+/**
+ * Maximum number of concurrent inbound gossip connections over TCP (memberlist
+ * `maxPushPullRequests`).
+ */
 const STREAMS_IN_MAX = 128;
-/** Maximum number of outbound TCP streams. This limit is specific to weft. */
+/**
+ * Maximum number of concurrent outbound gossip connections over TCP. memberlist has no such limit.
+ */
 const STREAMS_OUT_MAX = 64;
-/** Maximum time by which Node fires a timer early. An early tick has no work, and costs a second wake-up. */
+/**
+ * Maximum time by which Node.js fires a timer early. An early gossip timer would find nothing due
+ * and need a second wake-up.
+ */
 const TIMER_SLACK_MS = 1;
 
-/** Maximum number of unparsed bytes across all gossip streams of one transport. */
+/** Maximum total size of the partly received messages on all gossip TCP connections. */
 const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
 
 export interface GossipTransportDeps {
@@ -32,25 +40,36 @@ export interface GossipTransportDeps {
 
 /** Bind address and event callback of a {@link GossipTransport}. */
 export interface GossipTransportOptions {
-  /** Local address of the sockets. The default is the advertised gossip address. */
+  /**
+   * Local address to which the gossip sockets bind. The default is the advertised gossip address.
+   */
   readonly bindAddress?: string;
-  /** Called for each event, in order, after the state has changed. Must not throw. */
+  /**
+   * Called for each gossip event, in order, after the protocol state has been updated. Must not
+   * throw.
+   */
   readonly onEvent: (event: GossipEvent) => void;
 }
 
-/** Reason why a stream delivered no message. Each value has its own counter. */
+/**
+ * Reason why no message could be read from a gossip TCP connection. Each reason has its own
+ * counter.
+ */
 type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory';
 
-/** Parser and limits for {@link readStream}. */
+/** Parser, timeout and memory budget for reading one message from a gossip TCP connection. */
 interface StreamReading {
-  /** New parser for this stream. Each parser reads exactly one message. */
+  /** New message parser for this gossip TCP connection. Each parser reads exactly one message. */
   readonly reader: StreamReader;
-  /** Timeout for the complete message, however slowly its bytes arrive. */
+  /**
+   * Timeout for receiving the complete gossip message. Bytes that trickle in do not extend the
+   * timeout.
+   */
   readonly timeoutMs: number;
   readonly budget: StreamBudget;
   /**
-   * Checks whether the socket should stay open after a failure, so that the caller can send a
-   * refusal.
+   * Checks whether the gossip connection should stay open after a read failure, so that the caller
+   * can send an error response.
    */
   readonly keepRefused?: (reason: StreamFault) => boolean;
 }
@@ -65,13 +84,16 @@ export class GossipTransport {
   readonly #log: Log;
   readonly #options: GossipTransportOptions;
   readonly #budget = new StreamBudget();
-  /** Error counters by reason. BOUNDED by the fixed set of reasons in the code. */
+  /**
+   * Counters of gossip transport errors, by reason. BOUNDED by the fixed set of reasons in the
+   * code.
+   */
   readonly #counters = new Map<string, number>();
-  /** Open inbound streams. BOUNDED by {@link STREAMS_IN_MAX}. */
+  /** Open inbound gossip TCP connections. BOUNDED by {@link STREAMS_IN_MAX}. */
   readonly #streamsIn = new Set<Socket>();
   /**
-   * Open outbound streams by purpose and peer, so that a hung peer gets no second request. BOUNDED
-   * by {@link STREAMS_OUT_MAX}.
+   * Open outbound gossip TCP connections, by purpose and peer, so that a hung peer gets no
+   * duplicate request. BOUNDED by {@link STREAMS_OUT_MAX}.
    */
   readonly #streamsOut = new Map<string, Socket>();
   #udp: UdpSocket | undefined;
@@ -79,8 +101,8 @@ export class GossipTransport {
   #timer: NodeJS.Timeout | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
   /**
-   * Callbacks of pending confirmation requests, by request ID. BOUNDED by the protocol's pending
-   * requests.
+   * Callbacks that wait for other nodes to confirm gossiped endpoint changes, by request ID.
+   * BOUNDED by the protocol's pending requests.
    */
   readonly #settling = new Map<number, (missing: readonly string[]) => void>();
   #left: Promise<void> | undefined;
@@ -94,7 +116,7 @@ export class GossipTransport {
   }
 
   /**
-   * Binds both sockets and starts the protocol.
+   * Binds the UDP and TCP gossip sockets and starts the gossip protocol.
    *
    * @throws {Error} if the address or port cannot be bound, in which case no socket stays open
    */
@@ -124,26 +146,29 @@ export class GossipTransport {
   }
 
   /**
-   * Joins the cluster through `seeds`, and retries while no other member is known. Call
-   * {@link start} first.
+   * Joins the gossip cluster through the given seed nodes, and retries while no other member is
+   * known. Call {@link start} first.
    */
   join(seeds: readonly PeerAddress[]): void {
     this.#perform(this.#gossip.join(seeds, this.#clock.nowMs()));
   }
 
-  /** Contacts `seeds` immediately to join them, including seeds that did not respond before. */
+  /**
+   * Tries immediately to join the given gossip seed nodes, including seeds that did not respond
+   * before.
+   */
   seek(seeds: readonly PeerAddress[]): void {
     this.#perform(this.#gossip.seek(seeds, this.#clock.nowMs()));
   }
 
-  /** Announces changes of this node's record to the other members, now or after a short delay. */
+  /** Gossips changes of this node's endpoints to the other members, now or after a short delay. */
   announce(): void {
     this.#perform(this.#gossip.announce(this.#clock.nowMs()));
   }
 
   /**
-   * Waits until all live nodes have applied the announcements of this node and of `nodes`, or until
-   * a timeout.
+   * Waits until all live nodes have applied the endpoint changes gossiped by this node and by
+   * `nodes`, or until a timeout.
    *
    * @returns the names of the nodes that have not confirmed
    */
@@ -156,14 +181,17 @@ export class GossipTransport {
   }
 
   /**
-   * Responds to a peer's confirmation request, after this node has applied the requested
-   * announcements.
+   * Confirms to a requesting peer that this node has applied the gossiped endpoint changes that the
+   * peer asked about.
    */
   confirm(asked: Parameters<Gossip['confirm']>[0]): void {
     this.#perform(this.#gossip.confirm(asked));
   }
 
-  /** Broadcasts that this node is leaving. Resolves after enough retransmissions. */
+  /**
+   * Broadcasts that this node is leaving the gossip cluster. Resolves after the broadcast has been
+   * retransmitted often enough.
+   */
   leave(): Promise<void> {
     if (this.#left === undefined) {
       this.#left = new Promise((resolve) => {
@@ -174,7 +202,10 @@ export class GossipTransport {
     return this.#left;
   }
 
-  /** Closes all streams and releases the port. Safe to call at any time, and more than once. */
+  /**
+   * Closes all gossip connections and releases the gossip port. Safe to call at any time, and more
+   * than once.
+   */
   async close(): Promise<void> {
     clearTimeout(this.#timer);
     const { udp, server } = { udp: this.#udp, server: this.#server };
@@ -192,7 +223,7 @@ export class GossipTransport {
     ]);
   }
 
-  /** Returns the drop and failure counters of the protocol and the sockets, by reason. */
+  /** Returns the counters of dropped gossip messages and socket failures, by reason. */
   counters(): Record<string, number> {
     return { ...this.#gossip.counters(), ...Object.fromEntries(this.#counters) };
   }
@@ -222,18 +253,19 @@ export class GossipTransport {
   }
 
   #send(to: PeerAddress, bytes: Uint8Array): void {
-    // The protocol treats a failed send like any other lost packet.
+    // Gossip treats a failed UDP send like any other lost packet.
     this.#udp?.send(bytes, to.port, to.address, (error) => {
       if (error !== null) this.#count('udp_send');
     });
   }
 
-  /** Sets the timer to the state machine's next deadline. */
+  /** Sets the timer to the gossip protocol's next deadline. */
   #arm(): void {
     if (this.#udp === undefined) return;
     const atMs = this.#gossip.nextDeadlineMs();
     if (Math.abs(atMs - this.#timerAtMs) < TIMER_SLACK_MS) return;
-    // A steady stream of packets must not postpone a tick that is due.
+    // Leave an overdue gossip timer alone. Otherwise a steady stream of packets could postpone the
+    // timer forever.
     if (this.#timerAtMs <= this.#clock.nowMs()) return;
     clearTimeout(this.#timer);
     this.#timerAtMs = atMs;
@@ -273,9 +305,11 @@ export class GossipTransport {
   }
 
   /**
-   * Sends a message to a peer over TCP and reads the response.
+   * Sends a gossip message to a peer over TCP and reads the response.
    *
-   * @param kind - Kind of exchange. Only one exchange of each kind runs per peer at a time.
+   * @param kind - Purpose of the request, such as `ping`. Only one request per purpose and peer
+   *   runs
+   *   at a time.
    * @returns undefined if there is no usable response, in which case a counter is incremented
    */
   async #exchange(
@@ -309,11 +343,14 @@ export class GossipTransport {
     const socket = connect({ host: to.address, port: to.port });
     this.#streamsOut.set(key, socket);
     socket.on('close', () => this.#end(socket, key));
-    socket.on('error', () => {}); // After a socket error, the 'close' handler ends the exchange.
+    socket.on('error', () => {}); // After a socket error, the 'close' handler cleans up.
     return socket;
   }
 
-  /** Ends an exchange, so that the next exchange of the same kind can start at once. */
+  /**
+   * Closes an outbound gossip connection, so that a new request with the same purpose and peer can
+   * start at once.
+   */
   #end(socket: Socket, key: string): void {
     if (this.#streamsOut.get(key) === socket) this.#streamsOut.delete(key);
     socket.destroy();
@@ -355,8 +392,8 @@ export class GossipTransport {
   }
 
   /**
-   * Handles a stream request and returns the response in wire format, or undefined if there is no
-   * response.
+   * Handles a gossip request received over TCP. Returns the response in wire format, or undefined
+   * if there is no response.
    */
   #replyTo(request: StreamMessage, { address }: PeerAddress): Uint8Array | undefined {
     const gossip = this.#gossip;
@@ -364,8 +401,8 @@ export class GossipTransport {
     let reply: Uint8Array | undefined;
     if (request.kind === 'ping') reply = gossip.streamPong(request);
     else if (request.kind === 'user') {
-      // The message does not name the sender's gossip port. Most clusters use the same port on
-      // every node.
+      // The TCP request does not include the sender's gossip port. Assume this node's own port,
+      // because most clusters use one port everywhere.
       const from = { address, port: gossip.config.port };
       const taken = gossip.streamUser(request.payload, from, nowMs);
       this.#perform(taken.effects);
@@ -395,13 +432,13 @@ export class GossipTransport {
   }
 }
 
-/** Memory budget that the streams of one transport share. */
+/** Memory budget for partly received messages, shared by all gossip TCP connections. */
 class StreamBudget {
   #bytes = 0;
 
   /**
-   * Reserves `bytes` of the budget. Returns false and reserves nothing if the budget would be
-   * exceeded.
+   * Reserves memory for bytes received on a gossip connection. Returns false and reserves nothing
+   * if the shared budget would be exceeded.
    */
   take(bytes: number): boolean {
     if (this.#bytes + bytes > STREAMS_BYTES_MAX) return false;
@@ -415,8 +452,8 @@ class StreamBudget {
 }
 
 /**
- * Reads one message from a peer's stream. Leaves the socket open on success. Destroys the socket on
- * failure, unless `keepRefused` returns true.
+ * Reads one gossip message from a peer's TCP connection. Leaves the socket open on success.
+ * Destroys the socket on failure, unless `keepRefused` returns true.
  *
  * @returns the message or the reason for the failure. The promise never rejects.
  */

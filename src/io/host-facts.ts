@@ -10,8 +10,8 @@ export interface Underlay {
   /** MTU of the interface, or the smallest MTU of its routes if that is lower. */
   readonly mtuBytes: number;
   /**
-   * True if no interface has the address any more. `device` and `mtuBytes` then hold the last known
-   * values.
+   * True if no interface has this host's underlay address any more. The interface name and MTU then
+   * keep their last known values.
    */
   readonly isMissing?: true;
 }
@@ -19,16 +19,16 @@ export interface Underlay {
 /** Underlay address that this host has lost, with the rules for choosing a replacement. */
 export interface LostUnderlay {
   readonly address: string;
-  /** Preferred interface for the new address. Empty if the interface is unknown. */
+  /** Preferred interface for a replacement underlay address. Empty if the interface is unknown. */
   readonly device: string;
   /**
-   * True if the new address may also come from the default route's interface. If `device` is empty,
-   * the only interface with an address qualifies too.
+   * True if a replacement underlay address may also come from the default route's interface.
+   * Without a preferred interface, a host's only interface with an address also qualifies.
    */
   readonly anyDevice: boolean;
-  /** Name of the agent's host interface, which is never chosen. */
+  /** Name of weft's own host interface (`weft0`), which is never chosen as the underlay. */
   readonly ignoredDevice: string;
-  /** Addresses that must not be chosen. */
+  /** IP addresses that must not be chosen as the new underlay address. */
   readonly ignoredAddresses: ReadonlySet<string>;
 }
 
@@ -130,8 +130,8 @@ async function chooseWanted(
 }
 
 /**
- * Normalizes an IPv6 address to the kernel's notation. Returns invalid input unchanged, so that no
- * interface matches.
+ * Normalizes an IPv6 address to the notation that `ip addr` prints. Returns invalid input
+ * unchanged, which then matches no interface address.
  */
 function canonical(text: string): string {
   try {

@@ -12,9 +12,9 @@ export function isLoopbackHost(host: string): boolean {
 }
 
 /**
- * Checks whether a request's `Host` header names this host, to prevent DNS rebinding. A website's
- * domain can resolve to 127.0.0.1, which would let its scripts read the responses. Such a domain
- * always contains a dot.
+ * Checks whether a request's `Host` header names this host, to prevent DNS rebinding. An attacker's
+ * domain could resolve to 127.0.0.1, which would let its scripts read the responses. Names without
+ * a dot are accepted, because a public domain always contains one.
  *
  * @param header - The request's `Host` header, which browsers always send.
  * @param hostname - Name of this host, which may contain dots.

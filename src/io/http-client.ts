@@ -20,7 +20,7 @@ export type HttpErrorDetail =
       /** Delay after which the server asks for a retry (`Retry-After`). */
       readonly retryAfterMs?: number;
     }
-  /** The response violates the protocol. */
+  /** The HTTP response is unusable: for example, the body is too large or is not valid JSON. */
   | { readonly code: 'BAD_REPLY' };
 
 /** HTTP status for an unauthenticated client (RFC 9110 15.5.2). */
@@ -40,11 +40,11 @@ export class HttpError extends Error {
 export interface HttpClientOptions {
   /** Name of the server in error messages, such as `the weft agent`. */
   readonly peerName: string;
-  /** Headers for every request. */
+  /** HTTP headers that the client adds to every request. */
   readonly headers?: Readonly<Record<string, string>>;
   /**
-   * Maximum time to keep retrying while the server is starting or asks for a retry. The default is
-   * 0.
+   * Maximum time to keep retrying an HTTP request while the server is starting or responds with
+   * `Retry-After`. By default, there are no retries.
    */
   readonly retryTimeoutMs?: number;
   /**
@@ -52,7 +52,7 @@ export interface HttpClientOptions {
    * are retried.
    */
   readonly isStarting?: () => Promise<boolean>;
-  /** Called before each delay between retries. */
+  /** Called each time before the HTTP client waits to retry a request. */
   readonly onWait?: () => void;
   /** Idle timeout of a connection, in milliseconds. Streamed bodies have no timeout. */
   readonly timeoutMs?: number;
@@ -64,27 +64,35 @@ export interface HttpRequestOptions {
   /** Request body, which is sent as JSON. */
   readonly body?: unknown;
   /**
-   * Streamed request body that replaces `body`, sent with backpressure and without a timeout. If
-   * the stream throws, the request is aborted so that the server sees an incomplete body. The call
-   * then rejects with the stream's error. An early response also ends the call.
+   * Streamed HTTP request body, used instead of a JSON body. The stream is sent with backpressure
+   * and without a timeout. If the stream throws, the request is aborted so that the server sees an
+   * incomplete body. The call then rejects with the stream's error. A response that arrives before
+   * the upload ends also ends the call.
    */
   readonly bodyStream?: AsyncIterable<Uint8Array>;
   readonly headers?: Readonly<Record<string, string>>;
   /** Idle timeout of this request's connection. Overrides {@link HttpClientOptions.timeoutMs}. */
   readonly timeoutMs?: number;
   /**
-   * Separate timeout for the TLS handshake with a busy server. By default, the connect timeout
-   * includes the handshake.
+   * Separate timeout for the TLS handshake, to allow for a busy server. By default, the connect
+   * timeout includes the handshake.
    */
   readonly handshakeTimeoutMs?: number;
-  /** Signal that makes the call or its response stream throw the signal's reason. */
+  /**
+   * Abort signal of the HTTP request. After an abort, the call or its response stream throws the
+   * abort reason.
+   */
   readonly signal?: AbortSignal;
-  /** Persistent connections to a TLS server, for an idempotent request without `bodyStream`. */
+  /**
+   * Pool of persistent TLS connections. Only an idempotent request without a streamed body may use
+   * the pool.
+   */
   readonly pool?: ConnectionPool | undefined;
 }
 
 /**
- * Default idle timeout. The value lets a join wait for a manager, but still detects a hung server.
+ * Default idle timeout of an HTTP connection. The timeout is long enough for a cluster join, but
+ * still detects a hung server.
  */
 const TIMEOUT_MS_DEFAULT = 60_000;
 /**
@@ -99,7 +107,10 @@ const REPLY_BYTES_MAX = 256 * 1024 * 1024;
 /** Maximum size of an error response. A larger response causes a BAD_REPLY error. */
 const REFUSAL_BYTES_MAX = 64 * 1024;
 
-/** Descriptions of connection errors. Messages show other errors by their code. */
+/**
+ * Descriptions of connection errors for error messages, by system error code. Errors not listed
+ * here are shown by their code.
+ */
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such socket',
   ECONNREFUSED: 'the connection was refused',
@@ -298,14 +309,15 @@ export function reasonOf(systemCode: string): string {
   return REASONS[systemCode] ?? systemCode;
 }
 
-/** Formats an address for messages, as a socket path or `host:port`. */
+/** Formats an HTTP server's address for error messages, as a socket path or `host:port`. */
 export function formatHttpAddress(address: HttpAddress): string {
   if (address.kind === 'unix') return address.path;
   return formatHostPort(address.host, address.port);
 }
 
 /**
- * Streams a request body. Connection failures surface as events of the request.
+ * Streams an HTTP request body. Connection failures are reported through the request's 'error'
+ * event.
  *
  * @param onFailure - Receives the error that `chunks` threw, before the request is aborted.
  */
@@ -324,8 +336,8 @@ async function sendStream(
   }
   // Keep the idle timeout until the socket connects, to detect an unreachable server.
   request.once('socket', (socket) => socket.once('connect', () => request.setTimeout(0)));
-  request.flushHeaders(); // The server must see the request before the first chunk exists.
-  await pipeline(watched(), request).catch(() => {}); // `onFailure` or the request reports upload errors.
+  request.flushHeaders(); // Send the HTTP headers now: the body may start much later.
+  await pipeline(watched(), request).catch(() => {}); // Upload errors already reach `onFailure` or the 'error' event.
 }
 
 function isSuccess(status: number | undefined): boolean {

@@ -33,12 +33,15 @@ export interface ForwardTarget {
   /** Timeout for opening the connection, in milliseconds. The response has no timeout. */
   readonly connectTimeoutMs: number;
   /**
-   * Promise that resolves when another server takes over. A pending connection then fails at once,
-   * and a pending response shortly after. A partitioned server would otherwise neither respond nor
-   * close the connection.
+   * Promise that resolves when another server replaces the proxy's target server. A pending
+   * connection then fails at once, and a pending response shortly after. Otherwise the request
+   * could hang, because a partitioned server neither responds nor closes the connection.
    */
   readonly failover: Promise<void>;
-  /** Persistent connections, for an idempotent request. A request with a streamed body does not use them. */
+  /**
+   * Pool of persistent connections, for forwarding an idempotent HTTP request. A request with a
+   * streamed body does not use the pool.
+   */
   readonly pool?: ConnectionPool | undefined;
 }
 
@@ -94,14 +97,15 @@ function toResponse(response: IncomingMessage): Response {
 }
 
 /**
- * Yields a response body, and ends normally if the connection breaks. Endless streams, such as
- * events, always end that way.
+ * Yields a proxied response body, and treats a broken connection as the end of the body. Endless
+ * responses, such as event streams, always end that way.
  */
 async function* untilDisconnect(response: IncomingMessage): AsyncGenerator<Uint8Array> {
   try {
     yield* response;
   } catch {
-    // The client detects truncation from the content length or the last line.
+    // Ignore the broken connection. The HTTP client detects a truncated body from the
+    // Content-Length or an incomplete last line.
   }
 }
 

@@ -20,28 +20,35 @@ export interface OutgoingRequest {
   /** Address of the server, or an open connection to the server. */
   readonly server: HttpAddress | { readonly kind: 'connected'; readonly socket: Socket };
   readonly method: string;
-  /** Absolute path, including the query. */
+  /** Absolute URL path of the HTTP request, including the query string. */
   readonly path: string;
   readonly headers?: Readonly<Record<string, string | number>>;
-  /** The complete body, or a function that streams the body and ends the request. */
+  /** Complete HTTP request body, or a function that streams the body and ends the request. */
   readonly body?: string | Uint8Array | ((request: ClientRequest) => void) | undefined;
   /** Persistent TLS connections. Only an idempotent request with a complete body may use a pool. */
   readonly pool?: ConnectionPool | undefined;
-  /** Signal that closes the connection, even while the response body is arriving. */
+  /** Abort signal that closes the HTTP connection, even while the response body is arriving. */
   readonly signal?: AbortSignal | undefined;
   /** Timeout for opening a TLS connection. Includes the handshake unless `handshakeTimeoutMs` is set. */
   readonly connectTimeoutMs?: number;
-  /** Timeout for the TLS handshake, counted from the TCP connection. Requires `connectTimeoutMs`. */
+  /**
+   * Timeout for the TLS handshake, counted from when the TCP connection is established. Applies
+   * only if `connectTimeoutMs` is also set.
+   */
   readonly handshakeTimeoutMs?: number | undefined;
   /** Timeout for the response headers, counted from the start of the request. */
   readonly responseTimeoutMs?: number | undefined;
   /** Timeout for a connection without traffic. Expiry causes an {@link IdleTimeoutError}. */
   readonly idleTimeoutMs?: number;
-  /** True if the response body is a stream. The idle timeout then ends with the response headers. */
+  /**
+   * True if the response body is a long-lived stream. The idle timeout then stops applying once the
+   * response headers arrive.
+   */
   readonly isStreaming?: boolean;
   /**
-   * Promise that resolves when another server takes over. A pending TLS connection then fails at once.
-   * A sent request fails unless its response begins within {@link FAILOVER_GRACE_MS}.
+   * Promise that resolves when another server replaces the request's target server (failover). A
+   * TLS connection that is still being opened then fails at once. A sent request fails unless its
+   * response begins within {@link FAILOVER_GRACE_MS}.
    */
   readonly failover?: Promise<void>;
   /**
@@ -63,10 +70,15 @@ export class IdleTimeoutError extends Error {
   }
 }
 
-/** Timeout for the response headers after a failover. */
+/**
+ * Timeout for a pending request's response headers, once a failover has replaced the target server.
+ */
 const FAILOVER_GRACE_MS = 2_000;
 
-/** Callbacks of the open requests that wait for each failover promise. BOUNDED by the open requests. */
+/**
+ * Callbacks that notify open HTTP requests of a server failover, grouped by failover promise.
+ * BOUNDED by the open requests.
+ */
 const FAILOVER_CALLBACKS = new WeakMap<Promise<void>, Set<() => void>>();
 
 /**
@@ -90,7 +102,7 @@ export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage>
       );
     }
     request.on('error', (error) => {
-      if (hasResponse) return; // After the headers, the body stream reports connection errors.
+      if (hasResponse) return; // After the response headers, the body stream reports errors.
       if (signal?.aborted !== true && isStaleConnection(request, error)) {
         resolve(sendRequest({ ...outgoing, pool: undefined }));
       } else reject(mapError(error, isSent));
@@ -101,7 +113,7 @@ export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage>
     });
     if (outgoing.headers?.upgrade !== undefined) {
       request.once('upgrade', (response, socket, head) => {
-        socket.on('error', () => {}); // The socket's owner cleans up on 'close' after an error.
+        socket.on('error', () => {}); // Ignore socket errors: the caller cleans up on 'close'.
         if (head.length > 0) socket.unshift(head);
         resolve(response);
       });
@@ -122,8 +134,8 @@ export function jsonHeaders(json: string | undefined): Record<string, string | n
 function openRequest(outgoing: OutgoingRequest): ClientRequest {
   const { server, method, path, headers, pool, idleTimeoutMs } = outgoing;
   const common: RequestOptions = { method, path, headers, timeout: idleTimeoutMs };
-  // An import of node:http reads every export, including WebSocket, and so loads all of undici.
-  // A CLI command would then take 50 % longer.
+  // Avoid a static import of node:http. The import reads every export, including WebSocket, and so
+  // loads the whole undici library. A CLI command would then take 50 % longer.
   const http = process.getBuiltinModule('node:http');
   switch (server.kind) {
     case 'connected':
@@ -172,7 +184,10 @@ function applyTimeouts(request: ClientRequest, outgoing: OutgoingRequest): void 
   if (idleTimeoutMs !== undefined) limitIdle(request, idleTimeoutMs, outgoing.isStreaming === true);
 }
 
-/** Fails a request with ETIMEDOUT if a timeout or the failover comes before the end of the TLS handshake. */
+/**
+ * Fails an HTTP request with ETIMEDOUT if a timeout expires or a server failover occurs before the
+ * TLS handshake completes.
+ */
 function limitConnect(
   request: ClientRequest,
   timeoutMs: number,
@@ -231,8 +246,8 @@ function limitIdle(request: ClientRequest, timeoutMs: number, isStreaming: boole
 }
 
 /**
- * Returns a promise that resolves with `failover` unless the request closes first.
- * Waiting on `failover` directly would keep every request in memory while that promise is pending.
+ * Returns a promise that resolves at a server failover, unless the HTTP request closes first.
+ * Waiting on the shared failover promise directly would keep every finished request in memory.
  */
 function whileOpen(request: ClientRequest, failover: Promise<void>): Promise<void> {
   const callbacks = FAILOVER_CALLBACKS.get(failover) ?? watchFailover(failover);

@@ -24,7 +24,7 @@ const HEADERS_TIMEOUT_MS = 10_000;
 const HEADERS_CHECK_MS = 2_000;
 const UPGRADE_REFUSAL = 'HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n';
 
-/** Request handler with the signature of hono's `app.fetch`. */
+/** HTTP request handler, with the signature of `app.fetch` in the Hono web framework. */
 export type FetchHandler = (request: Request) => Response | Promise<Response>;
 
 /** Request handler that also receives the client's TLS identity. */
@@ -45,12 +45,14 @@ export interface HttpServer {
   /** Checks whether the unix socket's file was deleted, which makes the server unreachable. */
   isFileMissing(): Promise<boolean>;
   /**
-   * Recreates the unix socket's file. Existing connections stay open.
+   * Recreates the HTTP server's deleted unix socket file. Existing connections stay open.
    *
    * @throws {Error} if the server cannot listen on the address
    */
   restoreFile(): Promise<void>;
-  /** Stops listening and closes all connections, including streams. */
+  /**
+   * Stops the HTTP server and closes all its connections, including those with streamed responses.
+   */
   close(): Promise<void>;
 }
 
@@ -75,7 +77,7 @@ export async function serveHttp(
     if (address.kind === 'unix') request.headers.host = 'localhost';
     return answer(request, response);
   });
-  http.requestTimeout = 0; // Sessions and followed logs have no time limit.
+  http.requestTimeout = 0; // No timeout: node sessions and `logs --follow` run indefinitely.
   http.keepAliveTimeout = 5_000;
   let server: Server = http;
   if (others !== undefined) {
@@ -128,7 +130,7 @@ export async function serveTls(
   const peers = new ConnectionPeers(identity.trust);
   const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
   const answer = getRequestListener((request, bindings) => {
-    const { incoming } = bindings as HttpBindings; // This server does not use HTTP/2.
+    const { incoming } = bindings as HttpBindings; // The cast is safe, because this server never uses HTTP/2.
     return handler(request, { peer: peerBehind(incoming.socket) });
   });
   const options = {
@@ -144,11 +146,11 @@ export async function serveTls(
     server,
     (socket) => peerBehind(socket).kind === 'node',
   );
-  server.requestTimeout = 0; // Sessions and followed logs have no time limit.
+  server.requestTimeout = 0; // No timeout: node sessions and `logs --follow` run indefinitely.
   server.keepAliveTimeout = IDLE_TIMEOUT_MS;
   server.headersTimeout = HEADERS_TIMEOUT_MS;
   server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
-    socket.on('error', () => {}); // The socket's owner cleans up on 'close' after an error.
+    socket.on('error', () => {}); // Ignore socket errors: cleanup runs on the 'close' event.
     const peer = peerBehind(socket);
     if (peer.kind === 'node') onUpgrade(request, socket, peer);
     else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
@@ -166,7 +168,7 @@ export async function serveTls(
 }
 
 function trackConnections(server: Server): ReadonlySet<Socket> {
-  const connections = new Set<Socket>(); // The set is BOUNDED by the file descriptor limit.
+  const connections = new Set<Socket>(); // Open connections are BOUNDED by the file descriptor limit.
   server.on('connection', (socket) => {
     connections.add(socket);
     socket.once('close', () => connections.delete(socket));

@@ -7,28 +7,37 @@ import { releaseProgramPages } from './linux/program-pages.ts';
 
 /** Interval between checks of a thread's utilization and heap size. */
 const CHECK_INTERVAL_MS = 2_000;
-/** Maximum event loop utilization, since the last check, at which a thread counts as idle. */
+/**
+ * Maximum event loop utilization at which a thread counts as idle for garbage collection.
+ * Utilization is measured since the previous periodic check.
+ */
 const BUSY_SHARE_MAX = 0.1;
 /**
- * Minimum heap growth that justifies a collection. A collection pauses the thread for about 1 ms
- * per MB.
+ * Minimum heap growth that justifies a forced garbage collection. A collection pauses the thread
+ * for about 1 ms per MB.
  */
 const GROWTH_BYTES_MIN = 3_000_000;
 /**
- * Minimum heap growth that justifies a collection, as a share of the heap size after the last
- * collection.
+ * Minimum heap growth that justifies a forced garbage collection, as a share of the heap size after
+ * the last collection.
  */
 const GROWTH_SHARE_MIN = 0.1;
-/** Number of idle checks between the first collection and the second collection. */
+/**
+ * Number of periodic heap checks, with the thread idle, between the first and the second forced
+ * garbage collection.
+ */
 const CHECKS_BETWEEN = 3;
 /**
- * Minimum number of consecutive idle checks before a grown heap is collected again, because work
- * comes in bursts.
+ * Minimum number of consecutive periodic checks that must find a thread idle before a later garbage
+ * collection is forced. Work comes in bursts, so a short pause is not enough.
  */
 const IDLE_CHECKS_MIN = 10;
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
 const M_TRIM_THRESHOLD = -1;
-/** Maximum free memory at the end of a malloc arena. This is glibc's initial value. */
+/**
+ * Maximum free memory that glibc keeps at the end of a malloc arena. The value equals glibc's
+ * initial trim threshold.
+ */
 const TRIM_THRESHOLD_BYTES = 128 * 1024;
 
 /**
@@ -38,11 +47,17 @@ const TRIM_THRESHOLD_BYTES = 128 * 1024;
  * idle period, because each costs as much CPU time as many idle seconds.
  */
 export class IdleGc {
-  /** Heap size after the last collection, in bytes. */
+  /** Heap size after the last garbage collection, in bytes. */
   #leftBytes = 0;
-  /** Number of idle checks until the second collection, or 0 if no second collection is due. */
+  /**
+   * Number of periodic heap checks, with the thread idle, that remain until the second forced
+   * garbage collection. 0 if no second collection is due.
+   */
   #checksLeft = 0;
-  /** Number of consecutive checks at which the thread was idle and the heap had grown. */
+  /**
+   * Number of consecutive periodic checks that found the thread idle and its heap grown since the
+   * last garbage collection.
+   */
   #idleChecks = 0;
   #wasCollected: boolean;
 
@@ -52,10 +67,10 @@ export class IdleGc {
   }
 
   /**
-   * Records one check and returns true if the thread should collect now.
+   * Records a periodic check of the thread's load and heap size. Returns true if the thread should
+   * collect garbage now.
    *
-   * @param busyShare - Share of the time since the last check that the thread was busy, from 0 to
-   *   1.
+   * @param busyShare - Share of the time since the last check that the thread was busy (0 to 1).
    * @param heapBytes - Memory that the heap occupies, including garbage and unused pages.
    */
   look(busyShare: number, heapBytes: number): boolean {
@@ -74,7 +89,7 @@ export class IdleGc {
     return this.#checksLeft === 0;
   }
 
-  /** Records a finished collection and the heap size that remained. */
+  /** Records a finished garbage collection and the heap size that remained. */
   collected(heapBytes: number): void {
     this.#leftBytes = heapBytes;
     this.#wasCollected = true;
@@ -91,9 +106,9 @@ export function limitFreeMemory(): void {
 }
 
 /**
- * Starts {@link collectGarbageWhenIdle} for the control thread. Each collection also flushes the
- * compile cache, so that a restart is fast even after SIGKILL. Finally, each collection releases
- * the resident pages of the Node binary.
+ * Makes the agent's main thread collect garbage whenever the thread is idle. Each collection also
+ * saves the Node.js compile cache, so that a restart is fast even after SIGKILL. Finally, each
+ * collection releases the resident pages of the Node.js binary.
  */
 export function collectWhenIdle(): void {
   collectGarbageWhenIdle(() => {

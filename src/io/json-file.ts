@@ -53,7 +53,7 @@ export async function writeJsonFile(path: string, value: unknown): Promise<void>
     }
     await rename(temporary, path);
   } catch (error) {
-    // Remove the partial file, because the disk may be full.
+    // Remove the partly written temporary file to free space, because the disk may be full.
     await rm(temporary, { force: true }).catch(() => {});
     throw toFileError(path, error);
   }

@@ -2,7 +2,10 @@ import { closeSync, constants, openSync, writeFileSync } from 'node:fs';
 import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/** Approximate number of characters per write. Other work can run between two writes. */
+/**
+ * Approximate number of characters per write when a large file is rewritten. The event loop can run
+ * other work between two writes.
+ */
 const CHUNK_CHARS = 65_536;
 
 /**

@@ -23,13 +23,13 @@ export const MANAGER_PORT = 2377;
 /** Timeout for a manager's response. */
 const RESPONSE_TIMEOUT_MS = 10_000;
 /**
- * Timeout for the response to a join. Issuing the certificate can be slow, and a retried join would
- * add a second node.
+ * Timeout for a manager's response to a join request. Issuing the certificate can be slow, and a
+ * retry would register this host as a second node.
  */
 const JOIN_TIMEOUT_MS = 60_000;
 /**
- * Maximum length of one session message. A message with 10,000 tasks and their specs stays below
- * this limit.
+ * Maximum length of one message from a manager to a node. A message with 10,000 tasks and their
+ * specs stays below this limit.
  */
 const LINE_CHARS_MAX = 64 * 1024 * 1024;
 
@@ -40,13 +40,16 @@ const LINE_CHARS_MAX = 64 * 1024 * 1024;
 export type ManagerTrust = TlsIdentity | Pick<TlsIdentity, 'trust'>;
 
 /**
- * Client for the session protocol with one manager. All methods throw
+ * HTTPS client through which a node talks to one manager. All methods throw
  * {@link file://./http-client.ts HttpError} if the manager refuses the request or is unreachable.
  */
 export class ManagerClient {
   readonly manager: string;
   readonly #http: HttpClient;
-  /** Persistent connections for status reports. The connections close when the session ends. */
+  /**
+   * Persistent connections for the node's status reports to the manager. The connections close when
+   * the node's session with that manager ends.
+   */
   #pool: ConnectionPool | undefined;
 
   /**
@@ -90,23 +93,28 @@ export class ManagerClient {
     return await this.#http.json('POST', '/weft/v1/invitation');
   }
 
-  /** Sends a status report, which also serves as the node's heartbeat. */
+  /**
+   * Sends the node's status report to the manager. The report also serves as the node's heartbeat.
+   */
   async report(report: StatusReport): Promise<StatusResponse> {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
       pool: this.#pool,
-      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager: no other has this session.
+      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager: only it has this node's session.
     })) as StatusResponse;
   }
 
-  /** Leases and releases addresses for containers that weft did not start. */
+  /**
+   * Asks the manager to lease or release overlay IP addresses for containers that weft did not
+   * start.
+   */
   async addresses(request: AddressRequest): Promise<AddressResponse> {
     return (await this.#http.json('POST', '/weft/v1/addresses', {
       body: request,
     })) as AddressResponse;
   }
 
-  /** Looks up a network by name, or asks the manager to create the network. */
+  /** Asks the manager to look up an overlay network by name, or to create the network. */
   async network(request: NetworkRequest): Promise<NetworkAssignment> {
     return (await this.#http.json('POST', '/weft/v1/networks', {
       body: request,
@@ -114,19 +122,25 @@ export class ManagerClient {
   }
 
   /**
-   * Fetches the last recovery of the manager's cluster. The cluster ID alone does not reveal a
-   * recovery, because the ID stays the same.
+   * Asks the manager about its cluster's last disaster recovery (`--force-new-cluster` or
+   * `--restore`). The cluster ID does not reveal a recovery, because the ID stays the same.
    */
   async recovery(): Promise<unknown> {
     return await this.#http.json('GET', '/weft/v1/recovery');
   }
 
-  /** Notifies a manager of the pre-recovery cluster about the recovered cluster. */
+  /**
+   * Notifies a manager of the original cluster that the cluster was recovered elsewhere, with
+   * `--force-new-cluster` or `--restore`.
+   */
   async announceRecovery(side: object, signal: AbortSignal): Promise<void> {
     await this.#http.json('POST', '/weft/v1/recovery', { body: side, signal });
   }
 
-  /** Reads the origin and the objects of a recovered cluster. */
+  /**
+   * Asks a manager of a recovered cluster for the cluster's recovery history, and for the objects
+   * that predate the last recovery.
+   */
   async inventory(): Promise<unknown> {
     return await this.#http.json('GET', '/weft/v1/recovery/inventory');
   }
@@ -137,8 +151,8 @@ export class ManagerClient {
   }
 
   /**
-   * Streams a log that the manager has requested. Resolves when the manager has read the whole log
-   * or stops reading.
+   * Uploads a task's log that the manager has requested. Resolves when the manager has read the
+   * whole log or stops reading.
    *
    * @param lines - Log records, consumed at the manager's pace. An error from the iterator aborts
    *   the upload.
@@ -156,7 +170,7 @@ export class ManagerClient {
     });
   }
 
-  /** Reports to the manager that a requested log cannot be read. */
+  /** Reports to the manager that this node cannot read the task log that the manager requested. */
   async refuseLog(requestId: string, refusal: LogRefusal): Promise<void> {
     await this.#http.json('POST', `/weft/v1/logs/${requestId}/refusal`, {
       body: refusal,
@@ -164,15 +178,15 @@ export class ManagerClient {
   }
 
   /**
-   * Opens the session and yields its messages until the session ends. During the session, reports
-   * share a persistent connection.
+   * Opens the node's session with the manager, and yields the manager's messages until the session
+   * ends. During the session, status reports share a persistent connection.
    *
    * @param signal - Ends the session. The generator then throws the signal's reason.
    */
   async *session(signal: AbortSignal): AsyncGenerator<SessionMessage> {
     const chunks = await this.#http.stream('GET', '/weft/v1/session', {
       signal,
-      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Retried handshakes would add load to a busy manager.
+      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow TLS handshake: retries would add manager load.
     });
     const pool = new ConnectionPool();
     this.#pool = pool;

@@ -13,18 +13,21 @@ export interface MetricSource {
   readonly help: string;
   readonly labels: readonly string[];
   /**
-   * Returns the current samples. Labels must not name connections or containers, to keep the number
-   * of series low.
+   * Returns the metric's current samples. Label values must not name individual connections or
+   * containers, to keep the number of Prometheus series low.
    */
   readonly read: () => Promise<readonly Sample[]> | readonly Sample[];
 }
 
 /** Histogram without labels whose counts are read at each scrape. */
 export interface HistogramSource {
-  /** Prometheus metric name, with the same rules as in {@link MetricSource}. */
+  /** Prometheus name of the histogram. The name begins with `weft_` and uses base units. */
   readonly name: string;
   readonly help: string;
-  /** Returns the current counts, or undefined while the measured component does not exist. */
+  /**
+   * Returns the histogram's current bucket counts, or undefined while the measured component does
+   * not exist.
+   */
   readonly read: () => HistogramCounts | undefined;
 }
 
@@ -39,7 +42,10 @@ export type LagSummary = Readonly<
   Record<'min' | 'max' | 'mean' | 'stddev' | 'p50' | 'p90' | 'p99', number>
 >;
 
-/** Gauges of prom-client that break Prometheus' naming rules (`promtool check metrics`). */
+/**
+ * Default gauges of the prom-client library that break Prometheus' naming rules (`promtool check
+ * metrics`).
+ */
 const MISNAMED_DEFAULTS = [
   'nodejs_active_handles_total',
   'nodejs_active_requests_total',
@@ -47,14 +53,14 @@ const MISNAMED_DEFAULTS = [
 ];
 
 /**
- * Sampling interval of 24 days for prom-client's event loop monitor, which cannot be disabled.
- * {@link EventLoopLag} replaces that monitor.
+ * Sampling interval for prom-client's event loop monitor. The monitor cannot be disabled, so an
+ * interval of 24 days keeps it idle. {@link EventLoopLag} replaces that monitor.
  */
 const UNUSED_MONITOR_INTERVAL_MS = 0x7fff_ffff;
 
-/** Interval between samples. Each sample wakes the thread. */
+/** Interval between measurements of the event loop's delay. Each measurement wakes the thread. */
 const SAMPLE_INTERVAL_MS = 500;
-/** Maximum delay that the histogram holds: one hour. */
+/** Maximum event loop delay that can be recorded: one hour. */
 const DELAY_US_MAX = 3_600_000_000;
 
 /**
@@ -94,7 +100,8 @@ export class Metrics {
         ...configuration,
         async collect() {
           this.reset();
-          // Without remove(), an unlabeled gauge that has no sample would report 0.
+          // Remove the default sample. Otherwise prom-client would report 0 for an unlabeled gauge
+          // that has no value.
           if (source.labels.length === 0) this.remove();
           for (const { labels, value } of await source.read()) this.set(labels, value);
         },
@@ -104,7 +111,7 @@ export class Metrics {
     new Counter({
       ...configuration,
       async collect() {
-        this.reset(); // Start from 0, because the source reports the counter's total.
+        this.reset(); // Reset the counter, because each sample is a running total.
         for (const { labels, value } of await source.read()) this.inc(labels, value);
       },
     });
@@ -137,8 +144,9 @@ export class Metrics {
 }
 
 /**
- * Renders a histogram's cumulative buckets, sum and count. prom-client's histograms cannot be used,
- * because they accept only single observations and not finished counts.
+ * Renders a histogram's cumulative buckets, sum and count in Prometheus' text format. prom-client's
+ * histograms cannot be used, because they accept only single observations and not precomputed
+ * bucket counts.
  */
 function histogramText({ name, help, read }: HistogramSource): string {
   const lines = [`# HELP ${name} ${help}`, `# TYPE ${name} histogram`];
@@ -155,14 +163,14 @@ function histogramText({ name, help, read }: HistogramSource): string {
 }
 
 /**
- * Sampler of the calling thread's timer delay. Node's `monitorEventLoopDelay` adds its interval to
- * each delay, so that monitor would need a very short interval.
+ * Sampler of the calling thread's event loop delay. Node's `monitorEventLoopDelay` is not used,
+ * because it adds its sampling interval to each delay and would need very frequent wake-ups.
  */
 export class EventLoopLag {
   readonly #delaysUs = createHistogram({ highest: DELAY_US_MAX, figures: 2 });
   #summary: LagSummary = { min: 0, max: 0, mean: 0, stddev: 0, p50: 0, p90: 0, p99: 0 };
 
-  /** Starts sampling. Sampling continues until the thread exits. */
+  /** Starts measuring the event loop's delay. Measuring continues until the thread exits. */
   start(): void {
     let lastMs = performance.now();
     setInterval(() => {
@@ -172,12 +180,15 @@ export class EventLoopLag {
     }, SAMPLE_INTERVAL_MS).unref();
   }
 
-  /** Adds one sample. */
+  /** Records one measurement of the event loop's delay. */
   record(delayMs: number): void {
     this.#delaysUs.record(Math.min(DELAY_US_MAX, Math.max(1, Math.round(delayMs * 1_000))));
   }
 
-  /** Summarizes the samples since the last call. Repeats the last summary if there is no new sample. */
+  /**
+   * Summarizes the event loop delays measured since the last call. Repeats the last summary if
+   * there is no new measurement.
+   */
   take(): LagSummary {
     const delays = this.#delaysUs;
     if (delays.count === 0) return this.#summary;

@@ -43,7 +43,7 @@ function dh(privateKey: Uint8Array, publicKey: Uint8Array): Uint8Array | undefin
       }),
     );
   } catch {
-    return undefined; // OpenSSL rejects points that yield an all-zero secret.
+    return undefined; // OpenSSL rejects X25519 public keys that yield an all-zero secret.
   }
 }
 
@@ -79,8 +79,8 @@ function open(
 }
 
 /**
- * Noise handshake primitives from Node's crypto module. Each call takes a few hundred microseconds
- * on the control thread.
+ * Cryptographic primitives for the Noise handshake, from Node's crypto module. Each call takes a
+ * few hundred microseconds on the agent's main thread.
  */
 export const NODE_NOISE_CRYPTO: NoiseCrypto = {
   generateKeyPair: (): KeyPair => {

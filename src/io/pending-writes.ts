@@ -21,7 +21,8 @@ export class PendingWrites {
   }
 
   /**
-   * Message that names the unwritable directory and the cause. Undefined while no write is pending.
+   * Error message that names the unwritable directory and the cause. Undefined while no failed
+   * write awaits a retry.
    */
   get problem(): string | undefined {
     if (this.#attempts.size === 0) return undefined;
@@ -29,7 +30,8 @@ export class PendingWrites {
   }
 
   /**
-   * Retries a write until the write succeeds or {@link settle} is called for its file.
+   * Queues a failed file write for retries. Retries continue until the write succeeds or
+   * {@link settle} cancels them.
    *
    * @param error - Error of the failed attempt.
    * @throws `error` if the error is not a disk error
@@ -46,13 +48,15 @@ export class PendingWrites {
     this.#timer ??= setTimeout(() => void this.#retry(), this.#retryMs);
   }
 
-  /** Cancels a file's pending write, because the file has been written or is no longer needed. */
+  /**
+   * Stops retrying a failed write, because the file has since been written or is no longer needed.
+   */
   settle(path: string): void {
     if (!this.#attempts.delete(path) || this.#attempts.size > 0) return;
     this.#log.info({ directory: this.#directory }, 'the state directory is writable again');
   }
 
-  /** Cancels all pending writes. */
+  /** Stops retrying all failed file writes. */
   close(): void {
     clearTimeout(this.#timer);
     this.#attempts.clear();
@@ -60,7 +64,7 @@ export class PendingWrites {
 
   async #retry(): Promise<void> {
     for (const [path, attempt] of [...this.#attempts]) {
-      if (this.#attempts.get(path) !== attempt) continue; // Skip a replaced or canceled write.
+      if (this.#attempts.get(path) !== attempt) continue; // Skip a retry that was superseded or canceled meanwhile.
       try {
         await attempt();
         if (this.#attempts.get(path) === attempt) this.settle(path);

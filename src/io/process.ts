@@ -12,7 +12,10 @@ export const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 
 /** Timeout for a system program. `ip` and `nft` normally finish in milliseconds. */
 const RUN_TIMEOUT_MS = 10_000;
-/** Maximum output of a system program. `ip -j` prints about 500 bytes per interface. */
+/**
+ * Maximum output size of a system program such as `ip` or `nft`. `ip -j` prints about 500 bytes per
+ * interface.
+ */
 const RUN_OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 
 /** Reason why a program failed. */
@@ -25,7 +28,7 @@ export type CommandErrorDetail =
 /** Error of a system program that is missing, failed or timed out. Match on `detail.code`. */
 export class CommandError extends Error {
   override readonly name = 'CommandError';
-  /** The argument vector as one line. */
+  /** Command line of the failed program, with the arguments joined by spaces. */
   readonly command: string;
   readonly detail: CommandErrorDetail;
 
@@ -50,7 +53,7 @@ export interface RunOptions {
 
 /**
  * Function that runs a program and returns its standard output. {@link runCommand} is the basic
- * implementation, and {@link withPrefix} adapts it to another namespace.
+ * implementation. {@link withPrefix} adds a wrapper command, such as `nsenter`.
  */
 export type RunCommand = (argv: readonly string[], options?: RunOptions) => Promise<string>;
 
@@ -155,11 +158,13 @@ export interface DetachedOptions {
   readonly stderr: number;
   /** Descriptor for standard input. The default is /dev/null. */
   readonly stdin?: number;
-  /** Further descriptors, which the process receives as 3, 4 and so on. */
+  /**
+   * Additional file descriptors, which the child process receives as descriptors 3, 4 and so on.
+   */
   readonly more?: readonly number[];
 }
 
-/** Handle of a process that runs in its own session. */
+/** Handle of a child process that runs in its own session (setsid) and can outlive the agent. */
 export interface DetachedProcess {
   readonly pid: number;
   /**
@@ -224,7 +229,7 @@ export interface ProcessStat {
  */
 export function parseProcessStat(line: string): ProcessStat | undefined {
   const fields = line.slice(line.lastIndexOf(')') + 2).split(' ');
-  const [state = ''] = fields; // `fields` starts at field 3 of proc(5), so index 19 is field 22.
+  const [state = ''] = fields; // Field 22 of /proc/PID/stat has index 19: the list starts at field 3.
   const startTicks = Number(fields[19]);
   return state === '' || !Number.isInteger(startTicks) ? undefined : { state, startTicks };
 }
@@ -237,7 +242,10 @@ export function readBootId(): Promise<string> {
   return bootId;
 }
 
-/** Checks whether the identified process is still running. A zombie counts as exited. */
+/**
+ * Checks whether the process with the given PID, start time and boot ID is still running. A zombie
+ * counts as exited.
+ */
 export async function isRunning(identity: ProcessIdentity): Promise<boolean> {
   if (identity.bootId !== (await readBootId())) return false;
   const line = await readFile(`/proc/${identity.pid}/stat`, 'utf8').catch(() => '');
@@ -246,7 +254,8 @@ export async function isRunning(identity: ProcessIdentity): Promise<boolean> {
 }
 
 /**
- * Sends a signal to the identified process if the process is still running.
+ * Sends a signal to the process with the given PID, start time and boot ID, if that process is
+ * still running.
  *
  * @param signal - Signal name, such as SIGTERM.
  * @returns false if the process has exited

@@ -3,7 +3,7 @@ import { uptime } from 'node:os';
 import { dirname } from 'node:path';
 import { parseProcessStat } from './process.ts';
 
-/** Maximum age of an agent that counts as starting, in seconds. */
+/** Maximum age in seconds up to which a `weft agent` process counts as still starting. */
 const START_SECONDS_MAX = 60;
 /** Clock ticks per second in /proc (`USER_HZ`). */
 const TICKS_PER_SECOND = 100;
@@ -29,7 +29,7 @@ export async function isAgentStarting(socketPath: string, isDefault: boolean): P
         : places.some((place) => words.includes(place));
       if (isOurs && (await isYoung(pid))) return true;
     } catch {
-      // The process has exited or belongs to another user.
+      // Skip a process whose /proc files are unreadable: it has exited or belongs to another user.
     }
   }
   return false;

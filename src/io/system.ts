@@ -9,7 +9,10 @@ export const SYSTEM_CLOCK: Clock = {
   epochMs: () => Date.now(),
 };
 
-/** The system's random source. `bytes` is cryptographically secure, but `next` is not. */
+/**
+ * Random source of the system. Its random bytes are cryptographically secure, but its random
+ * numbers (`next`) are not.
+ */
 export const SYSTEM_RANDOM: Random = {
   next: () => Math.random(),
   bytes: (length) => new Uint8Array(randomBytes(length)),
@@ -30,8 +33,8 @@ export function systemLog(level: string): Log {
   const destination = pino.destination({ dest: 2, sync: true });
   return pino(
     { level, base: null, timestamp: pino.stdTimeFunctions.isoTime },
-    // JSON escapes only ASCII control characters, but terminals interpret other control characters
-    // too.
+    // Escape control characters in the log line. JSON escapes only the ASCII ones, but terminals
+    // interpret others too.
     { write: (line) => void destination.write(escapeControlsInLines(line)) },
   );
 }
@@ -40,9 +43,10 @@ export function systemLog(level: string): Log {
 const TIMER_MS_MAX = 0x7fff_ffff;
 
 /**
- * Runs `task` once, at or soon after the monotonic time `atMs` of {@link SYSTEM_CLOCK}.
+ * Runs a callback once, at or soon after the time `atMs` on the monotonic clock
+ * ({@link SYSTEM_CLOCK}).
  *
- * @returns a function that cancels the task
+ * @returns a function that cancels the callback
  */
 export function systemSchedule(atMs: number, task: () => void): () => void {
   let timer: NodeJS.Timeout;

@@ -5,11 +5,14 @@ import type { TLSSocket } from 'node:tls';
 
 /** Timeout of a TLS handshake. */
 export const HANDSHAKE_TIMEOUT_MS = 5_000;
-/** Timeout for a complete request including its body, counted from the end of the handshake. */
+/**
+ * Timeout for an unauthenticated client's complete HTTP request, including the body. The timeout
+ * starts after the TLS handshake.
+ */
 const REQUEST_TIMEOUT_MS = 8_000;
 /**
- * Timeout for the response. A manager may wait 10 s for the cluster state and another 10 s for a
- * write.
+ * Timeout for responding to an unauthenticated client. A manager may wait 10 s for the cluster
+ * state and another 10 s for a write.
  */
 const RESPONSE_TIMEOUT_MS = 30_000;
 /**
@@ -17,11 +20,11 @@ const RESPONSE_TIMEOUT_MS = 30_000;
  * legitimate clients need only milliseconds.
  */
 const HANDSHAKES_MAX = 256;
-/** Maximum number of connections without a cluster certificate. */
+/** Maximum number of concurrent connections from clients without a cluster certificate. */
 const CLIENTS_MAX = 128;
 /**
- * Maximum size of a request body. The limit fits a join request with its certificate request,
- * labels and plugins.
+ * Maximum size of an unauthenticated client's request body. The limit fits a join request with its
+ * CSR, labels and plugin list.
  */
 export const BODY_BYTES_MAX: number = 64 * 1024;
 
@@ -37,7 +40,7 @@ interface Client {
  */
 export class UnauthenticatedClients {
   readonly #isNode: (socket: TLSSocket) => boolean;
-  /** Pending handshakes, by the client's address and port. BOUNDED by HANDSHAKES_MAX. */
+  /** TLS handshakes in progress, by the client's address and port. BOUNDED by HANDSHAKES_MAX. */
   readonly #handshakes = new Map<string, Socket>();
   /** Unauthenticated connections. BOUNDED by CLIENTS_MAX. */
   readonly #clients = new Map<Socket, Client>();
@@ -63,7 +66,7 @@ export class UnauthenticatedClients {
     const client = this.#clients.get(request.socket);
     if (client === undefined) return answer();
     response.shouldKeepAlive = false;
-    const body = await readBody(request).catch(() => undefined); // The read fails on a disconnect.
+    const body = await readBody(request).catch(() => undefined); // Reading the request body fails if the client disconnects.
     if (body === undefined) {
       request.socket.destroy();
     } else if (body === 'too large') {
@@ -105,8 +108,8 @@ export class UnauthenticatedClients {
   }
 
   /**
-   * Closes the oldest connection that has not sent a complete request. Returns false if there is no
-   * such connection.
+   * Closes the oldest unauthenticated connection that has not sent a complete HTTP request. Returns
+   * false if there is no such connection.
    */
   #evictOldest(): boolean {
     for (const [socket, { hasRequest }] of this.#clients) {

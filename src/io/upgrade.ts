@@ -32,7 +32,10 @@ export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   throw new Error(`Cannot speak ${protocol}: the server answers ${statusCode}`);
 }
 
-/** Accepts the upgrade that {@link connectUpgraded} requests. The caller then owns the socket. */
+/**
+ * Accepts an HTTP upgrade request by sending `101 Switching Protocols`. The caller then owns the
+ * socket.
+ */
 export function agreeToUpgrade(socket: Duplex, protocol: string): void {
   socket.write(
     `HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,

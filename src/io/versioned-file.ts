@@ -9,11 +9,14 @@ const VERSION_FIELD = 'version';
 
 /** Schema and migrations of a {@link VersionedFile}. */
 export interface FileFormat<Value> {
-  /** Schema of the latest format version. */
+  /** Schema of the file's content in the latest format version. */
   readonly schema: z.ZodType<Value>;
-  /** Migration steps. Step `n`, counted from 1, converts version `n` to version `n + 1`. */
+  /**
+   * Migration steps of the file format. Step `n`, counted from 1, converts version `n` to version
+   * `n + 1`.
+   */
   readonly migrations: readonly Migration[];
-  /** Advice for a damaged file, such as the command that replaces it. */
+  /** Advice to show the user if the file is damaged, such as the command that replaces the file. */
   readonly advice?: string;
 }
 
@@ -25,11 +28,11 @@ export class VersionedFile<Value extends object> {
   readonly path: string;
   readonly #format: FileFormat<Value>;
   readonly #pending: PendingWrites | undefined;
-  /** Promise that settles when the last queued write has finished. */
+  /** Promise that settles when the file's last queued write or removal has finished. */
   #work: Promise<unknown> = Promise.resolve();
   /**
-   * Number of successful writes and removals. A pending retry is skipped if this number has
-   * changed.
+   * Number of successful writes and removals of the file. The retry of a failed write is skipped if
+   * this number has changed since the failure.
    */
   #changes = 0;
 
@@ -174,13 +177,13 @@ export class SavedValue<Value> {
   }
 
   /**
-   * Saves the current value, and resolves when the value is on the disk.
+   * Saves the current value to its JSON file, and resolves when the file is on the disk.
    *
    * @throws {Error} if the file cannot be written
    */
   save(): Promise<void> {
     this.#next ??= this.#writing
-      .catch(() => {}) // The previous write's callers have received its error.
+      .catch(() => {}) // Ignore an earlier write's error: its own callers received it.
       .then(async () => {
         this.#next = undefined;
         await writeJsonFile(this.#path, versioned(this.#value()));
@@ -197,8 +200,8 @@ export class SavedValue<Value> {
 }
 
 /**
- * Adds the format version to an object. An array has no version field and always counts as version
- * 1.
+ * Adds the file format version to an object that is about to be saved. An array cannot hold a
+ * version field and always counts as version 1.
  */
 function versioned(value: unknown): unknown {
   return typeof value === 'object' && value !== null && !Array.isArray(value)

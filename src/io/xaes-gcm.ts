@@ -3,27 +3,33 @@ import { invariant } from '../core/invariant.ts';
 
 /** Size of an XAES-256-GCM key, in bytes. */
 export const XAES_KEY_BYTES = 32;
-/** Size of a nonce. Random nonces of this size are safe for 2^80 messages under one key. */
+/**
+ * Size of an XAES-256-GCM nonce. Random nonces of this size are safe for 2^80 messages under one
+ * key.
+ */
 export const XAES_NONCE_BYTES = 24;
 
 const TAG_BYTES = 16;
-/** Number of bytes that {@link XaesGcm.seal} adds to a plaintext. */
+/** Number of bytes that XAES-256-GCM encryption adds to a plaintext: the nonce and the tag. */
 export const XAES_OVERHEAD_BYTES: number = XAES_NONCE_BYTES + TAG_BYTES;
 
 const BLOCK_BYTES = 16;
 /**
- * Size of half a nonce. The first half derives the AES-256-GCM key, and the second half is the GCM
- * nonce.
+ * Size of half an XAES-256-GCM nonce. The first half derives the AES-256-GCM key, and the second
+ * half is the GCM nonce.
  */
 const HALF_NONCE_BYTES = 12;
-/** Label of the key derivation: the letter X. */
+/** Label in XAES-256-GCM's key derivation: the ASCII letter X. */
 const LABEL = 0x58;
-/** Reduction constant of CMAC's field, equal to x^128 (NIST SP 800-38B section 5.3). */
+/**
+ * Constant that CMAC uses to derive subkeys: x^128 reduced in GF(2^128) (NIST SP 800-38B section
+ * 5.3).
+ */
 const CMAC_REDUCTION = 0x87;
 
 /**
- * Number of random nonces to generate at once. A separate call per nonce would cost a quarter of a
- * seal.
+ * Number of random nonces to generate at once. A separate `randomBytes` call per nonce would cost a
+ * quarter of an encryption.
  */
 const NONCES_DRAWN = 256;
 
@@ -32,7 +38,10 @@ const NONCES_DRAWN = 256;
  * nonces for practically any number of messages.
  */
 export class XaesGcm {
-  /** AES-256 in ECB mode without padding, so that each update encrypts independent blocks. */
+  /**
+   * AES-256 cipher for deriving per-nonce keys. ECB mode without padding lets one cipher object
+   * encrypt independent blocks.
+   */
   readonly #blocks: Cipheriv;
   readonly #subkey: Uint8Array;
   /** Unused random bytes for the next nonces. */
@@ -65,7 +74,8 @@ export class XaesGcm {
   }
 
   /**
-   * Encrypts with an explicit nonce, as the specification defines the operation.
+   * Encrypts with a nonce that the caller supplies, as the XAES-256-GCM specification defines the
+   * operation.
    *
    * @param nonce - Nonce of {@link XAES_NONCE_BYTES} bytes, which must be unique under this key.
    * @returns ciphertext and tag
@@ -87,7 +97,7 @@ export class XaesGcm {
     try {
       decipher.final();
     } catch {
-      return undefined; // The authentication tag does not match.
+      return undefined; // The message's AES-GCM authentication tag does not match.
     }
     return plaintext;
   }

@@ -1,8 +1,11 @@
 import { TemplateError } from './syntax.ts';
 
-/** Pattern of `%[flags][width][.precision]verb`. A `*` takes the number from the arguments. */
+/**
+ * Pattern of a printf directive, `%[flags][width][.precision]verb`. A `*` takes the width or
+ * precision from the arguments.
+ */
 const VERB = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?([a-zA-Z%])/gs;
-/** Maximum width or precision. Go's `fmt` has the same limit. */
+/** Maximum width or precision in a printf directive. Go's `fmt` has the same limit. */
 const WIDTH_MAX = 1_000_000;
 
 /**

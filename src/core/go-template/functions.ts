@@ -46,7 +46,7 @@ export const DOCKER_FUNCTIONS: TemplateFunctions = {
   truncate: (text, length) => [...toText(text)].slice(0, count(length)).join(''),
 };
 
-/** Maximum character count that `pad` and `truncate` accept. */
+/** Maximum character count that the template functions `pad` and `truncate` accept. */
 const COUNT_MAX = 1_000_000;
 
 function count(value: unknown): number {
@@ -105,7 +105,10 @@ function printed(values: readonly unknown[]): string {
     .join('');
 }
 
-/** Compares two values. An absent field equals the zero value of any type. */
+/**
+ * Compares two operands of a template function such as `eq` or `lt`. An absent field equals the
+ * zero value of any type.
+ */
 function compare(a: unknown, b: unknown): number {
   if (a === undefined) return isTrue(b) ? -1 : 0;
   if (b === undefined) return isTrue(a) ? 1 : 0;

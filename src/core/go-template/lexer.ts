@@ -8,9 +8,12 @@ export type Part =
 /** Token inside a template's `{{…}}` action. */
 export interface Token {
   readonly kind: 'field' | 'variable' | 'word' | 'string' | 'number' | 'symbol';
-  /** Text of the token: a field without its dot, a string without its quotes and escapes. */
+  /**
+   * Text of the template token. A field name loses its leading dot, and a string literal is
+   * unquoted.
+   */
   readonly text: string;
-  /** True if white space precedes the token. `a .B` is two operands, but `a.B` is one. */
+  /** True if white space precedes the template token. `a .B` is two operands, but `a.B` is one. */
   readonly isSpaced: boolean;
 }
 
@@ -32,7 +35,7 @@ const TOKENS: readonly (readonly [Token['kind'], RegExp])[] = [
  * Splits a template into text and actions. Applies trim markers (`{{-`, `-}}`) and drops comments.
  */
 export function splitTemplate(text: string): Part[] {
-  const parts: Part[] = []; // The list is BOUNDED by the template's length.
+  const parts: Part[] = []; // The list of parts is BOUNDED by the template's length.
   let at = 0;
   let trimsStart = false;
   for (;;) {
@@ -57,7 +60,7 @@ export function splitTemplate(text: string): Part[] {
 }
 
 interface ReadAction {
-  /** Tokens of the action. Undefined if the action is a comment. */
+  /** Tokens of the `{{…}}` template action. Undefined if the action is a comment. */
   readonly tokens: readonly Token[] | undefined;
   readonly end: number;
   readonly trimsAfter: boolean;
@@ -65,7 +68,7 @@ interface ReadAction {
 
 const END = /\s*(\s-)?\}\}/y;
 
-/** Reads one template action, whose tokens begin at offset `start`. */
+/** Reads one `{{…}}` action of a Go template. The action's tokens begin at offset `start`. */
 function readAction(text: string, open: number, start: number): ReadAction {
   const comment = match(/\s*\/\*[\s\S]*?\*\/(\s-)?\}\}/y, text, start);
   if (comment !== undefined) {
@@ -75,7 +78,7 @@ function readAction(text: string, open: number, start: number): ReadAction {
       trimsAfter: comment[1] !== undefined,
     };
   }
-  const tokens: Token[] = []; // The list is BOUNDED by the template's length.
+  const tokens: Token[] = []; // The token list is BOUNDED by the template's length.
   let at = start;
   for (;;) {
     const end = match(END, text, at);

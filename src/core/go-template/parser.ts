@@ -14,7 +14,7 @@ export interface ParsedTemplate {
   readonly definitions: ReadonlyMap<string, readonly Node[]>;
 }
 
-/** Maximum nesting depth of actions and parentheses. */
+/** Maximum nesting depth of blocks (`if`, `with`, `range`) and parentheses in a Go template. */
 const DEPTH_MAX = 100;
 const BRANCHES: readonly string[] = ['if', 'with', 'range'];
 const CONSTANTS: Readonly<Record<string, boolean | null>> = { true: true, false: false, nil: null };
@@ -32,12 +32,12 @@ export function parseTemplate(text: string, functions: ReadonlySet<string>): Par
 class Parser {
   readonly #parts: readonly Part[];
   readonly #functions: ReadonlySet<string>;
-  // The map is BOUNDED by the template's length.
+  // Sub-templates from `{{define}}` and `{{block}}`, by name. BOUNDED by the template's length.
   readonly #definitions = new Map<string, readonly Node[]>();
   #at = 0;
   #depth = 0;
   #ranges = 0;
-  /** Names of the variables in scope, in order of declaration. */
+  /** Names of the template variables in scope, in order of declaration. */
   #variables: string[] = ['$'];
 
   constructor(parts: readonly Part[], functions: ReadonlySet<string>) {
@@ -51,9 +51,12 @@ class Parser {
     return { nodes, definitions: this.#definitions };
   }
 
-  /** Parses nodes up to the next `else`, the next `end`, or the end of the template. */
+  /**
+   * Parses template text and actions up to the next `{{else}}`, the next `{{end}}`, or the end of
+   * the template.
+   */
   #list(): { readonly nodes: Node[]; readonly end: Action | undefined } {
-    const nodes: Node[] = []; // The list is BOUNDED by the template's length.
+    const nodes: Node[] = []; // The syntax node list is BOUNDED by the template's length.
     for (let part = this.#parts[this.#at]; part !== undefined; part = this.#parts[this.#at]) {
       this.#at += 1;
       if (part.kind === 'text') {
@@ -103,8 +106,8 @@ class Parser {
   }
 
   /**
-   * Parses the `{{else}}` or `{{else if …}}` part of a branch. Returns no nodes if the part is
-   * absent.
+   * Parses the `{{else}}` or `{{else if …}}` part of a template block. Returns an empty list if
+   * that part is absent.
    */
   #otherwise(kind: Branch['kind'], start: Action, end: Action | undefined): readonly Node[] {
     if (end === undefined) throw fault(start, `{{${kind}}} has no {{end}}`);
@@ -148,11 +151,11 @@ class Parser {
     const { variables, isAssignment } = canDeclare
       ? this.#declared(action)
       : { variables: [], isAssignment: false };
-    const commands: Operand[][] = []; // The list is BOUNDED by the template's length.
+    const commands: Operand[][] = []; // The pipeline is BOUNDED by the template's length.
     do {
       commands.push(this.#command(action));
     } while (action.takes('|'));
-    // A variable enters the scope only after its declaration.
+    // A new template variable becomes visible only after the pipeline that declares the variable.
     if (!isAssignment) this.#variables.push(...variables);
     return { variables, isAssignment, commands, source: action.source };
   }
@@ -172,7 +175,7 @@ class Parser {
   }
 
   #command(action: Action): Operand[] {
-    const operands: Operand[] = []; // The list is BOUNDED by the template's length.
+    const operands: Operand[] = []; // The operand list is BOUNDED by the template's length.
     for (;;) {
       const token = action.peek;
       if (token === undefined || (token.kind === 'symbol' && ['|', ')'].includes(token.text)))
@@ -191,7 +194,7 @@ class Parser {
 
   #operand(action: Action): Operand {
     const value = this.#value(action);
-    const fields: string[] = []; // The list is BOUNDED by the template's length.
+    const fields: string[] = []; // The field chain is BOUNDED by the template's length.
     for (let token = action.peek; token?.kind === 'field' && !token.isSpaced; token = action.peek) {
       fields.push(token.text);
       action.next();
@@ -248,7 +251,7 @@ class Parser {
   }
 }
 
-/** Cursor over the tokens of one template action. */
+/** Cursor over the tokens of one `{{…}}` action in a Go template. */
 class Action {
   readonly source: string;
   #tokens: readonly Token[];
@@ -266,7 +269,10 @@ class Action {
     return this.#tokens[0];
   }
 
-  /** Text of the next token if that token is a bare word, otherwise an empty string. */
+  /**
+   * Next template token if that token is a bare word such as `if` or `range`. Otherwise an empty
+   * string.
+   */
   get keyword(): string {
     return this.peek?.kind === 'word' ? this.peek.text : '';
   }

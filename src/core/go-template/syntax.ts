@@ -4,7 +4,7 @@ export class TemplateError extends Error {
   readonly detail = { code: 'TEMPLATE' } as const;
 }
 
-/** A node of a parsed template. */
+/** Element of a Go template's syntax tree. */
 export type Node =
   | { readonly kind: 'text'; readonly text: string }
   | { readonly kind: 'print'; readonly pipe: Pipe }
@@ -13,7 +13,7 @@ export type Node =
   | { readonly kind: 'break' }
   | { readonly kind: 'continue' };
 
-/** Block of `if`, `with` or `range`, including its `else` part. */
+/** `if`, `with` or `range` block of a Go template, including the block's `else` part. */
 export interface Branch {
   readonly kind: 'if' | 'with' | 'range';
   readonly pipe: Pipe;
@@ -22,27 +22,36 @@ export interface Branch {
 }
 
 /**
- * Pipeline of commands joined by `|`. Each command's result is the last argument of the next
- * command.
+ * Go template pipeline: commands joined by `|`. Each command's result is the last argument of the
+ * next command.
  */
 export interface Pipe {
-  /** Variables that receive the pipeline's result. */
+  /** Template variables that receive the pipeline's result, such as `$x` in `{{$x := .Name}}`. */
   readonly variables: readonly string[];
-  /** True if the variables exist already (`=` in place of `:=`). */
+  /**
+   * True if the pipeline assigns to existing template variables (`=`) instead of declaring new
+   * variables (`:=`).
+   */
   readonly isAssignment: boolean;
-  /** Commands of the pipeline. Each is a value or function, followed by any arguments. */
+  /**
+   * Commands of the template pipeline. Each command is a value or function, followed by any
+   * arguments.
+   */
   readonly commands: readonly (readonly Operand[])[];
-  /** Source text of the action, for error messages. */
+  /** Source text of the `{{…}}` template action, for error messages. */
   readonly source: string;
 }
 
-/** Value followed by a chain of field accesses, such as `$x.Spec.Name`. */
+/** Operand in a Go template: a value followed by any field accesses, such as `$x.Spec.Name`. */
 export interface Operand {
   readonly value: Value;
   readonly fields: readonly string[];
 }
 
-/** First part of an {@link Operand}. */
+/**
+ * Start of a template operand, before any field access: `.`, a literal, a variable, a function or a
+ * nested pipeline.
+ */
 export type Value =
   | { readonly kind: 'dot' }
   | { readonly kind: 'literal'; readonly value: string | number | boolean | null }

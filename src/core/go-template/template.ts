@@ -9,8 +9,8 @@ import { type ParsedTemplate, parseTemplate } from './parser.ts';
 import { type Branch, type Node, type Operand, type Pipe, TemplateError } from './syntax.ts';
 
 /**
- * Maximum number of evaluation steps per execution. The limit stops runaway recursion and huge
- * ranges.
+ * Maximum number of evaluation steps for rendering a template once. The limit stops runaway
+ * recursion and huge `range` loops.
  */
 const STEPS_MAX = 1_000_000;
 /** Maximum depth of nested template calls. */
@@ -21,7 +21,7 @@ const OUTPUT_MAX = 16 * 1024 * 1024;
 type MissingField = (name: string, fields: Readonly<Record<string, unknown>>) => unknown;
 
 export interface TemplateOptions {
-  /** Functions to add to Go's built-in functions. */
+  /** Extra template functions, in addition to Go's built-in functions. */
   readonly functions?: TemplateFunctions;
   /**
    * Handler for a field that an object lacks. Returns the field's value, or undefined for the zero
@@ -35,7 +35,7 @@ export interface TemplateOptions {
 
 /**
  * Interpreter of Go's text/template for JSON data. Templates read fields by their JSON names. A
- * function in the data acts as a method.
+ * template can call a function-valued field like a Go method.
  */
 export class GoTemplate {
   readonly #parsed: ParsedTemplate;
@@ -43,7 +43,7 @@ export class GoTemplate {
   readonly #missingField: MissingField;
 
   /**
-   * Parses `text`.
+   * Parses the text of a Go template.
    *
    * @throws {TemplateError} if `text` is not a valid template
    */
@@ -73,7 +73,7 @@ function called(callee: TemplateFunction, values: readonly unknown[]): unknown {
   throw new TemplateError(`expected ${callee.length} arguments, not ${values.length}`);
 }
 
-/** Reason why the execution of a list of nodes ended. */
+/** Reason why a template block ended: normal completion, `{{break}}` or `{{continue}}`. */
 type Ending = 'done' | 'break' | 'continue';
 
 class Execution {
@@ -148,7 +148,8 @@ class Execution {
       this.#step();
       isEmpty = false;
       const scope = this.#variables.length;
-      // A single loop variable receives the item. Two variables receive the key and the item.
+      // In `{{range}}`, a single loop variable receives the item. Two variables receive the key and
+      // the item.
       const values = pipe.variables.length === 2 ? [key, item] : [item];
       this.#set(pipe, values);
       const ending = this.#list(body, item);
@@ -189,7 +190,10 @@ class Execution {
     }
   }
 
-  /** Runs `act`, and adds the action's source text to any template error. */
+  /**
+   * Runs a callback, and appends the source text of the current `{{…}}` action to any template
+   * error.
+   */
   #named<T>({ source }: Pipe, act: () => T): T {
     try {
       return act();
@@ -210,7 +214,10 @@ class Execution {
     throw new TemplateError(`${toText(callee)} is not a function, but has arguments`);
   }
 
-  /** Evaluates `and` or `or`, and stops at the first operand that decides the result. */
+  /**
+   * Evaluates the template function `and` or `or`. Stops at the first operand that decides the
+   * result.
+   */
   #logic(
     name: 'and' | 'or',
     operands: readonly Operand[],
@@ -226,7 +233,10 @@ class Execution {
     return piped.length === 0 ? value : piped[0];
   }
 
-  /** Evaluates an operand that is an argument. A function or method is called without arguments. */
+  /**
+   * Evaluates an argument of a template function. If the argument is itself a function, calls that
+   * function without arguments.
+   */
   #called(operand: Operand, dot: unknown): unknown {
     const value = this.#operand(operand, dot);
     return typeof value === 'function' ? called(value as TemplateFunction, []) : value;

@@ -1,5 +1,5 @@
-// Interfaces of the data plane's AEAD. A record is the part of a data message after the 8-byte
-// header, stored in the arena:
+// Interfaces of the data plane's AEAD cipher. An AEAD record is the part of an encrypted data
+// message after the 8-byte header. Records lie in the packet memory (the arena):
 //
 //   | counter, 8 bytes big-endian | plaintext or ciphertext, n bytes | tag, 16 bytes |
 //
@@ -8,60 +8,65 @@
 // big-endian. This layout matches a TLS 1.2 record, so OpenSSL can produce nonce, ciphertext and
 // tag in one call.
 
-/** Size of the counter that precedes a record's plaintext. */
+/** Size of the nonce counter that precedes the payload of an encrypted packet. */
 export const RECORD_COUNTER_BYTES = 8;
-/** Size of the authentication tag that follows a record's plaintext. */
+/** Size of the AES-GCM authentication tag that follows the payload of an encrypted packet. */
 export const RECORD_TAG_BYTES = 16;
-/** Size of a record's associated data. */
+/** Size of the AES-GCM associated data of an encrypted packet. */
 export const RECORD_AD_BYTES = 13;
-/** Size of the message header, which is the first part of the associated data. */
+/**
+ * Size of an encrypted packet's cleartext header, which is the first part of the AES-GCM associated
+ * data.
+ */
 export const RECORD_HEADER_BYTES = 8;
 
 /**
- * Encrypter for the records of one key, with its own nonce counter. Only one thread may use a
- * sealer.
+ * AES-GCM encrypter for one key, with its own nonce counter. Only one thread may use the encrypter.
  */
 export interface RecordSealer {
   /**
-   * Encrypts a record in place, and writes its counter and tag.
+   * Encrypts a packet's payload in place, and writes the nonce counter and authentication tag.
    *
-   * @param offset - Offset of the record in the arena.
+   * @param offset - Offset of the AEAD record (counter, payload, tag) in the packet memory.
    * @param length - Length of the plaintext, at most 65,511 bytes.
    */
   seal(offset: number, length: number): void;
-  /** Erases the key. */
+  /** Erases the encryption key from memory. */
   close(): void;
 }
 
-/** Decrypter for the records of one key. An opener does not detect replays. */
+/** AES-GCM decrypter for one key. The decrypter does not detect replayed packets. */
 export interface RecordOpener {
   /**
-   * Decrypts a record in place.
+   * Authenticates and decrypts a packet's payload in place.
    *
-   * @param offset - Offset of the record in the arena.
+   * @param offset - Offset of the AEAD record (counter, payload, tag) in the packet memory.
    * @param length - Length of the plaintext, which excludes the counter and the tag.
    * @returns true if the record is authentic. Otherwise the record's bytes must not be used.
    */
   open(offset: number, length: number): boolean;
-  /** Erases the key. */
+  /** Erases the decryption key from memory. */
   close(): void;
 }
 
-/** An implementation of AES-256-GCM over records in one arena. */
+/**
+ * Implementation of AES-256-GCM that encrypts and decrypts packets in place, within one block of
+ * packet memory.
+ */
 export interface AeadProvider {
-  /** Name of the implementation, as `weft status` shows it. */
+  /** Name of the AES-GCM implementation, as `weft status` shows it. */
   readonly name: string;
   /**
-   * Creates a sealer for a key.
+   * Creates an AES-GCM encrypter for a key.
    *
    * @param key - Key of 32 bytes.
    * @param header - First eight bytes of every message under this key.
-   * @param lane - First byte of every counter. Threads that share a key use different lanes, so
-   *   their nonces never collide.
+   * @param lane - First byte of every nonce counter. Threads that share a key use different values,
+   *   so their nonces never collide.
    */
   sealer(key: Uint8Array, header: Uint8Array, lane: number): RecordSealer;
   /**
-   * Creates an opener for a key.
+   * Creates an AES-GCM decrypter for a key.
    *
    * @param key - Key of 32 bytes.
    * @param header - First eight bytes of every message under this key.

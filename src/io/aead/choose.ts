@@ -11,8 +11,9 @@ import {
 } from './aead.ts';
 import { EvpAead } from './evp-aead.ts';
 
-// Known-answer test vector: the second record of lane 2 under this key and header. Node's
-// createCipheriv and Python's cryptography package produced the same result independently.
+// Known-answer test vector for AES-256-GCM: the second packet that a new encrypter produces from
+// these inputs. Node's createCipheriv and Python's cryptography package produced the same result
+// independently.
 const KEY = Uint8Array.from({ length: 32 }, (_, index) => index);
 const HEADER = Uint8Array.of(4, 0, 0, 0, 1, 2, 3, 4);
 const LANE = 2;
@@ -38,10 +39,10 @@ export function* aeadProviders(arena: Arena): Generator<AeadProvider, void> {
 }
 
 /**
- * Returns the first provider that passes a self-test. The test seals and opens a known record, and
- * expects a record with one flipped bit to be rejected.
+ * Returns the first AES-GCM implementation that passes a self-test. The test encrypts and decrypts
+ * a known packet, and expects a packet with one flipped bit to be rejected.
  *
- * @throws {Error} if no provider passes, in which case the caller must not send any data
+ * @throws {Error} if no implementation passes, in which case the caller must not send any data
  */
 export function chooseAead(providers: Iterable<AeadProvider>, arena: Arena): AeadProvider {
   const offset = arena.allocate(RECORD_BYTES);
@@ -58,7 +59,7 @@ function passesSelfTest(provider: AeadProvider, arena: Arena, offset: number): b
   try {
     return seals(provider, arena, offset) && opens(provider, arena, offset);
   } catch {
-    return false; // An exception counts as a failed self-test.
+    return false; // An exception fails the cipher's self-test.
   }
 }
 
@@ -92,8 +93,8 @@ function opens(provider: AeadProvider, { bytes }: Arena, offset: number): boolea
 }
 
 /**
- * AES-256-GCM in plain JavaScript, for hosts where OpenSSL cannot be called. The output is
- * identical, but each record allocates memory and takes 100 times longer.
+ * AES-256-GCM in plain JavaScript, for hosts where OpenSSL cannot be called. The output equals
+ * OpenSSL's, but each packet allocates memory and takes 100 times longer.
  */
 export class NobleAead implements AeadProvider {
   readonly name = '@noble/ciphers';
@@ -135,7 +136,7 @@ export class NobleAead implements AeadProvider {
           bytes.set(cipher.decrypt(bytes.slice(start, start + length + RECORD_TAG_BYTES)), start);
           return true;
         } catch {
-          return false; // The library reports a wrong tag only by throwing.
+          return false; // @noble/ciphers reports a wrong GCM tag only by throwing.
         }
       },
       close: () => secret.fill(0),

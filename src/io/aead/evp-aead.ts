@@ -12,8 +12,8 @@ import {
 } from './aead.ts';
 
 /**
- * Control command that sets the complete initial nonce, which OpenSSL increments for each record
- * (OpenSSL include/openssl/evp.h).
+ * OpenSSL control command that sets the complete initial GCM nonce (include/openssl/evp.h). OpenSSL
+ * then increments the nonce for each packet.
  */
 const EVP_CTRL_GCM_SET_IV_FIXED = 0x12;
 const WHOLE_IV = -1;
@@ -23,23 +23,27 @@ const WHOLE_IV = -1;
  */
 const OSSL_PARAM_OCTET_STRING = 5;
 const OSSL_PARAM_BYTES = 40;
-/** OSSL_CIPHER_PARAM_AEAD_TLS1_AAD in OpenSSL include/openssl/core_names.h. */
+/**
+ * Name of the OpenSSL parameter for a TLS record's associated data (OSSL_CIPHER_PARAM_AEAD_TLS1_AAD
+ * in include/openssl/core_names.h).
+ */
 const TLS_AD_PARAMETER = 'tlsaad\0';
 
 const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
 const RECORD_OVERHEAD_BYTES = RECORD_COUNTER_BYTES + RECORD_TAG_BYTES;
-/** Offset of the length field in the associated data. */
+/** Offset of the length field in the AES-GCM associated data. */
 const AD_LENGTH = 11;
 /**
- * Bytes that OpenSSL subtracts from the given length to get the plaintext length that it
- * authenticates (RFC 5246 section 6.2.3.3).
+ * Number of bytes that OpenSSL subtracts from the length field of the associated data, when
+ * encrypting and when decrypting. The result is the authenticated plaintext length (RFC 5246
+ * section 6.2.3.3).
  */
 const LENGTH_EXCESS_SEALING = RECORD_COUNTER_BYTES;
 const LENGTH_EXCESS_OPENING = RECORD_OVERHEAD_BYTES;
 
 /**
- * AES-256-GCM through OpenSSL's TLS record mode. Each record takes two calls: one for the
+ * AES-256-GCM through OpenSSL's TLS record mode. Each packet takes two OpenSSL calls: one for the
  * associated data and one for everything else. The usual four calls (nonce, update, final, tag)
  * cost 0.1 us more at 1400 bytes, a third of the total.
  */
@@ -48,12 +52,12 @@ export class EvpAead implements AeadProvider {
   readonly #evp: Evp;
   readonly #arena: Arena;
   /**
-   * Arena offsets of the current record's associated data, and of the OSSL_PARAM array that points
-   * to that data.
+   * Offsets in the packet memory: the current packet's AES-GCM associated data, and the OSSL_PARAM
+   * array that points to that data.
    */
   readonly #ad: number;
   readonly #params: number;
-  /** Arena offset of the buffer that passes a key and a nonce to OpenSSL. */
+  /** Offset in the packet memory of the buffer that passes an AES key and a nonce to OpenSSL. */
   readonly #secret: number;
 
   private constructor(evp: Evp, name: string, arena: Arena) {
@@ -62,7 +66,7 @@ export class EvpAead implements AeadProvider {
     this.#arena = arena;
     this.#ad = arena.allocate(16);
     this.#secret = arena.allocate(KEY_BYTES + NONCE_BYTES);
-    this.#params = arena.allocate(2 * OSSL_PARAM_BYTES); // An all-zero OSSL_PARAM ends the array.
+    this.#params = arena.allocate(2 * OSSL_PARAM_BYTES); // An all-zero entry ends OpenSSL's OSSL_PARAM array.
     const parameterName = arena.allocate(TLS_AD_PARAMETER.length);
     for (const [index, character] of [...TLS_AD_PARAMETER].entries()) {
       arena.bytes[parameterName + index] = character.charCodeAt(0);
@@ -74,10 +78,10 @@ export class EvpAead implements AeadProvider {
   }
 
   /**
-   * Loads the provider from an OpenSSL library.
+   * Loads the AES-GCM implementation from an OpenSSL library.
    *
    * @param library - Library to load, as for {@link loadEvp}.
-   * @param name - Display name of the provider.
+   * @param name - Display name of the implementation.
    * @returns undefined if the library has no EVP functions
    */
   static load(library: string | null, name: string, arena: Arena): EvpAead | undefined {
@@ -120,7 +124,8 @@ export class EvpAead implements AeadProvider {
   }
 
   /**
-   * Returns a function that seals or opens one record, depending on how `context` was initialized.
+   * Returns a function that encrypts or decrypts one packet, depending on how the OpenSSL cipher
+   * context was initialized.
    */
   #transform(
     context: number,

@@ -21,24 +21,27 @@ import {
 /** Maximum number of datagrams that one recvmmsg(2) call receives. */
 const RECEIVED_MAX = 64;
 /**
- * Maximum size of a query that is read in full. Real queries need less than half, even with all
- * EDNS options in use.
+ * Maximum size of a DNS query over UDP that is read in full. Real queries need less than half, even
+ * with all EDNS options in use.
  */
 const QUERY_BYTES_MAX = 2_048;
 const NAME_STRIDE = 32;
 /**
- * Number of datagram slots in a batch. Slot 0 is reserved for the first datagram, which Node.js
- * itself receives.
+ * Number of datagram buffers (slots) in a batch of DNS queries. Slot 0 is reserved for the first
+ * datagram, which Node.js itself receives.
  */
 const SLOTS = 1 + RECEIVED_MAX;
 /**
- * Size of one slot: the client's `sockaddr`, and an `mmsghdr`, `iovec` and buffer for each
- * direction.
+ * Memory for one DNS query and its response: the client's `sockaddr`, and an `mmsghdr`, `iovec` and
+ * buffer for each direction.
  */
 const SLOT_BYTES =
   2 * (MMSGHDR_BYTES + IOVEC_BYTES) + NAME_STRIDE + QUERY_BYTES_MAX + UDP_BYTES_MAX;
 
-/** Maximum number of cached client addresses. A full cache is cleared. */
+/**
+ * Maximum number of DNS client addresses whose conversion between text and `sockaddr` is cached. A
+ * full cache is cleared.
+ */
 const CLIENTS_MAX = 4_096;
 
 /**
@@ -48,11 +51,14 @@ const CLIENTS_MAX = 4_096;
  */
 export class DatagramBatch {
   readonly #clients = new ClientNames();
-  /** Memory of all slots. The array is too large for V8's heap, so its address never changes. */
+  /**
+   * Memory of all datagram buffers and headers for recvmmsg(2) and sendmmsg(2). The array is too
+   * large for V8's heap, so its address never changes.
+   */
   readonly #memory = new Uint8Array(SLOTS * SLOT_BYTES);
   readonly #view = new DataView(this.#memory.buffer);
   readonly #base = addressOf(this.#memory);
-  // Offsets of the regions in `#memory`.
+  // Offsets of the `mmsghdr`, `iovec`, `sockaddr` and datagram arrays within the batch's memory.
   readonly #received = 0;
   readonly #sent: number = this.#received + SLOTS * MMSGHDR_BYTES;
   readonly #vectors: number = this.#sent + SLOTS * MMSGHDR_BYTES;
@@ -60,7 +66,7 @@ export class DatagramBatch {
   readonly #queries: number = this.#names + SLOTS * NAME_STRIDE;
   readonly #answers: number = this.#queries + SLOTS * QUERY_BYTES_MAX;
   #isIpv6 = false;
-  /** Number of responses queued for the next flush. */
+  /** Number of DNS responses queued for the next sendmmsg(2) call. */
   #waiting = 0;
 
   constructor() {
@@ -75,8 +81,8 @@ export class DatagramBatch {
   }
 
   /**
-   * Starts a batch. Stores in slot 0 the source address of the first datagram, which Node.js itself
-   * received.
+   * Starts a batch of DNS queries. Stores the source address of the first datagram, which Node.js
+   * itself received, at batch position 0.
    */
   begin(address: string, port: number, isIpv6: boolean): void {
     this.#isIpv6 = isIpv6;
@@ -84,7 +90,10 @@ export class DatagramBatch {
     this.#view.setUint16(this.#nameAt(0) + 2, port);
   }
 
-  /** Receives pending datagrams into slots 1 and up, without blocking. Returns their number. */
+  /**
+   * Receives pending datagrams with recvmmsg(2), without blocking, into batch positions 1 and up.
+   * Returns the number of datagrams.
+   */
   receive(fd: number, isIpv6: boolean): number {
     this.#isIpv6 = isIpv6;
     const messages = this.#base + this.#receivedAt(1);
@@ -94,35 +103,36 @@ export class DatagramBatch {
   }
 
   /**
-   * Returns the query in a slot, valid until the slot is reused. Returns only the DNS header of an
-   * oversized query.
+   * Returns the DNS query at a position of the received batch, valid until the next batch. Returns
+   * only the DNS header of an oversized query.
    */
   query(slot: number): Uint8Array {
     const message = this.#receivedAt(slot);
     const isCut = (this.#view.getUint32(message + MSG_FLAGS, true) & MSG_TRUNC) !== 0;
     const length = isCut ? HEADER_BYTES : this.#view.getUint32(message + MSGHDR_BYTES, true);
     const start = this.#queries + slot * QUERY_BYTES_MAX;
-    return new Uint8Array(this.#memory.buffer, start, length); // `subarray()` is ten times slower than this constructor.
+    return new Uint8Array(this.#memory.buffer, start, length); // `subarray()` is ten times slower than `new Uint8Array()`.
   }
 
-  /** Returns the source address of the datagram in a slot, without an IPv6 zone. */
+  /** Returns the source address of one datagram of the received batch, without an IPv6 zone ID. */
   address(slot: number): string {
     return this.#clients.text(this.#view, this.#nameAt(slot), this.#isIpv6);
   }
 
-  /** Returns the source port of the datagram in a slot. */
+  /** Returns the source port of one datagram of the received batch. */
   port(slot: number): number {
     return this.#view.getUint16(this.#nameAt(slot) + 2);
   }
 
-  /** Returns a copy of the source `sockaddr` of the datagram in a slot. */
+  /** Returns a copy of the source `sockaddr` of one datagram of the received batch. */
   name(slot: number): Uint8Array {
     const start = this.#nameAt(slot);
     return this.#memory.slice(start, start + nameBytes(this.#isIpv6));
   }
 
   /**
-   * Queues a response for {@link DatagramBatch.flush}. Call at most once per slot.
+   * Queues a DNS response for the next {@link DatagramBatch.flush}. Call at most once per query of
+   * the batch.
    *
    * @param bytes - Response of at most {@link UDP_BYTES_MAX} bytes. The method copies the bytes.
    */
@@ -135,7 +145,10 @@ export class DatagramBatch {
     this.#memory.set(bytes, this.#answers + index * UDP_BYTES_MAX);
   }
 
-  /** Sends the queued responses. Returns the number of responses that the kernel rejected. */
+  /**
+   * Sends the queued DNS responses with sendmmsg(2). Returns the number of responses that the
+   * kernel rejected.
+   */
   flush(fd: number): number {
     const count = this.#waiting;
     this.#waiting = 0;
@@ -145,7 +158,7 @@ export class DatagramBatch {
       const sent = sendmmsg(fd, messages, count - next, MSG_DONTWAIT);
       if (sent > 0) next += sent;
       else if (errno() !== EINTR) {
-        next += 1; // Skip the response that the kernel rejected.
+        next += 1; // Skip the DNS response that sendmmsg(2) rejected.
         unsent += 1;
       }
     }
@@ -213,7 +226,8 @@ class ClientNames {
    * @param address - Address in Node's format, which includes the zone of a link-local address.
    */
   name(address: string): Uint8Array {
-    // Addresses with a zone bypass the cache, because interface indexes can change.
+    // IPv6 addresses with a zone ID bypass the `sockaddr` cache, because interface indexes can
+    // change.
     if (address.includes('%')) return scopedName(address);
     return remembered(this.#names, address, () => socketAddress(parseIp(address), 0));
   }

@@ -4,7 +4,10 @@ import { type Message, type Question, readMessage } from '../../dns/message-read
 import { MessageWriter } from '../../dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX } from '../../dns/protocol.ts';
 
-/** Timeout for a response. The server's own timeout for upstream resolvers is shorter. */
+/**
+ * Timeout for the response of weft's DNS server. That server's own timeout for upstream resolvers
+ * is shorter.
+ */
 const RESPONSE_TIMEOUT_MS = 6_000;
 /** Size of the length prefix of a DNS message over TCP (RFC 1035 section 4.2.2). */
 const LENGTH_BYTES = 2;

@@ -4,7 +4,7 @@ import type { Scope } from '../../dns/zones.ts';
 import type { EngineResolver } from './engine-resolvers.ts';
 import type { ResolvConfPaths } from './host-resolvers.ts';
 
-/** Settings for forwarding queries for names that weft does not serve. */
+/** Settings for forwarding the DNS queries that weft cannot answer from its own zones. */
 export interface ForwardOptions {
   /**
    * Upstream resolvers. If undefined, the server uses the host's `resolv.conf` and tracks its
@@ -15,36 +15,42 @@ export interface ForwardOptions {
   readonly forwardsSingleLabels: boolean;
 }
 
-/** Startup data of the DNS thread. */
+/** Data that the DNS server's worker thread receives at startup. */
 export interface DnsWorkerData {
   readonly counters: SharedArrayBuffer;
   readonly resolvConfPaths: ResolvConfPaths;
 }
 
-/** Command to the DNS thread. The thread applies commands in the order they were sent. */
+/**
+ * Command from the agent's main thread to the DNS server's thread. The DNS thread applies commands
+ * in the order they were sent.
+ */
 export type DnsCommand =
   | ZoneChange
   | { readonly kind: 'forward'; readonly options: ForwardOptions }
   /**
-   * Command that sets Docker's embedded DNS server for the container at `client`. An absent
-   * `resolver` removes the entry.
+   * Command that registers Docker's embedded DNS server for the container with the address
+   * `client`. An absent `resolver` removes the registration.
    */
   | { readonly kind: 'engine'; readonly client: string; readonly resolver?: EngineResolver }
   | {
       readonly kind: 'listen';
-      /** ID of the listener, used by `rescope` and `unlisten`. */
+      /**
+       * ID of the DNS listener. Later `rescope` and `unlisten` commands refer to the listener by
+       * this ID.
+       */
       readonly id: number;
       readonly address: string;
       readonly port: number;
       readonly scope: Scope;
-      /** Bound sockets. Ownership passes to the DNS thread. */
+      /** File descriptors of the bound UDP and TCP sockets. Ownership passes to the DNS thread. */
       readonly udpFd: number;
       readonly tcpFd: number;
     }
   | { readonly kind: 'rescope'; readonly id: number; readonly scope: Scope }
   | { readonly kind: 'unlisten'; readonly id: number };
 
-/** Log entry that the DNS thread sends to the control thread. */
+/** Log entry that the DNS server's thread sends to the agent's main thread. */
 export interface DnsEvent {
   readonly level: 'info' | 'warn';
   readonly fields: Readonly<Record<string, unknown>>;

@@ -1,6 +1,6 @@
 /** Names of the DNS server's counters. Each counter starts at zero when the server starts. */
 export const DNS_COUNTERS = [
-  // Received queries, by transport and by record type.
+  // Counters of received DNS queries, by transport and by record type.
   'queries_udp',
   'queries_tcp',
   'asked_a',
@@ -8,7 +8,7 @@ export const DNS_COUNTERS = [
   'asked_ptr',
   'asked_srv',
   'asked_other',
-  // Responses, by RCODE.
+  // Counters of DNS responses, by RCODE.
   'answered_noerror',
   'answered_formerr',
   'answered_servfail',
@@ -16,9 +16,10 @@ export const DNS_COUNTERS = [
   'answered_notimp',
   'answered_refused',
   'answered_other',
-  // Responses built from this node's own zones. The counters above include these responses.
+  // Counter of DNS responses that this node built without forwarding. The per-RCODE counters also
+  // include these responses.
   'answered_locally',
-  // Messages that received no response, by reason.
+  // Counters of dropped DNS messages by reason, of refused TCP connections, and of socket errors.
   'dropped_short',
   'dropped_response',
   'dropped_reflection',
@@ -49,7 +50,7 @@ const INDEX = new Map<DnsCounter, number>(DNS_COUNTERS.map((name, index) => [nam
 
 /** Counters in shared memory. The DNS thread writes them, and other threads read them. */
 export class DnsCounters {
-  /** Shared memory of the counters, to pass to another thread. */
+  /** Shared memory that holds the DNS server's counters, to pass to another thread. */
   readonly memory: SharedArrayBuffer;
   readonly #values: Float64Array;
 
@@ -64,7 +65,7 @@ export class DnsCounters {
     this.#values[index] = (this.#values[index] ?? 0) + count;
   }
 
-  /** Sets a gauge, such as the cache size. */
+  /** Sets a gauge of the DNS server, such as the cache size. */
   set(name: DnsCounter, value: number): void {
     this.#values[INDEX.get(name) ?? 0] = value;
   }

@@ -14,13 +14,19 @@ import type { DatagramBatch } from './datagram-batch.ts';
 const CONNECTIONS_MAX = 256;
 const CONNECTIONS_PER_CLIENT_MAX = 32;
 /**
- * Timeout for a connection without a complete query (RFC 7766 section 6.2.3 suggests a few
- * seconds).
+ * Timeout after which an idle DNS connection over TCP is closed (RFC 7766 section 6.2.3 suggests a
+ * few seconds).
  */
 const IDLE_MS = 10_000;
-/** Maximum number of unanswered queries per connection. Reading pauses at this limit. */
+/**
+ * Maximum number of unanswered DNS queries per TCP connection. The server stops reading the
+ * connection at this limit.
+ */
 const PIPELINED_MAX = 64;
-/** Maximum size of the responses that a client has not read. Reading pauses above this limit. */
+/**
+ * Maximum size of the DNS responses buffered for a TCP client that reads too slowly. Above this
+ * limit, the server stops reading that client's queries.
+ */
 const UNREAD_BYTES_MAX = 256 * 1024;
 
 /** Origin of a received DNS message, and the function that sends the response. */
@@ -30,17 +36,18 @@ export interface Incoming {
   readonly address: string;
   readonly port: number;
   /**
-   * Sends the response, or none if `answer` is undefined. Call exactly once, immediately or later.
-   * A response to a disconnected client is dropped. The caller may reuse the bytes afterwards.
+   * Sends the DNS response, or nothing if `answer` is undefined. Call exactly once per query,
+   * immediately or later. A response to a disconnected client is dropped. The caller may reuse the
+   * bytes afterwards.
    */
   readonly reply: (answer: Uint8Array | undefined) => void;
 }
 
-/** Handler of a listener's messages and errors. Its methods must not throw. */
+/** Handler of the messages and errors of a DNS listener. The handler's methods must not throw. */
 export interface ListenerDelegate {
   /** Handles one DNS message. `bytes` is valid only during the call. */
   message(bytes: Uint8Array, from: Incoming): void;
-  /** Reports a datagram that could not be sent. */
+  /** Reports that a DNS response could not be sent over UDP. */
   unsent(): void;
   refusedConnection(): void;
   failed(error: Error): void;
@@ -54,7 +61,7 @@ export interface ListenerDelegate {
  */
 export class DnsListener {
   scope: Scope;
-  /** Address and port, as {@link formatHostPort} writes them. */
+  /** Listen address and port as `host:port`, with brackets around an IPv6 address. */
   readonly where: string;
   readonly #delegate: ListenerDelegate;
   readonly #batch: DatagramBatch;
@@ -65,8 +72,9 @@ export class DnsListener {
   #isClosed = false;
 
   /**
-   * @param batch - Batch buffer shared by all listeners of the thread.
-   * @param sockets - Bound sockets. Ownership passes to the listener.
+   * @param batch - Buffers for recvmmsg(2) and sendmmsg(2), shared by all DNS listeners of the
+   *   thread.
+   * @param sockets - Bound UDP and TCP sockets. Ownership passes to the listener.
    */
   constructor(
     scope: Scope,
@@ -92,7 +100,7 @@ export class DnsListener {
     this.#streams = new DnsStreams(sockets.tcpFd, () => this.scope, delegate);
   }
 
-  /** Closes both sockets and all TCP connections. */
+  /** Closes the DNS listener's UDP and TCP sockets, and all its TCP connections. */
   close(): void {
     this.#isClosed = true;
     this.#udp.close();
@@ -113,7 +121,10 @@ export class DnsListener {
   #datagram(bytes: Uint8Array, slot: number, address: string): void {
     const batch = this.#batch;
     let isAnswered = false;
-    /** Client's `sockaddr`, saved for a response that is ready only after the slot is reused. */
+    /**
+     * Copy of the DNS client's `sockaddr`, for a delayed response. The next batch of queries
+     * overwrites the original.
+     */
     let later: Uint8Array | undefined;
     this.#delegate.message(bytes, {
       transport: 'udp',
@@ -131,7 +142,7 @@ export class DnsListener {
   }
 
   #send(answer: Uint8Array, name: Uint8Array): void {
-    if (this.#isClosed) return; // The closed socket's descriptor number may have been reused.
+    if (this.#isClosed) return; // Never send after close: the descriptor may have been reused.
     const { length } = answer;
     const sent = sendto(this.#udpFd, answer, length, MSG_DONTWAIT, name, name.length);
     if (sent < 0) this.#delegate.unsent();
@@ -148,7 +159,7 @@ class DnsStreams {
   readonly #delegate: ListenerDelegate;
   readonly #server: Server;
   readonly #connections = new Set<Socket>();
-  /** Number of open connections, keyed by client address. */
+  /** Number of open DNS connections over TCP, keyed by client address. */
   readonly #clients = new Map<string, number>();
 
   /** @param fd - Bound TCP socket. Ownership passes to the server. */
@@ -195,7 +206,7 @@ class DnsStreams {
     const isFull = (): boolean =>
       unanswered >= PIPELINED_MAX || socket.writableLength > UNREAD_BYTES_MAX;
     const advance = (): void => {
-      isAdvancing = true; // The flag stops synchronous replies from reentering advance().
+      isAdvancing = true; // The flag stops an immediate DNS response from reentering this read loop.
       for (let message = isFull() ? undefined : frames.next(); message !== undefined; ) {
         unanswered += 1;
         idle.refresh();

@@ -24,8 +24,8 @@ export interface DnsServerOptions {
   /** Paths of the files that list the host's resolvers. */
   readonly resolvConfPaths?: ResolvConfPaths;
   /**
-   * Hook that runs before the DNS thread starts. Names set during the call are available to the
-   * first query.
+   * Hook that runs before the DNS thread starts. DNS records that the hook sets are available to
+   * the first query.
    */
   readonly beforeStart?: () => void;
 }
@@ -34,7 +34,7 @@ type ListenCommand = Extract<DnsCommand, { readonly kind: 'listen' }>;
 
 interface Waiting {
   command: ListenCommand;
-  /** Functions that stop polling the sockets. */
+  /** Functions that stop watching the UDP and TCP sockets for the first DNS query. */
   readonly cancels: readonly (() => void)[];
 }
 
@@ -54,8 +54,8 @@ export class DnsServer {
   readonly #listens: ListenSet;
   readonly #waiting = new WaitingSockets(() => this.prepare());
   /**
-   * Networks visible to each client, keyed by client address. BOUNDED by the clients passed to
-   * `setVisible`.
+   * Networks whose names each DNS client may resolve, keyed by client address. BOUNDED by the
+   * clients passed to `setVisible`.
    */
   readonly #visibility = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
   /**
@@ -79,14 +79,15 @@ export class DnsServer {
     this.#listens = new ListenSet(log, (command) => this.#send(command));
   }
 
-  /** Creates a server without sockets or a thread. */
+  /** Creates a DNS server. The server opens no sockets and starts no thread yet. */
   static start(options: DnsServerOptions): DnsServer {
     return new DnsServer(options);
   }
 
   /**
-   * Replaces all records of a network. The comparison skips objects that are identical to those of
-   * the last call, so reuse unchanged objects. Service names must be unique within a network.
+   * Replaces all DNS records of a network. Reuse unchanged service and endpoint objects from the
+   * last call, because those are skipped without comparison. Service names must be unique within a
+   * network.
    */
   setNetwork(network: ZoneNetwork): void {
     const changes = this.#differ.set(network);
@@ -97,7 +98,7 @@ export class DnsServer {
     for (const change of this.#differ.remove(id)) this.#send(change);
   }
 
-  /** Replaces the list of nodes whose names the server resolves. */
+  /** Replaces the list of cluster nodes whose host names the DNS server resolves. */
   setNodes(nodes: readonly ZoneNode[]): void {
     this.#nodes = nodes;
     this.#send({ kind: 'nodes', nodes });
@@ -155,12 +156,12 @@ export class DnsServer {
     if (this.#worker === undefined && !this.#listens.isEmpty) this.#startWorker();
   }
 
-  /** Returns the state of each address from the last call of {@link DnsServer.listen}. */
+  /** Returns the bound port or the bind error of each listen address of the DNS server. */
   listening(): readonly DnsListenState[] {
     return this.#listens.states();
   }
 
-  /** Returns the counter values since the server started. */
+  /** Returns the DNS server's counters, accumulated since the server started. */
   counters(): Readonly<Record<DnsCounter, number>> {
     return this.#counters.read();
   }
@@ -216,7 +217,7 @@ export class DnsServer {
     const worker = this.#worker;
     this.#worker = undefined;
     await worker?.terminate();
-    if (worker !== undefined) mallocTrim(0); // Returns the thread's unused heap to the kernel.
+    if (worker !== undefined) mallocTrim(0); // Return the exited thread's free heap to the kernel.
   }
 
   #send(command: DnsCommand): void {
@@ -241,7 +242,8 @@ export class DnsServer {
 class WaitingSockets {
   readonly #onQuery: () => void;
   /**
-   * Sockets, keyed by the ID of their `listen` command. The map is BOUNDED by the listen addresses.
+   * Listen sockets that wait for the DNS thread to start, keyed by listener ID. BOUNDED by the
+   * listen addresses.
    */
   readonly #waiting = new Map<number, Waiting>();
 
@@ -250,7 +252,10 @@ class WaitingSockets {
     this.#onQuery = onQuery;
   }
 
-  /** Applies a socket command on behalf of the DNS thread. Ignores other commands. */
+  /**
+   * Applies a `listen`, `rescope` or `unlisten` command while the DNS thread is not running.
+   * Ignores other commands.
+   */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {
       const cancels = [command.udpFd, command.tcpFd].map((fd) => onceReadable(fd, this.#onQuery));
@@ -267,7 +272,10 @@ class WaitingSockets {
     }
   }
 
-  /** Stops polling all sockets, and returns the commands that pass them to the DNS thread. */
+  /**
+   * Stops watching the listen sockets for queries, and returns the commands that pass the sockets
+   * to the DNS thread.
+   */
   handOver(): readonly DnsCommand[] {
     return [...this.#waiting.values()].map((waiting) => this.#release(waiting));
   }

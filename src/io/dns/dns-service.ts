@@ -38,7 +38,7 @@ export interface DnsServiceDeps {
   readonly report: (event: DnsEvent) => void;
 }
 
-/** Interval between timeout checks of forwarded queries. */
+/** Interval between timeout checks of forwarded DNS queries. */
 const TICK_MS = 50;
 /** Default DNS port. */
 const DNS_PORT = 53;
@@ -50,7 +50,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   readonly #deps: DnsServiceDeps;
   readonly #zones = new Zones();
   readonly #responder: Responder;
-  /** Listeners, keyed by the ID of their `listen` command. BOUNDED by the listen addresses. */
+  /** DNS listeners, keyed by listener ID. BOUNDED by the listen addresses. */
   readonly #listeners = new Map<number, DnsListener>();
   readonly #forwarder: Forwarder<Reply>;
   readonly #upstreams = new UpstreamSockets(this);
@@ -70,7 +70,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     });
   }
 
-  /** Applies a command from the control thread. */
+  /** Applies a command that the agent's main thread sent to the DNS thread. */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {
       this.#listeners.set(command.id, new DnsListener(command.scope, this, this.#batch, command));
@@ -114,9 +114,9 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   }
 
   /**
-   * Forwards a query to the container's embedded Docker DNS server. If the engine no longer has a
-   * name that weft also serves, weft responds. If the engine refuses to forward, as on internal
-   * networks, weft forwards the query upstream.
+   * Forwards a container's query to Docker's embedded DNS server in that container. weft answers
+   * from its own zones if Docker no longer knows the name. If Docker refuses to forward, as on
+   * internal networks, weft forwards the query upstream.
    */
   #queryEngine(query: Query, from: Incoming): void {
     this.#engines.ask(from.address, query, (answer) => {
@@ -145,7 +145,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
     this.#perform(this.#forwarder.received(exchange, bytes, this.#deps.clock.nowMs()));
   }
 
-  /** Handles a failed exchange with an upstream resolver. */
+  /** Handles a socket failure of a query to an upstream resolver. */
   exchangeFailed(exchange: number): void {
     this.#perform(this.#forwarder.failed(exchange, this.#deps.clock.nowMs()));
   }

@@ -7,8 +7,8 @@ import type { DnsCommand, DnsEvent, DnsWorkerData } from './dns-commands.ts';
 import { DnsCounters } from './dns-counters.ts';
 import { DnsService } from './dns-service.ts';
 
-// This thread defines its own clock and random source. Importing system.ts would load the logger,
-// which takes a third of the thread's memory.
+// The DNS thread defines its own clock and random source. Importing system.ts would load the
+// logger, which takes a third of the thread's memory.
 const clock: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
 const random: Random = {
   next: () => Math.random(),
@@ -27,4 +27,4 @@ parentPort?.on('message', (commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
 });
 flushCompileCache();
-collectGarbageWhenIdle(() => {}); // DNS record updates of large networks leave much garbage.
+collectGarbageWhenIdle(() => {}); // Updating a large DNS zone leaves much heap garbage.

@@ -7,11 +7,14 @@ import { openSocketIn } from '../linux/run-in-netns.ts';
 import { type UpstreamDelegate, UpstreamSockets } from './upstream-sockets.ts';
 
 const DNS_PORT = 53;
-/** Maximum number of pending queries, in total and per container. */
+/**
+ * Maximum number of pending queries to Docker's embedded DNS servers, in total and per container.
+ */
 const QUESTIONS_MAX = 1_024;
 const QUESTIONS_PER_CONTAINER_MAX = 256;
 /**
- * Timeout for a response. glibc waits 5 s, and Docker tries its next upstream resolver after 4 s.
+ * Timeout for a response from Docker's embedded DNS server. glibc waits 5 s, and Docker tries its
+ * next upstream resolver after 4 s.
  */
 const ANSWER_TIMEOUT_MS = 4_800;
 
@@ -20,14 +23,14 @@ export interface EngineResolver {
   /** Path of the container's network namespace. */
   readonly netnsPath: string;
   /**
-   * Names on the container's engine-managed networks. For these names, the engine's response takes
-   * precedence.
+   * DNS names on the container's networks that Docker manages itself, such as bridges. For these
+   * names, Docker's response takes precedence over weft's.
    */
   readonly engineNames: readonly string[];
 }
 
 interface Question {
-  /** The container's address. */
+  /** IP address of the container that sent the DNS query. */
   readonly client: string;
   readonly netnsPath: string;
   readonly query: Query;
@@ -51,15 +54,23 @@ interface Resolver {
  */
 export class EngineResolvers implements UpstreamDelegate {
   readonly #sockets = new UpstreamSockets(this);
-  /** Resolvers, keyed by the source address of the container's queries to weft. */
+  /**
+   * Docker's embedded DNS server of each container, keyed by the IP address from which the
+   * container queries weft.
+   */
   readonly #resolvers = new Map<string, Resolver>();
-  /** Pending queries, keyed by exchange number. */
+  /** Pending queries to Docker's embedded DNS servers, keyed by an internal sequence number. */
   readonly #questions = new Map<number, Question>();
-  /** Number of pending queries, keyed by the container's address. */
+  /**
+   * Number of pending queries to Docker's embedded DNS server, keyed by the container's IP address.
+   */
   readonly #waiting = new Map<string, number>();
   #lastExchange = 0;
 
-  /** Adds or replaces the resolver of a container; undefined removes it. */
+  /**
+   * Registers Docker's embedded DNS server for a container. Passing undefined removes the
+   * registration.
+   */
   set(client: string, resolver: EngineResolver | undefined): void {
     if (resolver === undefined) this.#resolvers.delete(client);
     else {
@@ -68,20 +79,26 @@ export class EngineResolvers implements UpstreamDelegate {
     }
   }
 
-  /** Reports whether a client is a container with a resolver. */
+  /**
+   * Checks whether a client address belongs to a container whose embedded Docker DNS server is
+   * registered.
+   */
   has(client: string): boolean {
     return this.#resolvers.has(client);
   }
 
-  /** Checks whether a name belongs to one of the client's engine-managed networks. */
+  /**
+   * Checks whether a DNS name belongs to one of the container's networks that Docker manages
+   * itself.
+   */
   isEngineName(client: string, name: string): boolean {
     return this.#resolvers.get(client)?.engineNames.has(nameKey(name)) === true;
   }
 
   /**
-   * Sends a query to the resolver of a container.
+   * Sends a query to Docker's embedded DNS server in a container.
    *
-   * @param done - Called once, asynchronously. Receives undefined if the resolver is unreachable or
+   * @param done - Called once, asynchronously. Receives undefined if that server is unreachable or
    *   times out.
    */
   ask(client: string, query: Query, done: Question['done']): void {
@@ -111,7 +128,7 @@ export class EngineResolvers implements UpstreamDelegate {
     if (question === undefined) return;
     const { query, queryId, transport } = question;
     const answer = readUpstreamAnswer(bytes, queryId, query.question);
-    if (answer === undefined) return; // Ignore an invalid response: a valid one may follow.
+    if (answer === undefined) return; // Ignore an invalid DNS response: a valid one may follow.
     if (answer.isTruncated && transport === 'udp') {
       this.#end(question);
       question.transport = 'tcp';

@@ -17,7 +17,7 @@ export interface ResolvConfPaths {
   readonly behindStub: string;
 }
 
-/** Default paths, valid for hosts with and without systemd. */
+/** Default paths of the `resolv.conf` files, valid for hosts with and without systemd. */
 export const RESOLV_CONF_PATHS: ResolvConfPaths = {
   host: '/etc/resolv.conf',
   behindStub: '/run/systemd/resolve/resolv.conf',
@@ -27,11 +27,15 @@ export const RESOLV_CONF_PATHS: ResolvConfPaths = {
 export class HostResolvers {
   readonly #paths: ResolvConfPaths;
   readonly #timer: NodeJS.Timeout;
-  /** Addresses from the last {@link HostResolvers.read}, joined for comparison. */
+  /**
+   * Name server addresses from the last read of `resolv.conf`, joined into one string to detect
+   * changes.
+   */
   #known = '';
 
   /**
-   * @param onChange - Called at each poll while the files differ from the last
+   * @param onChange - Called at each poll while the name servers in `resolv.conf` differ from the
+   *   last
    *   {@link HostResolvers.read}.
    */
   constructor(paths: ResolvConfPaths, onChange: () => void) {
@@ -41,7 +45,10 @@ export class HostResolvers {
     }, POLL_INTERVAL_MS).unref();
   }
 
-  /** Returns the resolvers' addresses. The list is empty if no file names a resolver. */
+  /**
+   * Returns the addresses of the host's DNS resolvers. The list is empty if no `resolv.conf` file
+   * names a resolver.
+   */
   read(): readonly string[] {
     const addresses = this.#addresses();
     this.#known = String(addresses);
@@ -64,6 +71,6 @@ function readResolvConf(path: string): ReturnType<typeof parseResolvConf> {
   try {
     return parseResolvConf(readFileSync(path, 'utf8'));
   } catch {
-    return parseResolvConf(''); // libc also treats an unreadable file as empty.
+    return parseResolvConf(''); // libc also treats an unreadable resolv.conf as empty.
   }
 }

@@ -32,8 +32,8 @@ import {
 import type { DnsCommand } from './dns-commands.ts';
 
 /**
- * Delay before the first retry of an address that cannot be bound. The delay doubles with each
- * retry.
+ * Delay before the DNS server first retries a listen address that cannot be bound. The delay
+ * doubles with each retry.
  */
 const RETRY_MS = 100;
 const RETRY_MS_MAX = 5_000;
@@ -45,9 +45,9 @@ const IP_FREEBIND = 15;
 const IPV6_FREEBIND = 78;
 
 /**
- * Size of the UDP receive and send buffers, which absorb stalls of the thread or an interface. The
- * kernel doubles the value for its bookkeeping. A buffer then holds 10,000 datagrams, or one second
- * of load.
+ * Size of the DNS server's UDP receive and send buffers, which absorb stalls of the thread or an
+ * interface. The kernel doubles the value for its bookkeeping. A buffer then holds 10,000
+ * datagrams, or one second of load.
  */
 const SOCKET_BUFFER_BYTES = 4 * 1024 * 1024;
 /** Maximum number of kernel-chosen ports to try until a port is free for both UDP and TCP. */
@@ -56,7 +56,10 @@ const ATTEMPTS_MAX = 16;
 /** Maximum number of TCP connections that wait for accept(2). */
 const BACKLOG = 128;
 
-/** Listen address, with the scope of the clients that it serves. */
+/**
+ * Listen address of the DNS server, and the origin of its clients: one overlay network, or the
+ * host.
+ */
 export interface DnsListen {
   readonly address: Ip;
   /** Port number. With 0, the kernel chooses a free port. */
@@ -64,7 +67,7 @@ export interface DnsListen {
   readonly scope: Scope;
 }
 
-/** Current state of a listen address. */
+/** Listen address of the DNS server, with its bound port or its bind error. */
 export interface DnsListenState extends DnsListen {
   /** Reason why the address could not be bound. Undefined while the server listens. */
   readonly failure: string | undefined;
@@ -73,14 +76,14 @@ export interface DnsListenState extends DnsListen {
 interface Listen {
   readonly id: number;
   wanted: DnsListen;
-  /** Bound port. Undefined until the sockets are open. */
+  /** Port to which the DNS listen sockets are bound. Undefined until the sockets are open. */
   port: number | undefined;
   failure: string | undefined;
 }
 
 /**
- * Bound UDP and TCP sockets of one address. The kernel queues clients until the DNS thread reads
- * the sockets.
+ * Bound UDP and TCP sockets of one DNS listen address. The kernel queues queries and connections
+ * until the DNS thread reads the sockets.
  */
 interface ListenSockets {
   readonly udpFd: number;
@@ -142,7 +145,10 @@ export class ListenSet {
     this.#open();
   }
 
-  /** Drops all entries without closing their sockets. Returns the requested addresses. */
+  /**
+   * Forgets all DNS listen addresses without closing their sockets. Returns the addresses, so that
+   * the caller can listen on them again.
+   */
   forget(): readonly DnsListen[] {
     clearTimeout(this.#retry);
     const wanted = this.#listens.map((listen) => listen.wanted);
@@ -150,7 +156,9 @@ export class ListenSet {
     return wanted;
   }
 
-  /** Returns the state of each address, in the order passed to `set`. */
+  /**
+   * Returns the bound port or the bind error of each DNS listen address, in the configured order.
+   */
   states(): readonly DnsListenState[] {
     return this.#listens.map(({ wanted, port, failure }) => {
       return { ...wanted, port: port ?? wanted.port, failure };

@@ -6,7 +6,10 @@ import type { UpstreamAddress } from '../../dns/upstreams.ts';
 import { connect as connectSocket } from '../linux/ffi.ts';
 import { socketAddress } from '../linux/udp-socket.ts';
 
-/** Handler of the responses and failures of upstream exchanges. Closed exchanges cause no calls. */
+/**
+ * Handler of the responses and failures of queries to upstream resolvers. The handler is not called
+ * after a query's socket is closed.
+ */
 export interface UpstreamDelegate {
   received(exchange: number, bytes: Uint8Array): void;
   exchangeFailed(exchange: number): void;
@@ -20,7 +23,10 @@ export interface UpstreamDelegate {
  */
 export class UpstreamSockets {
   readonly #delegate: UpstreamDelegate;
-  /** Functions that close the socket of each open exchange, keyed by exchange number. */
+  /**
+   * Functions that close the socket of each pending upstream DNS query, keyed by the query's
+   * sequence number.
+   */
   readonly #open = new Map<number, () => void>();
 
   constructor(delegate: UpstreamDelegate) {
@@ -28,7 +34,8 @@ export class UpstreamSockets {
   }
 
   /**
-   * Sends a query. Never calls the delegate synchronously.
+   * Sends a DNS query to an upstream resolver. The response or failure is always reported
+   * asynchronously.
    *
    * @param openSocket - Opens the socket to send from, for example in another network namespace.
    *   The default is a new socket in this process's namespace. A TCP socket must be non-blocking.
@@ -45,12 +52,15 @@ export class UpstreamSockets {
       if (transport === 'udp') this.#sendUdp(exchange, upstream, bytes, fd);
       else this.#sendTcp(exchange, upstream, bytes, fd);
     } catch {
-      if (!this.#open.has(exchange)) this.#open.set(exchange, () => {}); // No descriptor was free.
+      if (!this.#open.has(exchange)) this.#open.set(exchange, () => {}); // Opening a socket failed: no file descriptor was free.
       setImmediate(() => this.#failed(exchange));
     }
   }
 
-  /** Closes an exchange. The delegate receives no further calls for the exchange. */
+  /**
+   * Closes the socket of an upstream DNS query. No response or failure is reported for that query
+   * afterwards.
+   */
   end(exchange: number): void {
     const close = this.#open.get(exchange);
     this.#open.delete(exchange);
@@ -109,18 +119,18 @@ export class UpstreamSockets {
 }
 
 /**
- * Connects an existing socket, which Node's API cannot do. Node delays writes until the connection
- * is established.
+ * Connects an existing TCP socket by its file descriptor, which Node.js cannot do. Node.js delays
+ * writes until the connection is established.
  */
 function connected(fd: number, address: string, port: number): Socket {
   const name = socketAddress(parseIp(address), port);
-  connectSocket(fd, name, name.length); // A connection error surfaces at the first write.
+  connectSocket(fd, name, name.length); // A failed connect(2) shows up at the first write.
   return new Socket({ fd });
 }
 
 /**
- * Returns the address unchanged, as a `lookup` option for UDP sockets. Node's default lookup costs
- * an event loop turn.
+ * Replaces the host name lookup of a Node.js UDP socket, and returns the IP address unchanged. The
+ * default lookup costs an event loop turn.
  */
 function lookupNothing(
   address: string,

@@ -1,4 +1,5 @@
-// The only module that loads dockerode. It creates the instances, negotiates the API version and maps the errors.
+// The only module that loads dockerode, the Docker client library. The module creates clients,
+// negotiates the API version and converts dockerode's errors.
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type Docker from 'dockerode';
@@ -7,14 +8,17 @@ import { abortable } from '../../core/abortable.ts';
 import { type Engine, EngineError } from '../engine.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
 
-/** Timeout for the engine's response to a ping. */
+/** Timeout for the Docker Engine's response to `GET /_ping`. */
 const PING_TIMEOUT_MS = 10_000;
-/** Maximum size of a buffered response. A list of 10,000 containers has about 30 MB. */
+/**
+ * Maximum size of a buffered response from the Docker Engine. A list of 10,000 containers has about
+ * 30 MB.
+ */
 const RESPONSE_BYTES_MAX = 128 * 1024 * 1024;
 
 const errorBodySchema = z.object({ message: z.string() });
 
-/** Error response of the engine. The message is the engine's own text. */
+/** Error response of the Docker Engine. The error message is the engine's own text. */
 export class EngineRefusal extends Error {
   override readonly name = 'EngineRefusal';
   /** HTTP status, such as 404 for a missing object or 409 for a conflict. */
@@ -29,13 +33,18 @@ export class EngineRefusal extends Error {
 /** Methods of {@link Engine} that connect dockerode to the engine's socket. */
 export type EngineConnection = Pick<Engine, 'connect' | 'failure' | 'socketPath' | 'via'>;
 
-/** API version and limits of one request to the engine. */
+/** API version, timeout and abort signal of one request to the Docker Engine. */
 export interface EngineCall {
-  /** API version for the path, such as `1.51`. Without a version, the path has no prefix. */
+  /**
+   * Docker API version for the URL path, such as `1.51`. If absent, the path has no version prefix.
+   */
   readonly apiVersion?: string;
-  /** Timeout for the start of the response. The default is no limit. */
+  /** Timeout for the first byte of the Docker Engine's response. The default is no limit. */
   readonly timeoutMs?: number;
-  /** Signal that closes the connection, even while a streamed response is arriving. */
+  /**
+   * Abort signal that closes the connection to the Docker Engine, even while a streamed response is
+   * arriving.
+   */
   readonly signal?: AbortSignal;
 }
 
@@ -62,8 +71,9 @@ export async function createDocker(
 }
 
 /**
- * Refuses paths with an empty, `.` or `..` segment, which the engine answers with a redirect.
- * docker-modem would follow the redirect over TCP, and a failure there would crash the agent.
+ * Refuses request paths with an empty, `.` or `..` segment, which the Docker Engine answers with a
+ * redirect. dockerode would follow the redirect over TCP, and a failure there would crash the
+ * agent.
  */
 function refuseRedirectedPaths({ modem }: Docker): void {
   const send = modem.dial.bind(modem);
@@ -119,7 +129,8 @@ export async function callEngine<Result>(
  * @throws {Error} if the response has no valid version
  */
 export async function negotiateApiVersion(engine: EngineConnection): Promise<string> {
-  // `docker.ping()` discards the response headers. A response of any status can carry the version.
+  // Bypass `docker.ping()`, which discards the `Api-Version` response header. A response of any
+  // HTTP status can carry that header.
   const statuses = Object.keys(process.getBuiltinModule('node:http').STATUS_CODES);
   const statusCodes = Object.fromEntries(statuses.map((status) => [status, true]));
   const response = (await callEngine(engine, { timeoutMs: PING_TIMEOUT_MS }, (docker) =>
@@ -135,7 +146,10 @@ export async function negotiateApiVersion(engine: EngineConnection): Promise<str
   return isApiVersion(newest, TESTED_API_VERSION) ? TESTED_API_VERSION : newest;
 }
 
-/** Sends a request through dockerode's modem, for requests that dockerode's own methods cannot express. */
+/**
+ * Sends a raw request through dockerode's HTTP layer (docker-modem), for requests that dockerode's
+ * own methods cannot express.
+ */
 export function dial(
   docker: Docker,
   options: Parameters<Docker['modem']['dial']>[0],
@@ -167,7 +181,10 @@ export function toEngineError(error: unknown, timeoutMs: number): Error {
   });
 }
 
-/** Returns an error handler that ignores refusals with the given HTTP statuses and rethrows other errors. */
+/**
+ * Returns an error handler that ignores Docker Engine errors with the given HTTP statuses and
+ * rethrows other errors.
+ */
 export function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
   return (error) => {
     if (error instanceof EngineRefusal && statuses.includes(error.status)) return undefined;
@@ -206,7 +223,8 @@ function toRefusal(error: unknown): EngineRefusal | undefined {
   if (error instanceof EngineRefusal) return error;
   const { statusCode, json, message } = error as DockerodeError;
   if (statusCode === undefined) return undefined;
-  // For streams and plain text, dockerode provides the body only inside its own message.
+  // For streamed and plain-text responses, dockerode provides the engine's error text only inside
+  // its own error message.
   const text =
     errorBodySchema.safeParse(json).data?.message ??
     message.replace(/^\(HTTP code \d+\) .*? - /, '').trim();
@@ -224,11 +242,17 @@ interface SocketLimits {
    * error.
    */
   readonly closed: AbortSignal;
-  /** Ends the timeout and the size limit. The reader of a streamed response applies its own limits. */
+  /**
+   * Disables the timeout and size limit of the Docker Engine's response. The reader of a streamed
+   * response applies its own limits.
+   */
   readonly end: () => void;
 }
 
-/** Closes a connection when the call's timeout expires, its signal aborts, or the response is too large. */
+/**
+ * Closes a connection to the Docker Engine if the request times out or is aborted, or the response
+ * is too large.
+ */
 function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketLimits {
   const timer =
     timeoutMs === undefined
@@ -259,8 +283,9 @@ function limitSocket(socket: Socket, { timeoutMs, signal }: EngineCall): SocketL
 }
 
 /**
- * Calls `create` with the `DOCKER_*` environment variables removed. docker-modem would prefer them to the engine's socket.
- * `create` must be synchronous, so that no other code runs without the variables.
+ * Calls `create` with the `DOCKER_*` environment variables removed, because dockerode would prefer
+ * them to the configured socket path. `create` must be synchronous, so that no other code runs
+ * without the variables.
  */
 function withoutDockerVariables<Result>(create: () => Result): Result {
   const { env } = process;

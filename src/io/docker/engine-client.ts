@@ -26,16 +26,17 @@ import {
 export { EngineRefusal };
 
 /**
- * Timeout for the start of a response. None of this client's requests waits for a container to
- * start or stop.
+ * Timeout for the start of the Docker Engine's response. None of this client's requests waits for a
+ * container to start or stop.
  */
 const RESPONSE_TIMEOUT_MS = 10_000;
 /**
- * Maximum length of one event. Event attributes include labels, which can have several kilobytes.
+ * Maximum length of one event in the Docker Engine's event stream. An event includes labels, which
+ * can have several kilobytes.
  */
 const EVENT_CHARS_MAX = 4 * 1024 * 1024;
 
-/** Settings for a new engine network. */
+/** Settings for creating a network in the local Docker Engine. */
 export interface EngineNetworkRequest {
   readonly name: string;
   readonly driver: string;
@@ -61,8 +62,8 @@ const createdSchema = z.object({ id: z.string() });
 export class EngineClient {
   readonly #engine: EngineConnection;
   /**
-   * Negotiated API version. Reset after a failed negotiation and for each event stream, because the
-   * engine may have been upgraded.
+   * Docker API version negotiated with the engine. Reset after a failed negotiation and before each
+   * event stream, because the engine may have been upgraded.
    */
   #negotiated: Promise<string> | undefined;
   #apiVersion: string | undefined;
@@ -79,7 +80,10 @@ export class EngineClient {
     return this.#apiVersion;
   }
 
-  /** Returns the API version for all requests, negotiating the version if necessary. */
+  /**
+   * Returns the Docker API version to use for requests, negotiating the version with the engine if
+   * necessary.
+   */
   async apiVersion(): Promise<string> {
     this.#negotiated ??= negotiateApiVersion(this.#engine);
     try {
@@ -131,7 +135,7 @@ export class EngineClient {
     return found === undefined ? undefined : containerSchema.parse(found);
   }
 
-  /** Lists the networks whose driver satisfies `matchesDriver`. */
+  /** Lists the Docker Engine's networks whose driver name passes the given filter. */
   async networks(matchesDriver: (driver: string) => boolean): Promise<readonly EngineNetwork[]> {
     const list = z.array(networkSchema).parse(await this.#call((docker) => docker.listNetworks()));
     return list.filter(({ driver }) => matchesDriver(driver));
@@ -163,7 +167,8 @@ export class EngineClient {
       Options: request.options,
       Labels: request.labels,
     };
-    // Without `_body` and `_query`, dockerode would repeat the body in the query.
+    // Pass `_body` and `_query` explicitly. Otherwise dockerode would also copy the request body
+    // into the URL's query string.
     const options = { Name: request.name, _body: body, _query: {} };
     return createdSchema.parse(await this.#call((docker) => docker.createNetwork(options))).id;
   }
@@ -190,7 +195,7 @@ export class EngineClient {
       filters: { type: ['container', 'network'] },
       since: Number((sinceMs / 1_000).toFixed(3)),
     };
-    this.#negotiated = undefined; // An upgraded engine may have another API version.
+    this.#negotiated = undefined; // Renegotiate: an upgraded engine may have another API version.
     const call = { apiVersion: await this.apiVersion(), timeoutMs: RESPONSE_TIMEOUT_MS, signal };
     const stream = await callEngine(this.#engine, call, (docker) => docker.getEvents(query));
     connected();
@@ -202,7 +207,7 @@ export class EngineClient {
 
   async #call(send: (docker: Docker) => Promise<unknown>): Promise<unknown> {
     const apiVersion = await this.apiVersion();
-    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // The timeout includes the response body.
+    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // This timeout also covers reading the response body.
     return await callEngine(
       this.#engine,
       { apiVersion, timeoutMs: RESPONSE_TIMEOUT_MS, signal },

@@ -3,19 +3,22 @@ import { z } from 'zod';
 
 /** A container's endpoint on a network, as the engine reports it (Docker `EndpointSettings`). */
 export interface EngineEndpoint {
-  /** Name of the network in the engine. */
+  /** Name of the network in the local Docker Engine. */
   readonly networkName: string;
   /** ID of the network. Empty before the container's first start. */
   readonly networkId: string;
   /** ID of the endpoint. Empty while the container is not running. */
   readonly endpointId: string;
-  /** IPv4 address. Like the other address fields, this field is empty if there is no address. */
+  /**
+   * IPv4 address of the container's endpoint, or an empty string. The IPv6 and MAC fields are
+   * likewise empty when absent.
+   */
   readonly address: string;
   readonly address6: string;
   readonly mac: string;
   /**
-   * Network aliases, to which the engine adds the container's short ID. Container lists omit the
-   * aliases.
+   * Network aliases of the container. Docker adds the container's short ID as an alias, and omits
+   * all aliases from container lists.
    */
   readonly aliases: readonly string[];
 }
@@ -64,18 +67,21 @@ export interface EngineContainer extends ListedContainer {
 }
 
 /**
- * Endpoint in an inspected network. The engine lists endpoints of starting, running and stopping
- * containers.
+ * Endpoint as `docker network inspect` lists it. The engine lists endpoints of starting, running
+ * and stopping containers.
  */
 export interface NetworkEndpoint {
   readonly id: string;
-  /** ID of the container. Undefined until the endpoint has joined its container. */
+  /**
+   * ID of the endpoint's container. Undefined until Docker has attached the endpoint to the
+   * container.
+   */
   readonly containerId: string | undefined;
   /** Name of the container. */
   readonly name: string;
 }
 
-/** A network of the engine. */
+/** Network in the local Docker Engine. */
 export interface EngineNetwork {
   readonly id: string;
   readonly name: string;
@@ -91,7 +97,8 @@ export interface EngineNetwork {
     readonly subnets: readonly string[];
   };
   /**
-   * Endpoints on the network. Only an inspection returns endpoints, and network lists omit them.
+   * Container endpoints on the network. Docker returns them when a single network is inspected, but
+   * not in network lists.
    */
   readonly endpoints: readonly NetworkEndpoint[];
 }
@@ -109,11 +116,11 @@ export interface EngineEvent {
   readonly type: 'container' | 'network';
   /** Event action, such as `start`, `die`, `rename`, `connect` or `health_status: healthy`. */
   readonly action: string;
-  /** ID of the container or the network. */
+  /** ID of the container or network that the Docker event concerns. */
   readonly id: string;
   /**
-   * Event attributes. Network events have `name` and `type`, plus `container` for `connect` and
-   * `disconnect`.
+   * Attributes of the Docker event. Network events have `name` and `type`. Their `connect` and
+   * `disconnect` actions also have `container`.
    */
   readonly attributes: Readonly<Record<string, string>>;
 }
@@ -180,7 +187,8 @@ export const listedContainerSchema: z.ZodType<ListedContainer> = z
   })
   .transform(({ Id, Names, Labels, State, NetworkSettings }) => ({
     id: Id,
-    // A name with a second slash is another container's link to this container.
+    // Skip names with a second slash, such as `/web/db`. Those are aliases from another container's
+    // legacy `--link`.
     name: bare(Names.find((name) => name.lastIndexOf('/') === 0) ?? ''),
     labels: Labels,
     state: State,

@@ -56,13 +56,13 @@ function away(socketPath: string | undefined, cause: unknown): EngineError {
 }
 
 /**
- * Translates a path in the engine's mount namespace to a path that this process can open. The
- * engine may have its own mounts, for example in a snap.
+ * Translates a path in the Docker Engine's mount namespace to a path that this process can open.
+ * The engine may have its own mounts, for example when installed as a snap.
  *
  * @param pid - PID from {@link enginePid}.
  */
 export function pathInEngine(pid: number, path: string): string {
-  // /var/run is an absolute symlink, which would resolve against this process's root instead of
-  // /proc/PID/root.
+  // Replace /var/run by /run. /var/run is an absolute symlink, which would resolve against this
+  // process's root instead of /proc/PID/root.
   return `/proc/${pid}/root${path.replace(/^\/var\/run\//, '/run/')}`;
 }

@@ -2,7 +2,7 @@ import type { Clock, Log } from '../../core/capabilities.ts';
 import type { EngineClient } from './engine-client.ts';
 import type { EngineEvent } from './engine-objects.ts';
 
-/** Receiver of the engine's events and connection changes. */
+/** Listener for the Docker Engine's events, and for connects to and disconnects from the engine. */
 export interface EngineListener {
   /**
    * Called after each connection to the engine, so that the listener reloads the engine's complete
@@ -13,8 +13,8 @@ export interface EngineListener {
   /** Called when the connection to the engine is lost. */
   readonly disconnected?: () => void;
   /**
-   * Called for one event at a time, in the engine's order. An error is logged, and the call is not
-   * retried.
+   * Called for each Docker event, one at a time and in order. If the callback throws, the error is
+   * logged and the event is not redelivered.
    */
   readonly event: (event: EngineEvent) => Promise<void> | void;
 }
@@ -29,8 +29,8 @@ export interface EngineWatcherDeps {
 const RETRY_MS_MIN = 50;
 const RETRY_MS_MAX = 2_000;
 /**
- * Maximum number of queued events per listener. On overflow, the listener reloads the complete
- * state instead.
+ * Maximum number of queued Docker events per listener. On overflow, the events are dropped and the
+ * listener reloads its state from the engine.
  */
 const QUEUE_MAX = 10_000;
 
@@ -42,8 +42,8 @@ export class EngineWatcher {
   readonly #deps: EngineWatcherDeps;
   readonly #stop = new AbortController();
   /**
-   * Registered listeners. BOUNDED by the callers: one per agent component that deals with
-   * containers.
+   * Registered listeners for Docker events. BOUNDED by the callers: one per agent component that
+   * deals with containers.
    */
   readonly #followers = new Set<Follower>();
   #isConnected = false;
@@ -53,13 +53,14 @@ export class EngineWatcher {
     this.#deps = deps;
   }
 
-  /** True while the event stream is connected. */
+  /** True while the agent is connected to the Docker Engine's event stream. */
   get isConnected(): boolean {
     return this.#isConnected;
   }
 
   /**
-   * Registers a listener. Calls its `connected` at once if the engine is already connected.
+   * Registers a listener for Docker events. Calls the listener's `connected` callback at once if
+   * the engine is already connected.
    *
    * @returns a function that unregisters the listener and resolves after its last callback has
    *   finished
@@ -113,7 +114,7 @@ export class EngineWatcher {
       log.info({ socket: client.socketPath }, 'connected to the engine');
       for (const follower of this.#followers) follower.connected();
     };
-    // Request events from the current time, so that events during connection setup are not lost.
+    // Ask Docker for all events since now, so that events during the connection setup are not lost.
     for await (const event of client.events(clock.epochMs(), connected, this.#stop.signal)) {
       for (const follower of this.#followers) follower.event(event);
     }
@@ -126,12 +127,12 @@ export class EngineWatcher {
   }
 }
 
-/** Queue that delivers events to one listener, one at a time and at the listener's pace. */
+/** Queue that delivers Docker events to one listener, one at a time and at the listener's pace. */
 class Follower {
   readonly #listener: EngineListener;
   readonly #log: Log;
   readonly #stop = new AbortController();
-  /** Undelivered events since the listener's last reload. BOUNDED by QUEUE_MAX. */
+  /** Docker events not yet delivered to the listener. BOUNDED by QUEUE_MAX. */
   #events: EngineEvent[] = [];
   #mustReload = false;
   #isWorking = false;

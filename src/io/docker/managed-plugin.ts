@@ -13,7 +13,9 @@ const run = promisify(execFile);
 
 /** Name of the socket that the engine expects in the plugin's socket directory. */
 const SOCKET_NAME = 'weft.sock';
-/** Path of the socket directory inside the plugin. */
+/**
+ * Directory inside the plugin's file system where the Docker Engine expects the plugin's socket.
+ */
 const PLUGIN_DIRECTORY = '/run/docker/plugins';
 /**
  * Programs in the plugin's root file system. The plugin is a shell script that creates a symlink
@@ -43,7 +45,8 @@ export interface PluginConfig {
  */
 export function pluginConfig(socketPath: string): PluginConfig {
   const link = `ln -sfn '${socketPath.replaceAll("'", "'\\''")}' ${PLUGIN_DIRECTORY}/${SOCKET_NAME}`;
-  // Without the trap, a shell that runs as PID 1 would ignore the engine's SIGTERM.
+  // The script traps SIGTERM, because a shell that runs as PID 1 would otherwise ignore Docker's
+  // stop signal.
   const script = `trap 'exit 0' TERM; ${link}; sleep infinity & wait`;
   return {
     description: 'Networks of a weft cluster, by the agent of this host',
@@ -60,8 +63,8 @@ export function pluginConfig(socketPath: string): PluginConfig {
 }
 
 /**
- * Builds the plugin from this host's programs and creates it in an engine. Does not enable the
- * plugin.
+ * Builds weft's Docker plugin from this host's `sh`, `ln` and `sleep`, and installs the plugin in a
+ * Docker Engine. Does not enable the plugin.
  *
  * @param name - Name of the plugin, which the engine also uses as the driver name.
  * @throws {EngineError} if the engine does not respond to the ping
@@ -97,8 +100,9 @@ async function uploadPlugin(engine: Engine, name: string, archive: Buffer): Prom
         path: '/plugins/create?',
         options: { name },
         headers: { 'Content-Type': 'application/x-tar' },
-        // A stream makes the upload chunked. With a Content-Length, the engine closes the connection
-        // right after a refusal. The write would then fail before the refusal is read.
+        // Upload the plugin with chunked encoding. With a Content-Length, the engine closes the
+        // connection right after an error response. The upload would then fail before that response
+        // is read.
         file: Readable.from([archive]),
         statusCodes: { 200: true, 201: true, 204: true },
       }),
@@ -108,7 +112,9 @@ async function uploadPlugin(engine: Engine, name: string, archive: Buffer): Prom
   }
 }
 
-/** Converts a failed upload to the error type that the CLI reports to the user. */
+/**
+ * Converts the error of a failed plugin upload to the error type that the CLI reports to the user.
+ */
 function toHttpError(error: unknown, { socketPath }: Engine): unknown {
   if (error instanceof EngineRefusal) {
     return new HttpError({ code: 'STATUS', status: error.status }, error.message);
@@ -120,8 +126,8 @@ function toHttpError(error: unknown, { socketPath }: Engine): unknown {
 }
 
 /**
- * Copies the plugin's programs to `/bin` below `root`, and their libraries to the same paths as on
- * this host.
+ * Builds the plugin's root file system. Copies the programs to `/bin`, and their shared libraries
+ * to the same paths as on this host.
  */
 async function fillRoot(root: string): Promise<void> {
   await mkdir(join(root, PLUGIN_DIRECTORY), { recursive: true });

@@ -4,19 +4,19 @@ import { isApiVersion } from './api-version.ts';
 /** File in which systemd-resolved lists its own upstream servers. */
 const SYSTEMD_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
 /**
- * First API version whose engine queries the host's DNS servers from the host's network namespace
- * (Docker 28.0).
+ * First Docker API version (Docker 28.0) whose embedded DNS server queries the host's resolvers
+ * from the host's network namespace.
  */
 const HOST_NAMESPACE_API_VERSION = '1.48';
 /** DNS servers that the engine uses if the host has no usable servers (libnetwork `resolvconf`). */
 const FALLBACK = ['8.8.8.8', '8.8.4.4', '2001:4860:4860::8888', '2001:4860:4860::8844'];
 
 /**
- * Upstream resolvers for names that the engine does not know. A container can configure different
- * resolvers.
+ * Upstream DNS resolvers that Docker gives to containers by default. A container can configure
+ * different resolvers.
  */
 export interface EngineUpstreams {
-  /** Resolvers that get queries from the container's network namespace. */
+  /** Upstream DNS resolvers that are queried from inside the container's network namespace. */
   readonly servers: readonly Ip[];
   /**
    * True if Docker's embedded DNS server sends its upstream queries from the engine's network
@@ -39,7 +39,8 @@ export function engineUpstreams(
   const configured = daemonServers(read('/etc/docker/daemon.json'));
   if (configured.length > 0) return { servers: configured, isHostAsked: false };
   const own = listedServers(read('/etc/resolv.conf'));
-  // The engine reads systemd-resolved's own server list only for its default bridge.
+  // Docker uses the resolvers behind systemd-resolved's stub only for containers on the default
+  // bridge network.
   const isStub = own.length > 0 && own.every((server) => server === '127.0.0.53');
   const listed = isStub ? listedServers(read(SYSTEMD_RESOLV_CONF)) : own;
   const reachable = addresses(listed).filter((server) => !isLoopback(server));
@@ -55,7 +56,7 @@ function daemonServers(text: string | undefined): readonly Ip[] {
     const { dns }: { dns?: unknown } = JSON.parse(text ?? '{}');
     return Array.isArray(dns) ? addresses(dns.map(String)) : [];
   } catch {
-    return []; // The engine would not start with an invalid daemon.json.
+    return []; // Ignore an invalid daemon.json: Docker cannot be running with it.
   }
 }
 

@@ -11,7 +11,7 @@ import {
   runStateSchema,
 } from './run-objects.ts';
 
-/** Timeout for requests that the engine can complete without waiting. */
+/** Timeout for quick Docker Engine requests, such as creating, inspecting or listing containers. */
 const RESPONSE_TIMEOUT_MS = 30_000;
 /**
  * Timeout for starting a container or creating a volume. These requests wait for network, volume or
@@ -31,16 +31,16 @@ const PROGRESS_CHARS_MAX = 1_048_576;
 /** First API version that accepts several networks in `POST /containers/create`. */
 const ALL_NETWORKS_API_VERSION = '1.44';
 
-/** ID and labels of a listed container. */
+/** ID and labels of a container in the Docker Engine's container list. */
 export interface ListedRun {
   readonly id: string;
   readonly labels: Readonly<Record<string, string>>;
 }
 
-/** Selection of the log records to read. */
+/** Options for reading a container's log, as in `docker logs --follow --tail`. */
 export interface LogQuery {
   readonly follow: boolean;
-  /** Number of most recent records to read. The default is all records. */
+  /** Number of most recent lines to read from the container's log. The default is all lines. */
   readonly tail?: number;
 }
 
@@ -71,9 +71,10 @@ const progressSchema = z.object({
 });
 
 /**
- * Client for the containers that the agent itself runs. Methods throw {@link EngineError} if the
- * engine is missing or too slow, and {@link EngineRefusal} for an error response. A call that timed
- * out may still have taken effect, so check the state before a retry.
+ * Docker Engine client for the task containers that the agent runs. Methods throw
+ * {@link EngineError} if the engine is missing or too slow, and {@link EngineRefusal} for an error
+ * response. A call that timed out may still have taken effect, so check the container's state
+ * before a retry.
  */
 export class RunClient {
   readonly #client: Pick<EngineClient, 'docker' | 'apiVersion'>;
@@ -83,8 +84,8 @@ export class RunClient {
   }
 
   /**
-   * Checks whether {@link RunClient.create} accepts all networks of a container, each with its own
-   * MAC address.
+   * Checks whether the Docker Engine can create a container on several networks at once, each with
+   * its own MAC address.
    */
   async takesAllNetworks(): Promise<boolean> {
     return isApiVersion(await this.#client.apiVersion(), ALL_NETWORKS_API_VERSION);
@@ -224,7 +225,8 @@ export class RunClient {
     };
     try {
       const docker = await this.#client.docker();
-      // `follow` makes dockerode return a stream. Buffering the existing log could take gigabytes.
+      // Always set dockerode's `follow` option, so that dockerode streams the log. Buffering the
+      // existing log could take gigabytes.
       const options = { ...callOptions(signal, {}, query), follow: true as const };
       return toBytes(await docker.getContainer(id).logs(options), signal);
     } catch (error) {
@@ -240,7 +242,7 @@ export class RunClient {
     const signal = AbortSignal.timeout(timeoutMs);
     try {
       const docker = await this.#client.docker();
-      // Some dockerode methods ignore the signal.
+      // Enforce the timeout here, because some dockerode methods ignore the abort signal.
       return await abortable(call(docker, signal), signal);
     } catch (error) {
       throw toEngineError(error, timeoutMs);
@@ -249,14 +251,14 @@ export class RunClient {
 }
 
 /**
- * Builds the options of a dockerode call. Explicit `_body` and `_query` fields keep dockerode from
- * sending the signal to the engine.
+ * Builds the options of a dockerode call. Without explicit `_body` and `_query` fields, dockerode
+ * would serialize the abort signal into the request.
  */
 function callOptions(abortSignal: AbortSignal, _body: object = {}, _query: object = {}): object {
   return { abortSignal, _body, _query };
 }
 
-/** Abort signal that fires unless it is refreshed within a timeout. */
+/** Idle timer that fires an abort signal unless the timer is refreshed in time. */
 class IdleTimeout {
   readonly #controller = new AbortController();
   readonly #timer: NodeJS.Timeout;

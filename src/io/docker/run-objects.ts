@@ -26,9 +26,9 @@ export interface ContainerRequest {
   readonly WorkingDir?: string;
   readonly Tty: boolean;
   readonly OpenStdin: boolean;
-  /** Stop signal. The default is the image's stop signal. */
+  /** Signal that stops the container. The default is the image's stop signal. */
   readonly StopSignal?: string;
-  /** Grace period of a stop, in seconds. */
+  /** Delay between the container's stop signal and SIGKILL, in seconds. */
   readonly StopTimeout: number;
   readonly Healthcheck?: HealthConfig;
   readonly MacAddress?: string;
@@ -98,19 +98,19 @@ export interface RunState {
    * container is not running.
    */
   readonly pid: number;
-  /** Exit code of the last run, or 0 if the container has never exited. */
+  /** Exit code from the container's last exit, or 0 if the container has never exited. */
   readonly exitCode: number;
   readonly outOfMemory: boolean;
   /**
-   * End of the last run, in milliseconds since the Unix epoch. Undefined if the container has never
-   * exited.
+   * Time of the container's last exit, in milliseconds since the Unix epoch. Undefined if the
+   * container has never exited.
    */
   readonly endedAtMs: number | undefined;
   /** Health of the container. Undefined without a health check. */
   readonly health:
     | {
         readonly status: 'starting' | 'healthy' | 'unhealthy';
-        /** Results of up to five recent checks, oldest first. */
+        /** Results of the container's last five health checks or fewer, oldest first. */
         readonly results: readonly HealthResult[];
       }
     | undefined;

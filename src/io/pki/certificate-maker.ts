@@ -6,7 +6,10 @@ import { derParts } from './der.ts';
 import { requireStrongKey } from './key-rules.ts';
 import { readCertificates } from './pem.ts';
 
-/** Pattern of the permitted signature hashes, in OpenSSL's algorithm names. */
+/**
+ * Pattern that matches OpenSSL's names of the permitted certificate signature algorithms: those
+ * with SHA-256, SHA-384 or SHA-512.
+ */
 const STRONG_SIGNATURE = /sha(256|384|512)/i;
 
 /**
@@ -67,7 +70,7 @@ function checkAuthority({ certificate: pem, key }: RootAuthority): void {
     );
   }
   if (!certificate.ca) throw new Error('certificate not a CA');
-  readFacts(pem); // readFacts() rejects a BER certificate, whose subject cannot be extracted.
+  readFacts(pem); // This call rejects a certificate encoded in BER instead of DER.
   requireStrongKey(certificate.publicKey);
   if (!certificate.checkPrivateKey(privateKey(key))) throw new Error('certificate key mismatch');
 }

@@ -1,6 +1,6 @@
-// Certificate signing. Only the certificate thread imports this module, because its packages take
-// 28 MB and half a second to load.
-import 'reflect-metadata'; // @peculiar/x509 needs this polyfill loaded first.
+// X.509 certificate signing. Only a dedicated worker thread imports this module, because the X.509
+// libraries take 28 MB and half a second to load.
+import 'reflect-metadata'; // @peculiar/x509 needs the reflect-metadata polyfill loaded first.
 import {
   createPrivateKey,
   createPublicKey,
@@ -35,7 +35,7 @@ const SERIAL_BYTES = 16;
 /** Validity period of a root certificate: 20 years of 365 days (swarmkit `ca/certificates.go`). */
 const ROOT_LIFE_MS = 20 * 365 * 24 * 60 * 60 * 1_000;
 
-/** Signature hash for each curve, as in Go. */
+/** Hash algorithm for ECDSA signatures on each elliptic curve, as Go's crypto/x509 chooses it. */
 const CURVES: Readonly<Record<string, { readonly namedCurve: string; readonly hash: string }>> = {
   prime256v1: { namedCurve: 'P-256', hash: 'SHA-256' },
   secp384r1: { namedCurve: 'P-384', hash: 'SHA-384' },
@@ -54,8 +54,8 @@ interface Party {
   readonly name: Name | JsonName;
   readonly publicKey: PublicKey;
   /**
-   * Key identifier in hexadecimal. All roots have the same name, so only this identifier
-   * distinguishes their chains.
+   * X.509 key identifier in hexadecimal. All of weft's root CAs have the same name, so only this
+   * identifier distinguishes their certificate chains.
    */
   readonly keyId: string;
 }
@@ -214,8 +214,8 @@ async function sign(statement: Statement, by: Party, key: KeyObject): Promise<st
 }
 
 /**
- * Returns a random serial number. Its first two bits are 01, which makes the number positive and
- * full length.
+ * Returns a random serial number for a certificate. Its first two bits are 01, so the number is
+ * positive and always 16 bytes long.
  */
 function newSerial(): string {
   const bytes = randomBytes(SERIAL_BYTES);

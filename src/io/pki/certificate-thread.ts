@@ -14,22 +14,25 @@ interface Waiting {
 }
 
 /**
- * Idle timeout of the signing thread. Nodes often join in small groups, which can then share one
- * thread.
+ * Idle timeout of the thread that signs certificates. Nodes often join in small groups, so the
+ * thread lingers to serve the next join.
  */
 const IDLE_MS = 5_000;
 
 /**
- * Signs certificates on a worker thread. The libraries take 28 MB and half a second to load, and
- * most hosts never need them. The thread starts on demand and exits when idle. The thread keeps the
- * process alive only while a task is pending.
+ * Signer of certificates that runs on a worker thread. The X.509 libraries take 28 MB and half a
+ * second to load, and most hosts never need them. The thread starts on demand and exits when idle.
+ * The thread keeps the process alive only while a certificate is being signed.
  */
 export class CertificateThread {
   readonly #idleMs: number;
   #worker: Worker | undefined;
   #idle: NodeJS.Timeout | undefined;
   #nextId = 1;
-  /** Pending tasks by ID. BOUNDED by the callers: one entry per requested certificate. */
+  /**
+   * Pending certificate signing operations, by ID. BOUNDED by the callers: one entry per requested
+   * certificate.
+   */
   readonly #waiting = new Map<number, Waiting>();
 
   constructor(idleMs: number = IDLE_MS) {
@@ -37,7 +40,7 @@ export class CertificateThread {
   }
 
   /**
-   * Runs a signing task on the worker thread.
+   * Creates and signs a certificate on the worker thread.
    *
    * @throws {Error} if the certificate cannot be issued
    */
@@ -79,12 +82,12 @@ export class CertificateThread {
   }
 
   async #end(worker: Worker): Promise<void> {
-    this.#worker = undefined; // The next task starts a new thread.
+    this.#worker = undefined; // The next certificate to sign starts a new worker thread.
     await worker.terminate();
     mallocTrim(0); // Return the thread's freed memory to the kernel.
   }
 
-  /** Rejects all pending tasks after the worker thread has died. */
+  /** Rejects all pending certificate signing operations after the worker thread has died. */
   #fail(worker: Worker, error: Error): void {
     if (this.#worker !== worker) return;
     this.#worker = undefined;

@@ -3,27 +3,31 @@ import { parentPort } from 'node:worker_threads';
 import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
 
-/** Signing task for the certificate thread. */
+/**
+ * Operation for the certificate signing thread: create a root CA, issue a node certificate, or
+ * cross-sign a root CA.
+ */
 export type CertificateTask =
   | { readonly kind: 'root'; readonly nowMs: number }
   | { readonly kind: 'issue'; readonly order: CertificateOrder; readonly issuer: RootAuthority }
   | { readonly kind: 'cross-sign'; readonly root: RootAuthority; readonly by: RootAuthority };
 
 /**
- * Result of a signing task: a certificate in PEM, plus the private key if the task created a root.
+ * Result of a certificate signing operation: the certificate in PEM, plus the private key if the
+ * operation created a root CA.
  */
 export interface IssuedCertificate {
   readonly certificate: string;
   readonly key?: string;
 }
 
-/** Signing task with the ID that its response repeats. */
+/** Request to the certificate signing thread. The response carries the same ID. */
 export interface NumberedTask {
   readonly id: number;
   readonly task: CertificateTask;
 }
 
-/** Response to a signing task: the certificate, or an error message. */
+/** Response of the certificate signing thread: the certificate, or an error message. */
 export type CertificateAnswer =
   | { readonly id: number; readonly made: IssuedCertificate }
   | { readonly id: number; readonly message: string };
@@ -42,7 +46,8 @@ async function answer({ id, task }: NumberedTask): Promise<CertificateAnswer> {
   }
 }
 
-// Flush the compile cache now, because terminating an idle thread does not save the cache.
+// Save the Node.js compile cache now. The idle thread is later terminated, which does not save the
+// cache.
 flushCompileCache();
 parentPort?.on('message', (task: NumberedTask) => {
   void answer(task).then((done) => parentPort?.postMessage(done));

@@ -1,7 +1,9 @@
 // Minimal DER (X.690) encoding and parsing, for the cases that Node's X509Certificate does not
 // cover.
 
-/** Universal tags, and the first context-specific tag (X.690 8.1.2). */
+/**
+ * ASN.1 tag bytes: SEQUENCE, INTEGER, BIT STRING, and the context-specific tag [0] (X.690 8.1.2).
+ */
 export const DER_SEQUENCE = 0x30;
 export const DER_INTEGER = 0x02;
 export const DER_BIT_STRING = 0x03;

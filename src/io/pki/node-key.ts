@@ -23,16 +23,16 @@ export interface CertificateRequest {
 }
 
 /**
- * Generates a key and a certificate signing request. The request has no subject, because the
- * issuing manager knows the node. The request is encoded by hand, so that agents need no X.509
- * library.
+ * Generates a node's private key and a certificate signing request (CSR). The CSR has no subject,
+ * because the issuing manager fills in the node's identity. The CSR is encoded by hand, so that
+ * agents need no X.509 library.
  */
 export async function newCertificateRequest(): Promise<CertificateRequest> {
   const { publicKey, privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
   const noSubject = encodeDer(DER_SEQUENCE);
   const noAttributes = encodeDer(DER_CONTEXT_0);
   const info = encodeDer(
-    DER_SEQUENCE, // The sequence is a CertificationRequestInfo (RFC 2986 4.1).
+    DER_SEQUENCE, // This DER sequence is the CSR's CertificationRequestInfo (RFC 2986 4.1).
     encodeDer(DER_INTEGER, Buffer.of(0)),
     noSubject,
     publicKey.export({ type: 'spki', format: 'der' }),
@@ -74,7 +74,7 @@ export function issuerOf({
     throw new Error('Cannot identify the issuer: the issuing CA certificate is missing');
   }
   const [statement = own.raw] = derParts(own.raw);
-  const [, , , subject = statement] = derParts(statement); // `statement` is a TBSCertificate (RFC 5280 4.1).
+  const [, , , subject = statement] = derParts(statement); // Take the issuer name from the TBSCertificate (RFC 5280 4.1).
   return {
     subject: Buffer.from(subject).toString('base64'),
     publicKey: issuer.publicKey.export({ type: 'spki', format: 'der' }).toString('base64'),

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 
 const CERTIFICATE_PATTERN = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
-/** Text that OpenSSL prints for an invalid time (`ASN1_TIME_print`). */
+/** Text that OpenSSL prints for an invalid date in a certificate (`ASN1_TIME_print`). */
 const MALFORMED_TIME = 'Bad time value';
 
 /** Encodes DER as PEM (RFC 7468). */
@@ -24,7 +24,8 @@ export function readCertificates(pem: string): X509Certificate[] {
 
 function readCertificate(pem: string): X509Certificate {
   const certificate = new X509Certificate(pem);
-  // For an invalid time, Node returns a date built from uninitialized memory.
+  // Reject an invalid validity date, for which Node.js would return a date built from uninitialized
+  // memory.
   if ([certificate.validFrom, certificate.validTo].includes(MALFORMED_TIME)) {
     throw new Error('Cannot read a certificate: its dates are malformed');
   }

@@ -6,7 +6,7 @@ import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
 import { sha256 } from '../system.ts';
 
-/** Timeout for opening the TCP connection. */
+/** Timeout for opening the TCP connection to a manager. */
 const CONNECT_TIMEOUT_MS = 10_000;
 /** Timeout for the TLS handshake. A reachable manager may be slow while many hosts are joining. */
 const TIMEOUT_MS = 60_000;
@@ -46,8 +46,9 @@ export async function remoteAuthority(
 }
 
 /**
- * Explains a handshake that failed because a manager's certificate is expired or not yet valid. The
- * unverified dates are used only in the message.
+ * Builds an error message for a TLS handshake that failed because a manager's certificate is
+ * expired or not yet valid. The certificate is read without verification, but only for its dates in
+ * the message.
  *
  * @returns undefined if `error` has another cause, or the manager no longer responds
  */
@@ -81,7 +82,7 @@ async function certificatesOf(
     ...manager,
     servername: ROLE_UNITS.manager,
     minVersion: 'TLSv1.2',
-    rejectUnauthorized: false, // The caller verifies the certificates.
+    rejectUnauthorized: false, // Skip TLS verification: the caller checks the certificates itself.
   });
   try {
     await handshake(socket, nameOf(manager), timeoutMs);
@@ -123,7 +124,7 @@ function handshake(socket: TLSSocket, name: string, timeoutMs: number): Promise<
  * chain.
  */
 function shownBy(socket: TLSSocket): X509Certificate[] {
-  const certificates: X509Certificate[] = []; // The list is BOUNDED by OpenSSL's 100 KB chain limit.
+  const certificates: X509Certificate[] = []; // The certificates are BOUNDED by OpenSSL's 100 KB chain limit.
   let certificate = socket.getPeerX509Certificate();
   for (; certificate !== undefined; certificate = certificate.issuerCertificate) {
     certificates.push(certificate);

@@ -25,12 +25,12 @@ const COMMON = {
 } as const;
 
 /**
- * Returns the TLS options of a manager's server, which also suit `server.setSecureContext`. Client
+ * Returns the TLS options of a manager's server, also for `server.setSecureContext`. Client
  * certificates are optional, and `peerOf` verifies them.
  *
- * The chain includes the roots, so that a joining host finds the root from its token: see
- * `remoteAuthority`. Session resumption is disabled, because a resumed session has no chain and its
- * certificate may have expired.
+ * The server's certificate chain includes the root CAs. A joining host finds its root there, by the
+ * digest in its join token: see `remoteAuthority`. TLS session resumption is disabled, because a
+ * resumed session has no chain and its certificate may have expired.
  */
 export function tlsServerOptions({ certificate, key, trust }: TlsIdentity): TlsOptions {
   return {
@@ -61,6 +61,6 @@ export function tlsClientOptions(
     ca: identity.trust,
     servername: ROLE_UNITS.manager,
     rejectUnauthorized: true,
-    allowPartialTrustChain: true, // An operator's CA may be signed by an unknown parent CA.
+    allowPartialTrustChain: true, // Trust an operator's CA even if its parent CA is unknown.
   };
 }

@@ -4,8 +4,8 @@ import { identityOf, type Peer } from '../../pki/node-identity.ts';
 import { readCertificates } from './pem.ts';
 
 /**
- * Maximum number of intermediate certificates to follow. A node needs at most one, which
- * cross-signs a new root.
+ * Maximum number of intermediate certificates to follow in a client's chain. A node needs at most
+ * one: the cross-signed new root during a CA rotation.
  */
 const INTERMEDIATES_MAX = 3;
 /**
@@ -16,7 +16,8 @@ const INTERMEDIATES_MAX = 3;
 const ROOT_HAS_ISSUER = 'UNABLE_TO_GET_ISSUER_CERT';
 
 /**
- * Identifies the client of a server that uses `tlsServerOptions`, after the handshake.
+ * Identifies a TLS client by its certificate, after the handshake. The server must use
+ * `tlsServerOptions`.
  *
  * @param trust - The server's trusted roots in PEM.
  */
@@ -25,8 +26,8 @@ export function peerOf(socket: TLSSocket, trust: string): Peer {
   if (certificate === undefined) return { kind: 'none' };
   const identity = identityOf(certificate.toLegacyObject().subject ?? {});
   if (!socket.authorized) {
-    // OpenSSL reports only the last of several errors, so an expired certificate may also be
-    // untrusted.
+    // Check the chain again. OpenSSL reports only the last of several errors, so an expired
+    // certificate may also be untrusted.
     if (!chainsToRoot(certificate, trust)) return refused(untrustedReason(certificate));
     const reason = dateReason(certificate);
     if (reason !== undefined) return { ...refused(reason), ...(identity && { identity }) };
@@ -77,7 +78,7 @@ function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): bool
   try {
     return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
   } catch {
-    return false; // OpenSSL does not support the key type.
+    return false; // Verification throws if OpenSSL does not support the key type.
   }
 }
 
@@ -87,8 +88,8 @@ function nameText(name: string | undefined): string {
 }
 
 /**
- * Verified peer of a connection, with the roots and the expiry time that limit the result's
- * validity.
+ * Cached result of verifying a TLS client's certificate. The result holds until the certificate
+ * expires or the trusted roots change.
  */
 interface Verified {
   readonly peer: Peer;
@@ -98,11 +99,11 @@ interface Verified {
 }
 
 /**
- * Cache of the verified peers of a server's connections. A persistent connection can outlive its
- * certificate and the trusted roots.
+ * Cache of the verified client identity of each TLS connection. The cache also detects a persistent
+ * connection that has outlived its certificate or the trusted roots.
  */
 export class ConnectionPeers {
-  /** Roots that the server currently trusts, in PEM. */
+  /** Root CA certificates that the TLS server currently trusts, in PEM. */
   trust: string;
   readonly #verified = new WeakMap<TLSSocket, Verified>();
 
@@ -116,10 +117,11 @@ export class ConnectionPeers {
   }
 
   /**
-   * Records a request on a connection.
+   * Checks whether a TLS connection may carry another HTTP request. The first request is always
+   * allowed.
    *
-   * @returns false if the roots have changed or the certificate has expired, so that the client
-   *   must reconnect
+   * @returns false if the trusted roots have changed or the client's certificate has expired, so
+   *   that the client must reconnect
    */
   admit(socket: TLSSocket): boolean {
     const verified = this.#verify(socket);
