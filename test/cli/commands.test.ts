@@ -109,7 +109,7 @@ const ROUTES: Routes = {
 };
 const OK = () => undefined;
 
-test('`init` sends only the given flags and prints the join command', async (t) => {
+test('`init` sends only the given flags to the agent and prints the join command', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const plain = await weft(agent, ['init']);
   t.same(agent.requests[0], { request: 'POST /swarm/init', body: {} });
@@ -211,7 +211,7 @@ test('`join`, `leave` and `join-token` send Docker’s API requests', async (t) 
   }
 });
 
-test('lists use Docker’s columns, order and JSON fields', async (t) => {
+test('the CLI’s list commands use Docker’s columns, order and JSON fields', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   for (const [command, expected] of [
     [
@@ -306,7 +306,7 @@ test('`service ls` counts tasks itself if the manager reports no counts', async 
   t.equal(agent.requests[0]?.query?.status, '1');
 });
 
-test('--filter values are grouped by key', async (t) => {
+test('the CLI groups --filter values by key', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   await weft(agent, ['network', 'ls', '-f', 'name=a', '--filter', 'label=x=y', '-f', 'name=b']);
   t.same(agent.requests[0]?.query, { filters: '{"name":["a","b"],"label":["x=y"]}' });
@@ -328,7 +328,7 @@ test('`inspect` prints whole objects and continues past missing ones', async (t)
   t.same(JSON.parse(service.stdout), [SERVICE]);
 });
 
-test('`rm` removes each target and reports the failures', async (t) => {
+test('`rm` removes each named object and reports the failures', async (t) => {
   const agent = await startFakeAgent(t, {
     'DELETE /services/a': OK,
     'DELETE /services/b': new Refusal(409, 'b is in use'),
@@ -345,7 +345,7 @@ test('`rm` removes each target and reports the failures', async (t) => {
   t.match(empty.stderr, 'expected a name or an ID');
 });
 
-test('`node update` writes the spec back with the version that it read', async (t) => {
+test('`node update` writes the node spec back with the version that it read', async (t) => {
   const agent = await startFakeAgent(t, {
     ...ROUTES,
     'POST /nodes/n2n2n2n2n2n2n2n2n2n2n2n2n/update': OK,
@@ -431,7 +431,7 @@ test('`network create` assigns each gateway, range and auxiliary address to its 
   });
 });
 
-test('`status` prints a section for each part of the agent’s report', async (t) => {
+test('`status` prints a section for each part of the agent’s status report', async (t) => {
   const status = {
     version: '0.1.0',
     node: { id: NODE_ID, hostname: 'host2', role: 'manager', advertiseAddress: '192.0.2.1' },
@@ -796,7 +796,7 @@ test('an invalid command line is rejected before any request to the agent', asyn
   t.match(variable.stderr, 'weft: Cannot use WEFT_HOST "here": expected unix:///');
 });
 
-test('help goes to standard output, and a missing subcommand is an error', async (t) => {
+test('the CLI’s help goes to standard output, and a missing subcommand is an error', async (t) => {
   const help = await weft(undefined, ['help', 'service', 'create']);
   t.match(help, { code: 0, stderr: '', stdout: 'Usage: weft service create [options] IMAGE' });
   t.same(await weft(undefined, ['service', 'create', '-h']), help);

@@ -7,7 +7,7 @@ const DEPLOY = 'stack deploy -d -c stack.yml st';
 const STACK = 'services: {web: {image: a}}';
 const CHANGED = 'it was changed meanwhile, check it and run the command again';
 
-test('concurrent changes to different fields all take effect', async (t) => {
+test('concurrent CLI updates to different fields of an object all take effect', async (t) => {
   const { lab, must, beforeNextWrite } = await startRealManager(t);
   await must('service create -d --name web a');
   const variables = ['A=1', 'B=2', 'C=3', 'D=4'];
@@ -31,7 +31,7 @@ test('concurrent changes to different fields all take effect', async (t) => {
   });
 });
 
-test('a command does not overwrite a concurrent change', async (t) => {
+test('a CLI update does not overwrite a concurrent change by another client', async (t) => {
   const { lab, run, must, beforeNextWrite } = await startRealManager(t);
   await must(DEPLOY, STACK);
   for (const [ours, theirs] of [
@@ -55,7 +55,7 @@ test('a command does not overwrite a concurrent change', async (t) => {
   t.match((await run('update --cert-expiry 5h')).stderr, `the cluster: ${CHANGED}`);
 });
 
-test('a newer version with an unchanged spec is not a conflict', async (t) => {
+test('a CLI update sees no conflict in a newer object version with an unchanged spec', async (t) => {
   const { lab, must, beforeNextWrite } = await startRealManager(t);
   await must(DEPLOY, STACK);
   const raiseVersion = async (): Promise<void> => {
@@ -84,7 +84,7 @@ test('the slower of two concurrent first deployments does not remove the stack',
   t.equal((await lab.get('/services/st_web')).status, 200);
 });
 
-test('an update gives up after repeated version conflicts', async (t) => {
+test('a CLI update gives up after repeated version conflicts', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /nodes/n': (times: number) => ({ ID: 'n', Spec: { Labels: { count: `${times}` } } }),
     'POST /nodes/n/update': new Refusal(409, 'update out of sequence'),

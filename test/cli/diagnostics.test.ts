@@ -48,7 +48,7 @@ function inPieces(bytes: Uint8Array, step: number) {
   };
 }
 
-test('`capture` writes the agent’s stream and reports the frame and drop counts', async (t) => {
+test('`capture` writes the agent’s pcapng stream and reports the frame and drop counts', async (t) => {
   const bytes = captured(5);
   for (const step of [1, 7, 64, 10_000]) {
     const agent = await startFakeAgent(t, { 'GET /weft/capture': inPieces(bytes, step) });
@@ -76,7 +76,7 @@ test('`capture` sends its filters and limits to the agent', async (t) => {
   );
 });
 
-test('`capture` writes only whole blocks and fails if the connection breaks', async (t) => {
+test('`capture` writes only whole pcapng blocks and fails if the connection breaks', async (t) => {
   const bytes = captured(5);
   const agent = await startFakeAgent(t, {
     'GET /weft/capture': (_times: number, response: ServerResponse) =>
@@ -91,7 +91,7 @@ test('`capture` writes only whole blocks and fails if the connection breaks', as
   t.equal(readPcapng(result.bytes).packets.length, 3);
 });
 
-test('Ctrl-C ends a capture gracefully', async (t) => {
+test('Ctrl-C ends a packet capture gracefully', async (t) => {
   const bytes = captured(2);
   const routes: Record<string, unknown> = {};
   const agent = await startFakeAgent(t, routes);
@@ -174,7 +174,7 @@ const FLOWS = [
   },
 ];
 
-test('`flows` prints one line per flow', async (t) => {
+test('`flows` prints one line per tracked connection', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /weft/flows': { flows: FLOWS } });
   const table = await weft(agent, [
     'flows',
@@ -212,7 +212,7 @@ test('`flows` prints one line per flow', async (t) => {
   }
 });
 
-test('`flows` reads page after page, up to its limit', async (t) => {
+test('`flows` reads the flow table page by page, up to its limit', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /weft/flows': (times: number) => ({
       flows: times % 4 === 2 ? [] : FLOWS,

@@ -30,7 +30,7 @@ const OTHER = {
   records: [],
 };
 
-test('`dns` prints each record with its network and owner', async (t) => {
+test('`dns` prints each DNS record with its network and owner', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /weft/names/lookup': { answers: [ANSWER, OTHER] } });
   const { stdout } = await weft(agent, ['dns', 'web', '--network', 'backend', '--type', 'a']);
   t.equal(
@@ -54,7 +54,7 @@ test('`dns` prints each record with its network and owner', async (t) => {
   );
 });
 
-test('`dns` rejects an unsupported type, and --network without a query', async (t) => {
+test('`dns` rejects an unsupported record type, and --network without a name to look up', async (t) => {
   const agent = await startFakeAgent(t, {});
   t.match(await weft(agent, ['dns', 'web', '--type', 'any']), {
     code: 1,
@@ -68,7 +68,7 @@ test('`dns` rejects an unsupported type, and --network without a query', async (
 
 const addresses = [{ address: '10.0.1.1:53', network: 'backend' }, { address: '127.0.0.89:53' }];
 
-test('the DNS guide covers only the software found on the host', async (t) => {
+test('the setup instructions of `weft dns` cover only the software found on the host', async (t) => {
   const host = { nameservers: ['127.0.0.53'], has: ['systemd-resolved', 'docker'] };
   const agent = await startFakeAgent(t, { 'GET /weft/names': { addresses, host } });
   const { stdout } = await weft(agent, ['dns']);
@@ -83,7 +83,7 @@ test('the DNS guide covers only the software found on the host', async (t) => {
   t.same(JSON.parse(json.stdout), { addresses, host });
 });
 
-test('the DNS guide falls back to resolv.conf and detects an existing setup', (t) => {
+test('the setup instructions of `weft dns` fall back to resolv.conf and detect an existing setup', (t) => {
   const alone = dnsGuide({ addresses, host: { nameservers: ['192.0.2.1'], has: [] } });
   t.match(alone, "printf 'nameserver 127.0.0.89\\n%s\\n'");
   const used = dnsGuide({ addresses, host: { nameservers: ['127.0.0.89'], has: ['dnsmasq'] } });
@@ -92,7 +92,7 @@ test('the DNS guide falls back to resolv.conf and detects an existing setup', (t
   t.end();
 });
 
-test('the DNS guide handles a custom port, an address in use and a disabled stub', (t) => {
+test('the DNS setup instructions cover a custom port, an address in use and a disabled stub resolver', (t) => {
   const has = ['systemd-resolved', 'dnsmasq', 'NetworkManager'];
   const failure = 'it is taken';
   const other = dnsGuide({ addresses: [{ address: '[fd00::1]:54', failure }], host: { has } });

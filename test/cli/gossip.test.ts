@@ -115,7 +115,7 @@ for (const [argv, request, body] of [
   });
 }
 
-test('a key change fails and names the node that did not confirm it', async (t) => {
+test('a gossip key change fails and names the node that did not confirm the change', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /weft/gossip/keys/rotate': { id: 'bbbbbbbbbb' },
     'GET /weft/gossip/keys': keysInTurn({ waiting: WAITING }),
@@ -128,7 +128,7 @@ test('a key change fails and names the node that did not confirm it', async (t) 
   );
 });
 
-test('a key change lists nodes that are down, and still succeeds', async (t) => {
+test('a gossip key change lists nodes that are down, and still succeeds', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /weft/gossip/keys/rotate': { id: 'bbbbbbbbbb' },
     'GET /weft/gossip/keys': keysInTurn({ down: WAITING }),
@@ -138,7 +138,7 @@ test('a key change lists nodes that are down, and still succeeds', async (t) => 
   t.match(stdout, /Nodes that are down get the keys when they come back: host3\n/);
 });
 
-test('Ctrl-C stops waiting for a key change without canceling it', async (t) => {
+test('Ctrl-C stops waiting for a gossip key change without canceling it', async (t) => {
   const agent = await startFakeAgent(t, {
     'POST /weft/gossip/keys/rotate': { id: 'bbbbbbbbbb' },
     'GET /weft/gossip/keys': keysInTurn({ changing: true, waiting: WAITING }),
@@ -255,7 +255,7 @@ test('`endpoints` lists the endpoints and sends its filters to the agent', async
   t.match(JSON.parse(json.stdout.split('\n')[1] ?? ''), { address: '10.0.1.10', node: 'host2' });
 });
 
-test('`endpoints --digest` prints one digest per network and one for all networks', async (t) => {
+test('`endpoints --digest` prints one endpoint table digest per network and one for all networks', async (t) => {
   const agent = await startFakeAgent(t, {
     'GET /weft/endpoints/digest': {
       digests: [

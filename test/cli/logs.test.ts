@@ -115,7 +115,7 @@ test('`service logs` fails on a truncated or invalid log stream', async (t) => {
   }
 });
 
-test('LogDemultiplexer returns the same frames for any chunk boundaries', (t) => {
+test('LogDemultiplexer returns the same Docker log frames for any chunk boundaries', (t) => {
   const frames = fc.array(fc.tuple(fc.constantFrom(1, 2), fc.string({ unit: 'grapheme' })));
   fc.assert(
     fc.property(frames, fc.array(fc.nat(40)), (written, sizes) => {
@@ -138,7 +138,7 @@ test('LogDemultiplexer returns the same frames for any chunk boundaries', (t) =>
   t.end();
 });
 
-test('parseLogLine() strips the details, decodes escapes and preserves the message’s spaces', (t) => {
+test('parseLogLine() strips Docker’s log attributes, decodes escapes and preserves the message’s spaces', (t) => {
   const details = 'com.docker.swarm.task.id=t,com.docker.swarm.node.id=n,a%3Db=c+d%';
   t.same(parseLogLine(`${details}  two  spaces `, false), {
     timestamp: '',

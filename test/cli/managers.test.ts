@@ -74,7 +74,7 @@ for (const [flags, body, secret] of [
   ],
   [['--restore', '/b', '--unlock-key', '-'], { Restore: { Path: '/b', Secret: 'typed' } }, 'typed'],
 ] as const) {
-  test(`\`init ${flags.join(' ').slice(0, 60)}\` sends only those settings`, async (t) => {
+  test(`\`init ${flags.join(' ').slice(0, 60)}\` sends only those settings to the agent`, async (t) => {
     const agent = await startFakeAgent(t, ROUTES);
     const { code } = await weft(agent, ['init', ...flags], {
       files: FILES,
@@ -170,7 +170,7 @@ for (const [flags, changed, showsKey] of [
   });
 }
 
-test('`unlock-key` prints the key, and a repeated `update --autolock` does not', async (t) => {
+test('`unlock-key` prints the unlock key, and a repeated `update --autolock` does not', async (t) => {
   const agent = await startFakeAgent(t, { ...ROUTES, 'GET /swarm': LOCKED });
   t.equal((await weft(agent, ['update', '--autolock'])).stdout, 'Cluster updated.\n');
   t.equal((await weft(agent, ['unlock-key'])).stdout, UNLOCK_ADVICE);
@@ -211,7 +211,7 @@ test('`unlock-key` fails while autolock is off', async (t) => {
   t.notOk(agent.requests.some(({ request }) => request === 'POST /swarm/update'));
 });
 
-test('`unlock` prompts for the key only if the node is locked', async (t) => {
+test('`unlock` prompts for the unlock key only if the node is locked', async (t) => {
   const locked = { 'GET /info': { Swarm: { LocalNodeState: 'locked' } } };
   const agent = await startFakeAgent(t, { ...ROUTES, ...locked });
   const { code, stderr } = await weft(agent, ['unlock'], { secret: ` ${KEY}\n` });
@@ -226,7 +226,7 @@ test('`unlock` prompts for the key only if the node is locked', async (t) => {
   }
 });
 
-test('the error of a locked manager names `weft unlock`', async (t) => {
+test('a locked manager’s error message suggests `weft unlock`', async (t) => {
   const message = 'Swarm is encrypted. Please use "docker swarm unlock" to unlock it.';
   const agent = await startFakeAgent(t, { 'GET /swarm/unlockkey': new Refusal(503, message) });
   t.match(await weft(agent, ['unlock-key']), { stderr: /use "weft unlock" to unlock it/ });
@@ -351,7 +351,7 @@ test('`store migrate` and `store backup` send their flags to the agent', async (
   }
 });
 
-test('`store status` prints the kind of store and the managers', async (t) => {
+test('`store status` prints the kind of cluster store and the managers', async (t) => {
   const manager = { id: 'n1', hostname: 'host1', address: '192.0.2.1:2377' };
   const status = {
     kind: 'etcd',
@@ -388,7 +388,7 @@ test('`store status` prints the kind of store and the managers', async (t) => {
   );
 });
 
-test('`status` prints the certificate and the reason why a manager is not ready', async (t) => {
+test('`status` prints the node certificate and the reason why a manager is not ready', async (t) => {
   const status = {
     certificate: { role: 'manager', notAfter: '2026-04-01T00:00:00.000Z', issuer: 'sha256:ab' },
     cluster: { id: 'c' },

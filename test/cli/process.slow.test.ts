@@ -36,7 +36,7 @@ function run(file: string, argv: readonly string[], env: NodeJS.ProcessEnv = {})
   });
 }
 
-test('weft runs from a checkout and reports success or failure in its exit code', async (t) => {
+test('weft runs from a git checkout and reports success or failure in its exit code', async (t) => {
   const agent = await startFakeAgent(t, { 'GET /networks': [] });
   const listed = await run(BIN, ['network', 'ls'], { WEFT_HOST: agent.host });
   t.same(listed, { code: 0, stdout: 'NETWORK ID   NAME      DRIVER    SCOPE\n', stderr: '' });
@@ -63,7 +63,7 @@ test('an agent that cannot use its directories names them in the error', NEEDS_R
   t.match(stderr, file);
 });
 
-test('an installation from git without the compiler explains how to build', async (t) => {
+test('an installation from git without the TypeScript compiler explains how to build weft', async (t) => {
   const clone = mkdtempSync(join(tmpdir(), 'weft-clone-'));
   t.teardown(() => rmSync(clone, { recursive: true }));
   const prepare = fileURLToPath(new URL('../../scripts/prepare.mjs', import.meta.url));
@@ -73,7 +73,7 @@ test('an installation from git without the compiler explains how to build', asyn
   t.match(result.stderr, /^weft: Cannot build from git .*Use "npm pack git\+URL"/);
 });
 
-test('the prepare script builds for `npm pack` but not for `npm ci`', async (t) => {
+test('the prepare script builds weft for `npm pack` but not for `npm ci`', async (t) => {
   const checkout = mkdtempSync(join(tmpdir(), 'weft-checkout-'));
   t.teardown(() => rmSync(checkout, { recursive: true }));
   mkdirSync(join(checkout, 'scripts'));
@@ -89,7 +89,7 @@ test('the prepare script builds for `npm pack` but not for `npm ci`', async (t) 
   }
 });
 
-test('an installed weft runs the compiled code and rejects an old Node version with a message', async (t) => {
+test('an installed weft runs the compiled code and rejects an old Node.js version with a message', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'weft-bin-'));
   t.teardown(() => rmSync(root, { recursive: true }));
   mkdirSync(join(root, 'bin'));
@@ -126,7 +126,7 @@ async function typeInto(host: string, typed: string): Promise<Ended> {
 const SCRIPT = '/usr/bin/script';
 const PROMPT = 'Please enter unlock key: ';
 
-test('`unlock` does not echo the typed key', {
+test('`unlock` does not echo the typed unlock key', {
   skip: !existsSync(SCRIPT) && 'needs script of bsdutils',
 }, async (t) => {
   const agent = await startFakeAgent(t, {

@@ -13,7 +13,7 @@ import { lines, startFakeAgent, weft } from './fake-agent.ts';
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';
 const CREATE = ['service', 'create', '-d', '--runtime', 'process'];
 
-test('`service create` sends resources, health, policies and preferences', async (t) => {
+test('`service create` sends resource limits, health checks, policies and placement preferences to the agent', async (t) => {
   const agent = await startFakeAgent(t, { 'POST /services/create': { ID } });
   const result = await weft(agent, [
     ...CREATE,
@@ -134,7 +134,7 @@ test('`service create` with invalid flags sends no request', async (t) => {
   t.same(agent.requests, []);
 });
 
-test('`service update` changes parts of policies and lists', async (t) => {
+test('`service update` can change single fields of a policy and single items of a list', async (t) => {
   const before: Service = {
     ID,
     Version: { Index: 7 },
@@ -187,7 +187,7 @@ test('`service update` changes parts of policies and lists', async (t) => {
   });
 });
 
-test('an added port replaces the same published port, and a removal matches by target port', (t) => {
+test('`service update` replaces a port with the same published port, and removes ports by target port', (t) => {
   const port = (
     PublishedPort: number,
     TargetPort: number,
@@ -240,7 +240,7 @@ test('an added port replaces the same published port, and a removal matches by t
   t.end();
 });
 
-test('boolean flags accept =true and =false, and --env-file supplies variables', async (t) => {
+test('boolean service flags accept =true and =false, and --env-file supplies environment variables', async (t) => {
   const agent = await startFakeAgent(t, { 'POST /services/create': { ID } });
   const create = ['service', 'create', '--detach=true', '--env-file', 'vars', '-e', 'A=3'];
   const result = await weft(
@@ -323,7 +323,7 @@ test('`service update` reports that the update was rolled back', async (t) => {
   );
 });
 
-test('a job converges when the tasks of its current iteration have completed', async (t) => {
+test('the CLI stops waiting for a job when the tasks of its current iteration have completed', async (t) => {
   const job: Service = {
     ID,
     Spec: { Name: 'job', TaskTemplate: {}, Mode: { ReplicatedJob: { TotalCompletions: 2 } } },
@@ -377,7 +377,7 @@ test('`service ls` shows the number of completed tasks of a job', async (t) => {
   t.match(stdout, /replicated-job +1\/2 \(3\/6 completed\)/);
 });
 
-test('secrets and configs are resolved by name and must exist', async (t) => {
+test('the CLI resolves a service’s secrets and configs by name and rejects missing names', async (t) => {
   const known = (name: string) => [{ ID: `${name}-id`, Spec: { Name: name } }];
   const agent = await startFakeAgent(t, {
     'POST /services/create': { ID },

@@ -61,7 +61,7 @@ function polled(service_: Service, polls: readonly (readonly TaskSketch[])[]) {
 
 const CREATE = ['service', 'create', '--runtime', 'process', 'serve'];
 
-test('`service create` sends only the given flags', async (t) => {
+test('`service create` sends only the given flags to the agent', async (t) => {
   const agent = await startFakeAgent(t, { ...NETWORKS, 'POST /services/create': { ID } });
   const sent = async (...argv: readonly string[]) => {
     const result = await weft(agent, ['service', 'create', '-d', ...argv], {
@@ -229,7 +229,7 @@ test('`service create` waits until the tasks run and keep running', async (t) =>
   t.same(agent.requests.at(-1)?.query, { filters: `{"service":["${ID}"]}` });
 });
 
-test('progress is redrawn on a terminal, and hidden with --quiet', async (t) => {
+test('the CLI redraws service progress on a terminal, and hides the progress with --quiet', async (t) => {
   const routes = polled(service(2), [
     [
       { slot: 1, state: 'running' },
@@ -292,7 +292,7 @@ test('`service create` waits until all nodes serve the published ports', async (
   );
 });
 
-test('Ctrl-C stops waiting and leaves the service running', async (t) => {
+test('Ctrl-C stops waiting for convergence and leaves the service running', async (t) => {
   const agent = await startFakeAgent(t, polled(service(1), [[]]));
   const result = await weft(agent, CREATE, { interruptAt: 3 });
   t.same(result, {
@@ -336,7 +336,7 @@ for (const [what, polls, outcome] of [
     'converged',
   ],
 ] as const) {
-  test(`\`service create\` with ${what}`, async (t) => {
+  test(`\`service create\` reports the correct outcome for ${what}`, async (t) => {
     const agent = await startFakeAgent(t, polled(service(1), polls));
     const result = await weft(agent, CREATE);
     if (outcome === 'converged') {
@@ -439,7 +439,7 @@ test('a global service converges when every node that has a task runs it', async
   );
 });
 
-test('`service scale` updates all services, then waits for each', async (t) => {
+test('`service scale` updates all named services, then waits for each to converge', async (t) => {
   const agent = await startFakeAgent(t, {
     ...polled(service(3), [[1, 2, 5].map((slot) => ({ slot, state: 'running' }))]),
     'GET /services/web': service(1),

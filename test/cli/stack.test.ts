@@ -204,7 +204,7 @@ test('`stack deploy` preserves ForceUpdate, the image digest and existing networ
   t.match(result.stderr, 'Warning: odd\n');
 });
 
-test('`stack deploy` creates nothing if the stack is invalid or conflicts with the cluster', async (t) => {
+test('`stack deploy` creates nothing if the stack file is invalid or conflicts with the cluster', async (t) => {
   const routes = await deployedRoutes();
   const [service] = routes['GET /services'] as [object];
   const [config] = routes['GET /configs'] as [{ Spec: object }];
@@ -309,7 +309,7 @@ test('`stack deploy` stops if a secret exists with different data', async (t) =>
   );
 });
 
-test('`stack deploy --prune` removes services that the files no longer define', async (t) => {
+test('`stack deploy --prune` removes services that the Compose files no longer define', async (t) => {
   const routes = await deployedRoutes();
   const agent = await startFakeAgent(t, {
     ...routes,
@@ -513,7 +513,7 @@ test('`stack rm` removes all objects of a stack, and its networks after the task
   });
 });
 
-test('secrets and configs are created, listed, inspected and removed', async (t) => {
+test('the CLI creates, lists, inspects and removes secrets and configs', async (t) => {
   for (const kind of ['secret', 'config']) {
     const object = {
       ID: 'id1',
@@ -567,7 +567,7 @@ test('secrets and configs are created, listed, inspected and removed', async (t)
   }
 });
 
-test('isSameSpec() treats empty values as omitted, except for meaningful zeros and modes', (t) => {
+test('isSameSpec() treats empty spec fields as omitted, except for meaningful zeros and service modes', (t) => {
   t.ok(isSameSpec({ a: 0, b: '', c: [], d: {}, e: { f: null } }, {}));
   t.ok(isSameSpec({ a: [{ b: 1, c: false }] }, { a: [{ b: 1 }] }));
   t.notOk(isSameSpec({ a: [{}, { b: 1 }] }, { a: [{ b: 1 }] }));

@@ -71,7 +71,7 @@ test('an unknown option, label, field or value is rejected by name and changes n
   t.equal((await lab.store.list('')).revision, revision);
 });
 
-test("empty unknown fields are accepted in Docker's structs but rejected in weft's own", async (t) => {
+test("unknown API fields with empty values are accepted in Docker's structs but rejected in weft's structs", async (t) => {
   const { lab, run } = await startRealManager(t);
   const request = { Name: 'n', Later: false, IPAM: { Options: {} }, Options: { encrypted: '' } };
   t.equal((await lab.post('/networks/create', request)).status, 201);

@@ -58,7 +58,7 @@ test('humanDuration() rounds as Docker does', (t) => {
   t.end();
 });
 
-test('publishedPorts() expands ranges', (t) => {
+test('publishedPorts() expands port ranges', (t) => {
   const numbers = (text: string) =>
     publishedPorts(text).map((port) => [port.PublishedPort, port.TargetPort, port.Protocol]);
   t.same(numbers('80'), [[0, 80, 'tcp']]);

@@ -31,7 +31,7 @@ test('parses service, network, ports and weight from container labels', (t) => {
   t.end();
 });
 
-test('rejects an invalid label value with a message that names the label', (t) => {
+test('the parser of container labels rejects an invalid value with a message that names the label', (t) => {
   const many = Array.from({ length: 65 }, (_, index) => index + 1).join(',');
   for (const [labels, message] of [
     [{ 'weft.service': '' }, 'Cannot use "" as the label weft.service: expected a name of 1 to 63'],
@@ -72,7 +72,7 @@ const ports = fc.uniqueArray(
 );
 const name = fc.stringMatching(/^[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?$/);
 
-test('a membership survives the round trip through container labels', (t) => {
+test("a container's service, network, ports and weight survive a round trip through its labels", (t) => {
   fc.assert(
     fc.property(
       fc.record({ service: name, network: name, ports, weight: fc.nat({ max: 65_535 }) }),
@@ -94,7 +94,7 @@ test('a membership survives the round trip through container labels', (t) => {
   t.end();
 });
 
-test('arbitrary labels never throw, and accepted names are valid for the manager', (t) => {
+test('parsing arbitrary container labels never throws, and yields only names that the manager accepts', (t) => {
   const value = fc.oneof(fc.string(), fc.string({ unit: 'binary', maxLength: 100 }), name);
   fc.assert(
     fc.property(value, value, value, value, (service, network, text, weight) => {

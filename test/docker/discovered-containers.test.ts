@@ -48,7 +48,7 @@ class World {
   }
 }
 
-test('discovers running containers with a service label and follows their events', async (t) => {
+test('container discovery finds running containers with a service label and follows their Docker events', async (t) => {
   const world = new World();
   world.containers.set('old', engineContainer({ id: 'old', labels: LABELS }));
   world.containers.set('plain', engineContainer({ id: 'plain' }));
@@ -67,7 +67,7 @@ test('discovers running containers with a service label and follows their events
   t.equal(world.followed.all?.[0]?.container.name, 'renamed');
 });
 
-test('a terminating signal marks a container as leaving at once', async (t) => {
+test('container discovery marks a container as leaving its service as soon as it gets a terminating signal', async (t) => {
   const world = new World();
   const one = engineContainer({ id: 'one', labels: LABELS });
   const web = engineContainer({ id: 'web', labels: LABELS, stopSignal: SIGWINCH });
@@ -89,7 +89,7 @@ test('a terminating signal marks a container as leaving at once', async (t) => {
   world.followed.close();
 });
 
-test('a network event refreshes the endpoints of a discovered container', async (t) => {
+test('a Docker network event refreshes the endpoints of a container that joined a service by label', async (t) => {
   const world = new World();
   world.containers.set('one', engineContainer({ id: 'one', labels: LABELS }));
   await world.followed.connected();
@@ -110,7 +110,7 @@ const steps = fc.array(
   { maxLength: 30 },
 );
 
-test('tracks the running containers through any sequence of events and disconnects', async (t) => {
+test('container discovery tracks the running containers through any sequence of Docker events and engine disconnects', async (t) => {
   await fc.assert(
     fc.asyncProperty(steps, async (all) => {
       const world = new World();
@@ -160,7 +160,7 @@ test('tracks the running containers through any sequence of events and disconnec
   );
 });
 
-test("a container's exit takes effect at once and overrides pending inspections", async (t) => {
+test('container discovery drops an exited container at once and ignores late responses to earlier inspect requests', async (t) => {
   const waiting = new Map<string, (container: EngineContainer | undefined) => void>();
   const running = (id: string) => engineContainer({ id, labels: LABELS });
   const followed = new DiscoveredContainers({

@@ -59,7 +59,7 @@ function container(
   };
 }
 
-test('tracks container names on the engine’s own networks through connects, renames and disconnects', async (t) => {
+test('the agent tracks container names on local Docker networks through connects, renames and disconnects', async (t) => {
   const containers = new Map(
     [
       container('web', 'shop-web-1', { n0: [], n1: ['web'], n3: [] }),

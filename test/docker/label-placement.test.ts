@@ -82,7 +82,7 @@ test('a container joins the service and the network that its labels name', (t) =
   t.end();
 });
 
-test('infers the network from the container and its service when the label is missing', (t) => {
+test('a container without a weft.network label gets a network inferred from its attachments and its service', (t) => {
   const on = (...networks: string[]) => ({ endpoints: networks.map(engineEndpoint) });
   const web = { 'weft.service': 'web' };
   t.match(place(web), { networkId: 'id-b', isOnNetwork: false }, 'the first of the service');
@@ -107,7 +107,7 @@ test('infers the network from the container and its service when the label is mi
   t.end();
 });
 
-test('waits for a missing service or network, and refuses an impossible placement', (t) => {
+test('a container waits if its labels name a missing service or network, and is refused if they are unsatisfiable', (t) => {
   for (const [labels, fields, reason] of [
     [{ 'weft.network': 'a', 'weft.service': 'new' }, {}, 'waiting: service new does not exist yet'],
     [{ 'weft.network': 'x' }, {}, 'waiting: network x does not exist'],

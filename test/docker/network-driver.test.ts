@@ -217,7 +217,7 @@ function engineNetwork(id: string, name: string, more: Partial<EngineNetwork> = 
 
 const EID = 'e'.repeat(64).replace(/^e/, 'a');
 
-test('a network uses a placeholder pool and is resolved once the engine reports its name', async (t) => {
+test('a Docker network gets a placeholder IPAM pool, and is matched to a cluster network once its name is known', async (t) => {
   const world = new World();
   const pool = await world.create('n1');
   t.match(world.driverState.networks.get('n1'), {
@@ -238,7 +238,7 @@ test('a network uses a placeholder pool and is resolved once the engine reports 
   t.equal(world.driverState.endpoints.get(EID)?.address6, 'fd00:1::2', 'IPv6 comes with it');
 });
 
-test('a network named by an option gets its subnet at once, and conflicting settings are refused', async (t) => {
+test("a Docker network with the weft.network option gets the cluster's subnet at once, and conflicting settings are refused", async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const Options = { 'weft.network': 'net' };
@@ -261,7 +261,7 @@ test('a network named by an option gets its subnet at once, and conflicting sett
   t.ok(world.pools.records.every(({ networkId }) => [undefined, 'n1'].includes(networkId)));
 });
 
-test('returns a placeholder when libnetwork rejects a subnet that overlaps a host route', async (t) => {
+test('the IPAM driver returns a placeholder pool when libnetwork rejects a subnet that overlaps a host route', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const request = { Pool: '', Options: { 'weft.network': 'net' } };
@@ -271,7 +271,7 @@ test('returns a placeholder when libnetwork rejects a subnet that overlaps a hos
   t.equal(second.Pool, '0.0.0.0/0', 'libnetwork accepts the placeholder unchecked');
 });
 
-test('sends auxiliary addresses to the manager when creating a network', async (t) => {
+test('the network driver sends auxiliary addresses to the manager when creating a network', async (t) => {
   const world = new World();
   const pool = { Pool: '10.0.1.0/24', Options: {} };
   const { PoolID } = await world.ask('IpamDriver.RequestPool', pool);
@@ -287,7 +287,7 @@ test('sends auxiliary addresses to the manager when creating a network', async (
   t.match(world.made, [{ subnet: '10.0.1.0/24', apart: ['10.0.1.70', '10.0.1.71'] }]);
 });
 
-test("refuses a network that uses the engine's own IPAM driver", async (t) => {
+test("the network driver refuses a network that uses the engine's own IPAM driver", async (t) => {
   const world = new World();
   const answer = await world.ask('NetworkDriver.CreateNetwork', {
     NetworkID: 'n1',
@@ -296,7 +296,7 @@ test("refuses a network that uses the engine's own IPAM driver", async (t) => {
   t.match(answer.Err, 'add --ipam-driver weft');
 });
 
-test('a task keeps its assigned address, and other containers lease an address', async (t) => {
+test('the IPAM driver gives a task its assigned address, and leases addresses for other containers', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -314,7 +314,7 @@ test('a task keeps its assigned address, and other containers lease an address',
   t.ok(world.leased.has(`k1 ${other.slice(0, -3)}`));
 });
 
-test('deleting an endpoint releases all its resources and is idempotent', async (t) => {
+test('deleting an endpoint in the network driver releases all its resources and is idempotent', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -330,7 +330,7 @@ test('deleting an endpoint releases all its resources and is idempotent', async 
   t.same([world.open.size, world.devices.size, world.leased.size], [0, 0, 0]);
 });
 
-test('removes stale endpoints, TAPs and networks, but keeps a newly created endpoint', async (t) => {
+test('the network driver removes stale endpoints, TAPs and networks, but keeps a newly created endpoint', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -348,7 +348,7 @@ test('removes stale endpoints, TAPs and networks, but keeps a newly created endp
   t.same([world.driverState.networks.size, world.pools.records.length], [0, 0]);
 });
 
-test('an endpoint gets the names of its container', async (t) => {
+test('the network driver gives an endpoint the names of its container', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -366,7 +366,7 @@ test('an endpoint gets the names of its container', async (t) => {
   t.same(world.names, ['10.0.1.2 db'], 'the lease gets the container name');
 });
 
-test('refuses malformed plugin requests without throwing', async (t) => {
+test('the network driver refuses malformed plugin requests without throwing', async (t) => {
   const world = new World();
   const methods = ['CreateNetwork', 'CreateEndpoint', 'Join', 'Leave', 'EndpointOperInfo'];
   const names = [
@@ -385,7 +385,7 @@ test('refuses malformed plugin requests without throwing', async (t) => {
   t.match(await world.ask('IpamDriver.Nothing', {}), { Err: 'weft has no IpamDriver.Nothing' });
 });
 
-test('placeholder gateways are unique and identify their pools', (t) => {
+test('each placeholder IPAM pool has a unique gateway address that identifies the pool', (t) => {
   fc.assert(
     fc.property(fc.array(fc.boolean(), { maxLength: 20 }), fc.nat(), (families, seed) => {
       // The generator would be stuck at 0 or at the modulus, so the seed avoids both.
@@ -415,7 +415,7 @@ test('placeholder gateways are unique and identify their pools', (t) => {
   t.end();
 });
 
-test('computes and compares addresses in CIDR notation', (t) => {
+test("the network driver's helpers compute and compare addresses in CIDR notation", (t) => {
   t.equal(firstAddressOf('10.0.1.0/24'), '10.0.1.1');
   t.equal(firstAddressOf('fd00:1::/64'), 'fd00:1::1');
   t.equal(pairedAddress('10.0.1.7', '10.0.1.0/24', 'fd00:1::/64'), 'fd00:1::7');
@@ -427,7 +427,7 @@ test('computes and compares addresses in CIDR notation', (t) => {
   t.end();
 });
 
-test("determines an engine's upstream resolvers as the engine does", (t) => {
+test("the agent determines a Docker engine's upstream resolvers in the same way as the engine", (t) => {
   const files = (all: Record<string, string>) => (path: string) => all[path];
   const configured = files({ '/etc/docker/daemon.json': '{"dns":["::1","bad"]}' });
   for (const version of ['1.41', '1.51']) {
@@ -448,7 +448,7 @@ test("determines an engine's upstream resolvers as the engine does", (t) => {
   t.end();
 });
 
-test('redirects DNS queries to the gateway only for resolvers of the same address family', (t) => {
+test("nftables rules redirect a container's DNS queries to its gateway only for resolvers of the same address family", (t) => {
   const link = { device: 'eth0', gateway: 0x0a00_0101, address: 0x0a00_0102 };
   const { servers } = engineUpstreams('1.41', () => '');
   const rules = renderRedirect({ queries: [0xc000_0201, ...servers], ...link });
@@ -462,7 +462,7 @@ test('redirects DNS queries to the gateway only for resolvers of the same addres
   t.end();
 });
 
-test("the driver's state survives saving and loading", async (t: Test) => {
+test("the network driver's state survives saving and loading", async (t: Test) => {
   const folder = mkdtempSync(join(tmpdir(), 'weft-driver-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const world = new World();

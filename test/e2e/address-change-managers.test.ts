@@ -20,23 +20,29 @@ test('managers reconnect after their addresses change', { skip, timeout: 600_000
   await createWeb(first, 4);
   await hosts.serve(client);
 
-  await t.test('the leader gets a new address while its agent runs', async () => {
-    const leader = await leaderOf(managers);
-    hosts.remove(leader);
-    hosts.add(leader);
-    for (const manager of managers) await hosts.known(manager);
-    await hosts.serve(client);
-  });
+  await t.test(
+    "the cluster recovers when the leader's IP address changes while its agent runs",
+    async () => {
+      const leader = await leaderOf(managers);
+      hosts.remove(leader);
+      hosts.add(leader);
+      for (const manager of managers) await hosts.known(manager);
+      await hosts.serve(client);
+    },
+  );
 
-  await t.test('two managers get new addresses while their agents are down', async () => {
-    const [, ...others] = managers;
-    await Promise.all(others.map((agent) => agent.kill()));
-    for (const agent of others) {
-      hosts.remove(agent);
-      hosts.add(agent);
-    }
-    await Promise.all(others.map((agent) => agent.start()));
-    for (const manager of managers) await hosts.known(manager);
-    await hosts.serve(client);
-  });
+  await t.test(
+    "the cluster recovers when two managers' IP addresses change while their agents are down",
+    async () => {
+      const [, ...others] = managers;
+      await Promise.all(others.map((agent) => agent.kill()));
+      for (const agent of others) {
+        hosts.remove(agent);
+        hosts.add(agent);
+      }
+      await Promise.all(others.map((agent) => agent.start()));
+      for (const manager of managers) await hosts.known(manager);
+      await hosts.serve(client);
+    },
+  );
 });

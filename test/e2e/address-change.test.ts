@@ -30,35 +30,44 @@ test('nodes keep their tasks when their addresses change', {
   const before = await placed();
   await hosts.serve(client);
 
-  await t.test('a worker gets a new address while its agent runs', async (t) => {
-    hosts.remove(second);
-    await eventually(
-      'the agent logs the loss of its address',
-      async () => second.log.includes('has lost the address') || undefined,
-    );
-    hosts.add(second);
-    await hosts.known(manager);
-    await hosts.serve(client);
-    t.same(await placed(), before, 'no task was replaced');
-  });
+  await t.test(
+    "the cluster recovers when a worker's IP address changes while its agent runs",
+    async (t) => {
+      hosts.remove(second);
+      await eventually(
+        'the agent logs the loss of its address',
+        async () => second.log.includes('has lost the address') || undefined,
+      );
+      hosts.add(second);
+      await hosts.known(manager);
+      await hosts.serve(client);
+      t.same(await placed(), before, 'no task was replaced');
+    },
+  );
 
-  await t.test('a worker gets a new address while its agent is down', async (t) => {
-    await third.kill();
-    hosts.remove(third);
-    hosts.add(third);
-    await third.start();
-    await hosts.known(manager);
-    await hosts.serve(client);
-    t.same(await placed(), before, 'no task was replaced');
-  });
+  await t.test(
+    "the cluster recovers when a worker's IP address changes while its agent is down",
+    async (t) => {
+      await third.kill();
+      hosts.remove(third);
+      hosts.add(third);
+      await third.start();
+      await hosts.known(manager);
+      await hosts.serve(client);
+      t.same(await placed(), before, 'no task was replaced');
+    },
+  );
 
-  await t.test('the only manager gets a new address while its agent runs', async (t) => {
-    hosts.remove(manager);
-    hosts.add(manager);
-    await hosts.known(manager);
-    await hosts.serve(client);
-    t.same(await placed(), before, 'no task was replaced');
-  });
+  await t.test(
+    "the cluster recovers when the only manager's IP address changes while its agent runs",
+    async (t) => {
+      hosts.remove(manager);
+      hosts.add(manager);
+      await hosts.known(manager);
+      await hosts.serve(client);
+      t.same(await placed(), before, 'no task was replaced');
+    },
+  );
 
   await t.test(
     'an agent waits for a missing --advertise-addr, and the CLI reports the address',

@@ -35,7 +35,7 @@ async function refusal(
 const CREATE = ['service', 'create', '--runtime', 'process'];
 const SLEEP = ['sleep', 'infinity'];
 
-test('bad input is refused with a clear message', {
+test('invalid user input is refused with a clear message', {
   skip: !canMakeLab() && 'needs root',
   timeout: 240_000,
 }, async (t) => {
@@ -62,7 +62,7 @@ test('bad input is refused with a clear message', {
     spare: (await statusOf(spare)).cluster,
   });
 
-  await t.test('invalid commands exit with code 1 and change nothing', async (t) => {
+  await t.test('invalid CLI commands exit with code 1 and change nothing', async (t) => {
     const before = await lists();
     const address = `${manager.host.address}:2377`;
     const wrong = `SWMTKN-1-${'0'.repeat(50)}-${'0'.repeat(25)}`;
@@ -237,19 +237,22 @@ test('bad input is refused with a clear message', {
     },
   );
 
-  await t.test('a task whose program does not exist reports the path', async (t) => {
-    await manager.weft(
-      ...[...CREATE, '-d', '--name', 'lost', '--restart-condition', 'none', '/no/such/program'],
-    );
-    const error = await eventually('the task reports an error', async () => {
-      const tasks = await manager.list('service', 'ps', '--no-trunc', 'lost');
-      return tasks.find(({ Error: error }) => error)?.Error;
-    });
-    t.match(error, /\/no\/such\/program/, error);
-    await manager.weft('service', 'rm', 'lost');
-  });
+  await t.test(
+    'a task whose program does not exist reports the program’s path in its error',
+    async (t) => {
+      await manager.weft(
+        ...[...CREATE, '-d', '--name', 'lost', '--restart-condition', 'none', '/no/such/program'],
+      );
+      const error = await eventually('the task reports an error', async () => {
+        const tasks = await manager.list('service', 'ps', '--no-trunc', 'lost');
+        return tasks.find(({ Error: error }) => error)?.Error;
+      });
+      t.match(error, /\/no\/such\/program/, error);
+      await manager.weft('service', 'rm', 'lost');
+    },
+  );
 
-  await t.test('an agent refuses to start and lists every missing requirement', async (t) => {
+  await t.test('an agent refuses to start and lists every missing host prerequisite', async (t) => {
     const host = lab.addHost('poor');
     const folder = `${lab.folder}/poor`;
     mkdirSync(folder);

@@ -147,7 +147,7 @@ test('the CLI shows packets, flows and peer counters', {
   await ping(here, there, 1); // Resolves the neighbor before the captures start.
 
   await t.test(
-    'a capture contains both directions of a ping and no frames of other networks',
+    'a packet capture contains both directions of a ping and no frames of other networks',
     async (t) => {
       const runs = {
         all: new CaptureRun(lab, manager, 'all', ['app']),
@@ -194,34 +194,43 @@ test('the CLI shows packets, flows and peer counters', {
     },
   );
 
-  await t.test('a capture keeps superframes whole and stops at the packet count', async (t) => {
-    // TCP slow start sends small bursts first. The count is high because this phase lasts longer on
-    // a slow machine.
-    const [name, count] = [shortName('app', here), 1_000];
-    const run = new CaptureRun(lab, manager, 'bulk', ['app', '--task', name, '-c', String(count)]);
-    await run.started();
-    const client = await TestClient.start(lab, here.netns);
-    // On a fast machine the capture drops frames, so one transfer may not reach the count.
-    while (run.isRunning) {
-      const { sent, received } = await client.upload(`http://${there.address}`, 64 * 1024 * 1024);
-      t.equal(received, sent, 'the upload arrives intact');
-    }
-    const { packets, interfaces } = await run.ended();
-    t.equal(packets.length, count);
-    t.same(
-      interfaces.map((one) => one.name),
-      [name],
-    );
-    t.ok(
-      packets.some(
-        ({ bytes, originalBytes }) => bytes.length > 10_000 && bytes.length === originalBytes,
-      ),
-      'some frames are complete superframes',
-    );
-  });
+  await t.test(
+    'a packet capture keeps oversized GSO frames whole and stops at the requested packet count',
+    async (t) => {
+      // TCP slow start sends small bursts first. The count is high because this phase lasts longer on
+      // a slow machine.
+      const [name, count] = [shortName('app', here), 1_000];
+      const run = new CaptureRun(lab, manager, 'bulk', [
+        'app',
+        '--task',
+        name,
+        '-c',
+        String(count),
+      ]);
+      await run.started();
+      const client = await TestClient.start(lab, here.netns);
+      // On a fast machine the capture drops frames, so one transfer may not reach the count.
+      while (run.isRunning) {
+        const { sent, received } = await client.upload(`http://${there.address}`, 64 * 1024 * 1024);
+        t.equal(received, sent, 'the upload arrives intact');
+      }
+      const { packets, interfaces } = await run.ended();
+      t.equal(packets.length, count);
+      t.same(
+        interfaces.map((one) => one.name),
+        [name],
+      );
+      t.ok(
+        packets.some(
+          ({ bytes, originalBytes }) => bytes.length > 10_000 && bytes.length === originalBytes,
+        ),
+        'some frames are complete superframes',
+      );
+    },
+  );
 
   await t.test(
-    'an unknown network, task or peer is refused with a list of valid names',
+    'the diagnostic commands refuse an unknown network, task or peer and list the valid names',
     async (t) => {
       for (const [args, message] of [
         [['nowhere'], /Cannot find "nowhere" among the networks: expected .*app/],
@@ -237,7 +246,7 @@ test('the CLI shows packets, flows and peer counters', {
   );
 
   await t.test(
-    'flows are listed on the balancing node and on the node of the backend',
+    'a flow is listed both on the node that load-balances it and on the node of its backend',
     async (t) => {
       const { vip } = await vipOf(cluster, 'app', 'app');
       const inside = await TestClient.start(lab, here.netns);
@@ -273,7 +282,7 @@ test('the CLI shows packets, flows and peer counters', {
     },
   );
 
-  await t.test('traffic is counted per peer', async (t) => {
+  await t.test('overlay traffic is counted per peer node', async (t) => {
     const peers = async () => {
       const status = (await manager.api.json('GET', '/weft/status')) as {
         readonly peers: readonly {

@@ -138,23 +138,26 @@ test('a cluster of three hosts runs, scales and removes services', {
     }
   });
 
-  t.test('a client can connect to all hosts from the same source port', async (t) => {
-    const repeatedSyns = async (): Promise<number> => {
-      const { stdout } = await lab.exec(outside, ['nstat', '-asz', 'TcpExtTCPSynRetrans']);
-      return Number(/TcpExtTCPSynRetrans +(\d+)/.exec(stdout)?.[1]);
-    };
-    const before = await repeatedSyns();
-    const replies = await client.getByOnePort(urls, 20_000, 100);
-    t.same(
-      replies.filter(({ ok }) => !ok),
-      [],
-      'all requests succeed',
-    );
-    t.ok(
-      (await repeatedSyns()) - before < replies.length / 10,
-      'fewer than 10% of the SYNs are retransmitted',
-    );
-  });
+  t.test(
+    'a client can connect to the published port of every host from the same source port',
+    async (t) => {
+      const repeatedSyns = async (): Promise<number> => {
+        const { stdout } = await lab.exec(outside, ['nstat', '-asz', 'TcpExtTCPSynRetrans']);
+        return Number(/TcpExtTCPSynRetrans +(\d+)/.exec(stdout)?.[1]);
+      };
+      const before = await repeatedSyns();
+      const replies = await client.getByOnePort(urls, 20_000, 100);
+      t.same(
+        replies.filter(({ ok }) => !ok),
+        [],
+        'all requests succeed',
+      );
+      t.ok(
+        (await repeatedSyns()) - before < replies.length / 10,
+        'fewer than 10% of the SYNs are retransmitted',
+      );
+    },
+  );
 
   t.test('the VIP reaches all replicas from another task', async (t) => {
     const replies = await task.get([`http://${vip}`], 90);
@@ -182,7 +185,7 @@ test('a cluster of three hosts runs, scales and removes services', {
     await allServe('a replica', () => self.get([`http://${vip}`], 60));
   });
 
-  t.test('transfers of 20 MB arrive intact', async (t) => {
+  t.test('transfers of 20 MB arrive intact across the cluster', async (t) => {
     for (const [what, from, base] of [
       ['the published port', client, urls[0]],
       ['the published port of another host', client, urls[1]],
@@ -345,7 +348,7 @@ test('a cluster of three hosts runs, scales and removes services', {
     }
   });
 
-  t.test('removing a service frees everything', async (t) => {
+  t.test('removing a service frees all its resources', async (t) => {
     const netnsOf = (await tasksOf(cluster, 'web')).map(({ netns }) => netns);
     await manager.weft('service', 'rm', 'web');
     await eventually('namespaces are gone', async () => {

@@ -22,7 +22,7 @@ const CONTAINERS = numberOf('CHURN_CONTAINERS', 18);
 const PERIODS = 2;
 const TIMEOUT_MS = 240_000 + SECONDS * 1_000 + CONTAINERS * 2_000;
 
-test('random container starts and stops leave no missing or leaked state', {
+test('random container starts and stops leave no missing or leaked network state', {
   skip: !canMakeLab() && 'needs root',
   timeout: TIMEOUT_MS,
 }, async (t) => {

@@ -33,7 +33,7 @@ async function finds(t: Test, host: EngineHost, container: string, expected: obj
   }
 }
 
-test('containers resolve cluster names, engine names and external names', {
+test('containers resolve cluster names, names of local Docker containers and external names', {
   skip: !canMakeLab() && 'needs root',
   timeout: 400_000,
 }, async (t) => {
@@ -78,25 +78,28 @@ test('containers resolve cluster names, engine names and external names', {
   await start('c1', '--network', 'backend');
   const all = { web, 'web.backend.weft': web, 'a.example': OUTSIDE };
 
-  await t.test('names resolve over UDP and TCP, and with glibc and musl', async (t) => {
-    await finds(t, one, 'c1', all);
-    t.equal(await lookUp(one, 'c1', ...dig('web', '+tcp')), web);
-    t.equal(await lookUp(one, 'c1', ...dig('a.example', '+tcp')), OUTSIDE);
-    const big = await docker(one, 'exec', 'c1', ...dig('big.example'));
-    t.equal(big.split('\n').length, 200, 'a response larger than a datagram arrives complete');
-    for (const [name, address] of Object.entries(all)) {
-      t.equal(await lookUp(one, 'c1', '/bin/musl', name), address, `musl resolves ${name}`);
-    }
-    t.equal(
-      await lookUp(one, 'c1', ...getent('cache')),
-      undefined,
-      'a name on another network does not resolve',
-    );
-    t.match(await docker(one, 'exec', 'c1', 'dig', 'gone.example'), 'status: NXDOMAIN');
-  });
+  await t.test(
+    'DNS names resolve in containers over UDP and TCP, and with glibc and musl',
+    async (t) => {
+      await finds(t, one, 'c1', all);
+      t.equal(await lookUp(one, 'c1', ...dig('web', '+tcp')), web);
+      t.equal(await lookUp(one, 'c1', ...dig('a.example', '+tcp')), OUTSIDE);
+      const big = await docker(one, 'exec', 'c1', ...dig('big.example'));
+      t.equal(big.split('\n').length, 200, 'a response larger than a datagram arrives complete');
+      for (const [name, address] of Object.entries(all)) {
+        t.equal(await lookUp(one, 'c1', '/bin/musl', name), address, `musl resolves ${name}`);
+      }
+      t.equal(
+        await lookUp(one, 'c1', ...getent('cache')),
+        undefined,
+        'a name on another network does not resolve',
+      );
+      t.match(await docker(one, 'exec', 'c1', 'dig', 'gone.example'), 'status: NXDOMAIN');
+    },
+  );
 
   await t.test(
-    'a container on several networks resolves all names, and the engine’s names take precedence',
+    'a container on several networks resolves all DNS names, and local container names take precedence',
     async (t) => {
       await docker(one, 'network', 'connect', 'own', 'c1');
       await docker(one, 'network', 'connect', 'front', 'c1');
@@ -109,7 +112,7 @@ test('containers resolve cluster names, engine names and external names', {
   );
 
   await t.test(
-    'names resolve in a container with --dns and in discovered containers',
+    'DNS names resolve in a container with --dns and in containers that joined a service by label',
     async (t) => {
       await start('c2', '--network', 'backend', '--dns', one.host.address);
       await finds(t, one, 'c2', all);
@@ -122,7 +125,7 @@ test('containers resolve cluster names, engine names and external names', {
   );
 
   await t.test(
-    'names resolve after restarts of the container, the agent and the engine',
+    'DNS names resolve after restarts of the container, the agent and the engine',
     async (t) => {
       const everything = { ...all, shop, db };
       await docker(one, 'restart', '--time', '0', 'c1');
@@ -141,10 +144,13 @@ test('containers resolve cluster names, engine names and external names', {
     },
   );
 
-  await t.test('engine names and external names resolve while the agent is down', async (t) => {
-    await one.agent.kill();
-    await finds(t, one, 'c1', { cache: db, 'a.example': OUTSIDE });
-    await one.agent.start();
-    await finds(t, one, 'c1', all);
-  });
+  await t.test(
+    'local container names and external names resolve while the agent is down',
+    async (t) => {
+      await one.agent.kill();
+      await finds(t, one, 'c1', { cache: db, 'a.example': OUTSIDE });
+      await one.agent.start();
+      await finds(t, one, 'c1', all);
+    },
+  );
 });

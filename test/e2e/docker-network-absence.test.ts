@@ -50,7 +50,7 @@ test('containers survive outages of the agent and the engine, and nothing leaks'
   });
 
   await t.test(
-    'containers reconnect after the agent and its keeper process are killed',
+    'containers regain connectivity after the agent and the process that holds its TAP descriptors are killed',
     async () => {
       await two.agent.kill();
       const { stdout } = await lab.exec(two.host, [
@@ -69,15 +69,18 @@ test('containers survive outages of the agent and the engine, and nothing leaks'
     await both();
   });
 
-  await t.test('new containers get spare addresses while the manager is down', async (t) => {
-    await one.agent.kill();
-    await start(two, 'late', '--network', 'net');
-    await reaches(two, 'late', '10.88.0.200');
-    await one.agent.start();
-    await reaches(one, 'c1', await addressOf(two, 'late', 'net'));
-    await docker(two, 'rm', '-f', 'late');
-    t.pass('other nodes reach the container once the manager is back');
-  });
+  await t.test(
+    'new containers get addresses leased in advance while the manager is down',
+    async (t) => {
+      await one.agent.kill();
+      await start(two, 'late', '--network', 'net');
+      await reaches(two, 'late', '10.88.0.200');
+      await one.agent.start();
+      await reaches(one, 'c1', await addressOf(two, 'late', 'net'));
+      await docker(two, 'rm', '-f', 'late');
+      t.pass('other nodes reach the container once the manager is back');
+    },
+  );
 
   await t.test('a container removed while the agent is down is cleaned up later', async (t) => {
     await two.agent.kill();
@@ -126,7 +129,7 @@ test('containers survive outages of the agent and the engine, and nothing leaks'
   });
 });
 
-test('the driver refuses networks outside a cluster and allows cleanup after a leave', {
+test('the network driver refuses to create networks outside a cluster, and allows cleanup after the node leaves', {
   skip,
 }, async (t) => {
   const lab = new Lab();

@@ -216,7 +216,7 @@ test('tasks and containers share user-created networks and resolve names on all 
   };
 
   await t.test(
-    'a task gets its addresses even on an engine network that refuses static addresses',
+    'a task gets its addresses even on a Docker network that refuses static addresses',
     async (t) => {
       await service('web', ['front', 'back'], BUSYBOX_IMAGE, ...sleep);
       const [task] = await runningTasks(cluster, 'web', 1);
@@ -229,7 +229,7 @@ test('tasks and containers share user-created networks and resolve names on all 
     },
   );
 
-  await t.test('a container on two networks resolves the names of both', async (t) => {
+  await t.test('a container on two networks resolves the DNS names of both networks', async (t) => {
     await start(one, 'c1', '--network', 'front');
     await docker(one, 'network', 'connect', 'back', 'c1');
     await findsBoth('c1');
@@ -240,12 +240,23 @@ test('tasks and containers share user-created networks and resolve names on all 
     await t.rejects(asked, 'a container cannot resolve the names of other networks');
   });
 
-  await t.test('the engine network created for tasks is removed with the tasks', async (t) => {
-    await one.agent.weft('service', 'rm', 'web');
-    const names = await eventually('the network front.tasks is removed', async () => {
-      const list = await docker(one, 'network', 'ls', '-f', 'driver=weft', '--format', '{{.Name}}');
-      return list.includes('front.tasks') ? undefined : list;
-    });
-    t.same(names.split('\n').sort(), ['back', 'front']);
-  });
+  await t.test(
+    'the local Docker network created for tasks is removed with the tasks',
+    async (t) => {
+      await one.agent.weft('service', 'rm', 'web');
+      const names = await eventually('the network front.tasks is removed', async () => {
+        const list = await docker(
+          one,
+          'network',
+          'ls',
+          '-f',
+          'driver=weft',
+          '--format',
+          '{{.Name}}',
+        );
+        return list.includes('front.tasks') ? undefined : list;
+      });
+      t.same(names.split('\n').sort(), ['back', 'front']);
+    },
+  );
 });

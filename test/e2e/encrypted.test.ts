@@ -119,7 +119,7 @@ test('an encrypted network never sends plaintext between hosts', {
     t.equal(JSON.parse(link)[0].mtu, OVERLAY_MTU);
   });
 
-  t.test('the network carries TCP, UDP, VIP and published-port traffic', async (t) => {
+  t.test('an encrypted network carries TCP, UDP, VIP and published-port traffic', async (t) => {
     for (let turn = 0; turn < 3; turn += 1) {
       t.equal(await ping(lab, here, there.address, 1, 30), 1);
     }
@@ -139,7 +139,7 @@ test('an encrypted network never sends plaintext between hosts', {
     t.same(new Set(replies.map((reply) => reply.client)), new Set([outside.address]));
   });
 
-  t.test('no plaintext VXLAN packet reaches the underlay', async (t) => {
+  t.test('no plaintext VXLAN packet reaches the underlay from an encrypted network', async (t) => {
     for (const host of hosts) {
       const { plain, sealed = 0, handshakes = 0 } = await seen(lab, host);
       t.equal(plain, 0);
@@ -148,7 +148,7 @@ test('an encrypted network never sends plaintext between hosts', {
     }
   });
 
-  t.test('the status shows the encrypted channels and the AEAD implementation', async (t) => {
+  t.test('the node status shows the encrypted channels and the AEAD implementation', async (t) => {
     for (const agent of agents) {
       const { sessions = [], dataPlane } = await statusOf(agent);
       t.match(sessions, [{ state: 'established', ageSeconds: Number }]);
@@ -171,7 +171,7 @@ test('an encrypted network never sends plaintext between hosts', {
     t.equal((await seen(lab, second.host)).plain, 0);
   });
 
-  t.test('no plaintext is sent while handshakes fail', async (t) => {
+  t.test('no plaintext is sent while the encryption handshakes between nodes fail', async (t) => {
     for (const host of hosts) await lab.exec(host, ['nft', 'add rule inet watch stop drop']);
     await second.kill();
     await second.start();

@@ -65,7 +65,7 @@ async function checkRestarts(t: Test, engine: DockerEngine) {
   t.equal(await inspect(engine, 'web', PID), 'false 0', 'the next daemon kills the container');
 }
 
-test('a lab engine behaves like an engine on a separate host', {
+test('a Docker engine in the test lab behaves like an engine on a separate host', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
@@ -75,37 +75,43 @@ test('a lab engine behaves like an engine on a separate host', {
   const engine = await DockerEngine.start(lab, host, { images, ipv6: true });
   t.teardown(() => engine.stop());
 
-  await t.test('containers exchange traffic with other lab hosts', (t) =>
+  await t.test('containers in the test lab exchange traffic with other simulated hosts', (t) =>
     checkTraffic(t, lab, engine, client),
   );
-  await t.test('containers survive a daemon restart only with live restore', (t) =>
+  await t.test('containers survive a Docker daemon restart only with live restore', (t) =>
     checkRestarts(t, engine),
   );
-  await t.test('the default bridge has IPv6', async (t) => {
+  await t.test("the default bridge of a test lab's Docker engine has IPv6", async (t) => {
     const { stdout } = await engine.docker(['run', '--rm', TOOLS_IMAGE, 'ip', '-6', 'addr']);
     t.match(stdout, '2001:db8:d0c::');
   });
-  await t.test('the engine finds a plugin in its own plugin directory', async (t) => {
-    const asked: string[] = [];
-    const server = createServer((request, response) => {
-      asked.push(request.url ?? '');
-      response.end('{"Implements": ["NetworkDriver"], "Scope": "local"}');
-    }).listen(`${engine.plugins}/found.sock`);
-    t.teardown(() => server.close());
-    await engine.docker(['network', 'create', '-d', 'found', 'net']).catch(() => undefined);
-    t.match(asked, ['/Plugin.Activate', '/NetworkDriver.GetCapabilities']);
-  });
-  await t.test('a stopped engine leaves no cgroups or processes', async (t) => {
-    await engine.docker(['run', '-d', '--name', 'frozen', BUSYBOX_IMAGE, 'serve']);
-    await engine.docker(['pause', 'frozen']);
-    await engine.stop();
-    const groups = readdirSync('/sys/fs/cgroup', { encoding: 'utf8' });
-    const left = groups.flatMap((tree) =>
-      readdirSync(`/sys/fs/cgroup/${tree}`, { encoding: 'utf8' }).filter((name) =>
-        name.startsWith(lab.prefix),
-      ),
-    );
-    t.same(left, []);
-    await eventually('no process is left', async () => lab.pids(host).length === 0 || undefined);
-  });
+  await t.test(
+    "a test lab's Docker engine finds a plugin in its own plugin directory",
+    async (t) => {
+      const asked: string[] = [];
+      const server = createServer((request, response) => {
+        asked.push(request.url ?? '');
+        response.end('{"Implements": ["NetworkDriver"], "Scope": "local"}');
+      }).listen(`${engine.plugins}/found.sock`);
+      t.teardown(() => server.close());
+      await engine.docker(['network', 'create', '-d', 'found', 'net']).catch(() => undefined);
+      t.match(asked, ['/Plugin.Activate', '/NetworkDriver.GetCapabilities']);
+    },
+  );
+  await t.test(
+    'a stopped Docker engine of the test lab leaves no cgroups or processes',
+    async (t) => {
+      await engine.docker(['run', '-d', '--name', 'frozen', BUSYBOX_IMAGE, 'serve']);
+      await engine.docker(['pause', 'frozen']);
+      await engine.stop();
+      const groups = readdirSync('/sys/fs/cgroup', { encoding: 'utf8' });
+      const left = groups.flatMap((tree) =>
+        readdirSync(`/sys/fs/cgroup/${tree}`, { encoding: 'utf8' }).filter((name) =>
+          name.startsWith(lab.prefix),
+        ),
+      );
+      t.same(left, []);
+      await eventually('no process is left', async () => lab.pids(host).length === 0 || undefined);
+    },
+  );
 });

@@ -146,12 +146,15 @@ test('the docker CLI reaches the cluster and the engine through one socket', {
   await agent.start({ 'engine-socket': engine.socket });
   const run = dockerOf(agent);
 
-  await t.test('a host outside any cluster still forwards requests to its engine', async (t) => {
-    t.match(await run(['info']), /Images: 1\n.*Swarm: inactive\n/s);
-    t.match(await run(['images', '--format', '{{.Repository}}']), `${BUSYBOX_IMAGE}\n`);
-    t.match(await run(['network', 'ls']), 'bridge');
-    t.match(await refusal(run(['service', 'ls'])), 'This node is not a');
-  });
+  await t.test(
+    'a host outside any cluster still forwards Docker API requests to its Docker engine',
+    async (t) => {
+      t.match(await run(['info']), /Images: 1\n.*Swarm: inactive\n/s);
+      t.match(await run(['images', '--format', '{{.Repository}}']), `${BUSYBOX_IMAGE}\n`);
+      t.match(await run(['network', 'ls']), 'bridge');
+      t.match(await refusal(run(['service', 'ls'])), 'This node is not a');
+    },
+  );
 
   await agent.weft('init', '--advertise-addr', 'eth0');
   for (const cli of CLIS.filter((path) => path === 'docker' || existsSync(path))) {
@@ -168,7 +171,7 @@ test('the docker CLI reaches the cluster and the engine through one socket', {
   }
 
   await t.test(
-    'streams close when the engine stops, and the agent reconnects to a restarted engine',
+    'proxied API streams close when the Docker engine stops, and the agent reconnects to a restarted engine',
     async (t) => {
       await run(['run', '-d', '--name', 'left', BUSYBOX_IMAGE, 'sh', '-c', 'echo up; sleep 1000']);
       const follower = spawnDocker(agent.socket, ['logs', '-f', 'left']);

@@ -26,11 +26,17 @@ test('two clusters share an external etcd', {
   const [first, second, third] = agents as [LabAgent, LabAgent, LabAgent];
   await Promise.all(agents.map((agent) => agent.start()));
 
-  await t.test('init fails cleanly with a wrong password or a forbidden prefix', async (t) => {
-    t.match(await first.refused('init', ...flags('weft', 'wrong')), /password/);
-    t.match(await first.refused('init', ...flags('weft'), '--etcd-prefix', 'else/'), /permission/);
-    t.match(await first.refused('node', 'ls'), /not a swarm manager/);
-  });
+  await t.test(
+    'init fails cleanly with a wrong etcd password or a forbidden key prefix',
+    async (t) => {
+      t.match(await first.refused('init', ...flags('weft', 'wrong')), /password/);
+      t.match(
+        await first.refused('init', ...flags('weft'), '--etcd-prefix', 'else/'),
+        /permission/,
+      );
+      t.match(await first.refused('node', 'ls'), /not a swarm manager/);
+    },
+  );
 
   await t.test(
     'three managers use the external etcd and fail over without losing writes',
@@ -56,17 +62,20 @@ test('two clusters share an external etcd', {
     },
   );
 
-  await t.test('a second cluster migrates its state to the same etcd', async (t) => {
-    const manager = new LabAgent(lab, lab.addHost('single'));
-    await manager.start();
-    await manager.weft('init');
-    await manager.weft('network', 'create', 'app');
-    const before = await manager.api.json('GET', '/networks');
-    await manager.weft('store', 'migrate', ...flags('other'), '--etcd-prefix', 'other/');
-    t.same(await manager.api.json('GET', '/networks'), before);
-    await manager.stop();
-    await manager.start();
-    t.same(await manager.api.json('GET', '/networks'), before, 'also after a restart');
-    t.match((await manager.weft('store', 'status')).stdout, /external etcd/);
-  });
+  await t.test(
+    'a second cluster migrates its state to an external etcd that another cluster already uses',
+    async (t) => {
+      const manager = new LabAgent(lab, lab.addHost('single'));
+      await manager.start();
+      await manager.weft('init');
+      await manager.weft('network', 'create', 'app');
+      const before = await manager.api.json('GET', '/networks');
+      await manager.weft('store', 'migrate', ...flags('other'), '--etcd-prefix', 'other/');
+      t.same(await manager.api.json('GET', '/networks'), before);
+      await manager.stop();
+      await manager.start();
+      t.same(await manager.api.json('GET', '/networks'), before, 'also after a restart');
+      t.match((await manager.weft('store', 'status')).stdout, /external etcd/);
+    },
+  );
 });

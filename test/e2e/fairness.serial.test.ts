@@ -111,7 +111,7 @@ async function underFlood(
   flooder.kill('SIGKILL');
 }
 
-test('a flood from one task causes no packet loss for other tasks', {
+test('a packet flood from one task causes no packet loss for other tasks', {
   skip: !canMakeLab() && 'needs root',
   timeout: 120_000,
 }, async (t) => {

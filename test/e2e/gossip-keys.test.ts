@@ -99,7 +99,7 @@ test('gossip keys are distributed, rotated and removed', {
   await allAlive(agents);
 
   t.test(
-    'every node has the key, which appears only in the key file and with --show-keys',
+    'every node has the gossip key, which appears only in the key file and with --show-keys',
     async (t) => {
       const [key] = keyFile(first).keys;
       t.ok(key !== undefined);
@@ -125,7 +125,7 @@ test('gossip keys are distributed, rotated and removed', {
     },
   );
 
-  t.test('all nodes report the same members and endpoint digest', async (t) => {
+  t.test('all nodes report the same gossip members and endpoint table digest', async (t) => {
     const digests = await eventually('all nodes have the same digest', async () => {
       const all = await Promise.all(agents.map((agent) => agent.list('endpoints', '--digest')));
       const texts = new Set(all.map((lines) => JSON.stringify(lines)));
@@ -143,7 +143,7 @@ test('gossip keys are distributed, rotated and removed', {
     }
   });
 
-  t.test('a key rotation reaches all nodes without packet loss', async (t) => {
+  t.test('a gossip key rotation reaches all nodes without packet loss', async (t) => {
     const [before] = keyFile(first).keys;
     const { stdout } = await manager.weft('gossip', 'key', 'rotate');
     t.match(stdout, /verify: all nodes have the keys\n$/);
@@ -171,7 +171,7 @@ test('gossip keys are distributed, rotated and removed', {
     }
   });
 
-  t.test('a node that missed two rotations gets the keys through its session', async (t) => {
+  t.test('a node that missed two gossip key rotations gets the keys from the leader', async (t) => {
     await third.stop();
     for (const _ of [1, 2]) {
       const { stdout } = await manager.weft('gossip', 'key', 'rotate');
@@ -189,7 +189,7 @@ test('gossip keys are distributed, rotated and removed', {
     t.match(await keysOf(cluster), [{ Nodes: '3/3' }, { Nodes: '3/3' }, { Nodes: '3/3' }]);
   });
 
-  t.test('a node starts with its saved keys while the manager is down', async (t) => {
+  t.test('a node starts with its saved gossip keys while the manager is down', async (t) => {
     await manager.stop();
     await second.kill();
     await second.start();
@@ -209,7 +209,7 @@ test('gossip keys are distributed, rotated and removed', {
     await allAlive(agents);
   });
 
-  t.test('keys are installed, used and removed by hand', async (t) => {
+  t.test('an operator can install, use and remove gossip keys manually', async (t) => {
     const given = Buffer.alloc(16, 7).toString('base64');
     t.match(await manager.refused('gossip', 'key', 'install', given), /there are 3 keys/);
     const [spare] = await keysOf(cluster);
@@ -223,7 +223,7 @@ test('gossip keys are distributed, rotated and removed', {
     await allAlive(agents);
   });
 
-  t.test('a plaintext packet from a host without the key is dropped', async (t) => {
+  t.test('a plaintext gossip packet from a host without the key is dropped', async (t) => {
     const before = await metricsOf(lab, first);
     // A ping's message type is 0, which is also an encryption version. The agent therefore counts
     // the ping as undecryptable.
@@ -256,7 +256,7 @@ test('gossip keys are distributed, rotated and removed', {
     t.equal(stdout.trim().split('\n').length, 1 + agents.length, 'the serf agent sees all nodes');
   });
 
-  t.test('a node deletes its keys when it leaves', async (t) => {
+  t.test('a node deletes its gossip keys when it leaves the cluster', async (t) => {
     await third.weft('leave');
     t.notOk(existsSync(`${third.stateDirectory}/gossip-keys.json`));
     t.ok(existsSync(`${second.stateDirectory}/gossip-keys.json`));
@@ -292,7 +292,7 @@ test('a cluster starts with plaintext gossip and enables encryption later', {
   for (const { host } of agents) await lab.exec(host, ['nft', WATCH]);
   await allAlive(agents);
 
-  t.test('gossip works without keys', async (t) => {
+  t.test('gossip works without encryption keys', async (t) => {
     t.same(await keysOf(cluster), []);
     for (const agent of agents) {
       t.notOk(existsSync(`${agent.stateDirectory}/gossip-keys.json`));
@@ -303,7 +303,7 @@ test('a cluster starts with plaintext gossip and enables encryption later', {
     t.same(await refusals(lab, agents), []);
   });
 
-  t.test('a key rotation enables encryption without losing a member', async (t) => {
+  t.test('a key rotation enables gossip encryption without losing a member', async (t) => {
     for (const agent of agents) agent.log = '';
     await manager.weft('gossip', 'key', 'rotate');
     t.match(await keysOf(cluster), [{ State: 'primary', Nodes: '3/3' }]);

@@ -170,24 +170,27 @@ test('the endpoint tables of five hosts converge after partitions and failures',
     },
   );
 
-  t.test('all other nodes mark a killed agent as dead and keep equal digests', async (t) => {
-    const [, , killed] = agents;
-    if (killed === undefined) throw new Error('there is no third host');
-    const others = agents.filter((agent) => agent !== killed);
-    const ids = await Promise.all(others.map(async (agent) => (await statusOf(agent)).node.id));
-    // Tasks that were replaced during the partition may have just exited. The host needs running
-    // tasks before the test kills its agent.
-    await runningTasks(cluster, serviceOn(killed), REPLICAS, WAIT_MS);
-    await allShow(agents, agents);
-    await killed.kill();
-    await allShow(others, others);
-    for (const agent of others) {
-      const members = await agent.list('gossip', 'members');
-      t.equal(members.find(({ Name }) => Name === killed.host.name)?.State, 'dead');
-      await eventually(`${agent.host.name} sees the others alive`, async () => {
-        return (await aliveMembers(agent)).join() === ids.toSorted().join() || undefined;
-      });
-    }
-    await agree(t, others);
-  });
+  t.test(
+    'all other nodes mark a killed agent as dead and keep equal endpoint table digests',
+    async (t) => {
+      const [, , killed] = agents;
+      if (killed === undefined) throw new Error('there is no third host');
+      const others = agents.filter((agent) => agent !== killed);
+      const ids = await Promise.all(others.map(async (agent) => (await statusOf(agent)).node.id));
+      // Tasks that were replaced during the partition may have just exited. The host needs running
+      // tasks before the test kills its agent.
+      await runningTasks(cluster, serviceOn(killed), REPLICAS, WAIT_MS);
+      await allShow(agents, agents);
+      await killed.kill();
+      await allShow(others, others);
+      for (const agent of others) {
+        const members = await agent.list('gossip', 'members');
+        t.equal(members.find(({ Name }) => Name === killed.host.name)?.State, 'dead');
+        await eventually(`${agent.host.name} sees the others alive`, async () => {
+          return (await aliveMembers(agent)).join() === ids.toSorted().join() || undefined;
+        });
+      }
+      await agree(t, others);
+    },
+  );
 });

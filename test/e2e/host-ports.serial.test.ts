@@ -203,18 +203,21 @@ test('host-mode ports lead to the task on the same host', {
   const { cluster, client, web, bystander } = setup;
   const { manager, agents } = cluster;
 
-  t.test('each port leads to the task on its own host', async (t) => {
+  t.test('each host-mode port forwards to the task on its own host', async (t) => {
     for (const task of web) await leadsToItsTask(t, setup, task);
     const flows = new Set(await flowsTo(web[0]!.agent, 'web'));
     t.same([...flows], ['published web'], 'flows are shown with their service');
   });
 
-  t.test('a host without a task refuses connections', async (t) => {
-    t.ok(await refuses(client, bystander, PUBLISHED));
-    t.same(await client.who(bystander.host.address, PUBLISHED_UDP, 1, 3), [{ ok: false }]);
-  });
+  t.test(
+    'a host without a task of the service refuses connections to the host-mode port',
+    async (t) => {
+      t.ok(await refuses(client, bystander, PUBLISHED));
+      t.same(await client.who(bystander.host.address, PUBLISHED_UDP, 1, 3), [{ ok: false }]);
+    },
+  );
 
-  t.test('a host reaches its own port', async (t) => {
+  t.test('a host reaches its own host-mode port', async (t) => {
     const { agent, slot } = web[0]!;
     const local = await TestClient.start(lab, agent.host);
     for (const address of ['127.0.0.1', agent.host.address, '[::1]', `[${agent.host.address6}]`]) {
@@ -231,34 +234,39 @@ test('host-mode ports lead to the task on the same host', {
     );
   });
 
-  t.test('a node assigns a port if the service specifies none, and reports the port', async (t) => {
-    const where = ['--constraint', `node.hostname==${bystander.host.name}`];
-    // The service has no network of its own, so its tasks attach only to the ingress network.
-    await manager.weft(
-      ...[...CREATE, 'any', '--replicas', '2', ...where],
-      ...hostPort(0, HTTP_PORT),
-      ...SERVER_COMMAND,
-    );
-    const tasks = await runningTasks(cluster, 'any', 2);
-    const ports = await chosenPorts(setup, 'any');
-    t.equal(new Set(ports).size, 2, 'two tasks on one host get different ports');
-    const answered = new Set<string | undefined>();
-    for (const port of ports) {
-      t.ok(port > 1_024, String(port));
-      await serves(client, bystander, port);
-      const [reply] = await client.get([`http://${bystander.host.address}:${port}`], 1);
-      t.equal(reply?.client, setup.outside.address);
-      answered.add(reply?.task?.split('.')[1]);
-    }
-    t.equal(answered.size, tasks.length, 'each port leads to a different task');
-    const shown = await manager.list('service', 'ps', 'any');
-    const columns = shown.map(({ Ports }) => Ports).sort();
-    t.same(columns, ports.map((port) => `*:${port}->${HTTP_PORT}/tcp`).sort());
-  });
+  t.test(
+    'a node assigns a host-mode port if the service specifies none, and reports the port',
+    async (t) => {
+      const where = ['--constraint', `node.hostname==${bystander.host.name}`];
+      // The service has no network of its own, so its tasks attach only to the ingress network.
+      await manager.weft(
+        ...[...CREATE, 'any', '--replicas', '2', ...where],
+        ...hostPort(0, HTTP_PORT),
+        ...SERVER_COMMAND,
+      );
+      const tasks = await runningTasks(cluster, 'any', 2);
+      const ports = await chosenPorts(setup, 'any');
+      t.equal(new Set(ports).size, 2, 'two tasks on one host get different ports');
+      const answered = new Set<string | undefined>();
+      for (const port of ports) {
+        t.ok(port > 1_024, String(port));
+        await serves(client, bystander, port);
+        const [reply] = await client.get([`http://${bystander.host.address}:${port}`], 1);
+        t.equal(reply?.client, setup.outside.address);
+        answered.add(reply?.task?.split('.')[1]);
+      }
+      t.equal(answered.size, tasks.length, 'each port leads to a different task');
+      const shown = await manager.list('service', 'ps', 'any');
+      const columns = shown.map(({ Ports }) => Ports).sort();
+      t.same(columns, ports.map((port) => `*:${port}->${HTTP_PORT}/tcp`).sort());
+    },
+  );
 
-  t.test('ports and connections survive an agent restart', (t) => outlivesTheAgent(t, setup));
+  t.test('host-mode ports and their connections survive an agent restart', (t) =>
+    outlivesTheAgent(t, setup),
+  );
 
-  t.test('a task is rejected while a host process uses its port', async (t) => {
+  t.test('a task is rejected while a host process uses its host-mode port', async (t) => {
     const listener = `require('net').createServer().listen(${TAKEN}, () => console.log('there'))`;
     const holder = lab.spawn(bystander.host, [process.execPath, '-e', listener]);
     await once(holder.stdout!, 'data');
@@ -299,7 +307,7 @@ test('host-mode ports lead to the task on the same host', {
     t.equal(name, `dns.1.${after?.id}`, 'the same conntrack flow reaches the new task');
   });
 
-  t.test('ports close when their task is removed', async (t) => {
+  t.test('host-mode ports close when their task is removed', async (t) => {
     const { agent } = web[0]!;
     t.match(await rules(setup, agent), String(PUBLISHED));
     await manager.weft('service', 'rm', 'web');

@@ -357,8 +357,11 @@ test('hosts reach overlay networks, and the networks stay isolated', {
   await t.test('tasks reach only the DNS port of their gateway on a host-reachable network', (t) =>
     reachesOnlyDns(t, setup, app, hidden),
   );
-  await t.test('networks stay isolated from each other', (t) => isIsolated(t, setup, app, hidden));
-  await t.test('tasks on two networks are reached on both', async (t) => {
+  await t.test(
+    'overlay networks stay isolated from each other although hosts can reach them',
+    (t) => isIsolated(t, setup, app, hidden),
+  );
+  await t.test('hosts reach a service with two networks on both networks', async (t) => {
     const { manager } = setup.cluster;
     const networks = ['--network', 'app', '--network', 'sealed'];
     await manager.weft(...CREATE, 'both', ...networks, ...SERVER_COMMAND);
@@ -374,11 +377,15 @@ test('hosts reach overlay networks, and the networks stay isolated', {
       }
     }
   });
-  await t.test('connections from the host survive an agent restart', (t) =>
+  await t.test('connections from the host into an overlay network survive an agent restart', (t) =>
     restartsInUse(t, setup, app),
   );
-  await t.test('weft update --host-reach turns access off and on for all hosts', (t) =>
-    isSwitched(t, setup, app),
+  await t.test(
+    'weft update --host-reach turns access to overlay networks off and on for all hosts',
+    (t) => isSwitched(t, setup, app),
   );
-  await t.test('a leaving node removes its routes, addresses and rules', (t) => leaves(t, setup));
+  await t.test(
+    'a leaving node removes its routes, addresses and firewall rules from the host',
+    (t) => leaves(t, setup),
+  );
 });

@@ -170,7 +170,7 @@ async function followsUdp(t: Test, { lab, manager }: Cluster, client: LabHost): 
   load.stop();
 }
 
-test('the agent repairs outside changes to its host', {
+test("the agent repairs changes that other programs make to its host's network configuration", {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();
@@ -183,13 +183,14 @@ test('the agent repairs outside changes to its host', {
   await manager.weft(...CREATE, 'web', '--replicas', '2', ...publish, ...SERVER_COMMAND);
   await runningTasks(cluster, 'web', 2);
   await t.test(
-    'deleted or changed rules, interfaces, routes and sysctls are restored',
+    'the agent restores deleted or changed nftables rules, interfaces, routes and sysctls',
     async (t) => {
       for (const agent of agents) await repairs(t, lab, client, agent);
     },
   );
-  await t.test('a renamed host interface is recreated', (t) =>
-    survivesRenaming(t, lab, client, manager),
+  await t.test(
+    'the agent recreates its weft0 interface after another program renames the interface',
+    (t) => survivesRenaming(t, lab, client, manager),
   );
   await t.test('a private network stays unreachable while nftables rules are missing', (t) =>
     staysPrivate(t, cluster, neighbour),
@@ -200,10 +201,10 @@ test('the agent repairs outside changes to its host', {
   await t.test('a UDP flow reaches the service that currently publishes its port', (t) =>
     followsUdp(t, cluster, client),
   );
-  await t.test('the status reports an interface with forwarding off', (t) =>
+  await t.test('the node status reports an interface on which IP forwarding is off', (t) =>
     reportsClosedInterface(t, lab, manager),
   );
-  await t.test('the agent recreates its deleted socket', async (t) => {
+  await t.test('the agent recreates its deleted API socket', async (t) => {
     await run(lab, manager, `rm ${manager.socket}`);
     await eventually('the agent answers again', async () =>
       manager.weft('status').then(

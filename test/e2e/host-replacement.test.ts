@@ -65,7 +65,7 @@ test('a new host can replace a lost manager', {
   );
 
   await t.test(
-    'a locked manager is listed as locked, and a join that it blocks names it',
+    'a locked manager is listed as locked, and is named in the error of a join that it blocks',
     async (t) => {
       await first.weft('update', '--autolock', 'true');
       const UnlockKey = (await third.weft('unlock-key', '-q')).stdout.trim();

@@ -150,7 +150,7 @@ test('certificates, join tokens and autolock protect the cluster', {
     },
   );
 
-  await t.test('the manager refuses plain HTTP and old TLS versions', async (t) => {
+  await t.test('the manager’s cluster port refuses plain HTTP and old TLS versions', async (t) => {
     const shown = await openssl(lab, manager, '-showcerts');
     t.match(shown, /subject=.*swarm-manager/);
     t.notMatch(shown, new RegExp(manager.host.name), 'no host names');
@@ -163,7 +163,7 @@ test('certificates, join tokens and autolock protect the cluster', {
     t.equal(answer.stdout, '000', 'plain HTTP has no answer');
   });
 
-  await t.test('a rotated token and a replayed join request are refused', async (t) => {
+  await t.test('a rotated join token and a replayed join request are refused', async (t) => {
     const { JoinTokens } = await swarmOf(manager);
     const { request: certificateRequest } = await newCertificateRequest();
     const body = {
@@ -263,7 +263,7 @@ test('certificates, join tokens and autolock protect the cluster', {
     },
   );
 
-  await t.test('services keep serving while the state migrates to etcd', async (t) => {
+  await t.test('services keep serving while the cluster state migrates to etcd', async (t) => {
     const web = await TestClient.start(lab, outside);
     const urls = [manager, worker].map((agent) => `http://${agent.host.address}:${PUBLISHED}/`);
     const tasks = await taskIds(manager);

@@ -184,7 +184,7 @@ for (const [underlay, ipv4] of [
       }
     });
 
-    t.test('transfers of 20 MB arrive intact', async (t) => {
+    t.test('transfers of 20 MB arrive intact on a dual-stack network', async (t) => {
       for (const [what, from, base] of [
         ['the published port', client, urls[0]],
         ['the published port of another host', client, urls[1]],

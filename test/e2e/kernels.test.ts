@@ -18,7 +18,7 @@ const environment = [
   `NODE_COMPILE_CACHE='${process.env.NODE_COMPILE_CACHE ?? ''}'`,
 ].join(' ');
 
-test('the packet path works under each selected kernel', {
+test('the data plane forwards packets under each selected Linux kernel version', {
   skip: !canMakeLab() && 'needs root',
   timeout: 0,
 }, async (t) => {

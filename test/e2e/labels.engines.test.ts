@@ -159,16 +159,19 @@ test('containers on two hosts join services through their labels', { skip }, asy
     t.match(out, /default via 172\.17\./, 'the default route is unchanged');
   });
 
-  await t.test('new flows are distributed by weight', async (t) => {
-    await world.run(two, 'w3', ...WEB, '--label', 'weft.weight=2');
-    await world.run(two, 'w0', ...WEB, '--label', 'weft.weight=0');
-    await world.served(8080, ['w1', 'w2', 'w3']);
-    const answers = await world.answers(one, 8080, FLOWS);
-    const share = answers.filter((name) => name === 'w3').length / FLOWS;
-    t.ok(share > 0.4 && share < 0.6, `w3 gets about half of the flows: ${share}`);
-    await world.docker(two, 'rm', '-f', 'w3', 'w0');
-    await world.served(8080, ['w1', 'w2']);
-  });
+  await t.test(
+    'new flows are distributed by weight among the containers of a service',
+    async (t) => {
+      await world.run(two, 'w3', ...WEB, '--label', 'weft.weight=2');
+      await world.run(two, 'w0', ...WEB, '--label', 'weft.weight=0');
+      await world.served(8080, ['w1', 'w2', 'w3']);
+      const answers = await world.answers(one, 8080, FLOWS);
+      const share = answers.filter((name) => name === 'w3').length / FLOWS;
+      t.ok(share > 0.4 && share < 0.6, `w3 gets about half of the flows: ${share}`);
+      await world.docker(two, 'rm', '-f', 'w3', 'w0');
+      await world.served(8080, ['w1', 'w2']);
+    },
+  );
 
   await t.test(
     'unhealthy, paused and killed containers get no flows until they recover',

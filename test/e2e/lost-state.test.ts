@@ -60,7 +60,7 @@ async function setUp(lab: Lab): Promise<Setup> {
   return { agent, client, url };
 }
 
-test('a manager recovers from missing or damaged files', {
+test('a manager recovers from missing or damaged state files', {
   skip: !canMakeLab() && 'needs root',
   timeout: 300_000,
 }, async (t) => {
@@ -86,19 +86,25 @@ test('a manager recovers from missing or damaged files', {
     });
   });
 
-  t.test('a manager with a damaged store still forwards traffic and can be restored', async (t) => {
-    await agent.stop();
-    truncateSync(`${agent.stateDirectory}/manager/state.db`);
-    rmSync(`${agent.stateDirectory}/manager/state.db-wal`, { force: true });
-    await agent.start();
-    await client.firstAnswer(url);
-    const refusal = await agent.refused('service', 'ls');
-    t.match(refusal, `${agent.stateDirectory}/manager/state.db: it is damaged (the file is empty)`);
-    t.match((await agent.weft('status')).stdout, 'it is damaged (the file is empty)');
-    await restoreAsAdvised(t, setup, refusal);
-  });
+  t.test(
+    'a manager with a damaged cluster store still forwards traffic and can be restored',
+    async (t) => {
+      await agent.stop();
+      truncateSync(`${agent.stateDirectory}/manager/state.db`);
+      rmSync(`${agent.stateDirectory}/manager/state.db-wal`, { force: true });
+      await agent.start();
+      await client.firstAnswer(url);
+      const refusal = await agent.refused('service', 'ls');
+      t.match(
+        refusal,
+        `${agent.stateDirectory}/manager/state.db: it is damaged (the file is empty)`,
+      );
+      t.match((await agent.weft('status')).stdout, 'it is damaged (the file is empty)');
+      await restoreAsAdvised(t, setup, refusal);
+    },
+  );
 
-  t.test('a manager without a valid node.json does not overwrite its state', async (t) => {
+  t.test('a manager without a valid node.json does not overwrite its cluster state', async (t) => {
     for (const [content, reason] of [
       ['', 'it is empty'],
       [undefined, 'the file is missing'],
@@ -120,24 +126,27 @@ test('a manager recovers from missing or damaged files', {
     t.ok(existsSync(`${agent.stateDirectory}/manager/${kept}/state.db`), 'the old state is kept');
   });
 
-  t.test('a file from a newer weft is named in the error and left unchanged', async (t) => {
-    const path = `${agent.stateDirectory}/node.json`;
-    const sound = readFileSync(path, 'utf8');
-    const newer = sound.replace('"version": 1', '"version": 9');
-    await damage(agent, 'node.json', newer);
-    const message = `${path}: it was written by a newer weft (format 9; this one reads up to 1)`;
-    const [backup] = readdirSync(backups);
-    for (const command of [
-      ['init'],
-      ['init', '--restore', `${backups}/${backup}`],
-      ['leave', '-f'],
-    ]) {
-      t.match(await agent.refused(...command), message, command.join(' '));
-    }
-    t.equal(readFileSync(path, 'utf8'), newer);
-    await damage(agent, 'node.json', sound);
-    t.equal((await agent.list('service', 'ls')).length, 2, 'the cluster still has its services');
-  });
+  t.test(
+    'a state file from a newer weft version is named in the error and left unchanged',
+    async (t) => {
+      const path = `${agent.stateDirectory}/node.json`;
+      const sound = readFileSync(path, 'utf8');
+      const newer = sound.replace('"version": 1', '"version": 9');
+      await damage(agent, 'node.json', newer);
+      const message = `${path}: it was written by a newer weft (format 9; this one reads up to 1)`;
+      const [backup] = readdirSync(backups);
+      for (const command of [
+        ['init'],
+        ['init', '--restore', `${backups}/${backup}`],
+        ['leave', '-f'],
+      ]) {
+        t.match(await agent.refused(...command), message, command.join(' '));
+      }
+      t.equal(readFileSync(path, 'utf8'), newer);
+      await damage(agent, 'node.json', sound);
+      t.equal((await agent.list('service', 'ls')).length, 2, 'the cluster still has its services');
+    },
+  );
 
   t.test('weft leave --force discards the old state and allows a new cluster', async (t) => {
     await client.firstAnswer(url);

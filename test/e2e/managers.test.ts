@@ -181,7 +181,7 @@ test('a cluster with three managers survives the loss of managers', {
   });
 
   await t.test(
-    'the cluster clears a NOSPACE alarm automatically and accepts writes again',
+    'the cluster clears an etcd NOSPACE alarm automatically and accepts writes again',
     async (t) => {
       const client = await etcdOf(t, first);
       const { header } = await client.call('Maintenance/Status', {});

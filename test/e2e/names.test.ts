@@ -24,7 +24,7 @@ function words(output: string): readonly string[] {
     .sort();
 }
 
-test('every service, task and node has a name on every node', {
+test('every service, task and node has a DNS name that resolves on every node', {
   skip: !canMakeLab() && 'needs root',
   timeout: 800_000,
 }, async (t) => {
@@ -183,7 +183,7 @@ test('every service, task and node has a name on every node', {
     t.match(await within(caller, 'getent', 'hosts', web[0]?.address ?? ''), `web.1.${web[0]?.id}`);
   });
 
-  t.test('hosts and weft dns resolve cluster names', async (t) => {
+  t.test("a host's resolver and the `weft dns` command resolve cluster names", async (t) => {
     const fromHost = async (agent: LabAgent, ...question: string[]) =>
       words((await lab.exec(agent.host, ['dig', '@127.0.0.89', '+short', ...question])).stdout);
     const [vip = ''] = await dig(caller, 'web');
@@ -211,14 +211,17 @@ test('every service, task and node has a name on every node', {
     );
   });
 
-  t.test('external names are forwarded to the configured upstream resolver', async (t) => {
-    t.same(await dig(caller, 'www.example'), ['198.51.100.7']);
-    t.match(await full(caller, 'gone.example'), 'status: NXDOMAIN');
-    const big = await full(caller, '+notcp', '+ignore', 'big.example');
-    t.match(big, /flags:[^;]* tc/, 'the UDP response is truncated');
-    t.equal((await dig(caller, 'big.example')).length, 200, 'the TCP response is complete');
-    t.ok(await upstream.until(/^tcp A big.example$/));
-  });
+  t.test(
+    'DNS queries for external names are forwarded to the configured upstream resolver',
+    async (t) => {
+      t.same(await dig(caller, 'www.example'), ['198.51.100.7']);
+      t.match(await full(caller, 'gone.example'), 'status: NXDOMAIN');
+      const big = await full(caller, '+notcp', '+ignore', 'big.example');
+      t.match(big, /flags:[^;]* tc/, 'the UDP response is truncated');
+      t.equal((await dig(caller, 'big.example')).length, 200, 'the TCP response is complete');
+      t.ok(await upstream.until(/^tcp A big.example$/));
+    },
+  );
 
   t.test('a published port 53 serves external clients and does not break DNS', async (t) => {
     await create('dns53', ['backend'], '--publish', `53:${HTTP_PORT}`, ...SERVER_COMMAND);
@@ -237,7 +240,7 @@ test('every service, task and node has a name on every node', {
     await manager.weft('service', 'rm', 'dns53');
   });
 
-  t.test('an unresponsive upstream resolver does not delay cluster names', async (t) => {
+  t.test('an unresponsive upstream resolver does not delay lookups of cluster names', async (t) => {
     let round = 0;
     await eventually('tasks.web resolves while 20 upstream queries are pending', async () => {
       round += 1;
@@ -316,7 +319,7 @@ test('every service, task and node has a name on every node', {
   });
 
   t.test(
-    'names resolve during a partition, without a manager and right after an agent restart',
+    'DNS names resolve during a partition, without a manager and right after an agent restart',
     async (t) => {
       const callers = await runningTasks(cluster, 'both', 3);
       const here = callers.find(({ agent }) => agent === third);

@@ -196,7 +196,7 @@ async function restartWith(t: Test, service: Service, agent: LabAgent, threads: 
   t.same(lost, [], `all connections survive a restart with ${threads} threads`);
 }
 
-test('connections survive an agent restart with a different number of packet threads', {
+test('connections survive an agent restart with a different number of data plane threads', {
   skip: SKIP,
   timeout: 600_000,
 }, async (t) => {

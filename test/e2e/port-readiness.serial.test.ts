@@ -31,24 +31,27 @@ test('each published port of a service becomes ready independently', {
     );
   }
 
-  await t.test('a port without a listener does not block other ports', async (t) => {
-    const publish = ['--publish', '8080:80', '--publish', '8443:443'];
-    const command = [process.execPath, SERVER, '80'];
-    const created = await manager.weft(
-      ...['service', 'create', ...PROCESS, '--name', 'quiet', ...publish, ...command],
-    );
-    await answers(8080, 'every host answers when the command has returned');
-    t.match(created.stdout, 'port 443/tcp: no task listens on it yet');
-    t.match((await manager.weft('service', 'ps', 'quiet')).stdout, 'no listener on port 443/tcp');
-    const statuses = await Promise.all(agents.map((agent) => agent.weft('status')));
-    t.match(statuses.map(({ stdout }) => stdout).join(), 'no listener on port 443/tcp');
-    await manager.weft('service', 'update', '--force', 'quiet');
-    await answers(8080, 'every host answers after an update');
-    await manager.weft('service', 'rm', 'quiet');
-  });
+  await t.test(
+    "a published port without a listener does not block the service's other ports",
+    async (t) => {
+      const publish = ['--publish', '8080:80', '--publish', '8443:443'];
+      const command = [process.execPath, SERVER, '80'];
+      const created = await manager.weft(
+        ...['service', 'create', ...PROCESS, '--name', 'quiet', ...publish, ...command],
+      );
+      await answers(8080, 'every host answers when the command has returned');
+      t.match(created.stdout, 'port 443/tcp: no task listens on it yet');
+      t.match((await manager.weft('service', 'ps', 'quiet')).stdout, 'no listener on port 443/tcp');
+      const statuses = await Promise.all(agents.map((agent) => agent.weft('status')));
+      t.match(statuses.map(({ stdout }) => stdout).join(), 'no listener on port 443/tcp');
+      await manager.weft('service', 'update', '--force', 'quiet');
+      await answers(8080, 'every host answers after an update');
+      await manager.weft('service', 'rm', 'quiet');
+    },
+  );
 
   await t.test(
-    'a new task takes over only once it listens on all ports that the old task served',
+    'a replacement task takes over traffic only once it listens on all ports that the old task served',
     async (t) => {
       const publish = ['--publish', '8090:80', '--publish', '8091:81'];
       const command = [process.execPath, SERVER, '80', '81', '1000'];

@@ -149,7 +149,7 @@ test('a cluster recovered with --force-new-cluster replaces the old cluster', {
   t.match(first.log, /the cluster was restored on host9/);
 });
 
-test('nodes return to a restored cluster with their tasks', {
+test('nodes rejoin a cluster that was restored from a backup, and keep their tasks', {
   skip: !canMakeLab() && 'needs root',
   timeout: 600_000,
 }, async (t) => {

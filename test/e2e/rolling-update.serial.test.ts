@@ -69,7 +69,7 @@ async function update({ cluster }: Setup, version: string, ...flags: string[]): 
   await cluster.manager.weft('service', 'update', ...how, 'web');
 }
 
-test('no request fails during rolling updates', {
+test('no client request fails during rolling updates', {
   skip: !canMakeLab() && 'needs root',
   timeout: 270_000,
 }, async (t) => {
@@ -82,7 +82,7 @@ test('no request fails during rolling updates', {
   const setup = { cluster, client, urls };
   const { manager } = cluster;
 
-  t.test('a stop-first update of one task at a time loses no request', async (t) => {
+  t.test('a stop-first update of one task at a time loses no client request', async (t) => {
     const flags = ['--update-order', 'stop-first', '--update-parallelism', '1'];
     succeeds(t, setup, await underLoad(setup, () => update(setup, 'v2', ...flags)), {
       from: 'v1',
@@ -90,7 +90,7 @@ test('no request fails during rolling updates', {
     });
   });
 
-  t.test('a start-first update loses no request', async (t) => {
+  t.test('a start-first update loses no client request', async (t) => {
     const flags = ['--update-order', 'start-first'];
     succeeds(t, setup, await underLoad(setup, () => update(setup, 'v3', ...flags)), {
       from: 'v2',
@@ -98,7 +98,7 @@ test('no request fails during rolling updates', {
     });
   });
 
-  t.test('a stop-first update of two tasks at a time loses no request', async (t) => {
+  t.test('a stop-first update of two tasks at a time loses no client request', async (t) => {
     const flags = ['--update-order', 'stop-first', '--update-parallelism', '2'];
     succeeds(t, setup, await underLoad(setup, () => update(setup, 'v4', ...flags)), {
       from: 'v3',
@@ -106,12 +106,12 @@ test('no request fails during rolling updates', {
     });
   });
 
-  t.test('a rollback loses no request', async (t) => {
+  t.test('a rollback loses no client request', async (t) => {
     const back = () => manager.weft('service', 'rollback', 'web');
     succeeds(t, setup, await underLoad(setup, back), { from: 'v4', to: 'v3' });
   });
 
-  t.test('draining a node during an update loses no request', async (t) => {
+  t.test('draining a node during an update loses no client request', async (t) => {
     const [victim] = (await tasksOf(cluster, 'web')).map(({ agent }) => agent.host.name);
     const report = await underLoad(setup, async () => {
       await update(setup, 'v5', '--update-parallelism', '1', '--detach');

@@ -223,7 +223,7 @@ const skip = spawnSync('serf', ['version']).error !== undefined && 'needs serf';
  */
 const FIRST_OCTET = 4 + (process.pid % 60) * KINDS.length;
 
-test('weft nodes and serf agents form one cluster', { skip }, async (t) => {
+test('weft nodes and serf agents form one gossip cluster', { skip }, async (t) => {
   t.jobs = KINDS.length;
   t.setTimeout(TIMEOUT_MS);
   await Promise.all(

@@ -75,7 +75,10 @@ const FORMATS: readonly (readonly [string, string])[] = [
 ];
 
 const skip = !canMakeLab() && 'needs root';
-test('weft and the docker CLI store the same specs', { skip, timeout: 280_000 }, async (t) => {
+test('weft and the docker CLI store the same service specs for the same flags', {
+  skip,
+  timeout: 280_000,
+}, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   // A published port can belong to only one service per cluster, so each CLI gets its own cluster.

@@ -79,7 +79,7 @@ test('a stack is deployed, updated and removed', {
     t.same(await names('network', 'ls'), ['ingress']);
   });
 
-  t.test('a deployed stack matches its file', async (t) => {
+  t.test('a deployed stack matches its Compose file', async (t) => {
     const { stdout, stderr } = await deploy();
     t.match(stdout, 'Creating service st_teller');
     t.match(stdout, 'verify: Service converged');
@@ -102,7 +102,7 @@ test('a stack is deployed, updated and removed', {
     t.same(await names('config', 'ls'), ['st_conf']);
   });
 
-  t.test('a repeated deploy updates only the services that changed', async (t) => {
+  t.test('a repeated stack deploy updates only the services that changed', async (t) => {
     const before = await manager.list('stack', 'ps', 'st');
     const again = await deploy();
     t.match(again.stdout, 'Service st_web is up to date');
@@ -133,7 +133,7 @@ test('a stack is deployed, updated and removed', {
   });
 
   t.test(
-    '--prune removes dropped services, and stack rm removes all objects of the stack',
+    '--prune removes services dropped from the stack file, and stack rm removes all objects of the stack',
     async (t) => {
       const smaller = write(
         'smaller.yml',

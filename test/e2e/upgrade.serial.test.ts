@@ -110,12 +110,12 @@ for (const managers of [1, 3]) {
     const upgraded: LabAgent[] = [];
 
     for (const agent of cluster.agents) {
-      await t.test(`${agent.host.name} is upgraded`, async (t) => {
+      await t.test(`${agent.host.name} is upgraded to the current weft version`, async (t) => {
         upgraded.push(await replace(t, setup, agent, WEFT));
       });
     }
 
-    await t.test('a manager is rolled back', async (t) => {
+    await t.test('a manager is rolled back to the earlier weft version', async (t) => {
       const [manager] = upgraded;
       if (manager === undefined) return;
       await manager.weft('config', 'create', 'made-later', '/etc/hostname');

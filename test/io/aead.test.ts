@@ -30,7 +30,7 @@ function sealed(seal: (offset: number, length: number) => void, plaintext: Uint8
   return arena.bytes.slice(RECORD, RECORD + plaintext.length + 24);
 }
 
-test("prefers Node's OpenSSL and uses JavaScript as the last resort", (t) => {
+test("AES-GCM provider selection prefers Node's OpenSSL and uses JavaScript as the last resort", (t) => {
   const names = providers.map((provider) => provider.name);
   t.equal(names[0], "OpenSSL of Node's binary");
   t.equal(names.at(-1), '@noble/ciphers');
@@ -39,7 +39,7 @@ test("prefers Node's OpenSSL and uses JavaScript as the last resort", (t) => {
 });
 
 for (const provider of providers) {
-  test(`${provider.name} matches the reference for every plaintext length`, (t) => {
+  test(`${provider.name} matches the reference AES-GCM library for every plaintext length`, (t) => {
     const sealer = provider.sealer(KEY, HEADER, 0);
     let counter = 0n;
     for (const length of [0, 1, 15, 16, 17, 64, 1_399, 1_400, 1_408, 9_000, PLAINTEXT_BYTES_MAX]) {
@@ -52,7 +52,7 @@ for (const provider of providers) {
     t.end();
   });
 
-  test(`${provider.name} increments its nonce counter within the given lane`, (t) => {
+  test(`${provider.name} increments its nonce counter and keeps the given lane number in the top byte`, (t) => {
     for (const lane of [0, 1, 255]) {
       const sealer = provider.sealer(KEY, HEADER, lane);
       for (const step of [0n, 1n, 2n]) {
@@ -65,7 +65,7 @@ for (const provider of providers) {
     t.end();
   });
 
-  test(`${provider.name} opens reference records and rejects modified records`, (t) => {
+  test(`${provider.name} decrypts the reference library’s ciphertexts and rejects modified ciphertexts`, (t) => {
     const opener = provider.opener(KEY, HEADER);
     const open = (record: Uint8Array): Uint8Array | undefined => {
       arena.bytes.set(record, RECORD);
@@ -95,7 +95,7 @@ for (const provider of providers) {
     t.end();
   });
 
-  test(`${provider.name} refuses a record under another header or key`, (t) => {
+  test(`${provider.name} refuses to decrypt with a different header or key`, (t) => {
     const record = oracle(7n, Uint8Array.of(1, 2, 3, 4));
     for (const [key, header] of [
       [KEY, Uint8Array.of(4, 0, 0, 0, 9, 8, 7, 5)],
@@ -110,7 +110,7 @@ for (const provider of providers) {
   });
 }
 
-test('every provider opens the records of every other provider', (t) => {
+test('every AES-GCM provider decrypts the ciphertexts of every other provider', (t) => {
   for (const from of providers) {
     for (const to of providers) {
       const sealer = from.sealer(KEY, HEADER, 3);
@@ -126,7 +126,7 @@ test('every provider opens the records of every other provider', (t) => {
   t.end();
 });
 
-test('skips a provider that fails any part of the self-test', (t) => {
+test('AES-GCM provider selection skips a provider that fails any part of the self-test', (t) => {
   const [sound] = providers as [AeadProvider, ...AeadProvider[]];
   const wrong = (name: string, change: Partial<AeadProvider>): AeadProvider => ({
     name,
@@ -172,7 +172,7 @@ test('skips a provider that fails any part of the self-test', (t) => {
   t.end();
 });
 
-test('the reference library reproduces the test vectors of the GCM specification', (t) => {
+test('the reference AES-GCM library reproduces the test vectors of the GCM specification', (t) => {
   // Test cases 13 to 16 of McGrew and Viega, "The Galois/Counter Mode of Operation (GCM)", appendix B.
   const key = `${'feffe9928665731c6d6a8f9467308308'.repeat(2)}`;
   const plaintext =

@@ -7,7 +7,7 @@ import { readAt, writev } from '../../src/io/linux/ffi.ts';
 
 const SMALL_INTEGER_END = 2 ** 31;
 
-test('the kernel, JavaScript and WebAssembly share an arena, which is mapped below 2 GiB', (t) => {
+test('the kernel, JavaScript and WebAssembly share a memory arena, which is mapped below 2 GiB', (t) => {
   const directory = mkdtempSync(`${tmpdir()}/weft-arena-`);
   t.teardown(() => rmSync(directory, { recursive: true }));
   const arenas = [new Arena(100_000), new Arena(1), new Arena(300_000)];
@@ -46,7 +46,7 @@ test('the kernel, JavaScript and WebAssembly share an arena, which is mapped bel
   t.end();
 });
 
-test('a full arena throws on allocation', (t) => {
+test('a full memory arena throws on allocation', (t) => {
   const arena = new Arena(1);
   t.equal(arena.bytes.length, 65_536, 'whole pages');
   t.equal(arena.allocate(10) % 64, 0);

@@ -5,7 +5,7 @@ import { Readable } from 'node:stream';
 import { test } from 'tap';
 import { readBounded, readBoundedFile } from '../../src/io/bounded-file.ts';
 
-test('reads a file completely, and rejects a file above the size limit', async (t) => {
+test('readBoundedFile() reads a file completely, and rejects a file above the size limit', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'weft-bounded-'));
   t.teardown(() => rmSync(directory, { recursive: true }));
   const path = join(directory, 'file');
@@ -24,7 +24,7 @@ test('reads a file completely, and rejects a file above the size limit', async (
   t.same(await readBoundedFile(path, 10), new Uint8Array());
 });
 
-test('reads a stream completely, and rejects a stream above the size limit', async (t) => {
+test('readBounded() reads a stream completely, and rejects a stream above the size limit', async (t) => {
   const stream = () => Readable.from([Buffer.from('ab'), Buffer.from('c')]);
   t.same(await readBounded(stream(), 3, 'it'), new Uint8Array([97, 98, 99]));
   await t.rejects(readBounded(stream(), 2, 'it'), {

@@ -35,7 +35,7 @@ function flow(to: string, port: number, target = to, targetPort = port): Tracked
   };
 }
 
-test('staleFlowTest() selects flows whose destination differs from that of a new flow', (t) => {
+test('staleFlowTest() selects conntrack entries whose DNAT target differs from the target that a new flow would get', (t) => {
   const published = {
     ports: [
       { protocol: 'udp', publishedPort: 514, vip: '10.0.0.5', vip6: 'fd00::5', targetPort: 5140 },
@@ -67,7 +67,7 @@ test('staleFlowTest() selects flows whose destination differs from that of a new
 });
 
 const skip = process.getuid?.() !== 0 && 'needs root';
-test('forgetUdpFlows() deletes the IPv4 and IPv6 entries of the given ports', {
+test('forgetUdpFlows() deletes the IPv4 and IPv6 conntrack entries of the given ports', {
   skip,
 }, async (t) => {
   const netns = `weft-t${process.pid}ct`;

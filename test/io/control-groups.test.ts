@@ -24,7 +24,7 @@ function mountinfo(root: string, type = 'cgroup2', options = 'rw'): string {
   return `25 1 0:22 / /proc rw - proc proc rw\n42 25 0:26 / ${root} rw,nosuid shared:4 - ${type} ${type} ${options}\n`;
 }
 
-test('enables controllers and sets limits in a cgroup v2 hierarchy', async (t) => {
+test('ControlGroups enables controllers and sets limits in a cgroup v2 hierarchy', async (t) => {
   const root = await unified(t);
   const groups = new ControlGroups(mountinfo(root), () => 'cpuset cpu io memory pids\n');
   const limits = { nanoCpus: 1_500_000_000, memoryBytes: 1_000_000, pids: 7 };
@@ -44,7 +44,7 @@ test('enables controllers and sets limits in a cgroup v2 hierarchy', async (t) =
   t.match(await read('pids.max'), /^0/);
 });
 
-test('uses the hierarchy of each controller on a hybrid cgroup host', async (t) => {
+test('ControlGroups uses the hierarchy of each controller on a hybrid cgroup host', async (t) => {
   const root = await unified(t);
   const first = join(root, 'weft');
   const mounts = mountinfo(root) + mountinfo(first, 'cgroup', 'rw,pids');
@@ -55,7 +55,7 @@ test('uses the hierarchy of each controller on a hybrid cgroup host', async (t) 
   ]);
 });
 
-test('rejects a limit that cannot be set, and explains why', async (t) => {
+test('ControlGroups rejects a resource limit that cannot be set, and explains why', async (t) => {
   const none = new ControlGroups('', () => '');
   for (const [limits, sentence] of [
     [{ nanoCpus: 1 }, 'Cannot limit processor time: this node has no control groups for it'],

@@ -116,7 +116,7 @@ for (const family of [4, 6] as const) {
     ['EIO, as where IPsec protects the route', EIO],
     ['EINVAL, though no datagram is too large', EINVAL],
   ] as const) {
-    test(`resends an IPv${family} run individually after ${name}`, (t) => {
+    test(`DatagramQueue resends an IPv${family} UDP GSO batch as single datagrams after ${name}`, (t) => {
       const { arena, kernel, queue, failures, sent, at, first, second } = makeQueue(family);
       kernel.refusal = (datagrams) => (datagrams > 1 ? error : 0);
       const add = (to: Destination): void => {
@@ -158,7 +158,7 @@ for (const family of [4, 6] as const) {
     });
   }
 
-  test(`reports EMSGSIZE for an IPv${family} run above the path MTU, and keeps segmentation`, (t) => {
+  test(`DatagramQueue reports EMSGSIZE for an IPv${family} batch above the path MTU, and keeps UDP GSO enabled`, (t) => {
     for (const error of [EINVAL, EMSGSIZE]) {
       const { kernel, queue, failures, sent, at, first } = makeQueue(family);
       kernel.refusal = (datagrams, largest) => {
@@ -178,7 +178,7 @@ for (const family of [4, 6] as const) {
   });
 }
 
-test('keeps segmentation enabled after a transient EMSGSIZE', (t) => {
+test('DatagramQueue keeps UDP GSO enabled after a transient EMSGSIZE', (t) => {
   const { kernel, queue, failures, at, first } = makeQueue(4);
   kernel.refusal = (datagrams) => (datagrams > 1 && kernel.runs.length === 1 ? EMSGSIZE : 0);
   for (let run = 0; run < 2; run += 1) {
@@ -191,7 +191,7 @@ test('keeps segmentation enabled after a transient EMSGSIZE', (t) => {
   t.end();
 });
 
-test('sends each datagram as its own message when segmentation is off', (t) => {
+test('DatagramQueue sends each datagram as its own message when UDP GSO is off', (t) => {
   const { kernel, queue, at, first } = makeQueue(4, { segmentation: false });
   for (let index = 0; index < 100; index += 1) queue.add(first, at + index, 50);
   queue.flush();
@@ -200,7 +200,7 @@ test('sends each datagram as its own message when segmentation is off', (t) => {
   t.end();
 });
 
-test('delivers every datagram that fits once and in order, despite refused sends', (t) => {
+test('DatagramQueue delivers every datagram within the MTU once and in order, although the kernel refuses some sends', (t) => {
   const datagram = fc.record({
     isFirst: fc.boolean(),
     // Few sizes, so that there are long runs.

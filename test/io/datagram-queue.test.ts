@@ -65,7 +65,7 @@ function makeQueue(t: Test, address: Ip = LOOPBACK, setOption = setsockopt) {
   return { arena, queue, at, first, second, receiver, receive, failures };
 }
 
-test('sends equal-sized datagrams to one destination in one call', (t) => {
+test('DatagramQueue sends equal-sized datagrams to one destination in one system call', (t) => {
   const { queue, at, first, receive, failures } = makeQueue(t);
   for (let index = 0; index < 10; index += 1) queue.add(first, at + index * 100, 100);
   queue.add(first, at + 1000, 40); // A shorter datagram ends the run.
@@ -80,7 +80,7 @@ test('sends equal-sized datagrams to one destination in one call', (t) => {
   t.end();
 });
 
-test('sends datagrams of mixed sizes and destinations in one call', (t) => {
+test('DatagramQueue sends datagrams of mixed sizes and destinations in one system call', (t) => {
   const { queue, at, first, second, receive } = makeQueue(t);
   const sizes = [100, 200, 200, 50, 50, 300];
   for (const [index, size] of sizes.entries()) {
@@ -101,7 +101,7 @@ test('sends datagrams of mixed sizes and destinations in one call', (t) => {
   t.end();
 });
 
-test('splits a run at the kernel’s limits for segments and bytes', (t) => {
+test('DatagramQueue splits a UDP GSO batch at the kernel’s limits for segments and bytes', (t) => {
   const { queue, at, first, receive } = makeQueue(t);
   for (let index = 0; index < 130; index += 1) queue.add(first, at + index, 10);
   queue.flush();
@@ -121,7 +121,7 @@ test('splits a run at the kernel’s limits for segments and bytes', (t) => {
   t.end();
 });
 
-test('receives small uncoalesced messages in batches', (t) => {
+test('VxlanReceiver receives small uncoalesced datagrams in batches', (t) => {
   const { queue, at, first, receiver, receive } = makeQueue(t);
   const sizes = Array.from({ length: 30 }, (_, index) => 100 + index * 10); // Growing sizes never form a run.
   for (const [index, size] of sizes.entries()) queue.add(first, at + index, size);
@@ -150,7 +150,7 @@ test('receives small uncoalesced messages in batches', (t) => {
   t.end();
 });
 
-test('receives each datagram separately without UDP_GRO', (t) => {
+test('VxlanReceiver receives each datagram separately without UDP_GRO', (t) => {
   for (const address of [LOOPBACK, LOOPBACK6]) {
     const { queue, at, first, receiver, receive } = makeQueue(t, address, () => -1);
     t.equal(receiver.hasGro, false);
@@ -164,7 +164,7 @@ test('receives each datagram separately without UDP_GRO', (t) => {
   t.end();
 });
 
-test('a full queue flushes itself', (t) => {
+test('a full DatagramQueue flushes itself', (t) => {
   const { queue, at, first, second, receive } = makeQueue(t);
   for (let index = 0; index < 100; index += 1) {
     queue.add(index % 2 === 0 ? first : second, at + index, 20);
@@ -179,7 +179,7 @@ test('a full queue flushes itself', (t) => {
   t.end();
 });
 
-test('reports refused datagrams and still sends the others', (t) => {
+test('DatagramQueue reports datagrams that the kernel refuses, and still sends the others', (t) => {
   const { queue, at, first, receive, failures } = makeQueue(t);
   const nowhere = destination(LOOPBACK, 0);
   queue.add(first, at, 10);
@@ -197,7 +197,7 @@ test('reports refused datagrams and still sends the others', (t) => {
   t.end();
 });
 
-test('sends and receives datagrams over IPv6', (t) => {
+test('DatagramQueue and VxlanReceiver exchange datagrams over IPv6', (t) => {
   const { queue, at, first, receive } = makeQueue(t, LOOPBACK6);
   queue.add(first, at, 10);
   queue.add(first, at + 1, 10);

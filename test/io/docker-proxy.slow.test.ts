@@ -137,7 +137,7 @@ async function ask(
   return { status: response.statusCode, body: await text(response) };
 }
 
-test('routes a request to the agent or the engine by its path', async (t) => {
+test('the Docker API proxy routes a request to the agent or the engine by its path', async (t) => {
   const front = await startFront(t);
   await httpEngine(t, front, (_, response) => response.end('engine'));
   t.same(await ask(front, '/containers/json?all=1'), { status: 200, body: 'engine' });
@@ -146,7 +146,7 @@ test('routes a request to the agent or the engine by its path', async (t) => {
   t.equal(front.asked.length, 1);
 });
 
-test('closes the connection after each request, even for a keep-alive client', async (t) => {
+test('the Docker API proxy closes the connection after each request, even for a keep-alive client', async (t) => {
   const front = await startFront(t);
   await httpEngine(t, front, (_, response) => response.end('engine'));
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -158,7 +158,7 @@ test('closes the connection after each request, even for a keep-alive client', a
   }
 });
 
-test('forwards method, target, headers and body to the engine unchanged', async (t) => {
+test('the Docker API proxy forwards method, target, headers and body to the engine unchanged', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -191,7 +191,7 @@ test('forwards method, target, headers and body to the engine unchanged', async 
 
 for (const upgrade of ['tcp', 'websocket', 'h2c', undefined]) {
   const title = upgrade === undefined ? 'without an upgrade' : `with Upgrade: ${upgrade}`;
-  test(`a stream hijacked ${title} is bidirectional and supports half-close`, async (t) => {
+  test(`a proxied Docker stream hijacked ${title} is bidirectional and supports half-close`, async (t) => {
     const front = await startFront(t);
     const next = await rawEngine(t, front);
     const client = connect(t, front);
@@ -222,7 +222,7 @@ for (const upgrade of ['tcp', 'websocket', 'h2c', undefined]) {
   });
 }
 
-test('the client can still send after the engine half-closes a hijacked stream', async (t) => {
+test('a Docker client can still send after the engine half-closes a hijacked stream', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -272,7 +272,7 @@ async function transfer(
   t.ok(lag < LAG_BYTES_MAX, `${lag} bytes were under way`);
 }
 
-test("applies the engine's backpressure to a large request body", async (t) => {
+test("the Docker API proxy applies the engine's backpressure to a large request body", async (t) => {
   const front = await startFront(t);
   const server = createHttpServer();
   await serveEngine(t, front, server);
@@ -285,7 +285,7 @@ test("applies the engine's backpressure to a large request body", async (t) => {
   t.equal(await text(answer), 'loaded');
 });
 
-test("applies the client's backpressure to a large response", async (t) => {
+test("the Docker API proxy applies the client's backpressure to a large response", async (t) => {
   const front = await startFront(t);
   const server = createHttpServer();
   await serveEngine(t, front, server);
@@ -296,7 +296,7 @@ test("applies the client's backpressure to a large response", async (t) => {
   await transfer(t, response, answer);
 });
 
-test('delivers a streamed response while the engine is still writing', async (t) => {
+test('the Docker API proxy delivers a streamed response while the engine is still writing', async (t) => {
   const front = await startFront(t);
   const server = createHttpServer();
   await serveEngine(t, front, server);
@@ -313,7 +313,7 @@ test('delivers a streamed response while the engine is still writing', async (t)
   await gone; // The client's close reaches the engine.
 });
 
-test('ends the request at the engine when the client disconnects', async (t) => {
+test('the Docker API proxy aborts its request to the engine when the client disconnects', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -327,7 +327,7 @@ test('ends the request at the engine when the client disconnects', async (t) => 
   await once(engine, 'end');
 });
 
-test('a stopping agent closes both connections, even if neither peer reads', async (t) => {
+test('a stopping Docker API proxy closes its client and engine connections, even if neither peer reads', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -350,7 +350,7 @@ test('a stopping agent closes both connections, even if neither peer reads', asy
   await Promise.all(gone); // Their pending writes fail and close the sockets.
 });
 
-test("ends the client's stream when the engine disconnects", async (t) => {
+test("the Docker API proxy ends the client's stream when the engine disconnects", async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const client = connect(t, front);
@@ -365,7 +365,7 @@ test("ends the client's stream when the engine disconnects", async (t) => {
   t.equal(await rest(client), '');
 });
 
-test('responds with 503 when the engine closes the connection without a response', async (t) => {
+test('the Docker API proxy responds with 503 when the engine closes the connection without a response', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const arrival = next();
@@ -381,7 +381,7 @@ test('responds with 503 when the engine closes the connection without a response
   );
 });
 
-test('discards a large request body so that the client receives the error response', async (t) => {
+test('the Docker API proxy discards a large request body so that the client receives the error response', async (t) => {
   const front = await startFront(t);
   const client = connect(t, front);
   const chunks = 64;
@@ -395,7 +395,7 @@ test('discards a large request body so that the client receives the error respon
   await once(client, 'close');
 });
 
-test('explains in the error response that the host has no running engine', async (t) => {
+test('the Docker API proxy explains in the error response that the host has no running engine', async (t) => {
   const front = await startFront(t);
   const asked = '/v1.41/containers/json?all=1';
   const missing = `GET /v1.41/containers/json is for the Docker engine, and no engine serves ${front.enginePath} on this host`;
@@ -434,7 +434,7 @@ test('explains in the error response that the host has no running engine', async
   );
 });
 
-test('connecting fails with NO_ENGINE when the agent is configured without an engine', async (t) => {
+test('connecting to Docker fails with NO_ENGINE when the agent is configured without an engine', async (t) => {
   const engine = new Engine(undefined, '/nowhere');
   await t.rejects(engine.connect(), {
     message: 'this agent uses none (--engine-socket none)',
@@ -443,7 +443,7 @@ test('connecting fails with NO_ENGINE when the agent is configured without an en
   });
 });
 
-test('does not forward a request again after it has looped back to the agent', async (t) => {
+test('the Docker API proxy does not forward a request again after it has looped back to the agent', async (t) => {
   const front = await startFront(t);
   const relay = createServer((socket) => {
     const back = createConnection(front.path);
@@ -455,7 +455,7 @@ test('does not forward a request again after it has looped back to the agent', a
   t.ok(front.engine.hasSent([front.asked[0]?.headers.get('via') ?? '']));
 });
 
-test('rejects malformed HTTP and oversized request heads', async (t) => {
+test('the Docker API proxy rejects malformed HTTP and oversized request heads', async (t) => {
   const front = await startFront(t);
   const cases = [
     ['nonsense\r\n\r\n', 'HTTP/1.1 400 '],
@@ -472,7 +472,7 @@ test('rejects malformed HTTP and oversized request heads', async (t) => {
   t.equal(await text(silent), '');
 });
 
-test('forwards all bytes regardless of how they are split into chunks', async (t) => {
+test('the Docker API proxy forwards all bytes regardless of how they are split into chunks', async (t) => {
   const front = await startFront(t);
   const next = await rawEngine(t, front);
   const cuts = fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1, maxLength: 20 });

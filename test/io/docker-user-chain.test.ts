@@ -18,7 +18,7 @@ function hostOf(chains: Record<string, string[]>) {
   return { commands, chain: new DockerUserChain('weft0', run) };
 }
 
-test('inserts the interface’s ACCEPT rules once, before all other rules', async (t) => {
+test('the agent inserts its interface’s ACCEPT rules once, at the top of the DOCKER-USER chain', async (t) => {
   const rules = ['DOCKER-USER -j RETURN'];
   const { commands, chain } = hostOf({ iptables: rules });
   t.same(await chain.allowInterface(), ['ip filter FORWARD']);
@@ -34,7 +34,7 @@ test('inserts the interface’s ACCEPT rules once, before all other rules', asyn
   t.same(rules, ['DOCKER-USER -j RETURN']);
 });
 
-test('updates the chain of each address family that has one', async (t) => {
+test('the agent updates the DOCKER-USER chain of each address family that has the chain', async (t) => {
   const both = hostOf({ iptables: [], ip6tables: [] });
   t.same(await both.chain.allowInterface(), ['ip filter FORWARD', 'ip6 filter FORWARD']);
   t.equal(both.commands.length, 4);

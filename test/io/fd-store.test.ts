@@ -58,7 +58,7 @@ async function setUp(t: Test) {
   return { place, open, pid };
 }
 
-test('FdQueue returns descriptors in order, with their names', (t) => {
+test('FdQueue returns file descriptors in order, with their names', (t) => {
   const place = new Place();
   t.teardown(() => place.close());
   const queue = FdQueue.create();
@@ -85,7 +85,7 @@ test('FdQueue returns descriptors in order, with their names', (t) => {
   t.end();
 });
 
-test('a descriptor group keeps its order and drops descriptors beyond the requested count', async (t) => {
+test('a stored group of file descriptors keeps its order, and descriptors beyond the requested count are dropped', async (t) => {
   const { place, open } = await setUp(t);
   const first = await open();
   const names = ['one', 'two', 'three'];
@@ -119,7 +119,7 @@ test('a descriptor group keeps its order and drops descriptors beyond the reques
   t.same((await open()).takeGroup('all', 3), [], 'a group without index 0 is empty');
 });
 
-test('stored descriptors outlive the store that added them', async (t) => {
+test('stored file descriptors outlive the FdStore instance that added them', async (t) => {
   const { place, open, pid } = await setUp(t);
   const first = await open();
   for (const name of ['one', 'two', 'three']) {
@@ -152,7 +152,7 @@ test('stored descriptors outlive the store that added them', async (t) => {
   t.notOk(existsSync(`${place.directory}/keeper.pid`));
 });
 
-test('stores hundreds of descriptors', async (t) => {
+test('FdStore holds hundreds of file descriptors', async (t) => {
   const { place, open } = await setUp(t);
   const first = await open();
   const names = Array.from({ length: 600 }, (_, index) => `tap eth0 in /run/netns/weft-${index}`);
@@ -169,7 +169,7 @@ test('stores hundreds of descriptors', async (t) => {
   for (const one of taken) if (one !== undefined) closeSync(one);
 });
 
-test('replaces a dead keeper, and finds a live keeper despite a wrong PID file', async (t) => {
+test('FdStore replaces its descriptor-holding process if dead, and finds a live process despite a wrong PID file', async (t) => {
   const { place, open, pid } = await setUp(t);
   const first = await open();
   first.keep('one', place.open('one'));

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { GroupSync } from '../../src/io/store/sqlite.ts';
 
-test('GroupSync: resolves all pending calls in order', async (t) => {
+test('GroupSync: resolves all pending disk sync calls in order', async (t) => {
   const path = join(t.testdir(), 'log');
   writeFileSync(path, 'x');
   const sync = new GroupSync(path);
@@ -25,7 +25,7 @@ test('GroupSync: resolves all pending calls in order', async (t) => {
   t.ok(sync.isSettled, 'close() completes pending syncs');
 });
 
-test('GroupSync: rejects all syncs after one has failed', async (t) => {
+test('GroupSync: rejects all disk syncs after one has failed', async (t) => {
   const path = join(t.testdir(), 'missing');
   const sync = new GroupSync(path);
   await t.rejects(sync.sync(), { code: 'ENOENT' });

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { isForThisHost, isLoopbackHost } from '../../src/io/host-header.ts';
 
-test('rejects Host headers that a website could use for DNS rebinding', (t) => {
+test('the Host header check rejects values that a website could use for DNS rebinding', (t) => {
   for (const [header, expected] of [
     [null, true],
     ['', true],

@@ -29,7 +29,7 @@ async function serve(t: Test, server: Server, failover: Promise<void>): Promise<
   };
 }
 
-test('aborts a request to an unresponsive server after another server takes over', async (t) => {
+test('the HTTP proxy aborts a request to an unresponsive server after another server takes over', async (t) => {
   const server = createServer(tlsServerOptions(identity));
   const isAsked = once(server, 'request');
   const another = Promise.withResolvers<void>();
@@ -40,7 +40,7 @@ test('aborts a request to an unresponsive server after another server takes over
   await t.rejects(answer, { code: 'ECONNABORTED' });
 });
 
-test('keeps a response that has begun, even after another server takes over', async (t) => {
+test('the HTTP proxy keeps relaying a response that has begun, even after another server takes over', async (t) => {
   const server = createServer(tlsServerOptions(identity), (_, response) => {
     response.write('a');
     another.promise.then(() => setTimeout(() => response.end('b'), 2_500));
@@ -54,7 +54,7 @@ test('keeps a response that has begun, even after another server takes over', as
   t.equal(await answer.text(), 'ab');
 });
 
-test('throws NotSentError when the connection or the TLS handshake fails', async (t) => {
+test('the HTTP proxy throws NotSentError when the connection or the TLS handshake fails', async (t) => {
   const worker = await identityFrom(root, { role: 'worker', nodeId: 'manager1' });
   const server = createServer(tlsServerOptions(worker), () => t.fail('it was sent'));
   const target = await serve(t, server, new Promise(() => {}));

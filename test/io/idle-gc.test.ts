@@ -3,7 +3,7 @@ import { collectGarbage, IdleGc } from '../../src/io/idle-gc.ts';
 
 const MB = 1_000_000;
 
-test('collects garbage when the thread is idle and the heap has grown enough', (t) => {
+test('IdleGc collects garbage when the thread is idle and the heap has grown enough', (t) => {
   for (const { left, busyShare, heap, expected, why } of [
     { left: 0, busyShare: 0.02, heap: 40 * MB, expected: true, why: 'a start has left garbage' },
     { left: 0, busyShare: 0.1, heap: 40 * MB, expected: false, why: 'the thread is busy' },
@@ -23,7 +23,7 @@ test('collects garbage when the thread is idle and the heap has grown enough', (
   t.end();
 });
 
-test('an idle thread collects a second time, but not a third time', (t) => {
+test('IdleGc collects garbage a second time on an idle thread, but not a third time', (t) => {
   const heap = new IdleGc();
   const looks = [0, 0, 0.5, 0, 0, 0, 0].map((busyShare) => {
     const isDue = heap.look(busyShare, 20 * MB);

@@ -24,7 +24,7 @@ test('parseLinks() returns RTM_NEWLINK messages and skips other or truncated mes
   t.end();
 });
 
-test('parseLinks() decodes any encoded links at any buffer offset', (t) => {
+test('parseLinks() decodes arbitrary netlink link messages at any buffer offset', (t) => {
   const link = fc.record({
     name: fc.stringMatching(/^[a-z0-9.-]{1,15}$/),
     mac: fc
@@ -41,7 +41,7 @@ test('parseLinks() decodes any encoded links at any buffer offset', (t) => {
   t.end();
 });
 
-test('detects an interface that comes up in the namespace it was moved to', {
+test('LinkEvents detects an interface that comes up in the namespace it was moved to', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
   const lab = new Lab();

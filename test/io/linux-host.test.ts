@@ -53,7 +53,7 @@ test('parseConnections() returns connections that the local side has not closed'
   t.end();
 });
 
-test('reads the ephemeral port range and the listening ports of the host', async (t) => {
+test('the agent reads the ephemeral port range and the listening ports of the host', async (t) => {
   const { first, last } = await dynamicPortRange();
   t.ok(first >= 1 && first <= last && last <= 65_535);
   const server = createServer().listen(0, '127.0.0.1');
@@ -101,7 +101,7 @@ test('portHolders() names the process that holds a port', async (t) => {
   await once(socket, 'close');
 });
 
-test('possiblyHeld() leaves out TCP ports without a listener', async (t) => {
+test('possiblyHeld() omits TCP ports without a listener from the ports that may be in use', async (t) => {
   for (const host of ['127.0.0.1', '::1']) {
     const server = createServer().listen(0, host);
     await once(server, 'listening');
@@ -111,7 +111,7 @@ test('possiblyHeld() leaves out TCP ports without a listener', async (t) => {
   }
 });
 
-test('portHolders() reads each socket table once for any number of ports', async (t) => {
+test('portHolders() reads each /proc/net socket table once for any number of ports', async (t) => {
   const read: string[] = [];
   const readTable = async (name: string) => {
     read.push(name);
@@ -141,7 +141,7 @@ function host(overrides: Partial<HostProbes>): HostProbes {
   };
 }
 
-test('missingPrerequisites() checks versions, and probes features only for old versions', async (t) => {
+test('missingPrerequisites() checks kernel and nftables versions, and probes features only for old versions', async (t) => {
   const kernel = (kernelRelease: string) => ({ kernelRelease: () => kernelRelease });
   const nft = (version: string) => ({ nftVersion: async () => version });
   const lacksPidfd = { hasPidfdGetfd: () => false };
@@ -184,7 +184,7 @@ test('missingPrerequisites() checks versions, and probes features only for old v
   t.match(first?.fix, /^install a newer kernel: Debian 11, Ubuntu 22.04, RHEL 9/);
 });
 
-test('the real probes detect this host’s features and leave no nftables table', {
+test('the real prerequisite checks detect this host’s kernel features and leave no nftables table behind', {
   skip: process.geteuid?.() !== 0 && 'needs root',
 }, async (t) => {
   t.equal(LINUX_PROBES.hasPidfdGetfd(), true);
@@ -193,7 +193,7 @@ test('the real probes detect this host’s features and leave no nftables table'
   t.notMatch(await runCommand(['nft', 'list', 'tables']), /weft-probe/);
 });
 
-test('missingPrerequisites() reports all missing items, each with a fix', async (t) => {
+test('missingPrerequisites() reports all missing host prerequisites, each with a fix', async (t) => {
   t.same(await missingPrerequisites(host({})), []);
   const nothing = host({
     capabilities: async () => 0n,
@@ -249,7 +249,7 @@ test('runCommand() returns the output, or reports the failed command and the rea
   await t.rejects(runCommand(['sh', '-c', 'kill -9 $$']), { message: /a signal ended it$/ });
 });
 
-test('identifies a process by PID, start time and boot ID', async (t) => {
+test('a process is identified by its PID, start time and boot ID', async (t) => {
   const line = '12 (a) b (c)) S 1 12 12 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 98765 1 2';
   t.same(parseProcessStat(line), { state: 'S', startTicks: 98765 });
   t.equal(parseProcessStat(''), undefined);

@@ -30,7 +30,9 @@ import { killProcess, type RunCommand, runCommand } from '../../src/io/process.t
 import { enterNetns } from '../support/own-netns.ts';
 
 if (process.getuid?.() !== 0) {
-  test('namespaces and nftables', { skip: 'needs root' }, (t) => t.end());
+  test('the agent manages network namespaces and nftables rules', { skip: 'needs root' }, (t) =>
+    t.end(),
+  );
   process.exit();
 }
 
@@ -226,7 +228,7 @@ async function newTable(t: Test): Promise<{
   return { netns, table, file, run, warnings };
 }
 
-test('PublishedPortTable replaces its table atomically and leaves other tables unchanged', async (t) => {
+test('PublishedPortTable replaces its nftables table atomically and leaves other tables unchanged', async (t) => {
   const { netns, table, file, warnings } = await newTable(t);
   const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
   await nft('add table ip other; add chain ip other f { type filter hook forward priority 0; }');
@@ -271,7 +273,7 @@ test('PublishedPortTable replaces its table atomically and leaves other tables u
   t.match(await nft('list', 'tables'), /^table ip other\n$/);
 });
 
-test('PublishedPortTable sends only differences to the kernel', async (t) => {
+test('PublishedPortTable sends only changed nftables elements to the kernel', async (t) => {
   const { netns, table, file, run, warnings } = await newTable(t);
   const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
   const port = (publishedPort: number): PublishedPort => ({ ...WEB, publishedPort });
@@ -313,7 +315,7 @@ test('PublishedPortTable sends only differences to the kernel', async (t) => {
   t.match(warnings[1], { error: /ENOENT/ });
 });
 
-test('KernelChanges reports nftables changes by other programs, but not weft’s port changes', async (t) => {
+test('KernelChanges reports nftables changes by other programs, but not weft’s own changes to published ports', async (t) => {
   const { table, run } = await newTable(t);
   await table.extendTimeouts();
   await table.replace([WEB]);
@@ -331,7 +333,7 @@ test('KernelChanges reports nftables changes by other programs, but not weft’s
   t.same(await table.tableDifferences(), ['table inet weft-timeouts is missing'], 'nor a loss');
 });
 
-test('PublishedPortTable changes IPv6 elements as nft does', async (t) => {
+test('PublishedPortTable changes IPv6 nftables elements as the nft command does', async (t) => {
   const { file, run } = await newTable(t);
   const uplink = { ...UPLINK, address6: parseIpv6('fd00::2') };
   const make = () =>
@@ -346,7 +348,7 @@ test('PublishedPortTable changes IPv6 elements as nft does', async (t) => {
   t.equal(changed, await list());
 });
 
-test('PublishedPortTable detects and repairs external changes to its tables', async (t) => {
+test('PublishedPortTable detects and repairs external changes to its nftables tables', async (t) => {
   const { netns, table, run, warnings } = await newTable(t);
   const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
   await table.extendTimeouts();
@@ -405,11 +407,15 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
 }
 
 test('DockerUserChain detects missing rules without starting a process', async (t) => {
-  await t.test('in nftables', (t) => seesMissingRules(t, 'nft'));
-  await t.test('in the tables of iptables-legacy', (t) => seesMissingRules(t, 'legacy'));
+  await t.test('DockerUserChain detects missing rules in nftables', (t) =>
+    seesMissingRules(t, 'nft'),
+  );
+  await t.test('DockerUserChain detects missing rules in the tables of iptables-legacy', (t) =>
+    seesMissingRules(t, 'legacy'),
+  );
 });
 
-test('exempts VXLAN datagrams from connection tracking, but not other traffic', async (t) => {
+test('weft’s nftables rules exempt VXLAN datagrams from connection tracking, but not other traffic', async (t) => {
   const { netns, table } = await newTable(t);
   const run = runInNetns(netns);
   await table.replace([WEB]);
@@ -440,7 +446,7 @@ test('exempts VXLAN datagrams from connection tracking, but not other traffic', 
   });
 });
 
-test('forwardDropChains() finds other tables’ forward chains with a drop policy', (t) => {
+test('forwardDropChains() finds other programs’ nftables forward chains with a drop policy', (t) => {
   const chain = (fields: object) => ({ chain: { family: 'ip', table: 'filter', ...fields } });
   const json = JSON.stringify({
     nftables: [

@@ -24,7 +24,7 @@ test('a released range of a mapped file reads as zero, frees its blocks and can 
   t.end();
 });
 
-test('releasing an unaligned range has no effect', (t) => {
+test('releasing an unaligned range of a mapped file has no effect', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const file = mapFile(join(folder, 'file'), PAGE);

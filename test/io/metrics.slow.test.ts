@@ -10,7 +10,7 @@ async function linesOf(metrics: Metrics, name: string): Promise<string[]> {
   return (await metrics.text()).split('\n').filter((line) => line.includes(name));
 }
 
-test('renders a histogram with cumulative buckets', async (t) => {
+test('the Prometheus exporter renders a histogram with cumulative buckets', async (t) => {
   const metrics = new Metrics();
   let source: Histogram | undefined;
   metrics.addHistogram({ name: 'weft_test_seconds', help: 'Of a test.', read: () => source });
@@ -31,7 +31,7 @@ test('renders a histogram with cumulative buckets', async (t) => {
   t.same(await linesOf(metrics, 'weft_test'), expected, 'a scrape does not change the counts');
 });
 
-test('omits a gauge without a value instead of reporting 0', async (t) => {
+test('the Prometheus exporter omits a gauge without a value instead of reporting 0', async (t) => {
   const metrics = new Metrics();
   let value: number | undefined;
   metrics.add({
@@ -49,7 +49,7 @@ test('omits a gauge without a value instead of reporting 0', async (t) => {
   }
 });
 
-test("reports a value for each of prom-client's event loop metrics", async (t) => {
+test("the Prometheus exporter reports a value for each of prom-client's event loop metrics", async (t) => {
   const register = new Registry();
   collectDefaultMetrics({ register });
   const names = register.getMetricsAsArray().map(({ name }) => name);
@@ -64,7 +64,7 @@ test("reports a value for each of prom-client's event loop metrics", async (t) =
   });
 });
 
-test('the lag of the event loop covers the samples since the last scrape', (t) => {
+test('the event loop lag metric covers the samples since the last scrape', (t) => {
   const lag = new EventLoopLag();
   for (const delayMs of [-0.5, 0.1, 0.1, 2_000]) lag.record(delayMs);
   const summary = lag.take();
@@ -76,7 +76,7 @@ test('the lag of the event loop covers the samples since the last scrape', (t) =
   t.end();
 });
 
-test('unscraped metrics rarely wake the event loop', (t) => {
+test('metrics collection rarely wakes the event loop while nothing scrapes the metrics', (t) => {
   const script = `
     const { Metrics } = await import('${new URL('../../src/io/metrics.ts', import.meta.url)}');
     new Metrics();

@@ -42,7 +42,7 @@ async function record(t: Test, identity: TlsIdentity = manager): Promise<Recorde
   return recorder;
 }
 
-test('reports share a connection until the certificate changes or the session ends', async (t) => {
+test('a node’s status reports share one connection until the certificate changes or the session ends', async (t) => {
   const { port, sockets } = await record(t);
   let identity = worker;
   const client = new ManagerClient(`${HOST}:${port}`, () => identity);
@@ -58,7 +58,7 @@ test('reports share a connection until the certificate changes or the session en
   t.equal(new Set(sockets).size, 2);
 });
 
-test('a report is sent once more if the server closes the persistent connection', async (t) => {
+test('a node’s status report is sent once more if the server closes the persistent connection', async (t) => {
   const server = await record(t);
   const client = new ManagerClient(`${HOST}:${server.port}`, () => worker);
   const session = client.session(new AbortController().signal);
@@ -72,7 +72,7 @@ test('a report is sent once more if the server closes the persistent connection'
   await session.return(undefined);
 });
 
-test('forwarded reports share a connection and are retried when it closes', async (t) => {
+test('status reports forwarded to the leader share one connection and are retried when the connection closes', async (t) => {
   const server = await record(t);
   const target = {
     host: HOST,
@@ -96,7 +96,7 @@ test('forwarded reports share a connection and are retried when it closes', asyn
   await t.rejects(relay(), NotSentError, 'the next leader can get the report');
 });
 
-test('a session waits for a slow TLS handshake, while other requests time out', async (t) => {
+test('a node’s session request waits for a slow TLS handshake, while other requests time out', async (t) => {
   const server = createServer(tlsServerOptions(manager), (_, response) => response.end('{}\n'));
   const busy = createTcpServer({ pauseOnConnect: true }, (socket) =>
     t.teardown(() => socket.destroy()),
@@ -125,7 +125,7 @@ function pooled(port: number): () => Promise<unknown> {
   return () => new HttpClient(address, { peerName: 'the manager' }).json('GET', '/', { pool });
 }
 
-test('a failed handshake reports the TLS error code', async (t) => {
+test('a failed handshake with a manager reports the TLS error code', async (t) => {
   const { port } = await record(t, await identityFrom(root, { role: 'manager', hours: [1, 2] }));
   await t.rejects(pooled(port)(), {
     message: /CERT_NOT_YET_VALID/,
@@ -133,7 +133,7 @@ test('a failed handshake reports the TLS error code', async (t) => {
   });
 });
 
-test('a server verifies a client again after its certificate expires or the roots change', async (t) => {
+test('a TLS server verifies a client again after its certificate expires or the root CAs change', async (t) => {
   const handshakes = new Set<object>();
   const server = await serveTls(
     (_, { peer }) => Response.json([peer.kind, handshakes.add(peer).size]),

@@ -14,7 +14,7 @@ function mapping(
   return [`${range} ${rest}`, ...lines, 'VmFlags: rd ex mr mw me sd', ''].join('\n');
 }
 
-test('programMappings() returns only the program’s clean, read-only mappings', (t) => {
+test('programMappings() returns only the program’s clean, read-only memory mappings', (t) => {
   const smaps = [
     mapping('400000-500000', `r--p 00000000 fe:00 123                    ${PROGRAM}`),
     mapping('500000-900000', `r-xp 00100000 fe:00 123                    ${PROGRAM}`),

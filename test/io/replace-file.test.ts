@@ -7,7 +7,7 @@ import { replaceFile } from '../../src/io/replace-file.ts';
 const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'needs root' };
 
 test(
-  'reports a read-only file system even when parent directories are missing',
+  'writing a file reports a read-only file system even when parent directories are missing',
   NEEDS_ROOT,
   async (t) => {
     const disk = t.testdir();

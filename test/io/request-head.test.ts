@@ -22,7 +22,7 @@ const anyHead: fc.Arbitrary<RequestHead> = fc.record({
   fields: fc.array(fc.tuple(token, value), { maxLength: 10 }),
 });
 
-test('a request head survives formatting and parsing, whatever bytes follow it', (t) => {
+test('an HTTP request head survives formatting and parsing, whatever bytes follow it', (t) => {
   fc.assert(
     fc.property(anyHead, fc.uint8Array({ maxLength: 50 }), (head, rest) => {
       const bytes = formatRequestHead(head);
@@ -35,7 +35,7 @@ test('a request head survives formatting and parsing, whatever bytes follow it',
   t.end();
 });
 
-test('rejects a request head that is not valid HTTP/1', (t) => {
+test('the HTTP parser rejects a request head that is not valid HTTP/1', (t) => {
   for (const text of [
     '',
     'GET /\r\n\r\n',
@@ -57,7 +57,7 @@ test('rejects a request head that is not valid HTTP/1', (t) => {
   t.end();
 });
 
-test('forOneConnection() adds Connection: close and Via, and keeps an upgrade', (t) => {
+test('forOneConnection() adds Connection: close and Via headers, and keeps an HTTP upgrade', (t) => {
   const cases = [
     ['', 'close'],
     ['Connection: keep-alive\r\nKeep-Alive: timeout=5\r\n', 'close'],
@@ -80,7 +80,7 @@ test('forOneConnection() adds Connection: close and Via, and keeps an upgrade', 
   t.end();
 });
 
-test('listField() collects the members from all lines of a header', (t) => {
+test('listField() collects the comma-separated values from all lines of an HTTP header', (t) => {
   const head = read('GET / HTTP/1.1\r\nVia: 1.1 a, 1.0 b\r\nvia:\r\nVIA: ,1.1 c\r\n\r\n');
   t.same(head && listField(head, 'via'), ['1.1 a', '1.0 b', '1.1 c']);
   t.end();

@@ -19,7 +19,7 @@ const SCHEDULE = { keep: 3, intervalMs: HOUR_MS };
 const nameOf = (hours: number, revision: number, clusterId = 'c-1'): string =>
   formatBackupName({ clusterId, atMs: START_MS + hours * HOUR_MS, revision });
 
-test('backup names encode the cluster, time and revision', (t) => {
+test('backup file names encode the cluster, time and revision', (t) => {
   t.equal(nameOf(0, 7), 'c-1-20260131T230000Z-7.weft-backup');
   t.same(parseBackupName(nameOf(1, 7)), {
     clusterId: 'c-1',

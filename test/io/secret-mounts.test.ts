@@ -43,7 +43,7 @@ function text(path: string, options: { readonly overLink?: true } = {}): SecretF
   return { path, uid: 0, gid: 0, mode: 0o644, data: Buffer.from('mine'), ...options };
 }
 
-test('a file mounted over a symbolic link survives when the host replaces the link’s target', {
+test('a file mounted over a symbolic link stays mounted when the host replaces the link’s target', {
   skip,
 }, async (t) => {
   const directory = await place(t);
@@ -70,7 +70,7 @@ test('a file mounted over a symbolic link survives when the host replaces the li
   t.equal(readFileSync(link, 'utf8'), 'of the host');
 });
 
-test('a hidden directory appears empty in the namespace', { skip }, async (t) => {
+test('a hidden host directory appears empty in a task’s mount namespace', { skip }, async (t) => {
   const directory = await place(t);
   const opener = new SecretMountsOpener();
   t.teardown(() => opener.close());

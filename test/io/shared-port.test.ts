@@ -51,7 +51,7 @@ for (const [name, address] of [
   ['IPv4', LOOPBACK],
   ['IPv6', LOOPBACK6],
 ] as const) {
-  test(`the source port selects the socket of a shared ${name} port`, (t) => {
+  test(`a datagram’s source port selects the receiving socket of a shared ${name} UDP port`, (t) => {
     for (const [count, expected] of [
       [1, [0, 0, 0, 0]],
       [2, [0, 1, 0, 1]],
@@ -71,7 +71,7 @@ for (const [name, address] of [
   });
 }
 
-test('a port shared by three sockets distributes datagrams by source port modulo 3', (t) => {
+test('a UDP port shared by three sockets distributes datagrams by source port modulo 3', (t) => {
   const { receiverOf } = makePort(t, LOOPBACK, 3);
   for (let attempt = 0; attempt < 20; attempt += 1) {
     const fd = openUdp(LOOPBACK, 0);
@@ -81,7 +81,7 @@ test('a port shared by three sockets distributes datagrams by source port modulo
   t.end();
 });
 
-test('openSharedPort() refuses a port that another socket group holds', (t) => {
+test('openSharedPort() refuses a port that another SO_REUSEPORT group holds', (t) => {
   for (const [held, wanted] of [
     [1, 1],
     [1, 2],

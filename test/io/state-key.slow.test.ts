@@ -50,7 +50,7 @@ test('unlock keys have swarmkit’s format', (t) => {
   t.end();
 });
 
-test('wrapKey: only the wrapping secret unwraps a key', async (t) => {
+test('wrapKey: a wrapped key can be unwrapped only with the secret that wrapped it', async (t) => {
   const unlockKey = createUnlockKey();
   for (const secret of [undefined, unlockKey, 'a passphrase']) {
     const wrapped = await wrapKey(KEY, secret);
@@ -64,7 +64,7 @@ test('wrapKey: only the wrapping secret unwraps a key', async (t) => {
   await t.rejects(wrapKey(KEY, 'SWMKEY-1-x'), MALFORMED);
 });
 
-test('StateKeyFile: locks a key, changes the lock and removes the lock', async (t) => {
+test('StateKeyFile: locks the cluster state’s encryption key, changes the unlock key and removes the lock', async (t) => {
   const path = join(t.testdir(), 'manager', 'state-key.json');
   const [first, second] = [createUnlockKey(), createUnlockKey()];
   const running = new StateKeyFile(path);
@@ -96,7 +96,7 @@ test('StateKeyFile: locks a key, changes the lock and removes the lock', async (
   t.equal(await restarted.read(), undefined);
 });
 
-test('StateKeyFile: stores an existing cluster’s locked key and refuses to overwrite it', async (t) => {
+test('StateKeyFile: stores an existing cluster’s locked encryption key and refuses to overwrite it', async (t) => {
   const path = join(t.testdir(), 'state-key.json');
   const unlockKey = createUnlockKey();
   t.same(await new StateKeyFile(path).create({ key: KEY, unlockKey }), KEY);
@@ -134,7 +134,7 @@ test('StateKeyFile: reports every corrupted byte as STATE_KEY_UNUSABLE', async (
   await t.rejects(file.read(), { detail: { path }, message: /it is empty/ });
 });
 
-test('StateKeyFile: a crash during a lock change leaves the old lock or the new lock', async (t) => {
+test('StateKeyFile: after a crash during an unlock key change, the old or the new unlock key works', async (t) => {
   const directory = t.testdir();
   const [first, second] = [createUnlockKey(), createUnlockKey()];
   const changes: [string, (file: StateKeyFile) => Promise<void>, (string | undefined)[]][] = [

@@ -63,7 +63,7 @@ async function smallBackup(t: Test, secret?: string): Promise<string> {
   return path;
 }
 
-test('a backup restores any state and preserves autolock', async (t) => {
+test('a backup restores any cluster state and preserves autolock', async (t) => {
   const directory = t.testdir();
   const unlockKey = createUnlockKey();
   let run = 0;
@@ -118,7 +118,7 @@ test('a backup has mode 0600 and contains no plaintext values', async (t) => {
   }
 });
 
-test('refuses every truncated, extended or modified backup', async (t) => {
+test('a restore refuses every truncated, extended or modified backup', async (t) => {
   for (const secret of [undefined, createUnlockKey()]) {
     const path = await smallBackup(t, secret);
     const sound = readFileSync(path);
@@ -149,7 +149,7 @@ test('refuses every truncated, extended or modified backup', async (t) => {
   }
 });
 
-test('explains why a locked, damaged, newer or foreign backup cannot be restored', async (t) => {
+test('a restore explains why it cannot use a locked, damaged, newer or foreign backup', async (t) => {
   const unlockKey = createUnlockKey();
   const cases: [string, string | undefined, string | undefined, RegExp][] = [
     ['locked', unlockKey, undefined, /it is locked, expected the cluster's unlock key \(SWMKEY-1/],
@@ -179,7 +179,7 @@ test('explains why a locked, damaged, newer or foreign backup cannot be restored
   await t.rejects(readBackup(join(path, 'none')), { message: /ENOTDIR/ });
 });
 
-test('detects an entry removed from a locked backup without the state key', async (t) => {
+test('a restore detects an entry that a forger without the encryption key removed from a locked backup', async (t) => {
   const unlockKey = createUnlockKey();
   const path = await smallBackup(t, unlockKey);
   const lines = readFileSync(path, 'utf8').split('\n');
@@ -194,7 +194,7 @@ test('detects an entry removed from a locked backup without the state key', asyn
   t.match((await refusalOf(path, unlockKey))?.message, /it was modified without its state key/);
 });
 
-test('writes no backup of a store with a value that does not decrypt', async (t) => {
+test('no backup is written if a value in the cluster store does not decrypt', async (t) => {
   const path = join(t.testdir(), 'b');
   const source = await sourceOf({ a: 1 });
   await source.store.transact([], [{ kind: 'put', key: 'b', value: SECRET }]);
@@ -225,7 +225,7 @@ test('an interrupted restore is marked as unfinished and can be repeated', async
   }
 });
 
-test('reports why a backup file cannot be read', async (t) => {
+test('a restore reports why a backup file cannot be read', async (t) => {
   const directory = t.testdir();
   const missing = join(directory, 'missing');
   t.equal(
@@ -235,7 +235,7 @@ test('reports why a backup file cannot be read', async (t) => {
   t.match((await refusalOf(directory))?.message, ': it is a directory, expected');
 });
 
-test('a restore never overwrites a non-empty store or another cluster’s state key', async (t) => {
+test('a restore never overwrites a non-empty cluster store or another cluster’s encryption key', async (t) => {
   const directory = t.testdir();
   const path = await smallBackup(t);
   const backup = await readBackup(path);
@@ -253,7 +253,7 @@ test('a restore never overwrites a non-empty store or another cluster’s state 
   t.same(await stateKeyFile.read(), { kind: 'open', key });
 });
 
-test('detects a backup that is replaced between verification and restore', async (t) => {
+test('a restore detects a backup file that is replaced after its verification', async (t) => {
   const path = await smallBackup(t);
   const backup = await readBackup(path);
   await writeBackup(path, await sourceOf({ other: 1 }));
@@ -282,7 +282,7 @@ test('a crash while writing a backup leaves the previous backup intact', async (
   t.same([...seen], [1, 50]);
 });
 
-test('restores a backup of one SqliteStore into another', async (t) => {
+test('a backup of one SqliteStore can be restored into another SqliteStore', async (t) => {
   const directory = t.testdir();
   const open = (name: string): SqliteStore => {
     const store = SqliteStore.open({ path: join(directory, name), log: SILENT_LOG });

@@ -43,7 +43,7 @@ function failingAfter(store: Store, count: number, sizes: [number, number][] = [
   };
 }
 
-test('copyStore: copies any state completely into an encrypted store', async (t) => {
+test('copyStore: copies any cluster state completely into an encrypted store', async (t) => {
   const content = fc.dictionary(fc.string({ minLength: 1, unit: 'grapheme' }), fc.jsonValue());
   await fc.assert(
     fc.asyncProperty(content, async (values) => {
@@ -71,7 +71,7 @@ test('copyStore: keeps every transaction within etcd’s limits', async (t) => {
   t.ok(Math.max(...sizes.map(([, bytes]) => bytes)) < 1_000_000);
 });
 
-test('copyStore: refuses a non-empty target and leaves it unchanged', async (t) => {
+test('copyStore: refuses a non-empty destination store and leaves it unchanged', async (t) => {
   const source = await storeOf([['a', 1]]);
   const target = await storeOf([['cluster', 'another']]);
   await t.rejects(
@@ -108,7 +108,7 @@ test('copyStore: an interrupted copy is marked as unfinished and can be repeated
   }
 });
 
-test('fillStore: only one of two concurrent fills succeeds', async (t) => {
+test('fillStore: only one of two concurrent copies into the same empty store succeeds', async (t) => {
   const target = new MemoryStore();
   const { promise: paused, resolve: proceed } = Promise.withResolvers<void>();
   const { promise: isAsked, resolve: ask } = Promise.withResolvers<void>();

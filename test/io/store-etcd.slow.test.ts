@@ -54,7 +54,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     return store as EtcdStore;
   });
 
-  test('EtcdStore: starts at the base revision and shares its state with a second instance', async (t) => {
+  test('EtcdStore: starts at the configured base revision and shares its state with a second instance', async (t) => {
     const [first, second] = await open(t, [server.url, server.url], { baseRevision: 41 });
     t.equal(await first?.head(), 41);
     t.same(await first?.transact([], [put('a', 1)]), { ok: true, revision: 42 });
@@ -129,7 +129,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     t.same(own.all, all);
   });
 
-  test('EtcdStore: a reconnected watcher receives missed changes, or a gap after compaction', async (t) => {
+  test('EtcdStore: a reconnected watcher receives missed changes, or a notice of lost events after compaction', async (t) => {
     const path = await FaultyPath.open(t, server.url);
     const [writer, follower] = await open(t, [server.url, path.url]);
     if (writer === undefined || follower === undefined) throw new Error('There are two stores');
@@ -192,7 +192,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     );
   });
 
-  test('EtcdStore: errors for etcd’s limits name the flag to change', async (t) => {
+  test('EtcdStore: errors for etcd’s limits name the etcd flag to change', async (t) => {
     const store = (await open(t, [server.url]))[0] as EtcdStore;
     const large = { kind: 'put', key: 'a', value: 'x'.repeat(2_000_000) } as const;
     await t.rejects(store.transact([], [large]), {
@@ -209,5 +209,6 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
   });
 }
 
-if (ETCD_MISSING) test('EtcdStore', { skip: ETCD_MISSING }, () => {});
+if (ETCD_MISSING)
+  test('EtcdStore: keeps the cluster state in a real etcd', { skip: ETCD_MISSING }, () => {});
 else await testWith(await EtcdCluster.start(root, 1));

@@ -71,7 +71,7 @@ test('SealedStore: refuses a modified, moved or unencrypted value and names its 
   );
 });
 
-test('SealedStore: reports a gap to watchers when a value does not decrypt', async (t) => {
+test('SealedStore: notifies watchers of lost events when a value does not decrypt', async (t) => {
   const { under, sealed } = await sealedPair(t);
   const received: StoreEvent[] = [];
   let gaps = 0;
@@ -90,7 +90,7 @@ test('SealedStore: reports a gap to watchers when a value does not decrypt', asy
   t.equal(gaps, 1);
 });
 
-test('SealedStore: decrypts an event’s previous value only on access', async (t) => {
+test('SealedStore: decrypts a watch event’s previous value only on access', async (t) => {
   const { under, sealed } = await sealedPair(t);
   await under.transact([], [put('secrets/a', 'in clear')]);
   const received: StoreEvent[] = [];
@@ -103,7 +103,7 @@ test('SealedStore: decrypts an event’s previous value only on access', async (
   );
 });
 
-test('SealedStore: forwards gaps from the underlying store', (t) => {
+test('SealedStore: forwards notices of lost watch events from the underlying store', (t) => {
   let report: (() => void) | undefined;
   const under: Store = Object.assign(new MemoryStore(), {
     watch: (_prefix: string, _onEvents: unknown, onGap?: () => void) => {

@@ -54,7 +54,7 @@ test('SqliteStore: only the owner can access its directories and files', async (
 
 const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'needs root' };
 
-test('SqliteStore: a read-only disk is named as the reason', NEEDS_ROOT, async (t) => {
+test('SqliteStore: the error for a read-only disk names that cause', NEEDS_ROOT, async (t) => {
   const disk = t.testdir();
   const path = join(disk, 'store.db');
   execFileSync('mount', ['-t', 'tmpfs', 'weft-test', disk]);

@@ -5,7 +5,7 @@ import { TapOpener } from '../../src/io/linux/tap-opener.ts';
 
 const NOWHERE = '/run/netns/weft-there-is-no-such-namespace';
 
-test('one thread serves concurrent requests, exits when idle, and restarts on demand', async (t) => {
+test('TapOpener’s single thread serves concurrent requests, exits when idle, and restarts on demand', async (t) => {
   const exits: Promise<unknown>[] = []; // One entry per started thread.
   const watch = (worker: Worker) => void exits.push(once(worker, 'exit'));
   process.on('worker', watch);
@@ -27,7 +27,7 @@ test('one thread serves concurrent requests, exits when idle, and restarts on de
   await exits[1];
 });
 
-test('close() rejects pending requests and stops the thread', async (t) => {
+test('TapOpener.close() rejects pending requests and stops its thread', async (t) => {
   const started = once(process, 'worker') as Promise<[Worker]>;
   const opener = new TapOpener();
   const refused = t.rejects(opener.open(NOWHERE, 'tap0', 1), {

@@ -49,7 +49,7 @@ test('a multiqueue TAP opens with the requested number of queues', { skip }, asy
   }
 });
 
-test('enables the best offloads that the kernel supports', (t) => {
+test('a TAP gets the best offloads that the kernel supports', (t) => {
   // Each mask holds the TUN_F_… flags (linux/if_tun.h) that the kernel accepts.
   for (const [kernel, accepted, expected] of [
     ['6.2', 0x67, { tcp: true, udp: true }],
@@ -81,7 +81,7 @@ test('an open TAP reports its offloads, and renegotiation returns the same offlo
   closeTap(fds);
 });
 
-test('refuses a device that is not a TAP', { skip }, async (t) => {
+test('opening a TAP fails for a device of another type', { skip }, async (t) => {
   const { netns, open } = await setUp(t);
   await runInNetns(netns)(['ip', 'link', 'add', 'eth0', 'type', 'veth', 'peer', 'name', 'eth1']);
   for (const queues of [1, 2]) {

@@ -34,7 +34,7 @@ function pendingWrites(t: Test, log: Log = SILENT_LOG): PendingWrites {
   return pending;
 }
 
-test('reads a file of any earlier format and rewrites it in the latest format', async (t) => {
+test('VersionedFile reads a file of any earlier format and rewrites it in the latest format', async (t) => {
   for (const [name, content] of Object.entries({
     'without a version': { name: 'ada' },
     'version 1': { version: 1, name: 'ada' },
@@ -48,7 +48,7 @@ test('reads a file of any earlier format and rewrites it in the latest format', 
   }
 });
 
-test('rejects a newer or damaged file with its path, and leaves the file unchanged', async (t) => {
+test('VersionedFile rejects a newer or damaged file with its path, and leaves the file unchanged', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const file = new VersionedFile<People>(path, { ...FORMAT, advice: 'ask ada' });
   for (const [content, message] of [
@@ -65,7 +65,7 @@ test('rejects a newer or damaged file with its path, and leaves the file unchang
   }
 });
 
-test('retries a write after a full disk and writes only the newest value', async (t) => {
+test('VersionedFile retries a write after a full disk and writes only the newest value', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const messages: string[] = [];
   const note = (_: object, message: string) => void messages.push(message);
@@ -91,7 +91,7 @@ test('retries a write after a full disk and writes only the newest value', async
   ]);
 });
 
-test('a delayed retry does not overwrite a newer value', async (t) => {
+test('a delayed retry of a file write does not overwrite a newer value', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const attempts: (() => Promise<void>)[] = [];
   const pending = pendingWrites(t);
@@ -113,7 +113,7 @@ test('a delayed retry does not overwrite a newer value', async (t) => {
   t.notOk(existsSync(path));
 });
 
-test('removing a file cancels its pending write', async (t) => {
+test('removing a VersionedFile cancels its pending write', async (t) => {
   const path = join(t.testdir(), 'people.json');
   const pending = pendingWrites(t);
   const file = new VersionedFile<People>(path, FORMAT, pending);
@@ -124,7 +124,7 @@ test('removing a file cancels its pending write', async (t) => {
   t.notOk(existsSync(path));
 });
 
-test('does not retry a write that failed without a disk error', async (t) => {
+test('VersionedFile does not retry a write that failed without a disk error', async (t) => {
   const folder = t.testdir({ file: '' });
   const pending = pendingWrites(t);
   const file = new VersionedFile<People>(join(folder, 'file', 'people.json'), FORMAT, pending);

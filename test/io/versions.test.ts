@@ -14,7 +14,7 @@ for (const [text, expected] of [
   ['', undefined],
   ['nftables', undefined],
 ] as const) {
-  test(`parses the version in ${JSON.stringify(text)}`, (t) => {
+  test(`the version parser finds the version number in ${JSON.stringify(text)}`, (t) => {
     t.same(parseVersion(text), expected);
     t.end();
   });

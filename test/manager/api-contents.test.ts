@@ -21,7 +21,7 @@ async function everything(lab: ManagerLab): Promise<unknown> {
 }
 
 for (const { kind, table, sizeBytes } of KINDS) {
-  test(`creates, inspects, updates and deletes ${table}`, async (t) => {
+  test(`the API creates, inspects, updates and deletes ${table}`, async (t) => {
     const lab = await startLab(t);
     const created = await lab.post(`/${table}/create`, {
       Name: 'db.password-1',
@@ -77,7 +77,7 @@ for (const { kind, table, sizeBytes } of KINDS) {
     t.same((await lab.get(`/${table}`)).body, []);
   });
 
-  test(`refuses an invalid ${kind} and stores nothing`, async (t) => {
+  test(`the API refuses an invalid ${kind} and stores nothing`, async (t) => {
     const lab = await startLab(t);
     const fine = { Name: 'a', Data: base64('x') };
     t.equal((await lab.post(`/${table}/create`, fine)).status, 201);
@@ -128,7 +128,7 @@ for (const { kind, table, sizeBytes } of KINDS) {
     }
   });
 
-  test(`filters the list of ${table} by name, ID and label`, async (t) => {
+  test(`the API filters the list of ${table} by name, ID and label`, async (t) => {
     const lab = await startLab(t);
     const ids: Record<string, string> = {};
     for (const [Name, team] of [
@@ -216,7 +216,7 @@ test('errors and logs never quote the data of a malformed secret', async (t) => 
   t.notMatch(lines.join('\n'), 'hunter2');
 });
 
-test('the body size limit admits the largest config and refuses larger bodies', async (t) => {
+test('the API’s request body size limit admits the largest config and refuses larger bodies', async (t) => {
   const lab = await startLab(t);
   const Data = base64(new Uint8Array(1_000 * 1024 - 1));
   for (const [path, size, status] of [

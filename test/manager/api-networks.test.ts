@@ -123,7 +123,7 @@ test('a deleted network keeps its subnet until the unreachable node with its tas
   t.equal((await lab.post('/networks/create', next)).status, 201);
 });
 
-test('filters the list of networks by name pattern and by dangling state', async (t) => {
+test('the API filters the list of networks by name pattern and by dangling state', async (t) => {
   const lab = await startLab(t);
   for (const Name of ['web', 'web-db', 'my-web']) {
     t.equal((await lab.post('/networks/create', { Name })).status, 201);
@@ -145,7 +145,7 @@ test('filters the list of networks by name pattern and by dangling state', async
   }
 });
 
-test('refuses a second ingress network, config-only networks and the MTU option', async (t) => {
+test('the API refuses a second ingress network, config-only networks and the MTU option', async (t) => {
   const lab = await startLab(t);
   const ingressId = (await lab.get('/networks/ingress')).body.Id;
   for (const [body, status, message] of [
@@ -211,7 +211,7 @@ test('a deleted network keeps its subnet across a manager restart until its task
   t.equal((await lab.post('/networks/create', spec)).status, 201, 'name and subnet are free');
 });
 
-test('prunes the unused networks that match the filters', async (t) => {
+test('the API prunes the unused networks that match the filters', async (t) => {
   const lab = await startLab(t);
   await lab.post('/networks/create', { Name: 'old', Labels: { keep: '1' } });
   await lab.time.advance(60_000);

@@ -17,7 +17,7 @@ const DESCRIPTION = {
   tls: { trustRoot: 'PEM of the root', issuerSubject: 'Zm9v', issuerPublicKey: 'YmFy' },
 };
 
-test('inspects and lists nodes in the format of Docker', async (t) => {
+test('the API inspects and lists nodes in the format of Docker', async (t) => {
   let localId: string | undefined;
   const lab = await startLab(t, { localNodeId: () => localId });
   const manager = await FakeAgent.join(lab, 'alpha', 'manager', { availability: 'drain' });

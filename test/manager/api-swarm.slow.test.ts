@@ -147,7 +147,7 @@ for (const [title, change, status, message] of [
   });
 }
 
-test('rotates each join token separately, and refuses joins with the old token', async (t) => {
+test('the manager rotates each join token separately, and refuses joins with the old token', async (t) => {
   const lab = await startLab(t);
   await FakeAgent.join(lab, 'alpha', 'manager');
   const { Worker, Manager } = (await lab.get('/swarm')).body.JoinTokens;
@@ -192,7 +192,7 @@ test('lowering the task history limit deletes existing finished tasks', async (t
   t.ok((await failed()) <= 2, `${await failed()} failed`);
 });
 
-test('the heartbeat period sets the report interval and the timeout for a silent node', async (t) => {
+test('the heartbeat period sets the status report interval and the timeout for a silent node', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const heartbeatMs = async (): Promise<number> => {

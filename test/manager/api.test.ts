@@ -22,7 +22,7 @@ async function everything(lab: ManagerLab): Promise<unknown> {
   return (await lab.store.list('')).entries.map(({ key, value }) => [key, value]);
 }
 
-test('GET /_ping, /version and /info answer with and without a version in the path', async (t) => {
+test('GET /_ping, /version and /info answer with and without an API version in the path', async (t) => {
   let nodeId: string | undefined;
   const lab = await startLab(t, { localNodeId: () => nodeId });
   for (const prefix of ['', '/v1.54', '/v1.40']) {
@@ -75,7 +75,7 @@ test('GET /swarm shows the join tokens', async (t) => {
   t.match((await lab.get('/networks/ingress')).body.IPAM.Config, [{ Subnet: '10.64.0.0/26' }]);
 });
 
-test('unknown paths and methods return 404 with a message', async (t) => {
+test('unknown API paths and methods return 404 with a message', async (t) => {
   const lab = await startLab(t);
   for (const [method, path] of [
     ['GET', '/nothing'],
@@ -279,7 +279,7 @@ test('a cluster without an IPv6 pool creates dual-stack networks only with an ex
   t.equal((await lab.post('/networks/create', given)).status, 201);
 });
 
-test('creates an encrypted network and reports its option as Docker does', async (t) => {
+test('the API creates an encrypted network and reports its option as Docker does', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   for (const [Name, Options, shown] of [
@@ -477,7 +477,7 @@ for (const [title, body, status, message] of [
   });
 }
 
-test('refuses to delete the ingress network or a network in use', async (t) => {
+test('the API refuses to delete the ingress network or a network in use', async (t) => {
   const lab = await startLab(t);
   t.match(await lab.delete('/networks/ingress'), { status: 403 });
   await lab.post('/networks/create', { Name: 'app' });
@@ -716,7 +716,7 @@ for (const [title, fields, status, message] of [
   ],
   ['an unknown field', { Replicas: 3 }, 400, /^Replicas is not supported: 3 was given$/],
 ] as const) {
-  test(`refuses to create or update a service with ${title}`, async (t) => {
+  test(`the API refuses to create or update a service with ${title}`, async (t) => {
     const portHolders = async () => new Map([['tcp/22' as const, 'sshd (pid 7)']]);
     const lab = await startLab(t, { deps: { portHolders } });
     await lab.post('/networks/create', { Name: 'app' });
@@ -827,7 +827,7 @@ test('only one of several concurrent requests gets a service name or port', asyn
   );
 });
 
-test('finds objects by ID, name or ID prefix', async (t) => {
+test('the API finds objects by ID, name or ID prefix', async (t) => {
   const lab = await startLab(t, { seed: 3 });
   await FakeAgent.join(lab, 'host');
   await FakeAgent.join(lab, 'host');
@@ -854,7 +854,7 @@ test('finds objects by ID, name or ID prefix', async (t) => {
   });
 });
 
-test('list filters work in both array and map syntax', async (t) => {
+test('API list filters work in both array and map syntax', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   await FakeAgent.join(lab, 'beta');
@@ -937,7 +937,7 @@ test('list filters work in both array and map syntax', async (t) => {
   }
 });
 
-test('validates node updates, and removes a running worker only with force', async (t) => {
+test('the API validates node updates, and removes a running worker only with force', async (t) => {
   let local: string | undefined;
   const lab = await startLab(t, { localNodeId: () => local });
   const manager = await FakeAgent.join(lab, 'alpha', 'manager');
@@ -977,7 +977,7 @@ test('validates node updates, and removes a running worker only with force', asy
   t.equal(lab.manager.snapshot().pools[0]?.used, 1);
 });
 
-test('multiplexes logs in the stream format of Docker', async (t) => {
+test('the API multiplexes service logs in the stream format of Docker', async (t) => {
   const signals: AbortSignal[] = [];
   const taskLogs: TaskLogs = (taskId, { signal, tail, follow }) => {
     signals.push(signal);
@@ -1027,7 +1027,7 @@ test('multiplexes logs in the stream format of Docker', async (t) => {
   t.ok(signals.at(-1)?.aborted, 'a disconnecting client aborts the log readers');
 });
 
-test('a log that fails aborts the stream with its error', async (t) => {
+test("a failure to read a task's log aborts the API's log stream with the error", async (t) => {
   async function* broken(): AsyncGenerator<LogRecord> {
     yield { timestampMs: 1, stream: 'stdout', line: 'one' };
     throw new Error('disk on fire');
@@ -1047,7 +1047,7 @@ test('a log that fails aborts the stream with its error', async (t) => {
   t.ok(abort.signal.aborted, 'the other logs are aborted too');
 });
 
-test('refuses request bodies that are invalid JSON, too large or too deeply nested', async (t) => {
+test('the API refuses request bodies that are invalid JSON, too large or too deeply nested', async (t) => {
   const lab = await startLab(t);
   const post = (body: string) =>
     lab.manager.api.request('/services/create', { method: 'POST', body });
@@ -1058,7 +1058,7 @@ test('refuses request bodies that are invalid JSON, too large or too deeply nest
   t.equal((await post('')).status, 400);
 });
 
-test('a mutated request body never causes a server error or a partial write', async (t) => {
+test('a randomly mutated API request body never causes a server error or a partial write', async (t) => {
   const lab = await startLab(t);
   await lab.post('/networks/create', { Name: 'app' });
   await lab.post('/services/create', serviceSpec('web', 1));

@@ -21,7 +21,7 @@ test("setting the clock back does not delay a task's restart", async (t) => {
   t.match(await lab.liveTasks('web'), [{ Status: { State: 'running' } }]);
 });
 
-test('setting the clock back does not delay a rolling update, between slots or after the last slot', async (t) => {
+test('setting the clock back does not delay a rolling update, between tasks or after the last task', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 3));
   await lab.time.advance(10_000);

@@ -208,7 +208,7 @@ test('only a manager may name another client in the weft-peer header', async (t)
   t.same([await stateOf(alpha), await stateOf(beta)], [undefined, 'node left the cluster']);
 });
 
-test('a root rotation completes once every node has a certificate from the new root', async (t) => {
+test('a root CA rotation completes once every node has a certificate from the new root', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -277,7 +277,7 @@ test('a root rotation completes once every node has a certificate from the new r
   );
 });
 
-test('a rotation to a given root can be repeated, redirected and cancelled', async (t) => {
+test('a rotation to a user-provided root CA can be repeated, redirected to another CA and canceled', async (t) => {
   const lab = await startLab(t);
   await FakeAgent.join(lab, 'alpha', 'manager');
   const { root } = authorityOf(lab.manager.state);
@@ -331,7 +331,7 @@ test("an unusable root certificate is refused with swarmkit's error message", as
   t.equal((await lab.store.list('')).revision, before);
 });
 
-test('a root rotation is refused if an earlier rotation completes while it is being prepared', async (t) => {
+test('a root CA rotation is refused if an earlier rotation completes while it is being prepared', async (t) => {
   const made = Promise.withResolvers<void>();
   const isAsked = Promise.withResolvers<void>();
   const certificates = {

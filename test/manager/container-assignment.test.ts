@@ -28,7 +28,7 @@ async function taskOf(t: Test, TaskTemplate: object, rest: object = {}): Promise
   return task;
 }
 
-test("a container assignment omits unset fields, so that the image's defaults apply", async (t) => {
+test("the container spec sent to a node omits unset fields, so that the image's defaults apply", async (t) => {
   const task = await taskOf(t, { ContainerSpec: { Image: 'nginx' } });
   t.match(task, { runtime: 'docker', argv: [], env: [] });
   t.same(task.container, { image: 'nginx', labels: {} });

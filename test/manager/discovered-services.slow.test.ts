@@ -124,7 +124,7 @@ test('container labels create a service with VIPs, published ports and a replica
   );
 });
 
-test("a discovered service's networks and ports follow the labels of its containers", async (t) => {
+test('the networks and ports of a label-defined service follow the labels of its containers', async (t) => {
   const world = await startWorld(t, ['backend', 'front']);
   const [first, second] = [container('web', '8080:80'), container('web', '9090:90')];
   await world.report(0, [first]);
@@ -139,7 +139,7 @@ test("a discovered service's networks and ports follow the labels of its contain
   t.equal(networksOf(await world.service('web')), 2);
 });
 
-test('the first container to publish a port keeps it, and conflicting containers get a refusal', async (t) => {
+test('the first container to publish a port by label keeps the port, and conflicting containers get a refusal', async (t) => {
   const world = await startWorld(t);
   await world.lab.post(
     '/services/create',
@@ -176,7 +176,7 @@ test('the first container to publish a port keeps it, and conflicting containers
   t.same(await world.published('web'), ['8080:81/tcp'], 'a waiting container gets the freed port');
 });
 
-test('invalid labels are refused with a reason, and take effect once their network exists', async (t) => {
+test('invalid container labels are refused with a reason, and take effect once their network exists', async (t) => {
   const world = await startWorld(t, []);
   const odd = [container('no such name!'), container('web', '', { network: 'ingress' })];
   await world.report(0, [container('web'), ...odd]);
@@ -216,7 +216,7 @@ test('containers can join a user-created service but cannot add published ports'
   t.same((await world.published('web')).sort(), ['8080:80/tcp', '9090:90/tcp']);
 });
 
-test('a discovered service is removed five minutes after its last container', async (t) => {
+test('a service defined by container labels is removed five minutes after its last container is gone', async (t) => {
   const world = await startWorld(t);
   const one = container('web', '8080:80');
   await world.report(0, [one]);
@@ -235,7 +235,7 @@ test('a discovered service is removed five minutes after its last container', as
   t.equal(await world.service('web'), undefined);
 });
 
-test('removing a discovered service is refused while it has containers', async (t) => {
+test('removing a service defined by container labels is refused while it has containers', async (t) => {
   const world = await startWorld(t);
   await world.report(0, [container('web')]);
   t.match(await world.lab.delete('/services/web'), {
@@ -265,7 +265,7 @@ test('containers of a down node stay listed until the node is removed', async (t
   t.equal(await world.service('web'), undefined);
 });
 
-test('users can update a discovered service, except for its replicas, ports and networks', async (t) => {
+test('users can update a service defined by container labels, except for its replicas, ports and networks', async (t) => {
   const world = await startWorld(t, ['backend', 'front']);
   await world.report(0, [container('web', '8080:80')]);
   const update = async (change: object): Promise<Answer> => {
@@ -303,7 +303,7 @@ test('users can update a discovered service, except for its replicas, ports and 
   t.ok(await world.service('web'));
 });
 
-test('a discovered service is refused when its network has no free address', async (t) => {
+test('a service defined by container labels is refused when its network has no free address', async (t) => {
   const world = await startWorld(t, []);
   const Config = [{ Subnet: '10.90.0.0/30' }];
   await world.lab.post('/networks/create', {
@@ -337,7 +337,7 @@ const reports = fc.array(
   { maxLength: 8 },
 );
 
-test('random reports never publish a port twice and leak no service, port or address', async (t) => {
+test('random container reports from nodes never publish a port twice and leak no service, port or address', async (t) => {
   const property = fc.asyncProperty(reports, async (steps) => {
     const world = await World.start(['backend', 'front']);
     try {

@@ -49,7 +49,7 @@ async function past(lab: ManagerLab, filters: object = {}, window = 'since=0'): 
   return followed.summary();
 }
 
-test('reports the removal of a network once, without waiting for its last task', async (t) => {
+test('the event stream reports the removal of a network once, without waiting for its last task', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'host');
   await lab.post('/networks/create', { Name: 'app' });
@@ -95,7 +95,7 @@ async function changeObjects(lab: ManagerLab): Promise<void> {
   await lab.delete('/configs/conf');
 }
 
-test('streams events for nodes, services, networks, secrets and configs', async (t) => {
+test('the API streams events for nodes, services, networks, secrets and configs', async (t) => {
   const lab = await startLab(t);
   const followed = await follow(lab);
   const agent = await FakeAgent.join(lab, 'alpha');
@@ -149,7 +149,7 @@ test('streams events for nodes, services, networks, secrets and configs', async 
   await followed.cancel();
 });
 
-test('a node report that changes only internal fields produces no event', async (t) => {
+test("a node's status report that changes only internal fields produces no API event", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const followed = await follow(lab);
@@ -161,7 +161,7 @@ test('a node report that changes only internal fields produces no event', async 
   t.equal((await lab.get('/info')).body.NEventsListener, 0, 'a closed stream leaves no listener');
 });
 
-test('since and until select past events and end the stream', async (t) => {
+test('the since and until parameters of /events select past events and end the stream', async (t) => {
   const lab = await startLab(t);
   const startMs = lab.time.epochMs();
   await lab.post('/networks/create', { Name: 'one' });
@@ -197,7 +197,7 @@ test('since and until select past events and end the stream', async (t) => {
   }
 });
 
-test('filters events by type, action, scope, object and label', async (t) => {
+test('the API filters events by type, action, scope, object and label', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await changeObjects(lab);
@@ -222,7 +222,7 @@ test('filters events by type, action, scope, object and label', async (t) => {
   t.match(await lab.get(`/events?filters=${query}`), { status: 400 });
 });
 
-test('the last 256 events are kept', async (t) => {
+test('the manager keeps the last 256 API events', async (t) => {
   const lab = await startLab(t);
   for (let at = 0; at < 300; at += 1) {
     await lab.post('/configs/create', { Name: `c${at}`, Data: 'eA==' });
@@ -233,7 +233,7 @@ test('the last 256 events are kept', async (t) => {
   t.equal(all.at(-1), 'config create c299');
 });
 
-test('disconnects a stalled client without delaying other clients', async (t) => {
+test('the event stream disconnects a stalled client without delaying other clients', async (t) => {
   const lab = await startLab(t);
   const response = await lab.manager.api.request('/events');
   const other = await follow(lab);
@@ -246,7 +246,7 @@ test('disconnects a stalled client without delaying other clients', async (t) =>
   await other.cancel();
 });
 
-test('negotiates the content type of an event stream, and ends the stream when the manager stops', async (t) => {
+test('the API negotiates the content type of an event stream, and ends the stream when the manager stops', async (t) => {
   const lab = await startLab(t);
   for (const [path, accept, type] of [
     ['/events', undefined, 'application/jsonl'],

@@ -10,7 +10,7 @@ const schema = z.strictObject({
   Count: z.number().default(1),
 });
 
-test('renames fields to the case of the schema at every depth, but not label names', (t) => {
+test("JSON fields of API requests get the schema's letter case at every depth, but label names stay unchanged", (t) => {
   t.same(
     withSchemaCase(schema, {
       Healthcheck: { test: ['CMD', 'x'] },
@@ -30,18 +30,18 @@ test('renames fields to the case of the schema at every depth, but not label nam
   t.end();
 });
 
-test('a field in the exact case is not overwritten by a differently cased duplicate', (t) => {
+test("a JSON field in the schema's exact letter case is not overwritten by a differently cased duplicate", (t) => {
   t.same(withSchemaCase(schema, { count: 2, Count: 3 }), { count: 2, Count: 3 });
   t.end();
 });
 
-test('values other than objects stay unchanged', (t) => {
+test('normalizing the letter case of JSON fields leaves non-object values unchanged', (t) => {
   for (const value of [null, 1, 'x', [1], undefined]) t.equal(withSchemaCase(schema, value), value);
   t.same(withSchemaCase(schema, { Ports: 'x' }), { Ports: 'x' });
   t.end();
 });
 
-test('accepts the spelling Healthcheck that the docker CLI sends', (t) => {
+test('the API accepts the spelling Healthcheck that the docker CLI sends', (t) => {
   const spec = parseBody(
     serviceSpecSchema,
     JSON.stringify({

@@ -36,7 +36,7 @@ function show({ keys, primaryId, nextId, mode, stepSinceMs }: GossipKeyRing): st
   return `${mode} ${ids}${next}${stepSinceMs === undefined ? '' : ` since ${stepSinceMs}`}`;
 }
 
-test('the key assignment lists the primary key first', (t) => {
+test('the gossip keys sent to nodes list the primary key first', (t) => {
   const assigned = ringAssignment(ringOf('abc', { primaryId: 'b' }));
   t.same(
     assigned.keys.map(({ id }) => id),
@@ -46,7 +46,7 @@ test('the key assignment lists the primary key first', (t) => {
   t.end();
 });
 
-test('a node conforms only with the exact keys, the primary key first, and the same mode', (t) => {
+test("a node is up to date only with exactly the cluster's gossip keys, primary first, and the same encryption mode", (t) => {
   const ring = ringOf('abc', { primaryId: 'b' });
   const cases: readonly (readonly [GossipKeysReport | undefined, boolean])[] = [
     [{ mode: 'strict', ids: ['b', 'a', 'c'] }, true],
@@ -177,7 +177,7 @@ for (const { name, ring, holders, expected, skipped = [], wakeAtMs } of [
   });
 }
 
-test('a key rotation is due after the rotation interval, unless a key change is in progress', (t) => {
+test('a gossip key rotation is due after the rotation interval, unless a key change is in progress', (t) => {
   const ring = firstRing(key('a')); // Primary since time 0.
   const HOUR = 3_600_000;
   for (const [given, rotationMs, nowMs, expected] of [
@@ -195,7 +195,7 @@ test('a key rotation is due after the rotation interval, unless a key change is 
   t.end();
 });
 
-test('the rotation interval shrinks in large clusters to keep random nonces safe', (t) => {
+test('the gossip key rotation interval shrinks in large clusters to keep random nonces safe', (t) => {
   const HOUR = 3_600_000;
   for (const [wantedMs, nodes, expected] of [
     [12 * HOUR, 0, 12 * HOUR],

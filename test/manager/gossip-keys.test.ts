@@ -134,7 +134,7 @@ test('a gossip key rotation waits until all nodes hold the new key', async (t) =
   t.match(await keysOf(lab), { changing: false, waiting: [] });
 });
 
-test('a node that does not confirm delays each rotation step by a minute and is logged', async (t) => {
+test('a node that does not confirm its gossip keys delays each rotation step by a minute and is logged', async (t) => {
   const warnings: Readonly<Record<string, unknown>>[] = [];
   const lines: string[] = [];
   const log = {
@@ -169,7 +169,7 @@ test('a node that does not confirm delays each rotation step by a minute and is 
   for (const { key } of keys) t.notOk(lines.join().includes(key), 'no key is in the log');
 });
 
-test('a key rotation does not wait for a down node, which gets all keys when it returns', async (t) => {
+test('a gossip key rotation does not wait for a down node, which gets all keys when it returns', async (t) => {
   const { lab, agents } = await start(2);
   t.teardown(() => lab.stop());
   const away = agents[1] as FakeAgent;

@@ -78,7 +78,7 @@ for (const { policy, state, runs } of [
   { policy: { Condition: 'none' }, state: 'failed', runs: 1 },
   { policy: { MaxAttempts: 1 }, state: 'failed', runs: 2 },
 ]) {
-  test(`a job whose task ends as ${state} runs ${runs} time(s) under ${JSON.stringify(policy)}`, async (t) => {
+  test(`a job whose task ends as ${state} runs ${runs} time(s) under restart policy ${JSON.stringify(policy)}`, async (t) => {
     const { lab, agents } = await cluster(t, 1);
     const [agent] = agents;
     agent!.behaviour = () => ['starting', state as 'failed'];

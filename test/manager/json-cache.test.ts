@@ -19,7 +19,7 @@ async function compared(lab: ManagerLab, t: Test): Promise<Body[]> {
   return lists;
 }
 
-test('cached lists reflect changes to services, tasks and networks', async (t) => {
+test('cached API list responses reflect changes to services, tasks and networks', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   t.same(await compared(lab, t), [[], []]);
   await lab.post('/networks/create', { Name: 'app' });
@@ -46,7 +46,7 @@ test('cached lists reflect changes to services, tasks and networks', async (t) =
   await compared(lab, t);
 });
 
-test('filters tasks by several services and by node', async (t) => {
+test('the API filters tasks by several services and by node', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   for (const name of ['a', 'b', 'c']) await lab.post('/services/create', serviceSpec(name, 2));
   await lab.time.advance(5_000);

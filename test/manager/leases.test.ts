@@ -47,7 +47,7 @@ async function used(lab: ManagerLab, network: string): Promise<number> {
   return body.Status.IPAM.Subnets[body.IPAM.Config[0].Subnet].IPsInUse;
 }
 
-test('a repeated lease claim returns the same pair of addresses', async (t) => {
+test('a repeated request for an address lease returns the same IPv4 and IPv6 addresses', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {
@@ -83,7 +83,7 @@ test('a repeated lease claim returns the same pair of addresses', async (t) => {
   t.match(await claim(stranger, first), [{ message: /another node has it/ }]);
 });
 
-test('a specific IPv4 or IPv6 address is leased, or refused with the name of its holder', async (t) => {
+test('a requested IPv4 or IPv6 address is leased, or refused with the name of its current user', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const Config = [
@@ -153,7 +153,7 @@ test('only attachable networks lease addresses to containers', async (t) => {
   t.match(none, { message: /network nothing: it has been removed/ });
 });
 
-test("a discovered container can lease an address on its service's network, even if not attachable", async (t) => {
+test("a container with a service label can lease an address on its service's network, even a non-attachable network", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const closed = await makeNetwork(lab, 'closed', { Attachable: false });
@@ -171,7 +171,7 @@ test("a discovered container can lease an address on its service's network, even
   );
 });
 
-test('a network refuses spare leases when nearly full, and all leases when full', async (t) => {
+test('a nearly full network refuses to lease spare addresses, and a full network refuses all leases', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'tiny', {
@@ -207,7 +207,7 @@ test('a network refuses spare leases when nearly full, and all leases when full'
   );
 });
 
-test("a lease ends on release, when a session's first report omits it, or when its node is gone", async (t) => {
+test('an address lease ends on release, when its node omits it after reconnecting, or when the node is gone', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -257,7 +257,7 @@ test('a recently released address is not reused immediately', async (t) => {
   t.match(second, { address: '10.0.1.3' });
 });
 
-test("a container's lease blocks the removal of its network, but a spare lease does not", async (t) => {
+test("a container's address lease blocks the removal of its network, but a node's unused spare address does not", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {
@@ -301,7 +301,7 @@ test("a container's lease blocks the removal of its network, but a spare lease d
   t.equal((await lab.post('/networks/create', again)).status, 201, 'and its subnet is free');
 });
 
-test('each field of a lease request is validated', async (t) => {
+test('each field of an address lease request is validated', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app');
@@ -321,7 +321,7 @@ test('each field of a lease request is validated', async (t) => {
   t.equal(await used(lab, 'app'), 0);
 });
 
-test('a node can hold at most 4096 leases', async (t) => {
+test('a node can hold at most 4096 address leases', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {

@@ -34,7 +34,7 @@ async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
   return items;
 }
 
-test('the log relay limits concurrent logs, and an aborted log frees its place', async (t) => {
+test('the manager limits concurrent task log streams, and an aborted stream no longer counts toward the limit', async (t) => {
   const { relay, sent } = startRelay();
   const aborts = Array.from({ length: 500 }, () => new AbortController());
   const opening = aborts.map(({ signal }) => relay.open(NODE, 't', { follow: false, signal }));
@@ -70,7 +70,7 @@ test('the log relay limits concurrent logs, and an aborted log frees its place',
   t.equal(sent.length, 502);
 });
 
-test('a malformed log upload fails with a reason, and the node receives endLogs', async (t) => {
+test("a node's malformed task log upload fails with a reason, and the node receives an endLogs message", async (t) => {
   for (const [line, reason] of [
     ['no json', /^node alpha broke off its answer: .*JSON/],
     ['{"timestampMs":1,"stream":"stdout"}', /expected a log record, received \{"timestampMs"/],
@@ -90,7 +90,7 @@ test('a malformed log upload fails with a reason, and the node receives endLogs'
   }
 });
 
-test('a session queues log messages up to a limit', async (t) => {
+test("a node's session queues only a limited number of messages about task logs", async (t) => {
   let ends = 0;
   const session = new Session({
     node: { id: 'n1', ingressAddress: '' } as NodeRecord,

@@ -126,7 +126,7 @@ test('a node can join a user-created network that is attachable and matches its 
   });
 });
 
-test('an invalid network request is refused and creates nothing', async (t) => {
+test("a node's invalid request for a network is refused and creates nothing", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/networks/create', { Name: 'closed' });
@@ -161,7 +161,7 @@ test('an invalid network request is refused and creates nothing', async (t) => {
   t.equal(response.status, 401);
 });
 
-test('an unknown option without a value is refused for a new network but ignored for an existing one', async (t) => {
+test('an unknown driver option without a value is refused for a new network but ignored for an existing one', async (t) => {
   const agent = await FakeAgent.join(await startLab(t), 'alpha');
   const mistyped = { options: { encryptd: '' } };
   t.match(await ask(agent, 'app', mistyped), { status: 400, body: { message: /encryptd is not/ } });

@@ -233,7 +233,7 @@ test('the OpenAPI document has unique operation IDs and declares all path parame
   t.end();
 });
 
-test('every route that is served is documented', async (t) => {
+test('every API route that is served appears in the OpenAPI document', async (t) => {
   const lab = await ApiLab.start(document);
   t.teardown(() => lab.stop());
   const documented = new Set(document.operations.map(({ method, path }) => `${method} ${path}`));
@@ -243,7 +243,7 @@ test('every route that is served is documented', async (t) => {
 });
 
 for (const prefix of PREFIXES) {
-  test(`every operation is answered as documented under ${prefix || 'no version'}`, async (t) => {
+  test(`every API operation responds as the OpenAPI document describes under ${prefix || 'no version'}`, async (t) => {
     const lab = await ApiLab.start(document);
     t.teardown(() => lab.stop());
     for (const step of STEPS) {
@@ -272,7 +272,7 @@ async function resolve(lab: ApiLab, step: Step): Promise<ApiRequest> {
 }
 
 for (const role of ['worker', 'outside'] as const) {
-  test(`every operation is answered as documented by a host with the role ${role}`, async (t) => {
+  test(`every API operation responds as the OpenAPI document describes on a host with the role ${role}`, async (t) => {
     const lab = await ApiLab.start(document, role);
     t.teardown(() => lab.stop());
     for (const { id } of document.operations) {

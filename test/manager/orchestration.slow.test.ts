@@ -13,7 +13,7 @@ function addressesOf(tasks: readonly Body[]): string[] {
   );
 }
 
-test('replicas spread over the nodes, and scaling keeps them even', async (t) => {
+test('replicas spread over the nodes, and scaling keeps the spread even', async (t) => {
   const world = await cluster(t, 3);
   const { lab } = world;
   await lab.post('/networks/create', { Name: 'app', Driver: 'overlay' });
@@ -104,7 +104,7 @@ test('a node that falls silent is down after 15 s, and its tasks run elsewhere',
   t.equal(await spread(world, 'web'), '0 3 3', 'nothing moves back');
 });
 
-test("a gossip suspicion shortens a node's timeout, and a heartbeat restores it", async (t) => {
+test("a gossip suspicion shortens a node's heartbeat timeout, and a heartbeat restores the full timeout", async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.time.advance(1_000);
   lab.manager.nodeSuspected(agents[1]!.id);
@@ -138,7 +138,7 @@ for (const { policy, ends, expected } of [
   { policy: { Condition: 'on-failure' }, ends: 'rejected', expected: 'again after 5000' },
   { policy: { Condition: 'none' }, ends: 'failed', expected: 'never' },
 ] as const) {
-  test(`a task that is ${ends} under ${JSON.stringify(policy ?? {})} runs ${expected}`, async (t) => {
+  test(`a task that ends as ${ends} under restart policy ${JSON.stringify(policy ?? {})} runs ${expected}`, async (t) => {
     const { lab, agents } = await cluster(t, 1);
     const task = policy === undefined ? {} : { RestartPolicy: policy };
     await lab.post('/services/create', serviceSpec('web', 1, { task }));
@@ -171,7 +171,7 @@ for (const { policy, ends, expected } of [
   });
 }
 
-test('a crash loop keeps five tasks of history, and MaxAttempts ends it', async (t) => {
+test('a crash loop keeps five tasks of history, and MaxAttempts ends the loop', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   agents[0]!.behaviour = () => ['starting', 'failed'];
   const RestartPolicy = { Condition: 'any', Delay: 1e9, MaxAttempts: 9 };
@@ -185,7 +185,7 @@ test('a crash loop keeps five tasks of history, and MaxAttempts ends it', async 
   t.equal(lab.manager.snapshot().pools[0]?.used, 1, 'dead tasks hold no addresses');
 });
 
-test('MaxAttempts counts within the window only', async (t) => {
+test("a restart policy's MaxAttempts counts only the restarts within its Window", async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const RestartPolicy = { Condition: 'any', Delay: 0, MaxAttempts: 2, Window: 10e9 };
   await lab.post('/services/create', serviceSpec('web', 1, { task: { RestartPolicy } }));
@@ -240,7 +240,7 @@ test('a replacement task waits at most a minute for the old task to stop', async
   t.equal((await lab.get(`/tasks/${first.ID}`)).body.DesiredState, 'shutdown');
 });
 
-test('an update replaces the configured number of slots at a time, and stops after a failure', async (t) => {
+test('a rolling update replaces the configured number of slots at a time, and stops after a failure', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await lab.post('/services/create', serviceSpec('web', 4));
   await lab.time.advance(1_000);
@@ -286,7 +286,7 @@ test('changes of placement, restart policy or scale do not replace tasks', async
   t.same(after[0].Spec.RestartPolicy, { Condition: 'none' });
 });
 
-test('a node chooses and reports the host-mode ports that a service leaves open', async (t) => {
+test('a node chooses and reports the host-mode ports whose numbers the service spec omits', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const asked = { TargetPort: 80, PublishMode: 'host' };
   const ports = [asked, { ...asked, Protocol: 'udp', PublishedPort: 8053 }];
@@ -437,7 +437,7 @@ test('removing a service frees its addresses, its port and its name', async (t) 
   );
 });
 
-test('a task on a full network shows the error and starts once an address is released', async (t) => {
+test('a task on a network without free addresses shows the error and starts once an address is released', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/networks/create', {
     Name: 'tiny',
@@ -490,7 +490,7 @@ test('a restarted manager keeps the running tasks and waits for nodes to reconne
   t.equal(await spread(world, 'web'), '0 4');
 });
 
-test('under random changes, no two active tasks share an address or a slot', async (t) => {
+test('under random cluster changes, no two active tasks share an address or a slot', async (t) => {
   const world = await cluster(t, 4);
   const { lab, agents } = world;
   await lab.post('/networks/create', {

@@ -44,7 +44,7 @@ test("a status report that races with a node's leave does not revive the node", 
   });
 });
 
-test('a node that reconnects in time is never marked down, even if the store is slow', async (t) => {
+test('a node that reconnects in time is never marked down, even if the cluster store is slow', async (t) => {
   const store = new GatedStore();
   const lab = await ManagerLab.start({ store });
   t.teardown(() => lab.stop());

@@ -10,7 +10,7 @@ const SERVICE = 'services/a';
 /** Record formats in which version 2 of a service has `names` instead of `name`. */
 const NEXT = new RecordFormats({ services: [({ name }) => ({ names: [name] })] });
 
-test('old records are migrated on read and stored in the latest format on write', async (t) => {
+test('old records in the cluster store are migrated on read and stored in the latest format on write', async (t) => {
   const below = new MemoryStore();
   const old = new SealedStore(below, STATE_KEY, new RecordFormats());
   const put = async (store: SealedStore, key: string, value: Json) =>

@@ -22,7 +22,7 @@ async function restore({ manager }: ManagerLab): Promise<void> {
   manager.lead();
 }
 
-test('a restored cluster waits longer for workers than for former managers', async (t) => {
+test('a restored cluster waits longer for workers than for former managers to reconnect', async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const states = () => [alpha, beta].map(({ id }) => lab.manager.state.find('nodes', id)?.state);
@@ -32,7 +32,7 @@ test('a restored cluster waits longer for workers than for former managers', asy
   t.same(states(), ['down', 'down']);
 });
 
-test('a removed former manager can still learn of the recovery and of its removal', async (t) => {
+test("a removed former manager can still learn of the cluster's recovery and of its own removal", async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const { state } = lab.manager;
@@ -46,7 +46,7 @@ test('a removed former manager can still learn of the recovery and of its remova
   );
 });
 
-test('former managers can read the recovery inventory, but workers cannot', async (t) => {
+test("former managers can read a recovered cluster's list of objects, but workers cannot", async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const statuses: number[] = [];
@@ -57,7 +57,7 @@ test('former managers can read the recovery inventory, but workers cannot', asyn
   t.same(statuses, [200, 403, 401]);
 });
 
-test('lost changes count from the first recovery that the two states do not share', async (t) => {
+test('lostChanges() lists the changes made since the first recovery that the old and recovered cluster states do not share', async (t) => {
   const { lab } = await startLab(t);
   const { state } = lab.manager;
   for (const Name of ['kept', 'gone']) await lab.post('/configs/create', { Name, Data: 'eA==' });
@@ -81,7 +81,7 @@ test('lost changes count from the first recovery that the two states do not shar
   t.same(lostChanges(state, recovered), ['configs: new', 'removal of configs: gone']);
 });
 
-test('an aborted session request is refused, so that it cannot replace the current session', async (t) => {
+test("a node's aborted session request is refused, so that it cannot replace the current session", async (t) => {
   const { lab, beta } = await startLab(t);
   const request = new Request('http://manager/weft/v1/session', { signal: AbortSignal.abort() });
   t.equal((await lab.manager.sessionApi.fetch(request, { peer: beta.peer })).status, 503);

@@ -76,7 +76,7 @@ async function pulls({ lab, agent }: Registry): Promise<(string | undefined)[]> 
   });
 }
 
-test('a task pulls its image with the credentials of the request that created the task', async (t) => {
+test('a task pulls its image with the registry credentials of the request that created the task', async (t) => {
   const registry = await start(t);
   const { lab } = registry;
   t.equal((await send(registry, '/services/create', specOf('a'), headerOf('one'))).status, 201);
@@ -177,7 +177,7 @@ test('a malformed X-Registry-Auth header is refused without being echoed', async
   t.same((await registry.lab.get('/services')).body, []);
 });
 
-test('nodes receive no registry credentials for a process service', async (t) => {
+test('nodes receive no registry credentials for a service whose tasks run as host processes', async (t) => {
   const registry = await start(t);
   const { lab, other } = registry;
   const spec = {

@@ -47,7 +47,7 @@ function failBad(agents: readonly FakeAgent[]): void {
   }
 }
 
-test('an update replaces slots one by one, waits between them, and monitors the last', async (t) => {
+test('a rolling update replaces tasks one by one, waits between them, and monitors the last task', async (t) => {
   const { lab } = await cluster(t, 2);
   await running(lab, 3);
   t.equal(await status(lab), undefined);
@@ -72,7 +72,7 @@ test('an update replaces slots one by one, waits between them, and monitors the 
   t.same(PreviousSpec.TaskTemplate.ContainerSpec.Command, ['old']);
 });
 
-test('an update starts the next slot as soon as one runs, and waits for tasks that are still starting', async (t) => {
+test('a rolling update starts the next replacement as soon as one runs, and waits for tasks that are still starting', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 5);
   agents[0]!.behaviour = () => ['starting'];
@@ -140,7 +140,7 @@ test('a start-first update keeps the old task if the new task fails', async (t) 
   t.equal((await lab.liveTasks('web')).length, 2);
 });
 
-test('a task failure pauses an update, and a new update resumes replacing tasks', async (t) => {
+test('a task failure pauses a rolling update, and a new update resumes replacing tasks', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   await running(lab, 4);
   failBad(agents);
@@ -166,7 +166,7 @@ for (const { policy, slots, state } of [
   { policy: { MaxFailureRatio: 0.8 }, slots: 0, state: 'completed' },
   { policy: { MaxFailureRatio: 0.2 }, slots: 3, state: 'paused' },
 ]) {
-  test(`an update in which 3 of 4 slots fail ends as ${state} under ${JSON.stringify(policy)}`, async (t) => {
+  test(`a rolling update in which 3 of 4 slots fail ends as ${state} under ${JSON.stringify(policy)}`, async (t) => {
     const { lab, agents } = await cluster(t, 1);
     await running(lab, 4);
     agents[0]!.behaviour = ({ slot }) => (slot === 4 ? ['running'] : ['failed']);
@@ -181,7 +181,7 @@ for (const { policy, slots, state } of [
   });
 }
 
-test('a task failure counts against an update only within the monitor period', async (t) => {
+test('a task failure counts against a rolling update only within the monitor period', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 3);
   await change(lab, 'web', {
@@ -269,7 +269,7 @@ test('a manual rollback can be reversed by another rollback, and pauses if its t
   t.match(paused.Message, /^rollback paused due to failure or early termination of task \w{25}$/);
 });
 
-test('a rollback with nothing to replace is complete at once', async (t) => {
+test('a rollback of a service with no task to replace is complete at once', async (t) => {
   const { lab } = await cluster(t, 1);
   await running(lab, 2);
   const before = await ids(lab);
@@ -283,7 +283,7 @@ test('a rollback with nothing to replace is complete at once', async (t) => {
   t.equal(await commands(lab), 'old old');
 });
 
-test('an update that cannot be rolled back pauses with the reason', async (t) => {
+test('a rolling update that cannot be rolled back pauses with the reason', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const network = (await lab.post('/networks/create', { Name: 'app' })).body.Id;
   await lab.post('/services/create', serviceSpec('web', 1, { networks: ['app'] }));
@@ -305,7 +305,7 @@ test('an update that cannot be rolled back pauses with the reason', async (t) =>
   t.equal(lab.manager.snapshot().pools.length, before.length);
 });
 
-test('a new update supersedes a running update, and reverting an update keeps the old tasks', async (t) => {
+test('a new service update supersedes a running update, and reverting an update keeps the old tasks', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 4);
   const before = await ids(lab);
@@ -333,7 +333,7 @@ test('a new update supersedes a running update, and reverting an update keeps th
   t.equal((await ids(lab)).filter((id) => kept.includes(id)).length, 3);
 });
 
-test('a restarted manager resumes an update with its delay, failure count and monitor period', async (t) => {
+test('a restarted manager resumes a rolling update with its delay, failure count and monitor period', async (t) => {
   const { lab, agents } = await cluster(t, 2);
   const restart = async (): Promise<void> => {
     await lab.restartManager();
@@ -419,7 +419,7 @@ test('a start-first update of a global service starts the new task first on each
   t.equal(await spread(world, 'web'), '1 1');
 });
 
-test('an update tracks its progress even with a task history limit of 0', async (t) => {
+test('a rolling update tracks its progress even with a task history limit of 0', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const agent = agents[0] as FakeAgent;
   const { body } = await lab.get('/swarm');
@@ -539,7 +539,7 @@ for (const [what, isRenewed, fields] of [
   });
 }
 
-test('repeatedly failing updates leave no more tasks than the history limit allows', async (t) => {
+test('repeatedly failing service updates leave no more tasks than the history limit allows', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   agents[0]!.behaviour = ({ argv }) =>
     argv[0] === 'bad' ? ['starting', 'failed'] : ['running', 'complete'];

@@ -47,7 +47,7 @@ for (const [constraint, expected] of [
   ['Node.Labels.zone != a', '0 2'],
   ['engine.labels.disk==ssd', '0 0'],
 ] as const) {
-  test(`tasks run where ${constraint}`, async (t) => {
+  test(`tasks run only on nodes that meet the constraint ${constraint}`, async (t) => {
     const world = await cluster(t, 2);
     await label(world.agents[0]!, { zone: 'a' });
     await create(world.lab, 'web', 2, { Placement: { Constraints: [constraint] } });
@@ -66,7 +66,7 @@ test('a node.ip constraint matches a single address', async (t) => {
   t.ok((await lab.liveTasks('web')).every(({ NodeID }) => NodeID === agents[1]!.id));
 });
 
-test('reservations limit the tasks per node, and are released when tasks stop', async (t) => {
+test('resource reservations limit the tasks per node, and are released when tasks stop', async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;
   const Reservations = { NanoCPUs: 0.9e9, MemoryBytes: 1.5 * GIB };
@@ -186,7 +186,7 @@ test('tasks go to other zones once a preferred zone is full', async (t) => {
   t.same(await errors(lab, 'web'), ['no suitable node (max replicas per node limit exceed)']);
 });
 
-test('a pending task lists the most common scheduling failure first', async (t) => {
+test("a pending task's error lists first the reason that excluded the most nodes", async (t) => {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
   const agents: FakeAgent[] = [];
@@ -236,7 +236,7 @@ test('the scheduler avoids a node where a service keeps failing, until the servi
   t.equal(await spread(world, 'web'), '1 0');
 });
 
-test('a service whose runtime no node has is accepted with a warning and stays pending', async (t) => {
+test('a service is accepted with a warning and stays pending if no node offers its task runtime', async (t) => {
   const { lab } = await cluster(t, 2);
   const spec = {
     Name: 'nginx',

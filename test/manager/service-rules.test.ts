@@ -145,7 +145,7 @@ for (const [fields, message] of [
   ],
   [{ Networks: [{ Target: 'ingress' }] }, 'attached to the ingress network "ingress"'],
 ] as const) {
-  test(`a service is refused: ${message}`, async (t) => {
+  test(`an invalid service spec is refused: ${message}`, async (t) => {
     const { lab } = await cluster(t, 1);
     const answer = await lab.post('/services/create', { ...serviceSpec('web', 1), ...fields });
     t.equal(answer.status, 400);
@@ -203,7 +203,7 @@ test('a container attaches to the ingress network only if it publishes a port an
   t.same(await networksOf(), ['app']);
 });
 
-test('moves the deprecated Networks field into TaskTemplate', async (t) => {
+test('the API moves the deprecated Networks field into TaskTemplate', async (t) => {
   const { lab } = await cluster(t, 1);
   const app = (await lab.post('/networks/create', { Name: 'app' })).body.Id;
   await lab.post('/services/create', { ...serviceSpec('web', 1), Networks: [{ Target: 'app' }] });
@@ -257,7 +257,7 @@ test('insertDefaults fills the absent fields of an inspected spec', async (t) =>
   t.ok(before.every((id) => after.includes(id)));
 });
 
-test('validates the registryAuthFrom parameter of a service update', async (t) => {
+test('the API validates the registryAuthFrom parameter of a service update', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 1));
   t.match(await change(lab, 'web', {}, '&registryAuthFrom=previous-spec'), {
@@ -321,7 +321,7 @@ test('services and tasks are filtered as in Docker', async (t) => {
   t.same(await filtered(lab, '/tasks', { service: ['web'], '_up-to-date': ['true'] }), ['web.1']);
 });
 
-test('assignments include the health check, limits and ulimits of a task', async (t) => {
+test('the assignments sent to a node include the health check, limits and ulimits of a task', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   const settings = async (container: object, task: object = {}): Promise<Body> => {
     await change(lab, 'web', process(container, task));
@@ -374,7 +374,7 @@ test('assignments include the health check, limits and ulimits of a task', async
   });
 });
 
-test('assignments include the DNS settings of a service', async (t) => {
+test('the assignments sent to a node include the DNS settings of a service', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await lab.post('/services/create', serviceSpec('web', 1));
   await lab.time.advance(1_000);

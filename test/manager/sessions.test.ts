@@ -44,7 +44,7 @@ test('a join token grants its role, and invalid tokens are refused', async (t) =
   t.equal((await lab.get('/nodes')).body.length, 2);
 });
 
-test('a second manager is refused without any write while the store is a local file', async (t) => {
+test('a second manager is refused without any write while the cluster store is a local file', async (t) => {
   const lab = await startLab(t, { cluster: { dataPathPort: 4790 } });
   await FakeAgent.join(lab, 'alpha', 'manager');
   const before = (await lab.store.list('')).revision;
@@ -78,7 +78,7 @@ test('a node of another address family is refused with an error that names both 
   t.same(agent.assignments?.gossipSeeds.toSorted(), ['[fd00::1]:7946', '[fd00::2]:7946']);
 });
 
-test('a joining node does not change a full list of gossip seeds', async (t) => {
+test('a joining node does not change the list of gossip seed nodes once the list is full', async (t) => {
   const lab = await startLab(t);
   const join = async (index: number): Promise<FakeAgent> => {
     const agent = await FakeAgent.join(lab, `n${index}`, 'worker', {
@@ -95,7 +95,7 @@ test('a joining node does not change a full list of gossip seeds', async (t) => 
   );
 });
 
-test('a node can change its address within its family, and gets no new tasks while the address is missing', async (t) => {
+test('a node can change its IP address within its family, and gets no new tasks while the address is missing', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'worker', { advertiseAddress: '192.0.2.1' });
   const beta = await FakeAgent.join(lab, 'beta', 'worker', { advertiseAddress: '192.0.2.2' });
@@ -143,7 +143,7 @@ test('each field of a join request is validated', async (t) => {
   t.equal((await lab.get('/nodes')).body.length, 0);
 });
 
-test('a node is ready with its first session, and has an address on the ingress network', async (t) => {
+test('a node becomes ready on its first session with the leader, and has an address on the ingress network', async (t) => {
   const lab = await startLab(t);
   const { body } = await joinRequest(lab, {
     token: lab.manager.joinTokens().manager,
@@ -206,7 +206,7 @@ test('every node receives the public keys of all nodes, except those that left o
   t.match(await refused.json(), { message: /publicKey.*expected 32 bytes in base64/ });
 });
 
-test('only the certificate of a cluster node opens a session', async (t) => {
+test('only the certificate of a cluster node opens a session with the leader', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const { clusterId, nodeId, role } = agent.identity;
@@ -232,7 +232,7 @@ test('only the certificate of a cluster node opens a session', async (t) => {
   }
 });
 
-test('a second session supersedes the first, which then ends', async (t) => {
+test("a node's second session with the leader supersedes its first session, which then ends", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const twin = await agent.request('GET', '/weft/v1/session');
@@ -250,7 +250,7 @@ test('a second session supersedes the first, which then ends', async (t) => {
   t.match(await answer.json(), { message: /has no session: open one/ });
 });
 
-test('a session ends only once, even if its last messages are never read', async (t) => {
+test("a node's session with the leader ends only once, even if its last messages are never read", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const [node] = lab.manager.state.all('nodes');
@@ -269,7 +269,7 @@ test('a session ends only once, even if its last messages are never read', async
   t.ok(agent.isConnected);
 });
 
-test('assignment changes are batched and numbered, with pings in between', async (t) => {
+test('the leader sends assignment changes to a node in numbered batches, with pings in between', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   for (const Name of ['a', 'b', 'c']) await lab.post('/networks/create', { Name });
@@ -371,7 +371,7 @@ test("task states only move forward, and only the task's own node can report the
   t.equal((await agent.report([unknown])).status, 200);
 });
 
-test('a node’s description and port conflicts are shown', async (t) => {
+test('the API shows the description and the port conflicts that a node reports', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const portConflicts = [{ protocol: 'tcp', port: 8080, holder: 'nginx (pid 5)' }] as const;
@@ -397,7 +397,7 @@ test('a node’s description and port conflicts are shown', async (t) => {
   t.match((await lab.liveTasks('web'))[0].Status.Err, /constraints not satisfied on 1 node\)/);
 });
 
-test('heartbeats without changes write nothing to the store', async (t) => {
+test('heartbeats without changes write nothing to the cluster store', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.time.advance(1_000);
@@ -441,7 +441,7 @@ test('the leader closes the session of a silent node, and the node can open a ne
   t.equal((await lab.get('/nodes/alpha')).body.Status.State, 'ready');
 });
 
-test('marking a silent node as down is retried until the store accepts the write', async (t) => {
+test('marking a silent node as down is retried until the cluster store accepts the write', async (t) => {
   const store = new MemoryStore();
   const transact = store.transact.bind(store);
   const lab = await startLab(t, { store });
@@ -458,7 +458,7 @@ test('marking a silent node as down is retried until the store accepts the write
   t.equal((await lab.get('/nodes/alpha')).body.Status.State, 'down');
 });
 
-test('malformed status reports never cause a 5xx response', async (t) => {
+test('malformed status reports from nodes never cause a 5xx response', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -497,7 +497,7 @@ test('malformed status reports never cause a 5xx response', async (t) => {
   t.equal((await lab.get('/tasks')).status, 200, 'accepted reports can be listed');
 });
 
-test('an oversized status report is truncated instead of refused', async (t) => {
+test('an oversized status report from a node is truncated instead of refused', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   await lab.post('/services/create', serviceSpec('web', 1));
@@ -513,7 +513,7 @@ test('an oversized status report is truncated instead of refused', async (t) => 
   t.equal(Status.Err, 'x'.repeat(16_384));
 });
 
-test('an overloaded manager waits longer for nodes that gossip does not report as failed', async (t) => {
+test('an overloaded manager waits longer for heartbeats of nodes that gossip does not report as failed', async (t) => {
   let lateMs = 0;
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());

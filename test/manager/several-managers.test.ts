@@ -144,7 +144,7 @@ test('the manager list starts with the leader and ends with managers that are do
   }
 });
 
-test('a follower holds no sessions and does not reconcile until it becomes the leader', async (t) => {
+test('a follower manager holds no node sessions and does not reconcile until it becomes the leader', async (t) => {
   const { lab, alpha } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta');
   await lab.post('/services/create', serviceSpec('web', 2));
@@ -202,7 +202,7 @@ test('a new leader gives nodes 30 s to reconnect', async (t) => {
   t.equal(await stateOfBeta(), 'ready');
 });
 
-test('calling lead() again replaces the previous term instead of running two', async (t) => {
+test("calling lead() again replaces the manager's previous leadership term instead of running two terms", async (t) => {
   const { lab, alpha } = await startCluster(t);
   lab.manager.lead();
   await lab.time.advance(1_000);

@@ -31,7 +31,7 @@ const task = (id: string, serviceId: string, nodeId?: string): TaskRecord =>
 const service = (id: string, image: string): ServiceRecord =>
   ({ id, spec: { TaskTemplate: { ContainerSpec: { Image: image } } } }) as ServiceRecord;
 
-test("concurrent writes share one transaction and see each other's changes", async (t) => {
+test("concurrent writes to the cluster state share one transaction and see each other's changes", async (t) => {
   const { state, writer, transactions } = await slowWriter();
   const counter: Key<number> = 'counter';
   const seen = await Promise.all(
@@ -51,7 +51,7 @@ test("concurrent writes share one transaction and see each other's changes", asy
   t.equal(transactions(), 1);
 });
 
-test('a write that throws stores nothing and does not affect other writes in its transaction', async (t) => {
+test('a cluster state write that throws stores nothing and does not affect other writes in its transaction', async (t) => {
   const { state, writer } = await slowWriter();
   const write = (id: string, fails = false): Promise<string> =>
     writer.write((draft) => {
@@ -64,7 +64,7 @@ test('a write that throws stores nothing and does not affect other writes in its
   t.same([...state.all('tasks')].map(({ id }) => id).sort(), ['a', 'c']);
 });
 
-test('two writes to the same versioned object get separate revisions', async (t) => {
+test('two writes to the same versioned object get separate revisions in the cluster store', async (t) => {
   const { state, writer, transactions } = await slowWriter();
   const key = recordKey('services', 'web');
   await writer.write((draft) => draft.save('services', service('web', 'v0')));
@@ -92,7 +92,7 @@ const operation = fc.record({
   nodeId: fc.constantFrom('n1', 'n2', undefined),
 });
 
-test('batched writes give the same state and scan results as sequential writes', async () => {
+test('batched writes give the same cluster state and scan results as sequential writes', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.array(operation, { maxLength: 4 }), { maxLength: 8 }),

@@ -31,7 +31,7 @@ function task(id: string, serviceId: string, nodeId?: string): TaskRecord {
   return { id, serviceId, ...node } as TaskRecord; // The indexes read no other fields.
 }
 
-test('writers on one store lose none of each other’s updates', async (t) => {
+test('concurrent writers to one cluster store lose none of each other’s updates', async (t) => {
   const store = new MemoryStore();
   const writers = [await writerOn(store), await writerOn(store), await writerOn(store)];
   const writes = Array.from({ length: 60 }, (_, index) =>
@@ -41,7 +41,7 @@ test('writers on one store lose none of each other’s updates', async (t) => {
   for (const { state } of writers) t.equal(state.get(COUNTER), 60);
 });
 
-test('a draft does not commit if another writer changed a key that it read', async (t) => {
+test('a cluster state transaction does not commit if another writer changed a key that the transaction read', async (t) => {
   const store = new MemoryStore();
   const { state } = await writerOn(store);
   const draft = new Draft(state);
@@ -52,7 +52,7 @@ test('a draft does not commit if another writer changed a key that it read', asy
   t.match(await store.transact(conditions, ops), { ok: false, conflict: 'read' });
 });
 
-test('a writer gives up after ten conflicting attempts', async (t) => {
+test('a cluster state writer gives up after ten conflicting attempts', async (t) => {
   const store = new MemoryStore();
   const { writer } = await writerOn(store);
   let attempts = 0;
@@ -65,7 +65,7 @@ test('a writer gives up after ten conflicting attempts', async (t) => {
   t.equal(attempts, 10);
 });
 
-test('a write that throws rejects only its own caller', async (t) => {
+test('a cluster state write that throws fails only for its own caller', async (t) => {
   const store = new MemoryStore();
   const { state, writer } = await writerOn(store);
   const refused = writer.write(() => {
@@ -79,7 +79,7 @@ test('a write that throws rejects only its own caller', async (t) => {
   t.equal(state.revision, 1);
 });
 
-test('a cache that starts late, while others write, misses nothing', async (t) => {
+test('a cluster state cache that starts during concurrent writes misses no change', async (t) => {
   const store = new MemoryStore();
   await store.transact([], [{ kind: 'put', key: 'counter', value: 0 }]);
   const state = new ClusterState(store);
@@ -151,7 +151,7 @@ function shownBy(state: ClusterState, keys: readonly string[]): unknown {
   };
 }
 
-test('a cache that missed events catches up with the store and notifies subscribers of the differences', async (t) => {
+test('a cluster state cache that missed watch events catches up with the store and notifies subscribers of the differences', async (t) => {
   const TASK_KEYS = ['tasks/1', 'tasks/2', 'tasks/3'];
   const KEYS = [...TASK_KEYS, 'nodes/a', 'nodes/b', 'counter'];
   const change = fc.record({
@@ -214,7 +214,7 @@ test('a cache that missed events catches up with the store and notifies subscrib
   }
 });
 
-test('a cache that cannot catch up reports the error, unless it was stopped', async (t) => {
+test('a cluster state cache that cannot catch up with the store reports the error, unless it was stopped', async (t) => {
   for (const isStopped of [false, true]) {
     const store = new LossyStore();
     const lost: unknown[] = [];
@@ -231,7 +231,7 @@ test('a cache that cannot catch up reports the error, unless it was stopped', as
   }
 });
 
-test('the indexes of tasks follow every change, in the cache and in drafts', async (t) => {
+test('task indexes follow every change, in the cluster state cache and in uncommitted transactions', async (t) => {
   const { state, writer } = await writerOn(new MemoryStore());
   const ids = (tasks: Iterable<TaskRecord>): string =>
     Array.from(tasks, ({ id }) => id)
@@ -276,7 +276,7 @@ test('WriteBatcher batches items, and a failed write rejects all items of its ba
   t.equal(batches.length, 3);
 });
 
-test('initCluster() refuses a second cluster and pools that cannot be used', async (t) => {
+test('initCluster() refuses a second cluster and unusable address pools', async (t) => {
   const store = new MemoryStore();
   const machine = { clock: new FakeTime(), random: seededRandom(1), sha256 };
   const options = { ...machine, certificates: FAKE_CERTIFICATES };
@@ -335,7 +335,7 @@ test('parseConstraint() accepts the same syntax as Swarm', async (t) => {
   }
 });
 
-test('meetsConstraints() compares without regard to case', async (t) => {
+test('meetsConstraints() compares placement constraints without regard to case', async (t) => {
   const node = {
     id: 'abc',
     role: 'worker',
@@ -358,7 +358,7 @@ test('meetsConstraints() compares without regard to case', async (t) => {
   }
 });
 
-test('parseSignal() takes names and numbers', async (t) => {
+test('parseSignal() accepts signal names and numbers', async (t) => {
   for (const [text, expected] of [
     ['SIGTERM', 'SIGTERM'],
     ['int', 'SIGINT'],

@@ -22,7 +22,7 @@ for (const [text, expected] of [
   ['{{.Service.Labels.tier}} {{.Service.Labels.none}}|', 'front |'],
   ['{{index .Service.Labels "a.b"}} is not expanded again', '{{.Task.ID}} is not expanded again'],
 ] as const) {
-  test(`expands the template ${text}`, (t) => {
+  test(`the manager expands the template ${text}`, (t) => {
     t.equal(expandTemplate(text, CONTEXT), expected);
     t.equal(templateFault(text), undefined);
     t.end();
@@ -36,20 +36,20 @@ for (const [text, fault] of [
   ['{{}}', '{{}}'],
   ['x {{.Task.Slot', '{{.Task.Slot'],
 ] as const) {
-  test(`reports the unsupported action in the template ${text}`, (t) => {
+  test(`the manager reports the unsupported action in the template ${text}`, (t) => {
     t.equal(templateFault(text), fault);
     t.ok(expandTemplate(text, CONTEXT).includes(fault));
     t.end();
   });
 }
 
-test('expands the value of a variable but not its name', (t) => {
+test('templates are expanded in the value of an environment variable but not in its name', (t) => {
   t.equal(expandVariable('{{A}}={{.Task.Slot}}=', CONTEXT), '{{A}}=2=');
   t.equal(expandVariable('A', CONTEXT), 'A');
   t.end();
 });
 
-test('a node receives the hostname and variables of its tasks with templates expanded', async (t) => {
+test('a node receives the hostname and environment variables of its tasks with templates expanded', async (t) => {
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
   const agents = await Promise.all(['alpha', 'beta'].map((host) => FakeAgent.join(lab, host)));

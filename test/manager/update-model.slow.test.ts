@@ -183,7 +183,7 @@ async function checkService(world: World): Promise<void> {
   }
 }
 
-test('an update never takes more tasks out of service than its parallelism allows', async (t) => {
+test('a rolling update never takes more tasks out of service than its parallelism allows', async (t) => {
   const property = fc.asyncProperty(
     settings,
     steps('update', 'rollback', 'restart', 'slow'),
@@ -210,7 +210,7 @@ test('an update never takes more tasks out of service than its parallelism allow
   t.pass(`${RUNS} runs`);
 });
 
-test('after random faults, every update ends and the service recovers', async (t) => {
+test('after random faults, every rolling update ends and the service recovers', async (t) => {
   const property = fc.asyncProperty(
     settings,
     steps(

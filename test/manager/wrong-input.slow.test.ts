@@ -144,7 +144,7 @@ const withBody = document.operations.filter(({ body }) => body !== undefined);
 const roleFor = ({ id }: Operation): HostRole =>
   ['SwarmInit', 'SwarmJoin'].includes(id) ? 'outside' : 'manager';
 
-test('every operation with a request body has a valid sample body', async (t) => {
+test('every API operation with a request body has a valid sample body in the tests', async (t) => {
   for (const operation of withBody) {
     const campaign = new Campaign(t, document, roleFor(operation));
     const rawBody = await campaign.fill(JSON.stringify(BODIES[operation.id]));
@@ -172,7 +172,7 @@ for (const operation of withBody) {
   });
 }
 
-test('bodies with two invalid fields are refused by name or stored', async (t) => {
+test('API request bodies with two invalid fields are either refused with a field name or stored', async (t) => {
   const campaigns = {
     manager: new Campaign(t, document),
     outside: new Campaign(t, document, 'outside'),
@@ -198,7 +198,7 @@ test('bodies with two invalid fields are refused by name or stored', async (t) =
   );
 });
 
-test('bodies that are not one JSON object are refused', async (t) => {
+test('API request bodies that are not one JSON object are refused', async (t) => {
   for (const operation of withBody) {
     const campaign = new Campaign(t, document, roleFor(operation));
     const valid = await campaign.fill(JSON.stringify(BODIES[operation.id]));
@@ -231,7 +231,7 @@ test('bodies that are not one JSON object are refused', async (t) => {
   }
 });
 
-test('unusual parameter values are either refused by name or accepted as valid', async (t) => {
+test('unusual API parameter values are either refused by name or accepted as valid', async (t) => {
   for (const role of ['manager', 'outside'] satisfies HostRole[]) {
     const campaign = new Campaign(t, document, role);
     for (const operation of document.operations) {

@@ -122,7 +122,7 @@ for (const [title, links, addressChoice, flag, expected] of [
   string | undefined,
   string,
 ])[]) {
-  test(`a starting node ${title}`, async (t) => {
+  test(`when choosing its advertised address, a starting node ${title}`, async (t) => {
     const known = { advertiseAddress: OLD, ...(addressChoice && { addressChoice }) };
     const { underlay } = await findMemberUnderlay(ipOf(links), known, flag, SILENT_LOG);
     t.equal(`${underlay.address}${underlay.isMissing ? ' missing' : ''}`, expected);
@@ -130,7 +130,7 @@ for (const [title, links, addressChoice, flag, expected] of [
   });
 }
 
-test('only a newly added address immediately replaces a lost address of a running node', async (t) => {
+test('a running node replaces a lost advertised address at once only with an address newly added to the host', async (t) => {
   const links = { eth0: [OLD, '192.0.2.7'], eth1: ['198.51.100.1'] };
   let now: HostLinks = links;
   let route = 'eth0';

@@ -203,7 +203,7 @@ test('a locked manager refuses cluster requests and accepts an unlock request', 
   }
 });
 
-test('the store routes show, migrate and back up the cluster state', async (t) => {
+test('the API routes for the cluster store show, migrate and back up the cluster state', async (t) => {
   const path = '/backup';
   const backUp = () =>
     Promise.reject(new BackupError({ code: 'BACKUP_DAMAGED', path, reason: 'it is short' }));
@@ -227,7 +227,7 @@ test('the store routes show, migrate and back up the cluster state', async (t) =
   });
 });
 
-test('errors have the same status and message as in Docker', async (t) => {
+test('errors of the agent’s API have the same status and message as in Docker', async (t) => {
   for (const [error, status, message] of [
     [new LocalApiError(503, 'This node is already part of a swarm.'), 503, /^This node/],
     [malformed('invalid join token', 'JoinToken'), 400, /^invalid join token$/],
@@ -252,7 +252,7 @@ test('errors have the same status and message as in Docker', async (t) => {
   }
 });
 
-test('a host with missing node files names them instead of suggesting a new cluster', async (t) => {
+test('a host with missing node state files names the files instead of suggesting a new cluster', async (t) => {
   const agent = fakeAgent({ obstacle: () => 'Cannot use node.json: the file is missing' });
   t.same(await agent.call('GET', '/services'), {
     status: 503,
@@ -262,7 +262,7 @@ test('a host with missing node files names them instead of suggesting a new clus
   });
 });
 
-test('requests fail with 503 while the agent starts', async (t) => {
+test('API requests fail with 503 while the agent starts', async (t) => {
   const { call, asked } = fakeAgent({ hasStarted: async () => false });
   for (const [method, path] of [
     ['GET', '/nodes'],
@@ -299,7 +299,7 @@ class FakeIp extends IpCommand {
   }
 }
 
-test('addresses are accepted as in Docker: with or without a port, or as an interface', async (t) => {
+test('listen and advertise addresses are accepted as in Docker: with or without a port, or as an interface', async (t) => {
   const defaults = { listenAddress: { host: '0.0.0.0', port: 2_377 }, advertiseAddress: 'eth1' };
   const choose = async (request: Partial<InitRequest>) => {
     const { listenAddress, underlay } = await chooseAddresses(new FakeIp(), request, defaults);

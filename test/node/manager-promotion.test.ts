@@ -3,7 +3,7 @@ import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { untilInvited } from '../../src/node/manager-promotion.ts';
 import { ManagerRequests } from '../../src/node/session/manager-requests.ts';
 
-test('retries a failed invitation request and stops immediately when aborted', async (t) => {
+test('a promoted node retries a failed request to join the managers, and stops immediately when aborted', async (t) => {
   const asked = Promise.withResolvers<void>();
   const trust = () => t.fail('no manager should be contacted') as never;
   const requests = new ManagerRequests({ trust, managers: () => [] });

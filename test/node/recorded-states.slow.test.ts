@@ -102,7 +102,7 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
 }
 
 for (const release of RELEASES) {
-  test(`the state directories of ${release} open with all their objects`, (t) =>
+  test(`the current version opens the state directories written by ${release} with all their objects`, (t) =>
     openAll(t, release));
 }
 
@@ -110,32 +110,44 @@ async function openAll(t: Test, release: string): Promise<void> {
   const folder = t.testdir();
   unpackFixture(`states/${release}`, folder);
 
-  t.test('opens the state of a manager', async (t) => {
-    await sameObjects(t, await openState(t, join(folder, 'manager')), join(folder, 'manager'));
-  });
+  t.test(
+    "the current version opens a manager's state directory from an earlier release",
+    async (t) => {
+      await sameObjects(t, await openState(t, join(folder, 'manager')), join(folder, 'manager'));
+    },
+  );
 
-  t.test('opens the state of a locked manager', async (t) => {
-    const unlockKey = readFileSync(join(folder, 'unlock-key'), 'utf8');
-    const locked = join(folder, 'locked');
-    await sameObjects(t, await openState(t, locked, unlockKey), locked);
-  });
+  t.test(
+    "the current version opens a locked manager's state directory from an earlier release",
+    async (t) => {
+      const unlockKey = readFileSync(join(folder, 'unlock-key'), 'utf8');
+      const locked = join(folder, 'locked');
+      await sameObjects(t, await openState(t, locked, unlockKey), locked);
+    },
+  );
 
-  t.test('opens the state of a manager with managed etcd', async (t) => {
-    await sameObjects(t, await openState(t, join(folder, 'etcd')), join(folder, 'etcd'));
-  });
+  t.test(
+    "the current version opens an earlier release's state directory of a manager with managed etcd",
+    async (t) => {
+      await sameObjects(t, await openState(t, join(folder, 'etcd')), join(folder, 'etcd'));
+    },
+  );
 
-  t.test('restores a backup with a passphrase', async (t) => {
-    const backup = await readBackup(join(folder, 'passphrase.backup'), PASSPHRASE);
-    const store = new MemoryStore();
-    const stateKeyFile = new StateKeyFile(join(t.testdir(), 'state.key'));
-    await restoreBackup(backup, { store, stateKeyFile });
-    // Object versions are store revisions, which differ after a restore.
-    const read = (text: string) =>
-      JSON.parse(text, (key, value) => (key === 'Version' ? undefined : value));
-    await sameObjects(t, new SealedStore(store, backup.stateKey), join(folder, 'manager'), read);
-  });
+  t.test(
+    'the current version restores a passphrase-protected backup from an earlier release',
+    async (t) => {
+      const backup = await readBackup(join(folder, 'passphrase.backup'), PASSPHRASE);
+      const store = new MemoryStore();
+      const stateKeyFile = new StateKeyFile(join(t.testdir(), 'state.key'));
+      await restoreBackup(backup, { store, stateKeyFile });
+      // Object versions are store revisions, which differ after a restore.
+      const read = (text: string) =>
+        JSON.parse(text, (key, value) => (key === 'Version' ? undefined : value));
+      await sameObjects(t, new SealedStore(store, backup.stateKey), join(folder, 'manager'), read);
+    },
+  );
 
-  t.test('reads the files of a node', async (t) => {
+  t.test("the current version reads a node's state files from an earlier release", async (t) => {
     for (const name of ['manager', 'worker', 'locked', 'etcd']) {
       const directory = join(folder, name, 'state');
       const files = new NodeFiles(directory, SILENT_LOG);

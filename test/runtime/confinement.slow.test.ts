@@ -20,7 +20,11 @@ import {
 } from './fixtures.ts';
 
 if (process.getuid?.() !== 0) {
-  test('ProcessRuntime applies limits and mounts files', { skip: 'needs root' }, (t) => t.end());
+  test(
+    'ProcessRuntime applies resource limits and mounts secrets and configs',
+    { skip: 'needs root' },
+    (t) => t.end(),
+  );
   process.exit();
 }
 
@@ -106,7 +110,7 @@ test('secrets and configs appear in the task with their owner and mode, but not 
   t.same(await readdir('/'), before);
 });
 
-test('only its owner can read a private secret, and a config can be the command', async (t) => {
+test('a secret with a private file mode is readable only by its owner, and a task can execute a config', async (t) => {
   const { runtime } = await openRuntime(t);
   const umask = process.umask(0o077);
   t.teardown(() => process.umask(umask));
@@ -138,7 +142,7 @@ test('a task can read 1,000 small and 20 large secrets', async (t) => {
   t.same((await runToEnd(runtime, task)).lines, ['1000', String(20 * 500 * 1024)]);
 });
 
-test('prepare() rejects invalid limits and file paths with the reason', async (t) => {
+test('prepare() rejects invalid resource limits and file paths with the reason', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const { directory } = place;
   await symlink('/no/such/place', join(directory, 'dangling'));
@@ -299,7 +303,7 @@ test('health checks share the network, files, user, directory and limits of thei
   await runtime.stop(task);
 });
 
-test('remove() leaves no cgroups or mounts, and adopt() removes orphaned cgroups', async (t) => {
+test('remove() leaves no cgroups or mounts, and adopt() removes orphaned task cgroups', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const task = shellTask('echo ready; while :; do sleep 1; done', {
     files: [file('/run/secrets/password')],
@@ -359,7 +363,7 @@ test('a task and its health check get their own resolv.conf, and the host file i
   await runtime.remove(task.id);
 });
 
-test('a secret can override resolv.conf, and a task without one has the mounts of the host', async (t) => {
+test('a secret can override resolv.conf, and a task without its own resolv.conf has the mounts of the host', async (t) => {
   const { runtime } = await openRuntime(t, async ({ slot }) =>
     slot === 1 ? 'nameserver 10.0.1.1\n' : undefined,
   );

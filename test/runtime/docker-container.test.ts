@@ -66,7 +66,7 @@ test('a minimal task uses the image defaults and the default bridge', (t) => {
   t.end();
 });
 
-test('the create request carries every field of a task', (t) => {
+test('the container create request carries every field of a task', (t) => {
   const healthCheck = { Test: ['CMD', 'true'], Interval: 1e9, Retries: 2 };
   const mounts = [
     { Type: 'bind', Source: '/srv', Target: '/srv', BindOptions: { Propagation: 'rslave' } },
@@ -203,7 +203,7 @@ test('each additional network gets an endpoint with its own IP and MAC address',
   t.end();
 });
 
-test('the create request omits defaults and adjusts values that the engine would refuse', (t) => {
+test('the container create request omits defaults and adjusts values that the engine would refuse', (t) => {
   const { HostConfig } = requestFor({ privileges: {}, hosts: [], dns: undefined } as object);
   t.same(HostConfig.SecurityOpt, undefined);
   const plain = { Seccomp: { Mode: 'default' }, AppArmor: { Mode: 'default' } };

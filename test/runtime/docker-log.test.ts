@@ -28,7 +28,7 @@ async function read(bytes: Uint8Array, tty = false, sizes: readonly number[] = [
   return records;
 }
 
-test('parses stdout and stderr frames, and marks the pieces of a long line as partial', async (t) => {
+test('the Docker log reader parses stdout and stderr frames, and marks the pieces of a long line as partial', async (t) => {
   const bytes = Buffer.concat([
     frame(1, `${TIME} hello\n`),
     frame(2, `${TIME} oops\r\n`),
@@ -46,7 +46,7 @@ test('parses stdout and stderr frames, and marks the pieces of a long line as pa
   ]);
 });
 
-test('parses the log of a TTY container as unframed stdout', async (t) => {
+test('the Docker log reader parses the log of a TTY container as unframed stdout', async (t) => {
   const at = { timestampMs: TIME_MS, partial: false, stream: 'stdout' };
   t.same(await read(Buffer.from(`${TIME} a\r\n${TIME} b`), true), [
     { ...at, line: 'a' },
@@ -54,14 +54,14 @@ test('parses the log of a TTY container as unframed stdout', async (t) => {
   ]);
 });
 
-test('throws on an error frame or invalid framing, and skips a record without a timestamp', async (t) => {
+test('the Docker log reader throws on an error frame or invalid framing, and skips a line without a timestamp', async (t) => {
   const bytes = Buffer.concat([frame(1, `${TIME} a\n`), frame(3, 'disk is broken\n')]);
   await t.rejects(read(bytes), { message: 'disk is broken' });
   await t.rejects(read(Buffer.from('no frames at all, but some text')), /not in frames/);
   t.same(await read(frame(1, 'no time\n')), [], 'a record without a time is skipped');
 });
 
-test('yields the same records for any chunking of the stream', async () => {
+test('the Docker log reader yields the same records for any chunking of the stream', async () => {
   const lines = fc.array(fc.record({ kind: fc.constantFrom(1, 2), text: fc.string() }));
   const sizes = fc.array(fc.nat(40));
   await fc.assert(

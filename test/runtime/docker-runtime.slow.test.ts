@@ -50,7 +50,7 @@ test('a container with the name of the task exists from prepare() until remove()
   await tasks.remove(task.id);
 });
 
-test('sends MAC addresses in the form that the API version of the engine supports', async (t) => {
+test('the Docker runtime sends MAC addresses in the form that the API version of the engine supports', async (t) => {
   const MacAddress = '02:42:0a:00:02:07';
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({}, { attachments: ATTACHMENTS });
@@ -70,7 +70,7 @@ test('sends MAC addresses in the form that the API version of the engine support
   t.match(made.connected, [{ request: 'POST /networks/engine-n2/connect' }]);
 });
 
-test('a failed pull reports the registry error from either `error` or `errorDetail`', async (t) => {
+test('a failed image pull reports the registry error from either `error` or `errorDetail`', async (t) => {
   const { docker, client } = await dockerWorld(t);
   for (const line of [
     { error: 'no route to the registry' },
@@ -176,7 +176,7 @@ test('a volume that specifies a driver is created with the driver options', asyn
   ]);
 });
 
-test('never creates a second container for a task, and never touches a foreign container', async (t) => {
+test('the Docker runtime never creates a second container for a task, and never touches a foreign container', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask();
   docker.add(task.name, { Image: 'busybox', Labels: {} }, 'running');
@@ -249,7 +249,7 @@ test('prepare() waits for an unreachable engine to return', async (t) => {
   t.equal(await running, docker.named(task.name).pid);
 });
 
-test('a restarted agent adopts its containers and removes those of unknown tasks', async (t) => {
+test('a restarted agent adopts its containers and removes the containers of unknown tasks', async (t) => {
   const world = await fresh(t);
   const { docker, tasks } = world;
   const [runs, ended, made, gone, unknown] = Array.from({ length: 5 }, () => dockerTask());
@@ -310,7 +310,7 @@ test('an agent that starts during an engine outage trusts its saved task states'
   health?.close();
 });
 
-test('a task released during an engine outage is removed after the reconnect', async (t) => {
+test('the container of a task released during a Docker engine outage is removed once the engine is back', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask();
   await started(tasks, task);
@@ -355,7 +355,7 @@ test('logs() returns the container log, or the error of the engine', async (t) =
   });
 });
 
-test('following the log of a prepared task waits for the task to start', async (t) => {
+test('following the log of a prepared container task waits for the task to start', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ tty: true });
   await tasks.prepare(task, NEVER_ABORTED);

@@ -4,7 +4,7 @@ import { EngineAvailability } from '../../src/runtime/engine-availability.ts';
 
 const away = () => new EngineError({ code: 'ENGINE_AWAY' }, 'away');
 
-test('a call waits for the engine and is retried after an outage', async (t) => {
+test('a Docker API call waits for the engine and is retried after an outage', async (t) => {
   const availability = new EngineAvailability();
   let calls = 0;
   const result = availability.call(async () => {
@@ -24,7 +24,7 @@ test('a call waits for the engine and is retried after an outage', async (t) => 
   t.equal(calls, 2);
 });
 
-test('the wait for the engine ends on timeout, abort or close', async (t) => {
+test('the wait for an unreachable Docker engine ends on timeout, abort or close', async (t) => {
   const availability = new EngineAvailability();
   await t.rejects(
     availability.call(async () => 1, { timeoutMs: 1 }),

@@ -56,7 +56,7 @@ async function until(condition: () => Promise<boolean> | boolean): Promise<void>
   while (!(await condition())) await delay(POLL_INTERVAL_MS);
 }
 
-test('a task can write while the disk is full, and its log resumes when space is freed', async (t) => {
+test('a task can write output while the disk is full, and its log resumes when disk space is freed', async (t) => {
   const { place, runtime, log, messages, fill, free } = await openSmallDisk(t);
   const counter = join(place.directory, 'writes');
   const line = 'x'.repeat(4_000);
@@ -101,7 +101,7 @@ test('a task can write while the disk is full, and its log resumes when space is
   t.ok(messages.includes('output of a task was dropped, and is saved again'));
 });
 
-test('a task that exits while the disk is full reports its exit code and is released', async (t) => {
+test('a task that exits while the disk is full reports its exit code and is cleaned up', async (t) => {
   const { place, runtime, fill, free } = await openSmallDisk(t);
   const go = join(place.directory, 'go');
   const task = shellTask(`echo first; until [ -e ${go} ]; do sleep 0.02; done; echo last; exit 7`);

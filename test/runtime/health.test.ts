@@ -27,7 +27,7 @@ function started(overrides: Partial<HealthCheckAssignment> = {}, isHealthy = fal
   return { state, record };
 }
 
-test('consecutive failures mark a task unhealthy, and a success resets the count', (t) => {
+test('consecutive failed health checks mark a task unhealthy, and a success resets the count', (t) => {
   const { record } = started({ retries: 2 });
   t.equal(record(1, 2_000), 'starting');
   t.equal(record(0, 3_000), 'healthy');
@@ -38,7 +38,7 @@ test('consecutive failures mark a task unhealthy, and a success resets the count
   t.end();
 });
 
-test('the start period ignores failures, uses the start interval and ends at the first success', (t) => {
+test("a health check's start period ignores failures, uses the start interval and ends at the first success", (t) => {
   const { state, record } = started({ retries: 1, startPeriodMs: 10_000 });
   t.equal(state.intervalMs(1_000), 5_000);
   t.equal(record(1, 10_999), 'starting');
@@ -57,7 +57,7 @@ test('the start period ignores failures, uses the start interval and ends at the
   t.end();
 });
 
-test('a task is unhealthy exactly when its last `retries` checks failed', (t) => {
+test('a task is unhealthy exactly when its last `retries` health checks failed', (t) => {
   const results = fc.array(fc.integer({ min: 0, max: 1 }), { maxLength: 30 });
   fc.assert(
     fc.property(results, fc.integer({ min: 1, max: 5 }), (codes, retries) => {
@@ -129,7 +129,7 @@ test('runBounded() kills a command on timeout, and kills its leftover children',
   process.kill(Number(fled.output.trim()));
 });
 
-test('HealthWatch reports the first success, then the latest results when the task is unhealthy', async (t) => {
+test('HealthWatch reports the first successful health check, then the latest results when the task is unhealthy', async (t) => {
   const codes = [1, 0, 1, 1];
   const probe = async () => {
     const exitCode = codes.shift() ?? 0;

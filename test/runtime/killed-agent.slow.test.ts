@@ -80,7 +80,7 @@ async function nextAgent(place: Scratch, report: (status: TaskStatusReport) => v
 
 // The six statuses are accepted, preparing, ready, starting, starting with a pid, and running.
 for (const statuses of [1, 2, 3, 4, 5, 6]) {
-  test(`a restarted agent recovers a task whose agent was killed after ${statuses} statuses`, async (t) => {
+  test(`a restarted agent recovers a task whose agent was killed after ${statuses} task status reports`, async (t) => {
     const place = await scratch(t);
     const task = wholeTask(place);
     const args = [DOOMED, place.directory, place.netnsPrefix, JSON.stringify(task)];

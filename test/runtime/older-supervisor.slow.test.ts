@@ -35,7 +35,7 @@ echo "$code" >"$state/exit.new"
 mv "$state/exit.new" "$state/exit"
 `;
 
-test('a task under an older supervisor is adopted without losing output', {
+test('an agent adopts a task whose supervisor process is from an older weft version, without losing output', {
   skip: process.getuid?.() !== 0 && 'needs root',
 }, async (t) => {
   const { directory, netnsPrefix } = await scratch(t);

@@ -42,7 +42,7 @@ async function run(runtime: ProcessRuntime, task: ReturnType<typeof shellTask>):
   return await runtime.start(task);
 }
 
-test('a task runs in its own namespace with a clean environment, and reports its exit code', async (t) => {
+test('a task runs in its own network namespace with a clean environment, and reports its exit code', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const script = 'env; pwd; cat /sys/class/net/lo/address; readlink /proc/self/ns/net; exit 7';
   const task = shellTask(script, {
@@ -107,7 +107,7 @@ test('a task runs as the specified user and group, and can reopen /dev/stdout', 
   }
 });
 
-test('stop() sends the stop signal to the main process and waits for the exit', async (t) => {
+test('stop() sends the stop signal to a task’s main process and waits for the exit', async (t) => {
   const { runtime } = await openRuntime(t);
   for (const stopSignal of ['SIGTERM', 'SIGINT', 'SIGQUIT']) {
     const name = stopSignal.slice(3);
@@ -122,7 +122,7 @@ test('stop() sends the stop signal to the main process and waits for the exit', 
   }
 });
 
-test('the supervisor adds nothing to the log of a task that a signal kills', async (t) => {
+test('the supervisor process adds nothing to the log of a task that a signal kills', async (t) => {
   const { runtime } = await openRuntime(t);
   for (const signal of ['TERM', 'KILL', 'SEGV']) {
     const task = shellTask(`echo ready; kill -s ${signal} $$`);
@@ -133,7 +133,7 @@ test('the supervisor adds nothing to the log of a task that a signal kills', asy
   }
 });
 
-test('stop() kills processes that ignore the signal or left the session, after the grace period', async (t) => {
+test('stop() kills processes that ignore the signal or left the process session, after the grace period', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const script = `trap '' TERM; setsid sh -c 'trap "" TERM; echo child; while :; do sleep 1; done' &
     wait; while :; do sleep 1; done`;
@@ -147,7 +147,7 @@ test('stop() kills processes that ignore the signal or left the session, after t
   t.pass('stop() of a task that ended does nothing');
 });
 
-test('release() kills children that outlive the main process', async (t) => {
+test('release() kills child processes that outlive a task’s main process', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const task = shellTask('setsid sleep 1000 & echo started');
   await run(runtime, task);
@@ -156,7 +156,7 @@ test('release() kills children that outlive the main process', async (t) => {
   t.same(await processesInNetns(`${place.netnsPrefix}${task.id}`), []);
 });
 
-test('an invalid command, directory, user or signal is reported with its cause', async (t) => {
+test('a task’s invalid command, directory, user or signal is reported with its cause', async (t) => {
   const { runtime, place } = await openRuntime(t);
   for (const [overrides, detail] of [
     [{ argv: ['no-such-command'] }, { code: 'COMMAND_NOT_FOUND', command: 'no-such-command' }],
@@ -311,7 +311,7 @@ test('adopt() reports exited tasks, and detects pid reuse and reboots', async (t
   }
 });
 
-test('the supervisor forwards a signal to the task and saves the exit code', async (t) => {
+test('a task’s supervisor process forwards a signal to the task and saves the exit code', async (t) => {
   const { runtime } = await openRuntime(t);
   const script =
     "trap 'echo got; exit 6' TERM; echo $PPID; echo ready; while :; do sleep 0.05; done";

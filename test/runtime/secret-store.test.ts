@@ -73,7 +73,7 @@ test('a secret stays available in memory if its file cannot be written', async (
   t.notMatch(JSON.stringify(errors), /secret|c2VjcmV0/);
 });
 
-test('a tmpfs covers a directory on disk while the store holds secrets', {
+test('SecretStore mounts a tmpfs over its on-disk directory while it holds secrets', {
   skip: process.getuid?.() !== 0 && 'needs root to mount',
 }, async (t) => {
   const { directory: place } = await scratch(t);

@@ -24,7 +24,7 @@ import { hasEnded, nextStep } from '../../src/runtime/task-steps.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { logRecords, SYSTEM_CLOCK, scratch, shellTask, untilLogged } from './fixtures.ts';
 
-test('nextStep() chooses the step for each observed and desired state', (t) => {
+test('nextStep() chooses a task’s next lifecycle step for each observed and desired state', (t) => {
   for (const [state, running, shutdown] of [
     ['assigned', 'accept', 'stop'],
     ['accepted', 'prepare', 'stop'],
@@ -200,7 +200,7 @@ test('a task runs, is drained, stopped and removed, in this order', async (t) =>
   t.same(await readdir(directory), []);
 });
 
-test('an exit is reported with its reason, after the interfaces are removed', async (t) => {
+test('a task’s exit is reported with its reason, after its network interfaces are removed', async (t) => {
   for (const [exitCode, expected] of [
     [0, 'complete: finished, pid 42, exit 0'],
     [3, 'failed: started, task: non-zero exit (3), pid 42, exit 3'],
@@ -218,7 +218,7 @@ test('an exit is reported with its reason, after the interfaces are removed', as
   }
 });
 
-test('a long error is shortened to 1,024 characters and retains its end', async (t) => {
+test('a long task error is shortened to 1,024 characters and retains its end', async (t) => {
   const { node, executor, until } = await openBench(t);
   const task = shellTask('');
   node.failures.set('prepare', new Error(`Cannot start ${'x'.repeat(100_000)}: no such file`));
@@ -248,7 +248,7 @@ test('a task that cannot run is rejected or failed with the reason, and cleaned 
   t.match(reported.at(-1), /this node has no docker runtime/);
 });
 
-test('a failure to drain, detach or release does not block the shutdown', async (t) => {
+test('a failure to drain, detach or release a task does not block its shutdown', async (t) => {
   const { node, executor, until } = await openBench(t);
   for (const call of ['drain', 'detach', 'release']) node.failures.set(call, new Error('no'));
   const task = shellTask('');
@@ -259,7 +259,7 @@ test('a failure to drain, detach or release does not block the shutdown', async 
   t.same(node.calls.slice(-4), ['drain', 'stop', 'detach', 'release']);
 });
 
-test('a task that is assigned for removal never starts', async (t) => {
+test('a task whose desired state is remove never starts', async (t) => {
   const { node, executor, reported, until } = await openBench(t);
   const task = shellTask('', { desiredState: 'remove' });
   executor.assign([task]);
@@ -298,7 +298,7 @@ test('a shutdown aborts the preparation of a task', async (t) => {
   t.equal(reported.at(-1), 'shutdown: shutdown', 'the abort is not a failure');
 });
 
-test('a task with a health check is starting until it is healthy', async (t) => {
+test('a task with a health check stays in the starting state until it is healthy', async (t) => {
   const { node, executor, reported, until } = await openBench(t);
   const task = shellTask('', { healthCheck: CHECK });
   executor.assign([task]);
@@ -355,7 +355,7 @@ test('a shutdown stops a task that is not healthy yet', async (t) => {
   t.same(node.calls.slice(-5), ['close check', 'stop', 'close check', 'detach', 'release']);
 });
 
-test('restore() resumes health checks and preserves the running or starting state', async (t) => {
+test('restore() resumes health checks after an agent restart and preserves a task’s running or starting state', async (t) => {
   for (const wasHealthy of [true, false]) {
     const before = await openBench(t);
     const task = shellTask('', { healthCheck: CHECK });
@@ -417,7 +417,7 @@ test('restore() reports the state of a task from a previous agent without restar
   }
 });
 
-test('restore() skips unreadable records and removes tasks without a record', async (t) => {
+test('restore() skips unreadable task state files and removes tasks without a state file', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   await writeFile(join(directory, 'broken.json'), '{"assignment":');

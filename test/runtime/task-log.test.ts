@@ -70,7 +70,7 @@ test('splitLines() preserves every byte, in pieces of at most 16 KiB, for any ch
   t.end();
 });
 
-test('records carry stream and time, and an unfinished line is held back until the task exits', async (t) => {
+test('task log lines carry a timestamp and stdout or stderr, and an unterminated line appears when the task exits', async (t) => {
   const path = await directory(t);
   const log = await openLog(path);
   t.teardown(() => log.close());
@@ -105,7 +105,7 @@ test('a restarted agent neither loses nor repeats log lines', async (t) => {
   t.same(text(await read(second)), ['a', 'b', 'x', 'partial', 'c', 'y']);
 });
 
-test('the log rotates its segments, and `tail` counts records across segments', async (t) => {
+test('a task’s log rotates its files, and `tail` counts lines across the files', async (t) => {
   const path = await directory(t);
   const log = await openLog(path, { segmentBytesMax: 1_000, segmentsMax: 2 });
   t.teardown(() => log.close());
@@ -125,7 +125,7 @@ test('the log rotates its segments, and `tail` counts records across segments', 
   }
 });
 
-test('consumed output is deallocated while the task continues to write', async (t) => {
+test('the disk blocks of output already copied to the log are freed while the task continues to write', async (t) => {
   const path = await directory(t);
   const log = await openLog(path);
   t.teardown(() => log.close());
@@ -142,7 +142,7 @@ test('consumed output is deallocated while the task continues to write', async (
   t.same(text(await read(log, { follow: false, tail: 1 })), ['last']);
 });
 
-test('the log survives a file system without hole punching, and truncation by the task', async (t) => {
+test('a task’s log survives a file system without hole punching, and truncation by the task', async (t) => {
   const path = await directory(t);
   const refuse = () => {
     const detail = { code: 'COMMAND_FAILED', exitCode: 1, stderr: 'not supported' } as const;
@@ -161,7 +161,7 @@ test('the log survives a file system without hole punching, and truncation by th
   t.same(text(await read(log, { follow: false, tail: 1 })), ['anew']);
 });
 
-test('an oversized backlog is dropped except for the newest output', async (t) => {
+test('an oversized backlog of unread task output is dropped, except for the newest output', async (t) => {
   const path = await directory(t);
   const log = await openLog(path);
   t.teardown(() => log.close());
@@ -175,7 +175,7 @@ test('an oversized backlog is dropped except for the newest output', async (t) =
   t.ok(lines.length < 10, `${lines.length} records`);
 });
 
-test('followers receive every record across segments until the task ends or their signal aborts', async (t) => {
+test('`logs --follow` readers receive every line across log rotations until the task ends or they abort', async (t) => {
   const path = await directory(t);
   const log = await openLog(path, { segmentBytesMax: 200, segmentsMax: 50 });
   t.teardown(() => log.close());

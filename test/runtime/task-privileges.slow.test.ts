@@ -154,7 +154,7 @@ test('configs that shadow host programs run only as the user of the task', async
   );
 });
 
-test('a task receives its variables unchanged, and no command line shows them', async (t) => {
+test('a task receives its environment variables unchanged, and no command line shows them', async (t) => {
   const { runtime, own } = await openPlace(t);
   const variables = [
     `spring.datasource.url=jdbc:x?a=b&c=\${WEFT_0}`,
@@ -193,7 +193,7 @@ test('a task receives its variables unchanged, and no command line shows them', 
   t.notMatch(line.join(' '), /hunter2|password/i);
 });
 
-test('the name of a program may contain =', async (t) => {
+test('a task’s program name may contain an equals sign', async (t) => {
   const { runtime, own } = await openPlace(t);
   const program = join(own, 'a=b');
   await writeFile(program, '#!/bin/sh\necho "run: $0 $NAME"\n', { mode: 0o755 });
@@ -207,7 +207,7 @@ test('the name of a program may contain =', async (t) => {
   }
 });
 
-test('root enters an inaccessible working directory, unless the user controls the path', async (t) => {
+test('a task can start in a working directory that its user cannot access, unless that user controls the path', async (t) => {
   const { runtime, own } = await openPlace(t);
   const closed = join(dirname(own), 'closed');
   const inner = join(closed, 'inner');

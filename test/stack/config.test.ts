@@ -44,7 +44,7 @@ const GIVEN = {
   profiles: ['p'],
 };
 
-test('prints a self-contained file that reloads to the same plan and the same text', async (t) => {
+test('`stack config` prints a self-contained Compose file that reloads to the same deployment plan and the same text', async (t) => {
   const project = await readFiles(FULL, GIVEN);
   const text = writeYaml(project.model);
   const again = await readFiles({ 'a.yml': text, s: 'secret' });
@@ -77,7 +77,7 @@ test('prints a self-contained file that reloads to the same plan and the same te
   t.notMatch(text, /version|include|extends|profiles|env_file/);
 });
 
-test('prints the same text regardless of key order in the input', async (t) => {
+test('`stack config` prints the same text regardless of key order in the input', async (t) => {
   const print = async (text: string) => writeYaml((await readText(text)).model);
   t.equal(
     await print('services: {b: {image: x, hostname: h}, a: {image: y}}\nname: n'),
@@ -85,7 +85,7 @@ test('prints the same text regardless of key order in the input', async (t) => {
   );
 });
 
-test('round-trips arbitrary strings through the printed file', async () => {
+test('arbitrary strings survive a round trip through the Compose file that `stack config` prints', async () => {
   const key = fc.stringMatching(/^[A-Za-z_][A-Za-z0-9_]{0,8}$/);
   const value = fc.oneof(
     fc.string({ unit: 'grapheme' }),

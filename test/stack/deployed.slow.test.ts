@@ -78,7 +78,7 @@ function ofTasks({ services }: StackPlan): string {
 }
 
 for (const runtime of ['docker', 'process'] as const) {
-  test(`passes every key of a ${runtime} service to its node or warns about the key`, async (t) => {
+  test(`every Compose key of a ${runtime} service either reaches the service's node or causes a warning`, async (t) => {
     const own = (fields: string): string => {
       if (runtime === 'docker') return fields;
       const command = fields.startsWith(', command:') ? '' : ', command: y';

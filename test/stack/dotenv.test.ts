@@ -62,12 +62,12 @@ const VECTORS: readonly (readonly [text: string, name: string, value: string])[]
   ['A=1\r\nB=2\r\n', 'A', '1'],
 ];
 
-test('parses env file lines as Compose does', (t) => {
+test('the env file parser reads lines as Compose does', (t) => {
   for (const [text, name, value] of VECTORS) t.equal(read(text)[name], value, JSON.stringify(text));
   t.end();
 });
 
-test('interpolates earlier variables and prefers outer variables', (t) => {
+test('an env file interpolates its earlier variables, but variables from outside the file take precedence', (t) => {
   const text = 'A=1\nB=${A}\nC=$B\nD=${A}_${B}\nE=${NOT_DEFINED}\n';
   t.same(read(text), { A: '1', B: '1', C: '1', D: '1_1', E: '' });
   t.same(read(text, { A: '5' }), { A: '1', B: '5', C: '5', D: '5_5', E: '' });
@@ -80,7 +80,7 @@ test('interpolates earlier variables and prefers outer variables', (t) => {
   t.end();
 });
 
-test('inherits a variable without a value, or omits it if unset', (t) => {
+test('an env file variable without a value is inherited from the environment, or omitted if unset', (t) => {
   t.same(read('foo=bar\nHERE\nbar=baz\nGONE\nLAST', { HERE: 'x', LAST: 'y' }), {
     foo: 'bar',
     HERE: 'x',
@@ -90,7 +90,7 @@ test('inherits a variable without a value, or omits it if unset', (t) => {
   t.end();
 });
 
-test('reports the line number of a syntax error', (t) => {
+test('the env file parser reports the line number of a syntax error', (t) => {
   for (const text of ['KEY="', 'KEY="value', 'KEY="value\\"', "KEY='value\\'", 'KEY=\'value"']) {
     t.throws(
       () => read(`A=1\n${text}`),
@@ -107,7 +107,7 @@ test('reports the line number of a syntax error', (t) => {
   t.end();
 });
 
-test('parses arbitrary text or throws a DotenvError', (t) => {
+test('the env file parser either accepts arbitrary text or throws a DotenvError', (t) => {
   const text = fc.string({
     unit: fc.constantFrom('A', '=', '"', "'", '\\', '\n', '#', ' ', '$', '{', '}'),
   });

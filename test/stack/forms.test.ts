@@ -5,7 +5,7 @@ import { parseShortVolume } from '../../src/stack/list-forms.ts';
 import { parseShortPort } from '../../src/stack/port-form.ts';
 import { shellWords } from '../../src/stack/shell-words.ts';
 
-test('parses the short syntax of ports', (t) => {
+test('the Compose loader parses the short syntax of ports', (t) => {
   const ports = (text: string) => {
     const parsed = parseShortPort(text);
     if (typeof parsed === 'string') return parsed;
@@ -49,7 +49,7 @@ test('parses the short syntax of ports', (t) => {
   t.end();
 });
 
-test('parses the short syntax of mounts', (t) => {
+test('the Compose loader parses the short syntax of mounts', (t) => {
   const base = { readOnly: false, noCopy: false };
   for (const [text, expected] of [
     ['/a', { ...base, type: 'volume', target: '/a' }],
@@ -72,7 +72,7 @@ test('parses the short syntax of mounts', (t) => {
   t.end();
 });
 
-test('parses command lines, durations, sizes and CPU counts', (t) => {
+test('the Compose loader parses command lines, durations, sizes and CPU counts', (t) => {
   t.same(shellWords(`bundle exec "thin -p" 'a b' c\\ d ""`), [
     'bundle',
     'exec',
@@ -123,7 +123,7 @@ test('parses command lines, durations, sizes and CPU counts', (t) => {
   t.end();
 });
 
-test('normalizes, resolves and shortens file paths', (t) => {
+test('the Compose loader normalizes, resolves and shortens file paths', (t) => {
   t.equal(normalizePath('/a/./b/../c//'), '/a/c');
   t.equal(normalizePath('../a/../..'), '../..');
   t.equal(normalizePath('/../..'), '/');

@@ -62,12 +62,12 @@ const VECTORS: readonly (readonly [string, string])[] = [
   ['$DOLLAR', '$FOO'],
 ];
 
-test('substitutes variables as Compose does', (t) => {
+test('stack file interpolation substitutes variables as Compose does', (t) => {
   for (const [text, expected] of VECTORS) t.equal(run(text), expected, text);
   t.end();
 });
 
-test('rejects invalid interpolation syntax', (t) => {
+test('stack file interpolation rejects invalid syntax', (t) => {
   for (const text of [
     '${',
     '${}',
@@ -85,7 +85,7 @@ test('rejects invalid interpolation syntax', (t) => {
   t.end();
 });
 
-test('reports the custom message of a missing required variable', (t) => {
+test('stack file interpolation reports the custom message of a missing required variable', (t) => {
   for (const [text, message] of [
     ['${UNSET:?Mandatory}', 'the variable UNSET is not set: Mandatory'],
     ['${BAR:?Mandatory}', 'the variable BAR is empty: Mandatory'],
@@ -97,7 +97,7 @@ test('reports the custom message of a missing required variable', (t) => {
   t.end();
 });
 
-test('reports an unset variable only if its value is used', (t) => {
+test('stack file interpolation reports an unset variable only if its value is used', (t) => {
   const unsetNames = (text: string) => {
     const names: string[] = [];
     interpolate(
@@ -113,7 +113,7 @@ test('reports an unset variable only if its value is used', (t) => {
   t.end();
 });
 
-test('interpolates or rejects arbitrary text and treats $$ as a literal dollar sign', (t) => {
+test('stack file interpolation expands or rejects arbitrary text, and treats $$ as a literal dollar sign', (t) => {
   const text = fc.string({ unit: fc.constantFrom('$', '{', '}', 'A', ':', '-', '?', '+', ' ') });
   fc.assert(
     fc.property(text, (given) => {

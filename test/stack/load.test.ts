@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { formatProblem } from '../../src/stack/stack-error.ts';
 import { configOf, DIRECTORY, problemsOf, readFiles, readText } from './files.ts';
 
-test('reports every schema violation with its file and line', async (t) => {
+test('the Compose loader reports every schema violation with its file and line', async (t) => {
   t.same(
     await problemsOf(
       readText(`services:
@@ -47,7 +47,7 @@ secrets:
   );
 });
 
-test('reports the original location of an error in an anchor or another file', async (t) => {
+test('the Compose loader reports the original location of an error in a YAML anchor or another file', async (t) => {
   t.same(
     await problemsOf(
       readFiles({
@@ -71,7 +71,7 @@ test('reports the original location of an error in an anchor or another file', a
   );
 });
 
-test('prefers shell variables to env files and casts numbers and booleans', async (t) => {
+test('the Compose loader prefers shell variables to env files and casts numbers and booleans', async (t) => {
   const files = {
     'a.yml':
       'services: {web: {image: "${IMAGE}:${TAG:-latest}", tty: "$TTY", deploy: {replicas: "${N}"}, ' +
@@ -113,7 +113,7 @@ test('prefers shell variables to env files and casts numbers and booleans', asyn
   );
 });
 
-test('reads env_file and label_file in every syntax', async (t) => {
+test('the Compose loader reads env_file and label_file in every syntax', async (t) => {
   const files = {
     'one.env': 'A=1\nB=1\nHERE\n',
     'two.env': 'B=2\nC=${B}$OUT\n',
@@ -160,7 +160,7 @@ services:
   );
 });
 
-test('extends services from the same file and from other files', async (t) => {
+test('the Compose loader extends services from the same file and from other files', async (t) => {
   const { services } = await configOf({
     '/home/user/shared/base.yaml': `
 services:
@@ -194,7 +194,7 @@ services:
   t.notOk('extends' in services.web);
 });
 
-test('applies !reset in an extending service to earlier files too', async (t) => {
+test('the Compose loader applies !reset in an extending service to earlier files too', async (t) => {
   const { services } = await configOf({
     'a.yml': 'services: {web: {image: a, hostname: h, ports: [80]}}',
     'b.yml': `
@@ -208,7 +208,7 @@ services:
   t.same(services.other, { image: 'b' });
 });
 
-test('reports cycles, missing services and missing files in extends', async (t) => {
+test('the Compose loader reports cycles, missing services and missing files in `extends`', async (t) => {
   const refused = (services: string) => problemsOf(readText(`services:\n${services}`));
   t.same(await refused('  a: {extends: b, image: x}\n  b: {extends: a}\n'), [
     'stack.yml:2: services.a.extends: services extend each other: ' +
@@ -225,7 +225,7 @@ test('reports cycles, missing services and missing files in extends', async (t) 
   ]);
 });
 
-test('includes files with their own project directory and variables', async (t) => {
+test('the Compose loader includes files with their own project directory and variables', async (t) => {
   const files = {
     'a.yml': `
 include:
@@ -268,7 +268,7 @@ networks: {n: {labels: {a: 1}}}
   ]);
 });
 
-test('keeps a service with profiles only if one of its profiles is active', async (t) => {
+test('the Compose loader keeps a service with profiles only if one of its profiles is active', async (t) => {
   const files = {
     'a.yml': `
 services:
@@ -296,7 +296,7 @@ services:
   );
 });
 
-test('rejects empty, non-UTF-8 and missing files, and lists at most 20 problems', async (t) => {
+test('the Compose loader rejects empty, non-UTF-8 and missing files, and lists at most 20 problems', async (t) => {
   t.same(await problemsOf(readText('')), ['stack.yml:1: is empty: expected services']);
   t.same(await problemsOf(readFiles({ 'a.yml': new Uint8Array([0xff, 0xfe]) })), [
     'a.yml:1: expected text in UTF-8',

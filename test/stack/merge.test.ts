@@ -13,7 +13,7 @@ async function merged(base: string, over: string) {
   return rest;
 }
 
-test('merges mappings and removes duplicates from merged lists', async (t) => {
+test('merging Compose files combines mappings and removes duplicates from combined lists', async (t) => {
   for (const [base, over, expected] of [
     [
       'environment: {A: 1, B: 2}',
@@ -100,7 +100,7 @@ test('merges mappings and removes duplicates from merged lists', async (t) => {
   }
 });
 
-test('deduplicates ports by address, port and protocol', async (t) => {
+test('merging Compose files deduplicates ports by address, port and protocol', async (t) => {
   const ports = await merged(
     'ports: ["80:80", "53:53/udp", 9000]',
     'ports: ["80:80", "53:53", "127.0.0.1:80:80"]',
@@ -113,7 +113,7 @@ test('deduplicates ports by address, port and protocol', async (t) => {
   );
 });
 
-test('merges depends_on and networks across short and long syntax', async (t) => {
+test('merging Compose files combines depends_on and networks across short and long syntax', async (t) => {
   const { services } = await configOf({
     'a.yml': 'services: {web: {image: a, depends_on: [db]}, db: {image: a}, cache: {image: a}}',
     'b.yml': 'services: {web: {depends_on: {cache: {condition: service_healthy}}}}',
@@ -152,7 +152,7 @@ networks:
   });
 });
 
-test('removes the earlier value for !reset and replaces it for !override', async (t) => {
+test('merging Compose files removes the earlier value for !reset and replaces it for !override', async (t) => {
   t.same(
     await merged(
       'build: ., environment: {A: 1, B: 2}',
@@ -187,7 +187,7 @@ test('removes the earlier value for !reset and replaces it for !override', async
   t.same(gone, { services: { web: { image: 'a' } } });
 });
 
-test('merges values from files, YAML documents and anchors', async (t) => {
+test('the Compose loader merges values from several files, YAML documents and anchors', async (t) => {
   const config = await configOf({
     'a.yml': `
 x-env: &env {A: 1, B: 1}
@@ -202,7 +202,7 @@ services:
   t.same(config.services.web.environment, { A: '1', B: '2', C: '3', D: '4' });
 });
 
-test('rejects merging a list into a mapping', async (t) => {
+test('the Compose loader rejects merging a list into a mapping', async (t) => {
   t.same(
     await problemsOf(
       readFiles({

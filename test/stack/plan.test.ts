@@ -10,7 +10,7 @@ import { DEPLOY_SAMPLES, fieldOf, SAMPLES, webWith } from './samples.ts';
 
 const LABELS = { 'com.docker.stack.namespace': 'st' };
 
-test('converts a service that uses most supported keys', async (t) => {
+test('a Compose service that uses most supported keys is converted to a service spec', async (t) => {
   const plan = await planOf(
     `services:
   web:
@@ -190,7 +190,7 @@ configs: {conf: {content: "x: $$y", labels: {c: 1}}}
   );
 });
 
-test('attaches a minimal service to the default network', async (t) => {
+test("a minimal Compose service is attached to the stack's default network", async (t) => {
   const plan = await planOf('services: {web: {image: a}}');
   t.same(plan.services[0]?.spec, {
     Name: 'st_web',
@@ -210,7 +210,7 @@ test('attaches a minimal service to the default network', async (t) => {
   t.same(custom.networks, []);
 });
 
-test('selects the process runtime by label, service key or top-level key, without an image', async (t) => {
+test('a Compose service without an image selects the process runtime by label, service key or top-level key', async (t) => {
   const runtimes = async (text: string) =>
     (await planOf(text)).services.map(({ key, runtime, spec }) => [
       key,
@@ -245,7 +245,7 @@ test('selects the process runtime by label, service key or top-level key, withou
   t.notOk('com.docker.stack.image' in (plan.services[0]?.spec.Labels ?? {}));
 });
 
-test('converts every syntax of modes, restart policies and resource limits', async (t) => {
+test('every Compose syntax for service modes, restart policies and resource limits is converted to the service spec', async (t) => {
   for (const [service, expected] of [
     ['scale: 3', { Mode: { Replicated: { Replicas: 3 } } }],
     ['scale: 3, deploy: {replicas: 3}', { Mode: { Replicated: { Replicas: 3 } } }],
@@ -295,7 +295,7 @@ test('converts every syntax of modes, restart policies and resource limits', asy
   }
 });
 
-test('converts mounts of every type', async (t) => {
+test('Compose mounts of every type are converted to the service spec', async (t) => {
   const plan = await planOf(
     `services:
   web:
@@ -362,7 +362,7 @@ volumes:
   ]);
 });
 
-test('rejects invalid values and reports all errors together', async (t) => {
+test('converting a Compose file rejects invalid values and reports all errors together', async (t) => {
   const refused = async (service: string) =>
     (await problemsOf(planOf(`services:\n  web: {image: a, ${service}}`))).join('\n');
   for (const [service, message] of [
@@ -465,7 +465,7 @@ configs:
   t.same(await problemsOf(planOf('x-a: 1\n')), ['stack.yml:1: services is empty']);
 });
 
-test('applies every service key of the schema or warns about the key', async (t) => {
+test('every service key of the Compose schema either takes effect or causes a warning', async (t) => {
   const schema = JSON.parse(readFileSync('src/stack/compose-spec.json', 'utf8')).$defs;
   const { warnings: usual, services } = await webWith('');
   const usualTexts = usual.map(formatProblem);
@@ -490,7 +490,7 @@ test('applies every service key of the schema or warns about the key', async (t)
   }
 });
 
-test('warns about each ignored key with its line and a reason', async (t) => {
+test('each ignored Compose key causes a warning with its line and a reason', async (t) => {
   const plan = await planOf(
     `version: "3.8"
 name: other
@@ -555,7 +555,7 @@ models: {m: {model: x}}
   );
 });
 
-test('binds network, secret and config names to IDs', async (t) => {
+test("a stack's network, secret and config names are resolved to IDs in its service specs", async (t) => {
   const { services } = await planOf(
     'services: {web: {image: a, secrets: [s], configs: [c]}}\n' +
       'secrets: {s: {external: true}}\nconfigs: {c: {external: true}}',

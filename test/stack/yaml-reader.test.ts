@@ -6,7 +6,7 @@ import { readYaml } from '../../src/stack/yaml-reader.ts';
 
 const plain = (text: string) => readYaml(text, 'a.yml').map(toPlain);
 
-test('parses YAML 1.2 values and YAML 1.1 octal numbers', (t) => {
+test('the YAML reader parses YAML 1.2 values and YAML 1.1 octal numbers', (t) => {
   t.same(
     plain(`
 a: 0440
@@ -43,7 +43,7 @@ k: !!str 5
   t.end();
 });
 
-test('keeps the original line numbers through aliases and merge keys', (t) => {
+test('the YAML reader keeps the original line numbers through aliases and merge keys', (t) => {
   const [root] = readYaml(
     `x: &x
   a: 1
@@ -78,7 +78,7 @@ v:
   t.end();
 });
 
-test('reports the line number of invalid YAML', (t) => {
+test('the YAML reader reports the line number of invalid YAML', (t) => {
   const bomb = Array.from({ length: 20 }, (_, i) =>
     i === 0 ? 'a0: &a0 [x,x,x,x]' : `a${i}: &a${i} [*a${i - 1},*a${i - 1},*a${i - 1},*a${i - 1}]`,
   ).join('\n');
@@ -105,7 +105,7 @@ test('reports the line number of invalid YAML', (t) => {
   t.end();
 });
 
-test('parses arbitrary text or throws a StackError', (t) => {
+test('the YAML reader either accepts arbitrary text or throws a StackError', (t) => {
   const text = fc.string({
     unit: fc.constantFrom(
       'a',

@@ -46,7 +46,7 @@ async function start(
   return { server, port: state?.port ?? 0 };
 }
 
-test('responds correctly to dig across transports, options and record types', async (t) => {
+test('the DNS server responds correctly to dig across transports, options and record types', async (t) => {
   const { server, port } = await start(t);
   const tasks = many.map((_, index) => `10.0.1.${index + 100}`).sort();
   for (const transport of ['+notcp', '+tcp', '+noedns', '+cookie', '+dnssec', '+norec']) {
@@ -73,7 +73,7 @@ test('responds correctly to dig across transports, options and record types', as
   t.ok(counters.asked_srv >= 2 && counters.asked_ptr === 2);
 });
 
-test('serves updated nodes, networks and visibility settings', async (t) => {
+test('the DNS server’s responses follow updates to nodes, networks and name visibility', async (t) => {
   const { server, port } = await start(t);
   t.equal(await digStatus(port, 'node1.weft'), 'NXDOMAIN');
   server.setNodes([{ hostname: 'node1', addresses: [parseIp('192.0.2.7')] }]);
@@ -91,7 +91,7 @@ test('serves updated nodes, networks and visibility settings', async (t) => {
   t.equal(await digStatus(port, 'api.backend.weft'), 'NXDOMAIN');
 });
 
-test('each listen address serves its own scope', async (t) => {
+test('each listen address of the DNS server resolves names for its own network or for the host', async (t) => {
   const { server, port } = await start(t);
   const backend = { address: LOOPBACK, port, scope: scopeOf(BACKEND.id) };
   const front = { address: parseIp('127.0.0.2'), port, scope: scopeOf(FRONT.id) };
@@ -117,7 +117,7 @@ test('each listen address serves its own scope', async (t) => {
   });
 });
 
-test('an unassigned or busy listen address does not block the other addresses', async (t) => {
+test('an unassigned or busy listen address does not block the DNS server’s other addresses', async (t) => {
   const { server, port } = await start(t);
   const other = createSocket('udp4');
   other.bind(0, '127.0.0.3');
@@ -145,7 +145,7 @@ test('an unassigned or busy listen address does not block the other addresses', 
   t.same(await digShort(taken.port, '@127.0.0.3', 'web'), ['10.0.1.2']);
 });
 
-test('responds to bursts of UDP queries over IPv4 and IPv6', async (t) => {
+test('the DNS server responds to bursts of UDP queries over IPv4 and IPv6', async (t) => {
   const { server, port } = await start(t);
   const scope = scopeOf(BACKEND.id);
   const addresses = ['127.0.0.1', '::1'];
@@ -183,7 +183,7 @@ test('responds to bursts of UDP queries over IPv4 and IPv6', async (t) => {
   t.equal(server.counters().dropped_unsent, 0);
 });
 
-test('responds to many pipelined queries on one TCP connection', async (t) => {
+test('the DNS server responds to many pipelined queries on one TCP connection', async (t) => {
   const { port } = await start(t);
   const socket = connect(port, '127.0.0.1');
   const frames = new StreamFrames();
@@ -207,7 +207,7 @@ test('responds to many pipelined queries on one TCP connection', async (t) => {
   await once(socket, 'close');
 });
 
-test('limits the TCP connections of one client', async (t) => {
+test('the DNS server limits the TCP connections of one client', async (t) => {
   const { server, port } = await start(t);
   const sockets = Array.from({ length: 40 }, () => connect(port, '127.0.0.1'));
   t.teardown(() => sockets.map((socket) => socket.destroy()));
@@ -220,7 +220,7 @@ test('limits the TCP connections of one client', async (t) => {
   t.same(await digShort(port, 'web'), ['10.0.1.2']);
 });
 
-test('forwards queries over UDP and TCP, and caches the responses', async (t) => {
+test('the DNS server forwards queries over UDP and TCP, and caches the responses', async (t) => {
   const upstream = await new TestUpstream(({ name }) =>
     name.startsWith('long') ? -100 : 2,
   ).start();
@@ -237,7 +237,7 @@ test('forwards queries over UDP and TCP, and caches the responses', async (t) =>
   t.equal(await digStatus(port, 'printer'), 'NXDOMAIN');
 });
 
-test('skips an unreachable upstream resolver without waiting', async (t) => {
+test('the DNS server skips an unreachable upstream resolver without waiting', async (t) => {
   const upstream = await new TestUpstream().start();
   t.teardown(() => upstream.close());
   const hole = await blackHole();
@@ -250,7 +250,7 @@ test('skips an unreachable upstream resolver without waiting', async (t) => {
   t.equal(await digStatus(port, 'c.example'), 'SERVFAIL');
 });
 
-test('resolves local names while 1,000 queries wait for an unresponsive upstream resolver', async (t) => {
+test('the DNS server resolves local names while 1,000 queries wait for an unresponsive upstream resolver', async (t) => {
   const hole = await blackHole();
   t.teardown(() => hole.close());
   const { server, port } = await start(t, {
@@ -278,7 +278,7 @@ test('resolves local names while 1,000 queries wait for an unresponsive upstream
   t.equal(server.counters().answered_servfail, 1_000);
 });
 
-test('forwards to the host’s resolvers, but never to itself', async (t) => {
+test('the DNS server forwards queries to the host’s resolvers, but never to itself', async (t) => {
   const folder = t.testdir({ 'resolv.conf': 'nameserver 127.0.0.1\n', 'resolved.conf': '' });
   const paths = { host: join(folder, 'resolv.conf'), behindStub: join(folder, 'resolved.conf') };
   const upstream = await new TestUpstream().start();
@@ -295,7 +295,7 @@ test('forwards to the host’s resolvers, but never to itself', async (t) => {
   t.equal(server.counters().upstream_queries_udp, before);
 });
 
-test('tracks changes of the host’s resolv.conf files', async (t) => {
+test('the DNS server tracks changes of the host’s resolv.conf files', async (t) => {
   const folder = t.testdir({
     'resolv.conf': 'nameserver 192.0.2.1\n',
     'resolved.conf': 'nameserver 192.0.2.9\n',
@@ -315,7 +315,7 @@ test('tracks changes of the host’s resolv.conf files', async (t) => {
   t.same(resolvers.read(), ['192.0.2.10']);
 });
 
-test('stops without a listen address, and restarts with the same records', async (t) => {
+test('the DNS server stops when it has no listen address, and restarts with the same records', async (t) => {
   const { server, port } = await start(t);
   t.same(await digShort(port, 'web'), ['10.0.1.2']);
   server.listen([]);
@@ -329,7 +329,7 @@ test('stops without a listen address, and restarts with the same records', async
 
 const CAMPAIGN = 100_000;
 
-test(`survives ${CAMPAIGN} mutated queries over UDP and TCP`, async (t) => {
+test(`the DNS server survives ${CAMPAIGN} mutated queries over UDP and TCP`, async (t) => {
   const upstream = await new TestUpstream().start();
   t.teardown(() => upstream.close());
   const { server, port } = await start(t, { forward: { upstreams: [upstream] } });

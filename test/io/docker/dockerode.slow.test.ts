@@ -44,7 +44,7 @@ test('dockerode is loaded only after an engine has accepted a connection', async
   t.ok(isLoaded());
 });
 
-test('a request carries the Via header and sends its body only as JSON', async (t) => {
+test('a Docker API request carries the Via header and sends its body only as JSON', async (t) => {
   const engine = await startEngine(t, async (request, response) => {
     t.equal(request.url?.replace(/\?$/, ''), '/v1.44/networks/create');
     t.ok(engine.hasSent([String(request.headers.via)]));
@@ -64,7 +64,7 @@ test('a request carries the Via header and sends its body only as JSON', async (
   t.equal(id, 'n1');
 });
 
-test('a call fails when the engine does not respond in time', async (t) => {
+test('a Docker API call fails when the engine does not respond in time', async (t) => {
   const engine = await startEngine(t, () => {});
   await t.rejects(
     callEngine(engine, { timeoutMs: 50 }, (docker) => docker.info()),
@@ -72,7 +72,7 @@ test('a call fails when the engine does not respond in time', async (t) => {
   );
 });
 
-test('a call fails when the response is truncated', async (t) => {
+test('a Docker API call fails when the response is truncated', async (t) => {
   const engine = await startEngine(t, (_, response) => {
     response.write('{"ID":', () => response.destroy());
   });
@@ -82,13 +82,13 @@ test('a call fails when the response is truncated', async (t) => {
   });
 });
 
-test('a call fails when the response exceeds the size limit', async (t) => {
+test('a Docker API call fails when the response exceeds the size limit', async (t) => {
   const chunks = Array.from<Buffer>({ length: 200 }).fill(Buffer.alloc(1024 * 1024));
   const engine = await startEngine(t, (_, response) => Readable.from(chunks).pipe(response));
   await t.rejects(new EngineClient(engine).info(), /The answer of the engine has no end/);
 });
 
-test('an error response without JSON becomes a refusal with its text or status', async (t) => {
+test('a Docker API error response without JSON is reported with its text or HTTP status', async (t) => {
   const bodies = ['bad gateway\n', ''];
   const engine = await startEngine(t, (_, response) => response.writeHead(502).end(bodies.shift()));
   const client = new EngineClient(engine);
@@ -99,7 +99,7 @@ test('an error response without JSON becomes a refusal with its text or status',
   );
 });
 
-test('aborting the event stream closes its connection', async (t) => {
+test('aborting the Docker event stream closes its connection', async (t) => {
   const closed = Promise.withResolvers<void>();
   const engine = await startEngine(t, (request, response) => {
     const query = new URLSearchParams(request.url?.split('?')[1]);
@@ -119,7 +119,7 @@ test('aborting the event stream closes its connection', async (t) => {
   await closed.promise;
 });
 
-test('a plugin is uploaded in chunks, and an early refusal is reported', async (t) => {
+test('a Docker plugin is uploaded in chunks, and a refusal by the engine during the upload is reported', async (t) => {
   const engine = await startEngine(t, ({ url, headers, socket }) => {
     t.equal(url, '/v1.44/plugins/create?name=weft');
     t.match(headers, { 'transfer-encoding': 'chunked', 'content-type': 'application/x-tar' });
@@ -131,7 +131,7 @@ test('a plugin is uploaded in chunks, and an early refusal is reported', async (
   });
 });
 
-test('a name that the engine would redirect is reported as missing, without a request', async (t) => {
+test('an object name that would cause a Docker API redirect is reported as not found, without a request', async (t) => {
   const paths: unknown[] = [];
   const engine = await startEngine(t, (request, response) => {
     paths.push(request.url);

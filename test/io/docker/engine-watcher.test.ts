@@ -68,7 +68,7 @@ class Recorder implements EngineListener {
   }
 }
 
-test('a listener gets connected, then events in order, and connected again after an engine restart', async (t) => {
+test('EngineWatcher notifies a listener of the connection, of events in order, and of a reconnect after an engine restart', async (t) => {
   const { engine, watcher } = world(t);
   const recorder = new Recorder();
   watcher.follow(recorder);
@@ -93,7 +93,7 @@ test('a listener gets connected, then events in order, and connected again after
   ]);
 });
 
-test('queues events while a listener reloads, and connects a late listener at once', async (t) => {
+test('EngineWatcher queues Docker events while a listener reloads, and notifies a late listener of the connection at once', async (t) => {
   const { engine, watcher } = world(t);
   await engine.start();
   const first = new Recorder();
@@ -116,7 +116,7 @@ test('queues events while a listener reloads, and connects a late listener at on
   t.equal(other.calls.length, 2, 'a removed listener gets no more events');
 });
 
-test('retries a failed connected callback, but not a failed event callback', async (t) => {
+test("EngineWatcher retries a listener's failed connection callback, but not a failed event callback", async (t) => {
   const { engine, watcher } = world(t);
   await engine.start();
   let reloads = 0;
@@ -141,7 +141,7 @@ test('retries a failed connected callback, but not a failed event callback', asy
   t.same(events, ['bad', 'good']);
 });
 
-test('parses engine responses with null or missing fields', async (t) => {
+test('the Docker API client parses engine responses with null or missing fields', async (t) => {
   const { engine, client } = world(t);
   await engine.start();
   engine.route = ({ path, method }) => {
@@ -207,7 +207,7 @@ test('parses engine responses with null or missing fields', async (t) => {
   );
 });
 
-test('every request uses an API version that both the engine and weft support', async (t) => {
+test('every Docker API request uses an API version that both the engine and weft support', async (t) => {
   const { engine, client, watcher } = world(t);
   const run = new RunClient(client);
   const ask = async (): Promise<void> => {
@@ -232,7 +232,7 @@ test('every request uses an API version that both the engine and weft support', 
   t.same([...engine.versions], [TESTED_API_VERSION], 'after an upgrade of the engine, too');
 });
 
-test('rejects an engine that reports no valid API version', async (t) => {
+test('the Docker API client rejects an engine that reports no valid API version', async (t) => {
   const { engine, client } = world(t);
   engine.apiVersion = 'newest';
   await engine.start();
@@ -284,7 +284,7 @@ test('DOCKER_* environment variables do not redirect requests to another engine'
   t.equal(await client.apiVersion(), TESTED_API_VERSION);
 });
 
-test("finds the PID of a socket's listener and translates paths into its mount namespace", async (t) => {
+test("the agent finds the PID of a Unix socket's listener and translates paths into that process's mount namespace", async (t) => {
   const { engine } = world(t);
   await engine.start();
   t.equal(listenerPid(engine.socketPath), process.pid);

@@ -154,7 +154,7 @@ test('EtcdClient: authenticates with a password, and again after etcd loses the 
   );
 });
 
-test('EtcdClient: distinguishes refusals from retryable failures', async (t) => {
+test('EtcdClient: distinguishes permanent refusals from retryable failures', async (t) => {
   for (const [code, details, verdict] of [
     [11, 'etcdserver: mvcc: required revision has been compacted', 'COMPACTED'],
     [
@@ -174,7 +174,7 @@ test('EtcdClient: distinguishes refusals from retryable failures', async (t) => 
   t.equal(new EtcdError('OTHER', 'no').detail.code, 'OTHER');
 });
 
-test('EtcdClient: describes an outage by the responding members and the quorum size', (t) => {
+test('EtcdClient: an outage error reports the responding members and the quorum size', (t) => {
   const members = ['1', '2', '3'].map(
     (ID) => ({ ID, name: ID, peerURLs: [], clientURLs: [], isLearner: false }) as const,
   );

@@ -58,7 +58,9 @@ async function readNumbers(store: Store): Promise<unknown[]> {
 }
 
 if (ETCD_MISSING) {
-  test('EtcdMember', { skip: ETCD_MISSING }, () => {});
+  test("EtcdMember runs a host's member of the managed etcd cluster", {
+    skip: ETCD_MISSING,
+  }, () => {});
 } else {
   const hosts = await EtcdHosts.make(t, 3);
   const [first, second, third] = hosts.all as [EtcdHost, EtcdHost, EtcdHost];
@@ -72,7 +74,7 @@ if (ETCD_MISSING) {
   const writer = new Writer(store);
   const roster = await hosts.roster(first);
 
-  test('a cluster grows from one member to three during writes', async (t) => {
+  test('an etcd cluster grows from one member to three during writes', async (t) => {
     await hosts.join(second, first);
     await hosts.join(third, first);
     t.match(
@@ -82,7 +84,7 @@ if (ETCD_MISSING) {
     t.same(await roster.invite(third.name), { kind: 'member' });
   });
 
-  test('writes continue when the leader is killed or partitioned', async (t) => {
+  test('writes continue when the etcd leader is killed or partitioned', async (t) => {
     t.ok(await roster.handOver(first.member?.endpoint ?? ''));
     const leader = await hosts.leader();
     t.not(leader, first);
@@ -114,7 +116,7 @@ if (ETCD_MISSING) {
     await there.close();
   });
 
-  test('recreates deleted member and tunnel sockets', async (t) => {
+  test('the agent recreates the deleted Unix sockets of its etcd member and peer tunnels', async (t) => {
     const { socketDirectory } = second.place;
     const pid = await second.member?.pid();
     const sockets = readdirSync(socketDirectory).sort();
@@ -130,7 +132,7 @@ if (ETCD_MISSING) {
     await writer.progress();
   });
 
-  test('a member removed while stopped reports MEMBER_REMOVED and can rejoin', async (t) => {
+  test('an etcd member removed while stopped reports MEMBER_REMOVED and can rejoin', async (t) => {
     await third.member?.stop();
     await third.leave();
     await eventually('it is removed', async () =>
@@ -146,7 +148,7 @@ if (ETCD_MISSING) {
     );
   });
 
-  test('the last member recovers with force-new and loses no write', async (t) => {
+  test('the last etcd member recovers with --force-new-cluster and loses no write', async (t) => {
     await second.erase();
     await third.erase();
     const last = writer.end();

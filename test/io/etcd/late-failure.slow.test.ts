@@ -40,7 +40,7 @@ function slow(connection: Duplex, onLost?: () => void): Duplex {
   return near;
 }
 
-test('a message that fails after its peer reconnects does not block new members', {
+test('an etcd peer message that fails after the peer has reconnected does not block adding members', {
   skip: ETCD_MISSING,
 }, async (t) => {
   const hosts = await EtcdHosts.make(t, 4);

@@ -73,7 +73,7 @@ test('Leadership: elects one leader, and another when the leader resigns', { ski
   );
 });
 
-test('Leadership: only one concurrent takeover wins, and the old leader is fenced', {
+test('Leadership: only one of several concurrent takeovers wins, and the old leader is fenced', {
   skip,
 }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1);

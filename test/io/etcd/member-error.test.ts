@@ -44,7 +44,7 @@ for (const [what, log, expected] of [
     },
   ],
 ] as const) {
-  test(`classifies the exit log of a member: ${what}`, async (t) => {
+  test(`the agent finds the cause of an etcd member's exit in its log: ${what}`, async (t) => {
     t.same(classifyExit(WARNING + log), expected);
   });
 }

@@ -17,7 +17,7 @@ for (const [present, kept, removed] of [
   ['a (b) (c)', 'b', 'c'],
   ['a b', 'x', ''],
 ] as const) {
-  test(`to keep "${kept}" of members "${present}", removes "${removed}"`, async (t) => {
+  test(`planRemovals() removes "${removed}" from etcd members "${present}" when asked to keep "${kept}"`, async (t) => {
     const plan = planRemovals(members(present), new Set(kept.split(' ')));
     t.equal(plan.map(({ name }) => name).join(' '), removed);
   });

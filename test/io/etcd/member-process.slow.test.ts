@@ -83,7 +83,9 @@ test('an etcd member outlives its agent and listens on no TCP port', { skip }, a
   t.notOk(existsSync(hosts.directory));
 });
 
-test('rotates a member’s log into at most two files of bounded size', { skip }, async (t) => {
+test('an etcd member’s log is rotated into at most two files of bounded size', {
+  skip,
+}, async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'weft-log-'));
   t.teardown(() => rmSync(directory, { recursive: true }));
   const process = new MemberProcess(join(directory, 'data'), 5_000);
@@ -96,7 +98,7 @@ test('rotates a member’s log into at most two files of bounded size', { skip }
   for (const text of [log, old]) t.ok(text.length < 5_500 && text.endsWith('\n'));
 });
 
-test('clearSpaceAlarm() makes a full database writable again', { skip }, async (t) => {
+test('clearSpaceAlarm() makes a full etcd database writable again', { skip }, async (t) => {
   const cluster = await EtcdCluster.start(t, 1, ['--quota-backend-bytes=2000000']);
   const client = await cluster.client(t);
   const [endpoint = ''] = client.endpoints;

@@ -51,7 +51,7 @@ for (const [installed, data, cluster, expected] of [
   });
 }
 
-test('compares the installed etcd with the version that wrote the member’s data', {
+test('the agent compares the installed etcd version with the version that wrote the member’s data', {
   skip: ETCD_MISSING,
 }, async (t) => {
   const hosts = await EtcdHosts.make(t, 1);

@@ -79,7 +79,7 @@ async function readAll(socket: Socket): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-test('a tunnel carries data intact, with backpressure and half-close', async (t) => {
+test('an etcd peer tunnel carries data intact, with backpressure and half-close', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   await pair.serve(t, (socket) => {
@@ -105,7 +105,7 @@ test('a tunnel carries data intact, with backpressure and half-close', async (t)
   t.ok(waitingMax < 1_000_000, 'a tunnel holds little');
 });
 
-test('closes an idle tunnel and keeps a tunnel with heartbeats open', async (t) => {
+test('an idle etcd peer tunnel is closed, and a tunnel with heartbeats stays open', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   await pair.serve(t, (socket) => {
@@ -123,7 +123,7 @@ test('closes an idle tunnel and keeps a tunnel with heartbeats open', async (t) 
   for (const socket of [silent, alive]) socket.destroy();
 });
 
-test('many short tunnel connections leak no sockets', async (t) => {
+test('many short etcd peer tunnel connections leak no sockets', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   const server = await pair.serve(t, (socket) => socket.pipe(socket));
@@ -143,7 +143,7 @@ test('many short tunnel connections leak no sockets', async (t) => {
   });
 });
 
-test('breaking one end of a tunnel closes the other end', async (t) => {
+test('breaking one end of an etcd peer tunnel closes the other end', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   const served: Socket[] = [];
@@ -163,7 +163,7 @@ test('breaking one end of a tunnel closes the other end', async (t) => {
   }
 });
 
-test('closes connections to an unreachable or unresponsive peer', async (t) => {
+test('an etcd peer tunnel closes connections to an unreachable or unresponsive peer', async (t) => {
   const pair = new Pair(t);
   await pair.open();
   const { reach } = pair;
@@ -192,7 +192,7 @@ test('closes connections to an unreachable or unresponsive peer', async (t) => {
   });
 });
 
-test('replaces the stale sockets of a killed agent, and removes all sockets on close', async (t) => {
+test('etcd peer tunnels replace the stale sockets of a killed agent, and remove all sockets on close', async (t) => {
   const pair = new Pair(t);
   const directory = join(pair.directory, 'ann');
   mkdirSync(directory);
@@ -222,7 +222,7 @@ test('replaces the stale sockets of a killed agent, and removes all sockets on c
   t.notOk(existsSync(join(directory, 'dan:0')));
 });
 
-test('a directory whose path is too long for sockets is refused', async (t) => {
+test('etcd peer tunnels refuse a directory whose path is too long for Unix sockets', async (t) => {
   const socketDirectory = `/tmp/${'x'.repeat(100)}`;
   const options = { socketDirectory, name: 'ann', log: SILENT_LOG };
   const tunnels = new PeerTunnels({

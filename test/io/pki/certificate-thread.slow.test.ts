@@ -6,7 +6,7 @@ import { test } from 'tap';
 import { certificateMaker } from '../../../src/io/pki/certificate-maker.ts';
 import { orderOf } from '../../support/certificates.ts';
 
-test('the signing thread serves concurrent tasks, exits when idle, and restarts on demand', async (t) => {
+test('the certificate signing thread serves concurrent requests, exits when idle, and restarts on demand', async (t) => {
   const exits: Promise<unknown>[] = []; // Each started thread adds one entry.
   const watch = (worker: Worker) => void exits.push(once(worker, 'exit'));
   process.on('worker', watch);
@@ -23,7 +23,7 @@ test('the signing thread serves concurrent tasks, exits when idle, and restarts 
   await exits[1];
 });
 
-test('a pending certificate keeps the process alive, but an idle signing thread does not', async (t) => {
+test('a pending certificate request keeps the process alive, but an idle signing thread does not', async (t) => {
   const module = new URL('../../../src/io/pki/certificate-maker.ts', import.meta.url);
   const program = `import('${module}')
     .then(({ certificateMaker }) => certificateMaker(0x7fffffff).newRoot(Date.now()))

@@ -76,7 +76,7 @@ test("a cross-signed certificate links the new root's certificates to the old ro
   );
 });
 
-test("issues certificates for openssl's requests and ignores the requested subject", async (t) => {
+test('the CA issues certificates for CSRs from openssl and ignores the requested subject', async (t) => {
   for (const kind of ['P-256', 'P-384', 'RSA-2048'] as const) {
     const key = openssl.key(kind);
     openssl.run(`req -new -key ${key} -out own.csr -subj /O=other/OU=swarm-manager/CN=me`);
@@ -89,7 +89,7 @@ test("issues certificates for openssl's requests and ignores the requested subje
   openssl.run('req -in ours.csr -noout -verify', { 'ours.csr': request });
 });
 
-test('requests that are malformed, weak or signed by another key are refused', async (t) => {
+test('CSRs that are malformed, weak or signed by another key are refused', async (t) => {
   const [{ request }, other] = [await newCertificateRequest(), await newCertificateRequest()];
   const der = (pem: string) => Buffer.from(pem.replace(/-----.*-----/g, ''), 'base64');
   const pem = (bytes: Uint8Array) =>
@@ -123,7 +123,7 @@ test('requests that are malformed, weak or signed by another key are refused', a
   }
 });
 
-test("an operator's own root can issue certificates, and rotation works in both directions", async (t) => {
+test("an operator's own root CA can issue certificates, and root rotation works both to and from that CA", async (t) => {
   const name = '-utf8 -subj /C=DE/O=Käse,AG/CN=root';
   for (const [kind, options, algorithm] of [
     ['P-384', name, 'ecdsa-with-SHA384'],
@@ -154,7 +154,7 @@ test("an operator's own root can issue certificates, and rotation works in both 
   await t.rejects(MAKER.crossSign(root, last), { message: /Cannot let CN=last sign CN=swarm-ca/ });
 });
 
-test("rejects an unusable root CA with Docker's error messages", async (t) => {
+test("an unusable root CA is rejected with Docker's error messages", async (t) => {
   const plain = openssl.root('P-256', '-subj /CN=x -addext basicConstraints=CA:FALSE');
   const noUse = openssl.root('P-256', '-subj /CN=x -addext keyUsage=digitalSignature');
   const old = await MAKER.newRoot(Date.now() - 21 * YEAR_MS);
@@ -183,7 +183,7 @@ test("rejects an unusable root CA with Docker's error messages", async (t) => {
   t.end();
 });
 
-test('parses the same certificate fields as openssl', (t) => {
+test('the certificate parser returns the same fields as openssl', (t) => {
   const own = openssl.root('RSA-2048', '-utf8 -subj /C=DE/O=Käse,AG/CN=root');
   for (const { certificate } of [root, own]) {
     const { digest, notBeforeMs, notAfterMs, publicKey, subject } = MAKER.read(certificate);

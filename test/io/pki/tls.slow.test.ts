@@ -103,7 +103,7 @@ test('a manager identifies each client by its certificate', async (t) => {
   }
 });
 
-test('rejects a certificate from the trusted root whose subject is not a node', async (t) => {
+test('TLS authentication rejects a certificate from the trusted root CA whose subject is not a node', async (t) => {
   const server = await serve(t, manager);
   const key = openssl.key('P-256');
   const files = { 'root.pem': root.certificate, 'signer.key': root.key };
@@ -126,7 +126,7 @@ test('rejects a certificate from the trusted root whose subject is not a node', 
   }
 });
 
-test('a client accepts only valid manager certificates from its own root', async (t) => {
+test('a TLS client accepts only valid manager certificates from its own root CA', async (t) => {
   const options = tlsClientOptions(await identityFrom(root));
   for (const [wish, issuer, code] of [
     [{ role: 'worker' }, root, 'ERR_TLS_CERT_ALTNAME_INVALID'],
@@ -140,7 +140,7 @@ test('a client accepts only valid manager certificates from its own root', async
   }
 });
 
-test('disables session resumption, because a resumed session has no certificate chain', async (t) => {
+test('TLS session resumption is disabled, because a resumed session has no certificate chain', async (t) => {
   const own = tlsClientOptions(await identityFrom(root));
   for (const [options, isResumed] of [
     [{}, false],
@@ -157,7 +157,7 @@ test('disables session resumption, because a resumed session has no certificate 
   }
 });
 
-test('nodes with current certificates connect during and after a root rotation', async (t) => {
+test('nodes with current certificates connect during and after a root CA rotation', async (t) => {
   const changed = async (wish: NodeWish, trust: string) => {
     const identity = await identityFrom(next, wish);
     return { ...identity, certificate: `${identity.certificate}\n${bridge}`, trust };
@@ -181,7 +181,7 @@ test('nodes with current certificates connect during and after a root rotation',
   t.equal(await remoteAuthority(placeOf(during), digestOf(foreign)), foreign.certificate);
 });
 
-test("accepts a root CA that an operator's parent CA has signed", async (t) => {
+test("TLS connections accept a cluster root CA that an operator's parent CA has signed", async (t) => {
   const company = openssl.root('P-384', '-subj /CN=company');
   const own = { certificate: await MAKER.crossSign(next, company), key: next.key };
   MAKER.check(own);
@@ -206,7 +206,7 @@ test("accepts a root CA that an operator's parent CA has signed", async (t) => {
   t.match(await ask(server, tlsClientOptions(options)), { kind: 'refused', reason });
 });
 
-test('a joining host rejects a manager with another root, and explains connection failures', async (t) => {
+test('a joining host rejects a manager with another root CA, and explains connection failures', async (t) => {
   const server = await serve(t, manager);
   const { digest } = MAKER.read(foreign.certificate);
   await t.rejects(remoteAuthority(placeOf(server), digest), {
@@ -236,7 +236,7 @@ test('a joining host rejects a manager with another root, and explains connectio
   });
 });
 
-test('rejects old TLS versions, weak ciphers and plaintext', async (t) => {
+test('a manager rejects old TLS versions, weak ciphers and plaintext', async (t) => {
   const server = await serve(t, manager);
   // This permissive server proves that the client supports the rejected options.
   const lax = await serve(t, manager, { minVersion: 'TLSv1', ciphers: 'ALL:@SECLEVEL=0' });

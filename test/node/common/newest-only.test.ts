@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { NewestOnly } from '../../../src/node/common/newest-only.ts';
 
-test('skips values that are replaced while waiting, but never the newest value', async (t) => {
+test('NewestOnly skips a queued value that a newer value replaces, but never skips the newest value', async (t) => {
   let work = Promise.resolve();
   const done: number[] = [];
   const begun = Promise.withResolvers<void>();

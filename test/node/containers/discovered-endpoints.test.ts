@@ -155,7 +155,7 @@ function startWorld(t: Test): World {
 
 const KEY = '/var/run/docker/netns/c1';
 
-test('a container outside the network gets an interface and is then reported as serving', async (t) => {
+test('a container that joins a service by label gets an overlay interface and is then reported as serving', async (t) => {
   const world = startWorld(t);
   world.isSlow = true;
   world.put({ id: 'c1', labels: { 'weft.weight': '3' } });
@@ -195,7 +195,7 @@ test('a container that the engine attached to the network gets no extra interfac
   t.same(world.made, [], 'a reconnected container needs no extra interface');
 });
 
-test('a restarted container gets its interface in the new namespace', async (t) => {
+test('a restarted container gets its overlay interface in the new network namespace', async (t) => {
   const world = startWorld(t);
   world.put({ id: 'c1' });
   await settle();
@@ -207,7 +207,7 @@ test('a restarted container gets its interface in the new namespace', async (t) 
   t.same(world.made, ['c1 a /netns/3'], 'only the last of several quick restarts counts');
 });
 
-test('a container gets its interface when its service appears and loses it when the service is removed', async (t) => {
+test('a container gets an overlay interface when its service appears, and loses the interface when the service is removed', async (t) => {
   const world = startWorld(t);
   world.services = [];
   world.put({ id: 'c1', labels: { 'weft.network': 'b' } });
@@ -228,7 +228,7 @@ test('a container gets its interface when its service appears and loses it when 
   t.same(world.made, []);
 });
 
-test("a container's problems are logged once and stay in its status while they last", async (t) => {
+test("a container's problems in joining a service are logged once and stay in its status while they last", async (t) => {
   const world = startWorld(t);
   world.failure = 'network a is full';
   world.put({ id: 'c1' });
@@ -285,7 +285,7 @@ test('a container gets flows only once it listens on its TCP ports', async (t) =
   );
 });
 
-test('a new agent restores the surviving interfaces before the engine responds', async (t) => {
+test('a restarted agent restores the surviving overlay interfaces of containers before the Docker engine responds', async (t) => {
   const world = startWorld(t);
   const labels = { 'weft.port': '80' };
   world.put({ id: 'c1', labels });
@@ -320,7 +320,7 @@ test('a new agent restores the surviving interfaces before the engine responds',
   t.equal(world.listening.length, 1, 'the agent still checks for closed ports');
 });
 
-test('a renamed container is announced under its new name', async (t) => {
+test('a renamed container is announced to other nodes under its new name', async (t) => {
   const world = startWorld(t);
   world.put({ id: 'c1', name: 'old', hostname: 'host' });
   await settle();
@@ -329,7 +329,7 @@ test('a renamed container is announced under its new name', async (t) => {
   t.match(world.saved, [{ made: { name: 'new' } }]);
 });
 
-test('a rename during interface creation is announced', async (t) => {
+test('a container that is renamed while its interface is being created is announced under its new name', async (t) => {
   const world = startWorld(t);
   world.isSlow = true;
   world.put({ id: 'c1', name: 'old' });
@@ -370,7 +370,7 @@ const steps = fc.array(
   { maxLength: 25 },
 );
 
-test('interfaces and memberships converge to the desired state after any sequence of events', async (t) => {
+test('containers’ interfaces and service memberships converge to the desired state after any sequence of events', async (t) => {
   await fc.assert(
     fc.asyncProperty(steps, async (all) => {
       const world = new World();

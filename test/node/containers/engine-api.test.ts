@@ -60,7 +60,7 @@ function make(
   return { send, json, requests };
 }
 
-test("/_ping reports the older API version and the engine's capabilities", async (t) => {
+test("/_ping reports the older of weft's and the engine's API versions, and the engine's capabilities", async (t) => {
   const pong = (version: string, more = {}) =>
     new Response('OK', { headers: { 'api-version': version, ...more } });
   const engine = { 'GET /_ping': pong('1.41', { 'builder-version': '1', server: 'x' }) };
@@ -150,7 +150,7 @@ test('/events merges the streams of weft and the engine and passes the query to 
   });
 });
 
-test('/events cancels both source streams when the client disconnects', async () => {
+test('/events cancels the event streams of weft and the engine when the client disconnects', async () => {
   const gone = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const;
   const endless = ({ resolve }: PromiseWithResolvers<void>) =>
     new Response(new ReadableStream({ cancel: () => resolve() }));
@@ -184,7 +184,7 @@ test("/networks lists cluster and engine networks, except the engine's swarm-sco
   t.same(await get(make(weft, refusal)), { status: 400, body: { message: 'bad' } });
 });
 
-test("a network name refers to the cluster's network first, and otherwise to the engine's", async (t) => {
+test("a network name in an API request refers to the cluster's network first, and otherwise to the engine's", async (t) => {
   const deleted = () => new Response(null, { status: 204 });
   const weft = {
     'GET /networks/ov': Response.json({ of: 'weft' }),
@@ -260,7 +260,7 @@ test("a network's driver decides whether weft or the engine creates it", async (
   t.match(await make('worker').json('POST', path, { Driver: 'overlay' }), { status: 503 });
 });
 
-test('weft serves all other paths and rejects requests that loop back through the engine socket', async (t) => {
+test('weft itself serves API paths that need no engine, and rejects requests that loop back through the engine socket', async (t) => {
   const made = make({ 'GET /services': Response.json([]) }, {});
   t.same(await made.json('GET', '/services'), { status: 200, body: [] });
   t.same(made.requests, []);

@@ -19,7 +19,7 @@ const INFO: EngineInfo = {
   plugins: [{ type: 'Log', name: 'local' }],
 };
 
-test("a node's description includes its engine only while the engine is reachable", async (t) => {
+test("a node's description includes its Docker engine only while the engine is reachable", async (t) => {
   let listener: EngineListener | undefined;
   const events: string[] = [];
   const engine = {

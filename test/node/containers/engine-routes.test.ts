@@ -151,7 +151,7 @@ for (const [title, requests, expected] of [
   });
 }
 
-test('routes correctly when a network is named create, prune or connect', (t) => {
+test('Docker API requests are routed correctly when a network is named create, prune or connect', (t) => {
   for (const [method, path, expected] of [
     ['GET', '/networks/create', false],
     ['GET', '/networks/prune', false],

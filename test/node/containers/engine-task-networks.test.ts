@@ -74,7 +74,7 @@ class World {
   }
 }
 
-test("creates an engine network once with the cluster's subnets and removes it with its last task", async (t) => {
+test("a Docker network for tasks is created once with the cluster's subnets, and removed with its last task", async (t) => {
   const world = new World();
   t.same(await Promise.all([world.forTasks.ensure(DUAL), world.forTasks.ensure(DUAL)]), [
     'net',
@@ -104,7 +104,7 @@ test("creates an engine network once with the cluster's subnets and removes it w
   t.same(world.names, []);
 });
 
-test("reuses a user's engine network only if its subnets and internal flag match", async (t) => {
+test("tasks reuse a user's Docker network only if its subnets and internal flag match the cluster network", async (t) => {
   const cases: readonly (readonly [string, NetworkAssignment, Asked, boolean])[] = [
     ['with the subnet', NET, { subnet: NET.subnet }, true],
     ['without a subnet', NET, {}, false],
@@ -133,7 +133,7 @@ test("reuses a user's engine network only if its subnets and internal flag match
   }
 });
 
-test("appends .tasks to an engine network's name if the name is taken", async (t) => {
+test('a Docker network for tasks gets the suffix .tasks if its name is taken', async (t) => {
   const world = new World();
   world.made('net', {});
   world.made('mine', { subnet: NET.subnet }, 'another');
@@ -145,7 +145,7 @@ test("appends .tasks to an engine network's name if the name is taken", async (t
   t.equal(await world.forTasks.ensure(NET), 'net.tasks');
 });
 
-test('retries a failed engine network creation on the next request', async (t) => {
+test('the failed creation of a Docker network for tasks is retried on the next request', async (t) => {
   const client = {
     networks: async () => [],
     createNetwork: async () => {

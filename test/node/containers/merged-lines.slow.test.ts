@@ -23,7 +23,7 @@ function source() {
   };
 }
 
-test('merged lines arrive whole and in per-stream order, however the chunks are split', async (t) => {
+test('lines merged from several streams arrive whole and in per-stream order, however the chunks are split', async (t) => {
   const lines = fc.array(fc.stringMatching(/^[ -~ü€😀]{0,20}$/u), { maxLength: 20 });
   const streams = fc.array(fc.tuple(lines, fc.integer({ min: 1, max: 30 })), { maxLength: 4 });
   await fc.assert(
@@ -50,7 +50,7 @@ test('merged lines arrive whole and in per-stream order, however the chunks are 
   );
 });
 
-test('a line is delivered as soon as any source stream produces it', async (t) => {
+test('a merged stream delivers a line as soon as any source stream produces the line', async (t) => {
   const [a, b] = [source(), source()];
   const reader = mergeLines([a.readable, b.readable]).getReader();
   const next = async () => new TextDecoder().decode((await reader.read()).value);
@@ -70,7 +70,7 @@ test('a line is delivered as soon as any source stream produces it', async (t) =
   t.equal((await reader.read()).done, true);
 });
 
-test('canceling the merged stream cancels all source streams', async () => {
+test('canceling a merged stream of lines cancels all source streams', async () => {
   const [a, b] = [source(), source()];
   const merged = mergeLines([a.readable, b.readable]);
   await merged.cancel(new Error('gone'));

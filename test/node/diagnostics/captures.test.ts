@@ -117,7 +117,7 @@ for (const [name, request, status, message] of [
   });
 }
 
-test('captureInterface() names known ports and peers, and numbers unknown ones', (t) => {
+test('captureInterface() names known switch ports and peers, and shows unknown ports and peers by number', (t) => {
   for (const [crossing, point, name, description] of [
     [CROSSING_PORT_IN, 1, 'weft0', "the host's own interface, with published ports"],
     [CROSSING_PORT_IN, 3, 'web.1', 'task aaa1, 10.0.2.5 on db'],
@@ -181,7 +181,7 @@ function start(plane: FakeDataPlane, more: Partial<CaptureRequest> = {}, id = 'o
   return plane.captures.start(id, { network: 'web', snaplen: SNAPLEN, ...more });
 }
 
-test('a capture with a count stops after exactly that many frames', async (t) => {
+test('a packet capture with a frame count stops after exactly that many frames', async (t) => {
   const plane = new FakeDataPlane();
   const stream = await start(plane, { count: 3 });
   t.same(plane.filters, [{ scopes: [4097], snaplen: SNAPLEN }]);
@@ -206,7 +206,7 @@ test('a capture with a count stops after exactly that many frames', async (t) =>
   t.notOk(plane.captures.end('one'), 'the capture is no longer running');
 });
 
-test('a capture with a duration stops on time and delivers the frames captured so far', async (t) => {
+test('a packet capture with a duration stops on time and delivers the frames captured so far', async (t) => {
   const plane = new FakeDataPlane();
   const reading = start(plane, { durationMs: 1_000 }).then(readAll);
   await turn();
@@ -216,7 +216,7 @@ test('a capture with a duration stops on time and delivers the frames captured s
   t.equal(plane.stopped, 1);
 });
 
-test('a capture stopped by its id delivers the remaining frames', async (t) => {
+test('a packet capture stopped by its id delivers the remaining frames', async (t) => {
   const plane = new FakeDataPlane();
   const stream = await start(plane);
   plane.write(1);
@@ -230,7 +230,7 @@ test('a capture stopped by its id delivers the remaining frames', async (t) => {
   );
 });
 
-test('a capture stops when its stream is canceled', async (t) => {
+test('a packet capture stops when its stream is canceled', async (t) => {
   const plane = new FakeDataPlane();
   const reader = (await start(plane)).getReader();
   await reader.read();
@@ -242,7 +242,7 @@ test('a capture stops when its stream is canceled', async (t) => {
   t.equal(plane.stopped, 2, 'canceling an unread stream also stops the capture');
 });
 
-test('frames dropped by a full ring buffer are counted, including drops after the last captured frame', async (t) => {
+test('frames dropped by a full capture buffer are counted, including drops after the last captured frame', async (t) => {
   const plane = new FakeDataPlane(1024);
   const stream = await start(plane);
   const reader = stream.getReader();
@@ -265,7 +265,7 @@ test('frames dropped by a full ring buffer are counted, including drops after th
   );
 });
 
-test('captures run concurrently up to the maximum number', async (t) => {
+test('packet captures run concurrently up to the maximum number', async (t) => {
   const plane = new FakeDataPlane();
   for (let number = 0; number < CAPTURES_MAX; number++) await start(plane, {}, `id${number}`);
   await refusesStart(
@@ -293,7 +293,7 @@ async function refusesStart(
   await t.rejects(start(plane, {}, id), { name: 'LocalApiError', status: 409, message });
 }
 
-test('a capture that the data plane rejects releases its id and slot', async (t) => {
+test('a packet capture that the data plane rejects frees its id and no longer counts toward the limit', async (t) => {
   const captures = new Captures({
     clock: { nowMs: () => 0, epochMs: () => 0 },
     capture: () => Promise.reject(new Error('The packet thread is gone')),

@@ -62,7 +62,7 @@ test("POST /endpoints/confirm returns the nodes that did not confirm a service's
   t.same(await confirmed.json(), { missing: ['web on host2'] });
 });
 
-test('GET /names/lookup passes its parameters to the lookup', async (t) => {
+test('GET /names/lookup passes its parameters to the DNS lookup', async (t) => {
   const { api } = makeApi();
   const asked = { name: 'web', network: 'blue', type: 'AAAA' };
   const found = await api.request('/names/lookup?name=web&network=blue&type=AAAA');
@@ -70,7 +70,7 @@ test('GET /names/lookup passes its parameters to the lookup', async (t) => {
   t.match(await (await api.request('/names')).json(), { addresses: [] });
 });
 
-test('GET /flows passes its filters and returns one page', async (t) => {
+test('GET /flows passes its filters and returns one page of tracked flows', async (t) => {
   const { api, flows } = makeApi();
   const page = await api.request('/flows');
   t.same(await page.json(), { flows: [], next: 9 });
@@ -126,7 +126,7 @@ for (const [path, status, message] of [
   ['/names/lookup?name=a&type=any', 400, /^Invalid type: .*received "any"$/],
   ['/capture/none/end', 404, 'Cannot end the capture none: it is not running'],
 ] as const) {
-  test(`${path} is refused`, async (t) => {
+  test(`the diagnostics API refuses the invalid request ${path}`, async (t) => {
     const method = path.endsWith('/end') ? 'POST' : 'GET';
     const response = await localApiOf(makeApi().diagnostics).request(`/weft${path}`, { method });
     t.equal(response.status, status);

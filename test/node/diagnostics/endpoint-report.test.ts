@@ -17,7 +17,7 @@ const entriesArbitrary = fc.uniqueArray(entryArbitrary, {
   maxLength: 12,
 }) as fc.Arbitrary<VisibleEntry[]>;
 
-test('equal entries have the same digest in any order and after a JSON round trip', (t) => {
+test('equal endpoint table entries have the same digest in any order and after a JSON round trip', (t) => {
   fc.assert(
     fc.property(entriesArbitrary, fc.infiniteStream(fc.nat()), (entries, numbers) => {
       const shuffled = entries
@@ -31,7 +31,7 @@ test('equal entries have the same digest in any order and after a JSON round tri
   t.end();
 });
 
-test('any change to the entries changes the digest', (t) => {
+test('any change to the endpoint table’s entries changes the digest', (t) => {
   fc.assert(
     fc.property(entriesArbitrary, entryArbitrary, fc.nat(), (entries, other, at) => {
       const one = other as VisibleEntry;
@@ -62,7 +62,7 @@ test('any change to the entries changes the digest', (t) => {
   t.end();
 });
 
-test("moving characters between an entry's node, key and value changes the digest", (t) => {
+test("moving characters between an endpoint table entry's node, key and value changes the digest", (t) => {
   const entries: VisibleEntry[] = [
     { node: 'a', key: 'bc', value: 1 },
     { node: 'ab', key: 'c', value: 1 },
@@ -137,7 +137,7 @@ test('endpoints can be filtered by network, service and node', (t) => {
   t.end();
 });
 
-test('the digest report has one row per network and one row for the whole table', (t) => {
+test('the endpoint digest report has one row per network and one row for the whole endpoint table', (t) => {
   const lines = digestReports(ENTRIES, NAMES.networks);
   t.same(
     lines.map(({ network, endpoints }) => [network, endpoints]),
@@ -154,7 +154,7 @@ test('the digest report has one row per network and one row for the whole table'
   t.end();
 });
 
-test('member reports show known host names and tags without control characters', (t) => {
+test('gossip member reports show known host names and tags without control characters', (t) => {
   const member = { port: 7946, state: 'alive', incarnation: 3 } as const;
   const versions = Uint8Array.of(1, 5, 2, 2, 5, 5);
   const meta = encodeTags(new Map([['version', '0.1.0']]));

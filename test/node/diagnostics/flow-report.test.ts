@@ -129,7 +129,7 @@ function pageOf(request: Partial<FlowRequest>, table = TABLE) {
   return flowPage(table, NAMES, { limit: FLOWS_PER_PAGE, cursor: 0, ...request }, NOW_MS);
 }
 
-test('each flow is listed once, with network, service and task names', (t) => {
+test('the flow report lists each flow once, with network, service and task names', (t) => {
   t.same(pageOf({}).flows.slice(0, 3), [
     {
       way: 'vip',
@@ -207,7 +207,7 @@ test('IPv6 flows get the same service and task names as IPv4 flows', (t) => {
   t.end();
 });
 
-test('unknown protocols and networks are shown by number', (t) => {
+test('the flow report shows unknown protocols and networks by number', (t) => {
   const strange = flow({ protocol: 132, scope: 9, outScope: 9, newDestination: 1 });
   const { flows } = pageOf({}, tableOf([strange]));
   t.match(flows[0], { protocol: '132', network: '9', service: undefined, taskId: undefined });
@@ -230,14 +230,14 @@ for (const [name, request, clients] of [
   ['of another service', { service: 'svc-d' }, ['10.0.1.9']],
   ['of a service on a network', { service: 'web', network: 'db' }, []],
 ] as const) {
-  test(`lists the flows ${name}`, (t) => {
+  test(`a filtered flow report lists the flows ${name}`, (t) => {
     const shown = pageOf(request).flows.map(({ client }) => client.replace(/:\d+$/, ''));
     t.same(shown, clients);
     t.end();
   });
 }
 
-test('an unknown name in a filter is rejected with a list of the known names', (t) => {
+test('an unknown name in a flow filter is rejected with a list of the known names', (t) => {
   for (const [request, message] of [
     [{ network: 'x' }, 'Cannot find "x" among the networks: expected ingress, web or db'],
     [{ service: 'x' }, 'Cannot find "x" among the services: expected web or db'],
@@ -248,7 +248,7 @@ test('an unknown name in a filter is rejected with a list of the known names', (
   t.end();
 });
 
-test('paging returns every flow exactly once for any page size', (t) => {
+test('paging through the flow table returns every flow exactly once for any page size', (t) => {
   const flows = Array.from({ length: 3_000 }, (_, slot) =>
     slot % 3 === 0 ? undefined : flow({ source: slot }),
   );

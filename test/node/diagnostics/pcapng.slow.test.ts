@@ -74,7 +74,7 @@ test('a written pcapng file reads back with the same interfaces and packets', (t
   t.end();
 });
 
-test("arbitrary packets read back unchanged, however often the writer's buffer is taken", (t) => {
+test("arbitrary packets read back unchanged from pcapng, however often the writer's buffer is emptied", (t) => {
   const packet = fc.record({
     interfaceId: fc.nat(2),
     timeUs: fc.maxSafeNat(),

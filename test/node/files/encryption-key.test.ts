@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { EncryptionKeyFile } from '../../../src/node/files/node-files.ts';
 
-test('the encryption key is generated once, and only its owner may read it', async (t) => {
+test('a node’s encryption key is generated once, and only the file’s owner may read it', async (t) => {
   const directory = t.testdir();
   const path = join(directory, 'state', 'encryption.key');
   const file = new EncryptionKeyFile(path);
@@ -19,7 +19,7 @@ test('the encryption key is generated once, and only its owner may read it', asy
   t.notSame(await file.load(), key, 'generates a new key after removal');
 });
 
-test('loading a world-readable key file restricts it to its owner', async (t) => {
+test('loading a world-readable encryption key file restricts access to its owner', async (t) => {
   const path = join(t.testdir(), 'encryption.key');
   const file = new EncryptionKeyFile(path);
   await file.load();
@@ -28,7 +28,7 @@ test('loading a world-readable key file restricts it to its owner', async (t) =>
   t.equal((await stat(path)).mode & 0o777, 0o600);
 });
 
-test('a damaged key file is refused with the reason and a remedy', async (t) => {
+test('a damaged encryption key file is refused with the reason and a remedy', async (t) => {
   const path = join(t.testdir(), 'encryption.key');
   for (const text of ['', 'c2hvcnQ=\n', `${'A'.repeat(60)}\n`]) {
     await writeFile(path, text);

@@ -23,7 +23,9 @@ function runDirectory(t: Test, size: string): string {
   return directory;
 }
 
-test('reports a run directory without room for the flow table', { skip }, (t) => {
+test('the agent reports a run directory that has no room for the flow table file', {
+  skip,
+}, (t) => {
   const small = runDirectory(t, '8m');
   t.equal(flowFileProblem(small), undefined, 'no cluster, no flow table');
   mapFile(flowFileIn(small), LENGTH, HEADER);

@@ -15,7 +15,7 @@ const WORKER: Identity = {
   generation: 1_790_000_000,
 };
 
-test('the identity file round-trips, and only its owner may read it', async (t) => {
+test('a node’s identity file reads back unchanged, and only the file’s owner may read it', async (t) => {
   const directory = t.testdir();
   const path = join(directory, 'state', 'identity.json');
   const file = new IdentityFile(path);
@@ -36,7 +36,7 @@ test('the identity file round-trips, and only its owner may read it', async (t) 
   await file.remove();
 });
 
-test('a damaged identity file is refused with the reason', async (t) => {
+test('a damaged node identity file is refused with the reason', async (t) => {
   const path = join(t.testdir(), 'identity.json');
   const file = new IdentityFile(path);
   const { listenAddress, ...withoutAddress } = WORKER;

@@ -96,7 +96,7 @@ class Lab {
 
 const RENEWED = ['asked', 'changed', 'certificate renewed'];
 
-test('a certificate is renewed with a new key in the second half of its lifetime', async (t) => {
+test('a node certificate is renewed with a new key in the second half of its lifetime', async (t) => {
   const lab = await Lab.start(t);
   const { identity, owner, description } = lab.certificate;
   t.same(owner, WORKER);
@@ -112,7 +112,7 @@ test('a certificate is renewed with a new key in the second half of its lifetime
   t.not(lab.certificate.identity.certificate, identity.certificate);
 });
 
-test('a certificate is renewed immediately when the leader assigns another role or CA', async (t) => {
+test('a node certificate is renewed immediately when the leader assigns another role or CA', async (t) => {
   const lab = await Lab.start(t);
   await lab.expectNothing(t, assignment(present));
   lab.role = 'manager';
@@ -129,7 +129,7 @@ test('a certificate is renewed immediately when the leader assigns another role 
   t.same(lab.told.all.slice(-3), RENEWED, 'a matching assignment causes no further renewal');
 });
 
-test('a new root CA is trusted without renewing the certificate', async (t) => {
+test('a node trusts a new root CA without renewing its own certificate', async (t) => {
   const lab = await Lab.start(t);
   const { certificate, key, trust } = lab.certificate.identity;
   const both = `${trust}\n${next.root.certificate}`;
@@ -139,7 +139,7 @@ test('a new root CA is trusted without renewing the certificate', async (t) => {
   t.same(await new TlsIdentityFile(lab.path).read(), { certificate, key, trust: both });
 });
 
-test('a failed renewal is retried with exponential backoff', async (t) => {
+test('a failed certificate renewal is retried with exponential backoff', async (t) => {
   const lab = await Lab.start(t);
   const before = lab.certificate.identity;
   lab.isReachable = false;
@@ -161,7 +161,7 @@ test('a failed renewal is retried with exponential backoff', async (t) => {
   t.equal(lab.certificate.owner.role, 'manager');
 });
 
-test('the certificate and key are saved in a file that only the owner may read', async (t) => {
+test('a node’s certificate and key are saved in a file that only the owner may read', async (t) => {
   const lab = await Lab.start(t);
   lab.authority = next;
   lab.certificate.expect(assignment(next));
@@ -175,7 +175,7 @@ test('the certificate and key are saved in a file that only the owner may read',
   t.same(await new TlsIdentityFile(lab.path).read(), other);
 });
 
-test('a closed certificate requests no more renewals', async (t) => {
+test('a node requests no more certificate renewals after close()', async (t) => {
   const lab = await Lab.start(t);
   await lab.certificate.close();
   lab.certificate.expect(assignment(present, 'manager'));

@@ -53,7 +53,7 @@ function world() {
   return { host, reconciler, end, after };
 }
 
-test('a host part is compared at its interval, and immediately after a kernel event', async (t) => {
+test('the host’s network configuration is checked periodically, and immediately after a kernel event', async (t) => {
   const { host, after, end } = world();
   await after(1_000);
   t.equal(host.comparisons, 0);
@@ -68,7 +68,7 @@ test('a host part is compared at its interval, and immediately after a kernel ev
   t.equal(host.comparisons, 2);
 });
 
-test('an nftables event does not trigger a comparison of routes', async (t) => {
+test('an nftables event does not trigger a check of the host’s routes', async (t) => {
   const { host, after } = world();
   host.isChanged = true;
   host.subsystem = 'nftables';
@@ -76,7 +76,7 @@ test('an nftables event does not trigger a comparison of routes', async (t) => {
   t.equal(host.comparisons, 0);
 });
 
-test('a difference is logged, repaired and counted', async (t) => {
+test('drift in the host’s network configuration is logged, repaired and counted', async (t) => {
   const { host, reconciler, after } = world();
   host.isChanged = true;
   host.differences = [ROUTE, { what: 'neighbour', detail: 'ip neigh replace 240.86.0.0' }];
@@ -93,7 +93,7 @@ test('a difference is logged, repaired and counted', async (t) => {
   t.same(reconciler.failures, []);
 });
 
-test('a recurring difference is repaired every time but logged with exponential backoff', async (t) => {
+test('recurring drift in the host’s network configuration is repaired every time but logged with exponential backoff', async (t) => {
   const { host, after } = world();
   host.isChanged = true;
   for (let times = 1; times <= 100; times++) {
@@ -108,7 +108,7 @@ test('a recurring difference is repaired every time but logged with exponential 
   t.equal(host.warnings.length, 8, 'the difference is logged as new after an hour');
 });
 
-test('a failed repair is reported and retried with exponential backoff', async (t) => {
+test('a failed repair of the host’s network configuration is reported and retried with exponential backoff', async (t) => {
   const { host, reconciler, after } = world();
   host.isChanged = true;
   host.differences = [ROUTE];

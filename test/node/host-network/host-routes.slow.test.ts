@@ -50,7 +50,7 @@ function dual(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssi
   return network(index, { subnet6: `fd00:${index}::/64`, gateway6: `fd00:${index}::1`, ...more });
 }
 
-test('planHostRoutes() adds routes for host-reachable networks, and only reply routes for the others', (t) => {
+test('planHostRoutes() adds routes for host-reachable networks, and only routes for reply packets for other networks', (t) => {
   const networks = [dual(1, { encrypted: true }), network(2, { hostReach: false })];
   const ingress = network(255, { ingress: true, subnet: '10.255.0.0/16', gateway: '10.255.0.1' });
   const { wanted: _, ...plan } = planHostRoutes([...networks, ingress], HOST, NOTHING);
@@ -237,7 +237,7 @@ test("HostRoutes leaves the host's conflicting addresses and routes in place", a
   t.same(host.errors, []);
 });
 
-test('HostRoutes runs the remaining commands when the kernel rejects one', async (t) => {
+test('HostRoutes runs the remaining `ip` commands when the kernel rejects one', async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
   await host.show('route', 'del', '240.86.0.0/15'); // Without this route, the next hop is unreachable.
@@ -250,7 +250,7 @@ test('HostRoutes runs the remaining commands when the kernel rejects one', async
   t.match((await host.sees()).join('\n'), '10.0.1.0/24', 'the rejected route is retried');
 });
 
-test('HostRoutes repairs external changes to its own state and touches nothing else', async (t) => {
+test('HostRoutes repairs external changes to its own addresses and routes and touches nothing else', async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
   await routes.follow([dual(1), dual(2, { hostReach: false })]);

@@ -41,7 +41,7 @@ function countedRules() {
   return { rules, holders, kernel, apply };
 }
 
-test("a port update reads the host's sockets once, or not at all if no port changed", async (t) => {
+test("an update of published ports reads the host's sockets once, or not at all if no port changed", async (t) => {
   const { apply } = countedRules();
   const many = Array.from({ length: 1_000 }, (_, index) => port(10_000 + index));
   t.match(await apply(many), { reads: 1, changes: 1 });
@@ -49,7 +49,7 @@ test("a port update reads the host's sockets once, or not at all if no port chan
   t.match(await apply([...many, port(80)]), { reads: 1, changes: 1 });
 });
 
-test('a port that another process or task uses is published once it is free', async (t) => {
+test('a port that another process or task uses is published once the port is free', async (t) => {
   const { rules, holders, apply } = countedRules();
   holders.set('tcp/80', 'nginx (pid 5)');
   t.match(await apply([port(80), port(81), port(82)], [port(81, '240.86.0.81')]), {
@@ -64,7 +64,7 @@ test('a port that another process or task uses is published once it is free', as
   t.same(rules.conflicts, []);
 });
 
-test('the update after a rejected ruleset rewrites the rules', async (t) => {
+test('after nftables rejects a ruleset, the next update of published ports rewrites the rules', async (t) => {
   const { kernel, apply } = countedRules();
   await apply([port(80)]);
   kernel.error = new Error('refused');

@@ -56,7 +56,7 @@ async function resolve(names: Names, name: string): Promise<string[]> {
   return await resolver.resolve4(`${name}.blue.weft`);
 }
 
-test('a node without endpoints computes its zones on the first DNS query', async (t) => {
+test('a node without endpoints computes its DNS zones on the first DNS query', async (t) => {
   const definitions = t.capture(ZoneBuilder.prototype, 'define', ZoneBuilder.prototype.define);
   const names = namesWithTaskOn(t, 'other');
   t.equal(definitions().length, 0);
@@ -71,7 +71,7 @@ test('the first endpoint of a node starts the DNS thread', async (t) => {
   t.same(await resolve(names, 'tasks.web'), [ADDRESS]);
 });
 
-test('zones() computes the zones even before the first DNS query', async (t) => {
+test('zones() computes the DNS zones even before the first DNS query', async (t) => {
   const networks = [...namesWithTaskOn(t, 'other').zones().networks()];
   t.match(networks, [{ name: 'blue', services: [{ name: 'web', endpoints: [{ serves: true }] }] }]);
 });

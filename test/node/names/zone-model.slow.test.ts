@@ -124,7 +124,7 @@ class Applied {
   }
 }
 
-test('incrementally updated zones equal a full rebuild and reuse unchanged objects', (t) => {
+test('incrementally updated DNS zones equal a full rebuild and reuse unchanged objects', (t) => {
   let changes = 0;
   const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
   fc.assert(
@@ -167,7 +167,7 @@ const blue: NetworkAssignment = {
   ingress: false,
 };
 
-test('an invalid subnet is rejected and leaves the zones unchanged', (t) => {
+test('an invalid subnet is rejected and leaves the DNS zones unchanged', (t) => {
   const zones = new ZoneBuilder(new EndpointIndex(SELF));
   zones.define({ networks: [blue], services: [] });
   t.equal(zones.changes().networks.length, 1);

@@ -153,7 +153,7 @@ async function withSpares(world: World): Promise<AddressLeases> {
   return leases;
 }
 
-test('keeps spare addresses for each attachable network while the network is in use', async (t) => {
+test('a node keeps spare addresses for each attachable network while the network is in use', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -186,7 +186,7 @@ test('keeps spare addresses for each attachable network while the network is in 
   await leases.close();
 });
 
-test('leases a requested address, with its IPv6 address in the same lease', async (t) => {
+test('a node leases a requested address, with its IPv6 address in the same lease', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -202,7 +202,7 @@ test('leases a requested address, with its IPv6 address in the same lease', asyn
   await leases.close();
 });
 
-test('leases spare and returned addresses while no manager answers', async (t) => {
+test('a node gives containers spare and previously released addresses while no manager responds', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await withSpares(world);
@@ -225,7 +225,7 @@ test('leases spare and returned addresses while no manager answers', async (t) =
   await leases.close();
 });
 
-test('claims a reused address again before claiming new addresses', async (t) => {
+test('a node that reused an address during a manager outage renews that lease before requesting new addresses', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -245,7 +245,7 @@ test('claims a reused address again before claiming new addresses', async (t) =>
   await leases.close();
 });
 
-test('releases addresses whose grant was lost in transit', async (t) => {
+test('a node releases leased addresses if the manager’s response that granted them was lost', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -263,7 +263,7 @@ test('releases addresses whose grant was lost in transit', async (t) => {
   await leases.close();
 });
 
-test('does not reuse an address while its release is in flight', async (t) => {
+test('a node does not reuse an address while its release request to the manager is in flight', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -283,7 +283,7 @@ test('does not reuse an address while its release is in flight', async (t) => {
   await leases.close();
 });
 
-test('requests stay within the size limit after a long manager outage', async (t) => {
+test('address lease requests stay within the size limit after a long manager outage', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   manager.state = 'away';
@@ -299,7 +299,7 @@ test('requests stay within the size limit after a long manager outage', async (t
   await leases.close();
 });
 
-test('a restarted agent keeps the leases and pending releases of the previous agent', async (t) => {
+test('a restarted agent keeps the address leases and pending releases of the previous agent', async (t) => {
   const world = worldOf(t);
   const { manager, file } = world;
   const first = await withSpares(world);
@@ -322,7 +322,7 @@ test('a restarted agent keeps the leases and pending releases of the previous ag
   await t.rejects(world.agent(), /leaseId/);
 });
 
-test('keepOnly() releases unused addresses of the given purpose only', async (t) => {
+test('keepOnly() releases only the unused addresses that were leased for the given purpose', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -357,7 +357,7 @@ test('keepOnly() releases unused addresses of the given purpose only', async (t)
   await leases.close();
 });
 
-test('a refused claim fails with the manager’s message', async (t) => {
+test('a refused address lease request fails with the manager’s message', async (t) => {
   const world = worldOf(t);
   world.manager.refusal = 'Cannot lease an address of network net: it has been removed';
   const leases = await world.agent();
@@ -367,7 +367,7 @@ test('a refused claim fails with the manager’s message', async (t) => {
   await leases.close();
 });
 
-test('no address gets two holders despite lost messages, and node and manager converge', async (t) => {
+test('no address is leased to two containers despite lost messages, and node and manager agree in the end', async (t) => {
   const step = fc.oneof(
     fc.constantFrom('here', 'away', 'mute').map((state) => ({ do: 'state', state }) as const),
     fc.constant({ do: 'take' } as const),

@@ -115,7 +115,7 @@ for (const [name, change, expected] of CASES) {
   });
 }
 
-test('secrets and configs arrive with their tasks and are dropped with the last task', (t) => {
+test('secrets and configs reach a node with their tasks and are dropped with the last task', (t) => {
   const using = (id: string, ...contentIds: string[]): TaskAssignment => {
     const file = { kind: 'secret', name: 's', path: '/s', uid: 0, gid: 0, mode: 0o444 } as const;
     return { ...task(id), files: contentIds.map((contentId) => ({ ...file, contentId })) };

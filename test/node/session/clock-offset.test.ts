@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { ClockOffset } from '../../../src/node/session/clock-offset.ts';
 
-test('the clock offset follows clock changes but ignores jitter and slow responses', async (t) => {
+test('a node’s measured clock offset from the manager follows clock changes but ignores jitter and slow responses', async (t) => {
   const clock = new ClockOffset(SILENT_LOG);
   const steps = [
     { aheadMs: 4_000, roundTripMs: 2, expectedMs: 0 },

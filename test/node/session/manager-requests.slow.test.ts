@@ -28,19 +28,19 @@ async function requestsTo(t: Test, ...statuses: readonly number[]) {
   return { requests: new ManagerRequests({ trust: () => own, managers: () => managers }), asked };
 }
 
-test('tries the next manager after a 503', async (t) => {
+test('a node tries the next manager after a 503 response', async (t) => {
   const { requests, asked } = await requestsTo(t, 503, 200, 200);
   await requests.leave();
   t.same(asked, ['/weft/v1/leave 503', '/weft/v1/leave 200']);
 });
 
-test('does not try another manager after a 403', async (t) => {
+test('a node does not try another manager after a 403 response', async (t) => {
   const { requests, asked } = await requestsTo(t, 403, 200);
   await t.rejects(requests.leave(), { message: 'says 403' });
   t.same(asked, ['/weft/v1/leave 403']);
 });
 
-test('throws the error of the last manager if all managers fail', async (t) => {
+test('a node’s request fails with the error of the last manager if all managers fail', async (t) => {
   const { requests, asked } = await requestsTo(t, 503, 500);
   await t.rejects(requests.leave(), { message: 'says 500' });
   t.equal(asked.length, 2);

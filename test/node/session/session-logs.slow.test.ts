@@ -288,7 +288,7 @@ test('service logs merge the complete, ordered logs of all nodes into one respon
   t.same(wanted.at(-1), [false, undefined]);
 });
 
-test('a followed log streams line by line until the client disconnects', async (t) => {
+test('`service logs --follow` streams line by line until the client disconnects', async (t) => {
   const cluster = await Cluster.start(t);
   const node = await cluster.startNode(t, 'alpha');
   const [task] = [...(await cluster.runTasks()).values()];
@@ -312,7 +312,7 @@ test('a followed log streams line by line until the client disconnects', async (
   t.same(await all(ending), ['1 last'], 'and it ends with the task');
 });
 
-test('a slow client applies backpressure to the node that sends the log', async (t) => {
+test('a slow client applies backpressure to the node that sends a task’s log', async (t) => {
   const cluster = await Cluster.start(t);
   const node = await cluster.startNode(t, 'alpha');
   const [task] = [...(await cluster.runTasks()).values()];
@@ -336,7 +336,7 @@ test('a slow client applies backpressure to the node that sends the log', async 
   await aborted.promise;
 });
 
-test('the manager accepts a log upload only once, and only from the requested node', async (t) => {
+test('the manager accepts a task log upload only once, and only from the requested node', async (t) => {
   const cluster = await Cluster.start(t);
   const asked = await cluster.startSilentNode(t, 'alpha');
   const other = await cluster.join('beta');
@@ -386,7 +386,7 @@ test('the manager accepts a log upload only once, and only from the requested no
   t.match(await all(rest), [/^2 Cannot read .* node alpha broke off its answer: /]);
 });
 
-test('the manager ends a log upload when the client cancels the request', async (t) => {
+test('the manager ends a task log upload when the client cancels the request', async (t) => {
   const cluster = await Cluster.start(t);
   const asked = await cluster.startSilentNode(t, 'alpha');
   const [task] = [...(await cluster.runTasks()).values()];
@@ -494,7 +494,7 @@ test('a log request reports that the node of the task is down or removed', async
   });
 });
 
-test('an unreadable log on the manager’s own host fails with LOG_UNAVAILABLE', async (t) => {
+test('an unreadable task log on the manager’s own host fails with LOG_UNAVAILABLE', async (t) => {
   const failing = async function* (error: Error): AsyncGenerator<LogRecord> {
     yield record('first');
     throw error;

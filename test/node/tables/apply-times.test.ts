@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { ApplyTimes } from '../../../src/node/tables/cluster-gossip.ts';
 
-test('ApplyTimes measures each change from its arrival until it is applied', async (t) => {
+test('ApplyTimes measures the time from the arrival of each endpoint change until the change is applied', async (t) => {
   let nowMs = 1_000;
   const times = new ApplyTimes(() => nowMs);
   times.received();

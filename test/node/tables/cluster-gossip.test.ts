@@ -59,7 +59,7 @@ function entriesOf(peers: ClusterGossip): string[] {
   ).sort();
 }
 
-test('announced endpoints reach a peer in canonical form, and the peer records their apply latency', async (t) => {
+test('announced endpoints reach a gossip peer in canonical form, and the peer measures their delay until applied', async (t) => {
   const directory = t.testdir();
   const [a, b] = [
     makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2'),
@@ -100,7 +100,7 @@ test('announced endpoints reach a peer in canonical form, and the peer records t
   t.equal(a.peers.applyTimes.seconds.count, count, 'local changes are not counted');
 });
 
-test('tasks that stop together share one confirmation request that covers all their changes', async (t) => {
+test('tasks that stop together share one request for peers to confirm all their endpoint changes', async (t) => {
   const directory = t.testdir();
   const a = makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2');
   const b = makePeers(join(directory, 'b.jsonl'), 'b', '127.0.0.3');

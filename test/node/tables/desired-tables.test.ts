@@ -140,7 +140,7 @@ function commands(changes: Partial<TableSources>): DataPlaneCommand[] {
   return new Harness().update(sources(changes));
 }
 
-test('only encrypted networks are marked as encrypted for the packet threads', (t) => {
+test('only encrypted networks are marked as encrypted in the data plane', (t) => {
   const networks = [INGRESS, { ...BLUE, encrypted: true }];
   const set = commands({ networks }).filter((command) => command.kind === 'setNetwork');
   t.same(
@@ -153,7 +153,7 @@ test('only encrypted networks are marked as encrypted for the packet threads', (
   t.end();
 });
 
-test('table commands set networks, VTEPs, remote endpoints and services, in that order', (t) => {
+test('forwarding table commands set networks, VTEPs, remote endpoints and services, in that order', (t) => {
   const endpoints = [
     placed({ address: '10.0.1.5', taskId: 'here' }),
     placed({ address: '10.0.1.6', taskId: 'there', vtep: VTEP_B }),
@@ -215,7 +215,7 @@ const DUAL_WEB: ServiceAssignment = {
   ingressVip6: 'fd00::9',
 };
 
-test('a dual-stack network gets entries for both families, and a service gets one entry per VIP', (t) => {
+test('a dual-stack network gets forwarding entries for both IP families, and a service gets one entry per VIP', (t) => {
   const ingress = { ...INGRESS, subnet6: 'fd00::/64', gateway6: 'fd00::1' };
   const endpoints = [
     placed({ address: '10.0.1.5', address6: 'fd00:1::5', taskId: 'here' }),
@@ -252,7 +252,7 @@ test('a dual-stack network gets entries for both families, and a service gets on
   t.end();
 });
 
-test('an IPv6 VIP uses a suspect backend if the only trusted backend has no IPv6 address', (t) => {
+test('an IPv6 VIP uses a backend on a suspect node if the only other backend has no IPv6 address', (t) => {
   const endpoints = [
     placed({ address: '10.0.1.5', taskId: 'trusted', vtep: VTEP_C }),
     placed({
@@ -319,7 +319,7 @@ for (const [name, states, expected] of [
     'draining active',
   ],
 ] as const) {
-  test(`backends: ${name}`, (t) => {
+  test(`VIP backend selection: ${name}`, (t) => {
     const endpoints = states.map((state, index) => ({
       address: `10.0.1.${5 + index}`,
       taskId: `t${index}`,
@@ -333,7 +333,7 @@ for (const [name, states, expected] of [
   });
 }
 
-test("a VIP's backends are the endpoints on its network, and an ingress VIP's are the primary endpoints", (t) => {
+test("a VIP's backends are the endpoints on its network, but an ingress VIP uses each task's primary endpoint", (t) => {
   const both = [
     { address: '10.0.0.5', taskId: 'a', networkId: 'ingress', primary: false },
     { address: '10.0.1.5', taskId: 'a' },
@@ -387,7 +387,7 @@ test('a task with weight 0 gets no new flows, even as the last task', (t) => {
   t.end();
 });
 
-test('every node sorts the backends in the same order', (t) => {
+test("every node sorts a VIP's backends in the same order", (t) => {
   const specs = ['10.0.1.7', '10.0.1.5', '10.0.1.6', '10.0.1.8'].map((address, index) => ({
     address,
     taskId: ['b', 'a', 'B', 'a'][index] ?? '',
@@ -530,7 +530,7 @@ const CHANGES: readonly [string, Partial<TableSources>, Partial<TableSources>, s
 ];
 
 for (const [name, before, after, expected] of CHANGES) {
-  test(`changes() emits the expected commands for ${name}`, (t) => {
+  test(`changes() emits the expected forwarding table commands for ${name}`, (t) => {
     const harness = new Harness();
     harness.update(sources(before));
     t.same(transcript(harness.update(sources(after))), expected);

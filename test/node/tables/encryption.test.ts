@@ -96,7 +96,7 @@ function makePair(t: Test, clusterIds: readonly [string, string] = ['c', 'c']) {
   return { time, a, b };
 }
 
-test('a session request from the data plane installs a session on both nodes', (t) => {
+test("the data plane's request for an encrypted session installs the session on both nodes", (t) => {
   const { time, a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -122,7 +122,7 @@ test('a session request from the data plane installs a session on both nodes', (
   t.end();
 });
 
-test('an unanswered handshake is retried on time, and no timer runs while nothing is due', (t) => {
+test('an unanswered encryption handshake is retried on time, and no timer runs while nothing is due', (t) => {
   const { time, a, b } = makePair(t);
   t.equal(time.pending, 0);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
@@ -137,7 +137,7 @@ test('an unanswered handshake is retried on time, and no timer runs while nothin
   t.end();
 });
 
-test('a peer removed from the assignments loses its session and cannot get a new one', (t) => {
+test('a peer that the leader no longer lists loses its encrypted session and cannot get a new session', (t) => {
   const { time, a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -155,7 +155,7 @@ test('a peer removed from the assignments loses its session and cannot get a new
   t.end();
 });
 
-test('handshakes between nodes of different clusters fail', (t) => {
+test('encryption handshakes between nodes of different clusters fail', (t) => {
   const { a, b } = makePair(t, ['c', 'd']);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -189,7 +189,7 @@ test('an encrypted session that carries data is rekeyed', (t) => {
   t.end();
 });
 
-test("encryptedPeers() returns the assigned nodes' keys, except this node's own", (t) => {
+test("encryptedPeers() returns the public keys of the cluster's nodes, except this node's own", (t) => {
   const key = Buffer.alloc(32, 7).toString('base64');
   const nodes = [
     { id: 'me', publicKey: key, address: '192.0.2.1', dataPathPort: 4790 },

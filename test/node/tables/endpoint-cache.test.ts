@@ -101,7 +101,7 @@ for (const [name, reported, gone, expected] of [
   });
 }
 
-test('a cached entry does not return after its node deletes the entry', async (t) => {
+test('a cached endpoint entry does not reappear after its node deletes the entry', async (t) => {
   stopClock(t);
   const { cache, report, forget, shown } = makeCache(t, await fileWith(t, [entry('b')]));
   await cache.load();
@@ -110,7 +110,7 @@ test('a cached entry does not return after its node deletes the entry', async (t
   t.same(shown(), []);
 });
 
-test('gossip that repeats the cached entries marks their service as changed once', async (t) => {
+test('gossip that repeats the cached endpoint entries marks their service as changed only once', async (t) => {
   stopClock(t);
   const { cache, view, report } = makeCache(
     t,
@@ -133,7 +133,7 @@ test('cached endpoints expire after 15 seconds', async (t) => {
   t.same([shown(), expired()], [[], 1]);
 });
 
-test('entries that gossip reports in time survive the expiry of the cache', async (t) => {
+test('endpoints that gossip reports in time survive the expiry of the endpoint cache', async (t) => {
   stopClock(t);
   const { cache, report, shown } = makeCache(t, await fileWith(t, [entry('b'), entry('c')]));
   await cache.load();
@@ -160,7 +160,7 @@ for (const [name, lines] of [
   ['an entry with an extra field', [entry('a'), { ...entry('b'), isGone: true }]],
   ['an empty line', [entry('a'), '']],
 ] as const) {
-  test(`a cache file with ${name} counts as empty`, async (t) => {
+  test(`an endpoint cache file with ${name} counts as empty`, async (t) => {
     stopClock(t);
     const { cache, shown, expired } = makeCache(t, await fileWith(t, lines));
     await cache.load();
@@ -170,13 +170,13 @@ for (const [name, lines] of [
   });
 }
 
-test('a missing cache file counts as empty', async (t) => {
+test('a missing endpoint cache file counts as empty', async (t) => {
   const { cache, shown } = makeCache(t, join(t.testdir(), 'endpoints.jsonl'));
   await cache.load();
   t.same(shown(), []);
 });
 
-test('a truncated cache file yields all its complete lines', async (t) => {
+test('a truncated endpoint cache file yields all its complete lines', async (t) => {
   stopClock(t);
   const lines = [entry('b'), entry('b', KEY, TASK), { node: 'c', key: 'vtep', isGone: true }];
   const path = await fileWith(t, lines);
@@ -189,7 +189,7 @@ test('a truncated cache file yields all its complete lines', async (t) => {
   }
 });
 
-test('cache writes are batched, and the next agent reads the latest state', async (t) => {
+test('endpoint cache writes are batched, and a restarted agent reads the latest state', async (t) => {
   stopClock(t);
   const path = join(t.testdir(), 'run', 'endpoints.jsonl');
   const { cache, report, forget } = makeCache(t, path);
@@ -205,7 +205,7 @@ test('cache writes are batched, and the next agent reads the latest state', asyn
   t.same(await nextShows(t, path), [moved]);
 });
 
-test('each change appends only the changed entries to the cache file', async (t) => {
+test('each change appends only the changed entries to the endpoint cache file', async (t) => {
   stopClock(t);
   const path = join(t.testdir(), 'endpoints.jsonl');
   const { cache, report, forget } = makeCache(t, path);
@@ -229,7 +229,7 @@ test('each change appends only the changed entries to the cache file', async (t)
   t.same(await readdir(dirname(path)), ['endpoints.jsonl']);
 });
 
-test('a cache file that has grown too large is compacted', async (t) => {
+test('an endpoint cache file that has grown too large is compacted', async (t) => {
   stopClock(t);
   const path = join(t.testdir(), 'endpoints.jsonl');
   const { cache, report } = makeCache(t, path);
@@ -247,7 +247,7 @@ test('a cache file that has grown too large is compacted', async (t) => {
   t.same(await nextShows(t, path), [entry('b'), long('w')]);
 });
 
-test("the first write replaces the previous agent's cache file, including a truncated line", async (t) => {
+test("the first write replaces the previous agent's endpoint cache file, including a truncated line", async (t) => {
   stopClock(t);
   const path = await fileWith(t, [entry('b'), entry('c')]);
   await appendFile(path, '{"node":"d');
@@ -258,7 +258,7 @@ test("the first write replaces the previous agent's cache file, including a trun
   t.same(await nextShows(t, path), [entry('b'), entry('c'), entry('e')]);
 });
 
-test('a failed cache write is harmless, and a later change rewrites the file', async (t) => {
+test('a failed endpoint cache write is harmless, and a later change rewrites the file', async (t) => {
   const directory = t.testdir({ file: '' });
   const blocked = join(directory, 'file', 'endpoints.jsonl');
   const { cache, report } = makeCache(t, blocked);

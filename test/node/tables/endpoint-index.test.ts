@@ -130,7 +130,7 @@ for (const [name, entries, suspects, expected] of [
     [],
   ],
 ] as const) {
-  test(`endpoints(): ${name}`, (t) => {
+  test(`the endpoint index lists endpoints: ${name}`, (t) => {
     t.strictSame(placedEndpoints(entries, 'self', suspects), expected);
     t.end();
   });
@@ -173,7 +173,7 @@ test('invalid VTEP and endpoint announcements are rejected entirely', (t) => {
   t.end();
 });
 
-test('announcements survive a round trip through writing and reading', (t) => {
+test('VTEP and endpoint announcements survive a round trip through writing and reading', (t) => {
   const record = fc.record(
     {
       networkId: fc.string(),

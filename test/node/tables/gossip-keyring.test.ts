@@ -27,7 +27,7 @@ function make(path: string, log: Log = SILENT_LOG) {
   return { keys, file, applied };
 }
 
-test('gossip keys are installed and saved for the next agent in a file with mode 0600', async (t) => {
+test('gossip keys are installed and saved for the next agent start in a file with mode 0600', async (t) => {
   const path = join(t.testdir(), 'state', 'gossip-keys.json');
   const { keys, applied } = make(path);
   await keys.loadSaved();
@@ -46,7 +46,7 @@ test('gossip keys are installed and saved for the next agent in a file with mode
   t.same(await readdir(join(path, '..')), []);
 });
 
-test('each gossip key mode sets the matching encryption and strictness flags', async (t) => {
+test('each gossip key mode sets the matching encryption and plaintext rejection flags', async (t) => {
   const { keys, applied } = make(join(t.testdir(), 'keys.json'));
   for (const mode of ['accept', 'seal', 'strict'] as const) {
     await keys.take({ mode, keys: [KEY_A] });
@@ -74,7 +74,7 @@ test('gossip keys are used even if saving fails, and never appear in the log', a
   for (const { key } of ASSIGNED.keys) t.notOk(lines.join().includes(key));
 });
 
-test('a damaged key file is rejected with the cause and a remedy, without revealing keys', async (t) => {
+test('a damaged gossip key file is rejected with the cause and a remedy, without revealing keys', async (t) => {
   const path = join(t.testdir(), 'gossip-keys.json');
   const { keys } = make(path);
   for (const [value, field] of [

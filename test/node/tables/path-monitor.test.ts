@@ -101,7 +101,7 @@ function vtep(last: number): Vtep {
   return { node: `node${last}`, address: parseIpv4(`192.0.2.${last}`), port: 4789 };
 }
 
-test("PathMonitor sends each path's MTU to the packet thread", (t) => {
+test("PathMonitor sends each peer's path MTU to the data plane", (t) => {
   const world = new World();
   const [wide, narrow, mute] = [vtep(1), vtep(2), vtep(3)] as const;
   world.carries.set(wide.address, 1500).set(narrow.address, 1400);
@@ -157,7 +157,7 @@ test("PathMonitor lowers a path's MTU immediately when the kernel reports a limi
   t.end();
 });
 
-test('probes to a thousand peers are rate-limited', (t) => {
+test("PathMonitor's probes to a thousand peers are rate-limited", (t) => {
   const world = new World();
   const vteps = Array.from({ length: 1000 }, (_, index) => ({
     node: `node${index}`,
@@ -202,7 +202,7 @@ function settledWorld(count: number): World {
   return world;
 }
 
-test('probing idle paths costs the same for any number of peers, and covers every path', (t) => {
+test('probing idle underlay paths costs the same for any number of peers, and covers every path', (t) => {
   for (const count of [2, 59, 200]) {
     const world = settledWorld(count);
     world.run(900_000);
@@ -212,7 +212,7 @@ test('probing idle paths costs the same for any number of peers, and covers ever
   t.end();
 });
 
-test('a path that carries traffic is probed without waiting for idle paths', (t) => {
+test('an underlay path that carries traffic is probed without waiting for idle paths', (t) => {
   const world = settledWorld(200);
   const { address } = vtep(150);
   world.carries.set(address, 1400);
@@ -226,7 +226,7 @@ test('a path that carries traffic is probed without waiting for idle paths', (t)
   t.end();
 });
 
-test('an idle path that breaks is reported as lossy', (t) => {
+test('an idle underlay path that breaks is reported as lossy', (t) => {
   const world = settledWorld(59);
   world.carries.delete(vtep(1).address);
   world.run(240_000);

@@ -14,7 +14,7 @@ function placed(slots: PeerSlots, ...addresses: readonly string[]): string[] {
   return peers.map(({ address, slot }) => `${formatIp(address)}=${slot}`);
 }
 
-test('each peer keeps its own counter slot, even while it is absent', (t) => {
+test('each peer node keeps its own traffic counters, even while the peer is absent', (t) => {
   const counters = new PeerCounters();
   const slots = new PeerSlots(counters);
   t.same(placed(slots, '192.0.2.1', 'fd00::2'), ['192.0.2.1=1', 'fd00::2=2']);
@@ -30,7 +30,7 @@ test('each peer keeps its own counter slot, even while it is absent', (t) => {
   t.end();
 });
 
-test('when all counter slots are taken, the peer that left first is evicted', (t) => {
+test('when the table of per-peer traffic counters is full, the peer that left first is evicted', (t) => {
   const counters = new PeerCounters();
   const slots = new PeerSlots(counters);
   const all = Array.from({ length: PEER_SLOTS - 1 }, (_, index) => formatIp(0x0a00_0000 + index));
@@ -52,7 +52,7 @@ test('when all counter slots are taken, the peer that left first is evicted', (t
   t.end();
 });
 
-test('peerReports() lists the peers that have their own counter slot', (t) => {
+test('peerReports() lists the peers that have their own traffic counters', (t) => {
   const counters = new PeerCounters();
   for (const index of [0, 1, 2, 3, 4, 5]) counters.add(2, index, 10 + index);
   const peer = { port: 4789 };

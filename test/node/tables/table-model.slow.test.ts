@@ -133,7 +133,7 @@ function texts(commands: Iterable<DataPlaneCommand>): string[] {
   return Array.from(commands, (command) => JSON.stringify(command)).sort();
 }
 
-test('incremental table updates emit exactly the commands that a full rebuild requires', (t) => {
+test('incremental forwarding table updates emit exactly the commands that a full rebuild requires', (t) => {
   let changes = 0;
   const steps = fc.array(fc.tuple(step, fc.boolean()), { minLength: 1, maxLength: 30 });
   fc.assert(

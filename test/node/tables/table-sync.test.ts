@@ -62,7 +62,7 @@ class Plane {
   }
 }
 
-test('small table changes need no acknowledgment until a caller waits for their effect', async (t) => {
+test('small forwarding table changes need no acknowledgment from the data plane until a caller waits for their effect', async (t) => {
   const plane = new Plane();
   const next = [1];
   const sync = new TableSync(plane, SILENT_LOG, () => next.splice(0).map(removal));
@@ -74,7 +74,7 @@ test('small table changes need no acknowledgment until a caller waits for their 
   t.same(plane.batches, [[]], 'one acknowledgment confirms the earlier changes');
 });
 
-test('unacknowledged table changes cost a packet thread at most one batch', async (t) => {
+test("the data plane gets at most one batch's worth of forwarding table changes without an acknowledgment request", async (t) => {
   const plane = new Plane();
   plane.isQuick = false;
   const sync = new TableSync(plane, SILENT_LOG, () => [service(100)]);
@@ -89,7 +89,7 @@ test('unacknowledged table changes cost a packet thread at most one batch', asyn
   );
 });
 
-test('table changes that arrive during an update are coalesced into one further update', async (t) => {
+test('forwarding table changes that arrive during an update are coalesced into one further update', async (t) => {
   const plane = new Plane();
   plane.isQuick = false;
   let next: number[] = [1];
@@ -109,7 +109,7 @@ test('table changes that arrive during an update are coalesced into one further 
 
 // This happens when a node returns: gossip reports the member and then its endpoints in one event
 // loop turn.
-test('a change made right after a sync() that found no changes is applied', async (t) => {
+test('a forwarding table change made right after a sync() that found no changes is applied', async (t) => {
   const plane = new Plane();
   const next: number[] = [];
   const sync = new TableSync(plane, SILENT_LOG, () => next.splice(0).map(removal));
@@ -119,7 +119,7 @@ test('a change made right after a sync() that found no changes is applied', asyn
   t.same(plane.held, [1]);
 });
 
-test('sync() resolves only after its change is applied, even as another update finishes', async (t) => {
+test('sync() resolves only after its forwarding table change is applied, even as another update finishes', async (t) => {
   for (let turns = 0; turns < 30; turns++) {
     const plane = new Plane();
     const next = [1];
@@ -133,7 +133,7 @@ test('sync() resolves only after its change is applied, even as another update f
   }
 });
 
-test('a rejected table entry is logged and does not block the other entries', async (t) => {
+test('a rejected forwarding table entry is logged and does not block the other entries', async (t) => {
   const plane = new Plane(2, 4);
   const logged: unknown[] = [];
   const log: Log = { ...SILENT_LOG, error: (fields) => logged.push(fields) };
@@ -147,7 +147,7 @@ test('a rejected table entry is logged and does not block the other entries', as
   t.same(plane.batches.at(-1), [6], 'rejected entries are not retried');
 });
 
-test('batches() keeps all changes in order and fills each batch up to the cost limit', (t) => {
+test('batches() keeps all forwarding table changes in order and fills each batch up to the cost limit', (t) => {
   const change = fc.oneof(
     { weight: 20, arbitrary: fc.nat(9_999).map(removal) },
     { weight: 1, arbitrary: fc.nat(1_500).map(service) },

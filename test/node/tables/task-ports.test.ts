@@ -54,7 +54,7 @@ function host() {
   return { ports, holders, published };
 }
 
-test('a task gets its requested host-mode ports, another task cannot claim the port can claim them', async (t) => {
+test('a task gets its requested host-mode ports, and no other task can claim them', async (t) => {
   const { ports } = host();
   const requested = [port(8080), port(53, 5353, 'udp')];
   t.same(await ports.claim(taskOf('t1', ...requested), []), requested);
@@ -120,7 +120,7 @@ test('a dynamic host-mode port avoids all ports that are in use', async (t) => {
   );
 });
 
-test('concurrent claims get different dynamic ports', async (t) => {
+test('tasks that request dynamic host-mode ports concurrently get different ports', async (t) => {
   const { ports } = host();
   const ids = ['a', 'b', 'c', 'd'];
   const claimed = await Promise.all(ids.map((id) => ports.claim(taskOf(id, port(0)), [])));

@@ -138,7 +138,7 @@ class World {
   }
 }
 
-test('during concurrent drains, every node always has an eligible backend and none that has stopped', async (t) => {
+test('while several tasks drain concurrently, every node always has a backend for new flows and never a stopped backend', async (t) => {
   const leavers = fc.integer({ min: 1, max: 4 });
   await fc.assert(
     fc.asyncProperty(fc.scheduler(), leavers, fc.boolean(), async (scheduler, count, stays) => {

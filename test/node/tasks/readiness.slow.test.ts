@@ -102,7 +102,7 @@ test("a task is not ready until it listens on the ports that its service's other
   await done;
 });
 
-test('an active task stays ready after an agent restart', async (t) => {
+test('a task that already gets traffic stays ready after an agent restart', async (t) => {
   const port = await closedPort(t);
   const controller = new AbortController();
   const { done, next } = follow([port], [port], { signal: controller.signal, isActive: true });

@@ -35,7 +35,7 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
   return steps;
 }
 
-test('a task is drained only if its service exists or it has a host-mode port', async (t) => {
+test("a task's connections are drained only if its service exists or the task has a host-mode port", async (t) => {
   const drained = ['draining', 'confirmed'];
   t.same(await stepsOfEnd(shellTask('true'), true), drained);
   t.same(await stepsOfEnd(shellTask('true', { hostPorts: [HOST_PORT] }), false), drained);

@@ -20,7 +20,7 @@ const text = (...words: string[]): string =>
   ['# Made by weft for this task.', ...words, ''].join('\n');
 const OPTIONS = 'options timeout:2 attempts:3';
 
-test("a task queries its first network's gateway and searches the domains of all its networks", (t) => {
+test("a task sends DNS queries to its first network's gateway and searches the domains of all its networks", (t) => {
   t.equal(
     resolverText(on('red', 'blue'), sources),
     text('nameserver 10.0.2.1', 'search red.weft blue.weft corp.example', OPTIONS),
@@ -65,7 +65,7 @@ test("a service's DNS settings override the defaults", (t) => {
   t.end();
 });
 
-test('the search list stays within the limits of every C library', (t) => {
+test("a task's DNS search list stays within the limits of every C library", (t) => {
   const hostSearch = Array.from({ length: 9 }, (_, index) => `d${index}.example`);
   t.match(
     resolverText(on('blue'), { ...sources, hostSearch }),
