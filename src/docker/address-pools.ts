@@ -8,7 +8,10 @@ import type { GivenPool } from './plugin-api.ts';
 import { type IpamData, type RequestPoolRequest, textsOf } from './plugin-requests.ts';
 import { conflictOf } from './requested-network.ts';
 
-/** Name of the driver and IPAM option that selects the cluster network behind an engine network. */
+/**
+ * Name of the Docker driver option and IPAM option that links a Docker network to a cluster
+ * network.
+ */
 export const NETWORK_OPTION = 'weft.network';
 
 /**
@@ -17,7 +20,10 @@ export const NETWORK_OPTION = 'weft.network';
  */
 const ANY_IPV4 = '0.0.0.0/0';
 const ANY_IPV6 = '::/0';
-/** Number of placeholder gateways in each address family, far more than {@link POOLS_MAX}. */
+/**
+ * Number of placeholder gateway addresses per address family, for pools whose subnet is still
+ * unknown. Far exceeds {@link POOLS_MAX}.
+ */
 const PLACEHOLDERS = 2 ** 24 - 2;
 
 export interface AddressPoolsDeps {
@@ -26,13 +32,13 @@ export interface AddressPoolsDeps {
 }
 
 /**
- * Address pools allocated to the engine. The engine requests a pool before it creates the network,
- * and never sends the network's name. Unless an option names the network, a pool is a placeholder
- * until the network exists.
+ * Address pools that weft's IPAM driver has allocated to the Docker Engine. The engine requests a
+ * pool before it creates the network, and never sends the network's name. Unless an option names
+ * the network, a pool is a placeholder until the network exists.
  */
 export class AddressPools {
   readonly #deps: AddressPoolsDeps;
-  /** Pools by ID. BOUNDED by POOLS_MAX. */
+  /** Allocated address pools, keyed by pool ID. BOUNDED by POOLS_MAX. */
   readonly #pools: Map<string, PoolRecord>;
   /**
    * ID of the latest address pool, if the engine requested that pool without a subnet. Cleared once
@@ -123,8 +129,8 @@ export class AddressPools {
   }
 
   /**
-   * Returns an unused placeholder gateway, searching from a random start. The gateway is outside
-   * all real networks and identifies the pool in `CreateNetwork`.
+   * Returns an unused placeholder gateway address, searching from a random start. The address is
+   * outside all real networks and identifies the address pool in Docker's `CreateNetwork` request.
    */
   #placeholder(ipv6: boolean): string {
     const like = parseIp(ipv6 ? '::' : '0.0.0.0');
@@ -133,7 +139,7 @@ export class AddressPools {
     for (let tried = 0; ; tried += 1) {
       const number = 1 + ((first + tried) % PLACEHOLDERS);
       const gateway = `${formatIp(ipOfBits(BigInt(number), like))}/0`;
-      if (!taken.has(gateway)) return gateway; // The search ends: at most POOLS_MAX gateways are taken.
+      if (!taken.has(gateway)) return gateway; // The loop terminates: at most POOLS_MAX gateways are in use.
     }
   }
 
@@ -192,7 +198,7 @@ export class AddressPools {
     return bound;
   }
 
-  /** Detaches all pools from a network that was deleted or could not be created. */
+  /** Detaches all address pools from a Docker network that was deleted or could not be created. */
   unbind(networkId: string): void {
     for (const { networkId: of, ...record } of this.records) {
       if (of === networkId) this.#pools.set(record.id, record);
@@ -211,7 +217,7 @@ export class AddressPools {
   }
 }
 
-/** Returns the name of the cluster network from a pool's options, if present. */
+/** Returns the cluster network name from the IPAM options of a `RequestPool` call, if present. */
 export function nameIn(options: RequestPoolRequest['Options']): string | undefined {
   return textsOf(options)[NETWORK_OPTION];
 }

@@ -15,14 +15,15 @@ export interface DiscoveredMembership {
   readonly weight?: number;
 }
 
-/** Result of parsing a container's labels: a membership or an error message. */
+/** Result of parsing a container's `weft.*` labels: a service membership or an error message. */
 export type ReadLabels =
   | { readonly membership: DiscoveredMembership }
-  /** Error message with the label, its value and the expected format. */
+  /** Error message that names the invalid container label, its value and the expected format. */
   | { readonly problem: string };
 
 /**
- * Label that joins a container to a service. The other labels have no effect without this label.
+ * Container label that makes the container a backend of a service. The other `weft.*` labels have
+ * no effect without this label.
  */
 export const SERVICE_LABEL = 'weft.service';
 const NETWORK_LABEL = 'weft.network';
@@ -35,7 +36,7 @@ const PORT = /^(?:([0-9]{1,5}):)?([0-9]{1,5})(?:\/(tcp|udp))?$/;
 const WEIGHT = /^[0-9]{1,5}$/;
 const PORT_MAX = 65_535;
 const WEIGHT_MAX = 65_535;
-/** Maximum number of ports per container. */
+/** Maximum number of ports in a container's `weft.port` label. */
 const PORTS_MAX = 64;
 /** Maximum length of a label value in an error message. */
 const SHOWN_CHARS_MAX = 80;

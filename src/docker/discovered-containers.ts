@@ -12,8 +12,8 @@ import type { SeenContainer } from './label-placement.ts';
  */
 export const LEAVING_MS = 120_000;
 /**
- * Maximum number of discovered containers per engine. Further containers are not reported to the
- * manager.
+ * Maximum number of containers per host that can join services by their labels. Further containers
+ * are not reported to the manager.
  */
 const CONTAINERS_MAX = 4_096;
 /** Signals that terminate a process by default (signal(7)). */
@@ -24,9 +24,9 @@ const TERMINATING_SIGNALS: ReadonlySet<number> = new Set([
   constants.signals.SIGQUIT,
 ]);
 
-/** Event actions after which a container is not running. */
+/** Docker events after which a container is no longer running. */
 const ENDED: ReadonlySet<string> = new Set(['die', 'destroy']);
-/** Event actions after which the agent inspects the container again. */
+/** Docker events after which the agent inspects the container again. */
 const CHANGED: ReadonlySet<string> = new Set(['start', 'pause', 'unpause', 'rename', 'update']);
 
 export interface DiscoveredContainersDeps {
@@ -39,7 +39,7 @@ export interface DiscoveredContainersDeps {
    * @returns a function that cancels the task
    */
   readonly schedule: (atMs: number, task: () => void) => () => void;
-  /** Called when {@link DiscoveredContainers.all} has changed. */
+  /** Called when a container with a `weft.service` label appears, changes or disappears. */
   readonly changed: () => void;
 }
 
@@ -49,7 +49,7 @@ export interface DiscoveredContainersDeps {
  */
 export class DiscoveredContainers implements EngineListener {
   readonly #deps: DiscoveredContainersDeps;
-  /** Discovered containers by ID. BOUNDED by CONTAINERS_MAX. */
+  /** Containers with a `weft.service` label, keyed by container ID. BOUNDED by CONTAINERS_MAX. */
   readonly #seen = new Map<string, EngineContainer>();
   /**
    * Containers that received a terminating signal, each with the function that cancels its exit
@@ -68,7 +68,10 @@ export class DiscoveredContainers implements EngineListener {
     this.#deps = deps;
   }
 
-  /** All discovered containers. Undefined until the engine has listed its containers. */
+  /**
+   * All containers with a `weft.service` label. Undefined until the Docker Engine has listed its
+   * containers.
+   */
   get all(): readonly SeenContainer[] | undefined {
     if (!this.#isKnown) return undefined;
     return [...this.#seen.values()].map((container) => ({
@@ -77,7 +80,10 @@ export class DiscoveredContainers implements EngineListener {
     }));
   }
 
-  /** Lists and inspects all containers with a service label after the engine connects. */
+  /**
+   * Lists and inspects all containers with a `weft.service` label, after each connection to the
+   * Docker Engine.
+   */
   async connected(): Promise<void> {
     const { client } = this.#deps;
     const listed = (await client.containers()).filter(({ labels }) => hasServiceLabel(labels));
@@ -99,7 +105,8 @@ export class DiscoveredContainers implements EngineListener {
   }
 
   /**
-   * Applies an engine event. The attributes of a container event include the container's labels.
+   * Updates the tracked containers from a Docker event. The attributes of a container event include
+   * the container's labels.
    */
   event({ type, action, id, attributes }: EngineEvent): void {
     if (type === 'network') {
@@ -114,7 +121,7 @@ export class DiscoveredContainers implements EngineListener {
       this.#inspectInBackground(id);
   }
 
-  /** Cancels all pending timeouts. */
+  /** Cancels the exit timeouts of all containers that received a terminating signal. */
   close(): void {
     for (const id of [...this.#leaving.keys()]) this.#cancelLeaving(id);
   }
@@ -140,7 +147,7 @@ export class DiscoveredContainers implements EngineListener {
       return;
     }
     if (!this.#seen.has(id) && this.#seen.size >= CONTAINERS_MAX) return;
-    // A restarted container has a new process, which did not receive the signal.
+    // A restarted container has a new process, which did not receive the earlier stop signal.
     if (this.#seen.get(id)?.pid !== container.pid) this.#cancelLeaving(id);
     this.#seen.set(id, container);
     this.#deps.changed();

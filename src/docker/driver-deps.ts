@@ -20,13 +20,15 @@ export interface LeasedAddress {
   readonly address6?: string;
 }
 
-/** Address leases on cluster networks, for containers on the engine's `weft` networks. */
+/**
+ * IP address leases on cluster networks, for containers on Docker networks with the driver `weft`.
+ */
 export interface Leases {
   /**
-   * Leases an address.
+   * Leases an IP address on a cluster network for a container.
    *
-   * @param certain - Required IPv4 address, or its paired IPv6 address. If absent, any
-   *   free address is leased.
+   * @param certain - Required IPv4 address, or its paired IPv6 address. If absent, any free address
+   *   is leased.
    * @throws {Error} with a message for the user if no address is available
    */
   take(network: NetworkAssignment, certain?: Partial<LeasedAddress>): Promise<LeasedAddress>;
@@ -43,12 +45,18 @@ export interface Leases {
   use(networkIds: ReadonlySet<string>): void;
 }
 
-/** Endpoint that a task of this node is about to create, with the address from the scheduler. */
+/**
+ * Endpoint that Docker will soon request for a local task's container, with the IP address that the
+ * manager assigned.
+ */
 export interface ExpectedEndpoint extends LeasedAddress {
   readonly owner: OwnerRecord;
 }
 
-/** Host side of the endpoints: their TAPs, switch ports and announcements. */
+/**
+ * Operations on the containers' TAP devices: creating them, attaching them to the data plane and
+ * announcing them through gossip.
+ */
 export interface EndpointDevices {
   /**
    * Creates an endpoint's TAP in the host's namespace, attaches the TAP to the data plane and
@@ -59,13 +67,14 @@ export interface EndpointDevices {
    */
   open(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<void>;
   /**
-   * Attaches to a TAP that an earlier agent created, in whichever namespace the TAP is now.
+   * Reopens a TAP that the agent created before a restart, in whichever network namespace the TAP
+   * is now.
    *
    * @returns true if the TAP was found
    */
   reopen(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<boolean>;
   isOpen(endpointId: string): boolean;
-  /** Updates the owner and the names of an endpoint. */
+  /** Updates an endpoint's DNS names and the container to which the endpoint belongs. */
   describe(endpoint: EngineEndpointRecord): void;
   /**
    * Ensures that the container's namespace is configured, after the engine has reported the
@@ -75,8 +84,8 @@ export interface EndpointDevices {
   /**
    * Detaches an endpoint from its network. Does nothing if the endpoint is not open.
    *
-   * @param isForGood - True to delete the TAP even inside its container. Otherwise the engine moves
-   *   the TAP out.
+   * @param isForGood - True to delete the endpoint's TAP even inside its container. Otherwise
+   *   Docker moves the TAP back to the host.
    */
   close(endpointId: string, isForGood?: boolean): Promise<void>;
   /** Removes a TAP from the host's namespace, if the TAP is there. */
@@ -98,7 +107,10 @@ export function isEndpointDevice(name: string): boolean {
   return /^wt[0-9a-f]{12}$/.test(name);
 }
 
-/** Refusal of a request from the engine. The engine shows the message to its user. */
+/**
+ * Error with which the network driver refuses a request from Docker. Docker shows the message to
+ * its user.
+ */
 export class DriverError extends Error {
   override readonly name = 'DriverError';
 }

@@ -2,35 +2,43 @@ import { z } from 'zod';
 import type { NetworkChoice } from '../manager/protocol/session-protocol.ts';
 
 /**
- * Requirements of an engine network for the cluster network that backs it. An absent field accepts
- * any value.
+ * Settings, such as the subnet, that a Docker network requires of the cluster network behind it. An
+ * absent field accepts any value.
  */
 export type RequestedNetwork = Omit<NetworkChoice, 'labels'>;
 
-/** Address pool allocated to the engine, for one address family of one engine network. */
+/** Address pool that weft's IPAM driver allocated for one address family of one Docker network. */
 export interface PoolRecord {
   readonly id: string;
   readonly ipv6: boolean;
   /**
-   * Subnet that the driver returned to the engine. The subnet identifies the pool in
-   * `CreateNetwork`.
+   * Subnet that the IPAM driver returned to Docker. The subnet identifies the address pool in
+   * Docker's `CreateNetwork` request.
    */
   readonly pool: string;
   readonly gateway: string | undefined;
-  /** Name of the cluster network, if an option specifies the name. */
+  /** Name of the cluster network, if the IPAM option `weft.network` specifies the name. */
   readonly name?: string;
-  /** Settings that the user specified for the pool. */
+  /**
+   * Subnet, gateway, IP range and auxiliary addresses that the user specified for the address pool.
+   */
   readonly asked: Pick<RequestedNetwork, 'subnet' | 'gateway' | 'ipRange' | 'apart'>;
-  /** ID of the engine network that uses the pool. Absent until that network is created. */
+  /** ID of the Docker network that uses the address pool. Absent until that network is created. */
   readonly networkId?: string;
 }
 
-/** Engine network that uses the driver `weft`. */
+/** Local Docker network that uses the network driver `weft`. */
 export interface EngineNetworkRecord {
   readonly id: string;
-  /** Name of the cluster network. Absent until the engine has reported the name. */
+  /**
+   * Name of the cluster network behind this Docker network. Absent until Docker has reported the
+   * name.
+   */
   readonly name?: string;
-  /** ID of the cluster network. Absent until the driver has found or created that network. */
+  /**
+   * ID of the cluster network behind this Docker network. Absent until the driver has found or
+   * created the cluster network.
+   */
   readonly clusterId?: string;
   readonly asked: RequestedNetwork;
 }
@@ -41,16 +49,16 @@ export interface OwnerRecord {
   readonly name: string;
   readonly aliases: readonly string[];
   readonly serviceId: string;
-  /** DNS names of the owner on all its networks. */
+  /** DNS names of the container or task, valid on all its networks. */
   readonly names: readonly string[];
 }
 
-/** Endpoint on an engine network that uses the driver `weft`. */
+/** Container endpoint on a Docker network that uses the driver `weft`. */
 export interface EngineEndpointRecord {
   readonly id: string;
-  /** ID of the engine network. */
+  /** ID of the endpoint's local Docker network. */
   readonly networkId: string;
-  /** ID of the cluster network. */
+  /** ID of the cluster network behind the endpoint's Docker network. */
   readonly clusterId: string;
   readonly address: string;
   readonly address6?: string;
@@ -58,13 +66,13 @@ export interface EngineEndpointRecord {
   /** Name of the endpoint's TAP in the host's namespace. */
   readonly device: string;
   /**
-   * Path of the container's network namespace, as the engine sees the path. Present between `Join`
-   * and `Leave`.
+   * Path of the container's network namespace, as dockerd sees the path. Present between the driver
+   * calls `Join` and `Leave`.
    */
   readonly sandboxKey?: string;
   /**
    * Container that owns the endpoint, or the task if weft started the container. Absent until the
-   * owner is known.
+   * container is known.
    */
   readonly owner?: OwnerRecord;
   /** Additional DNS names of the endpoint on this network. */
@@ -73,21 +81,30 @@ export interface EngineEndpointRecord {
   readonly isTask: boolean;
 }
 
-/** Saved DNS state, for an agent that starts before the engine responds. */
+/**
+ * Saved state of Docker's embedded DNS, which a restarted agent uses until the Docker Engine
+ * responds.
+ */
 export interface ResolverRecords {
   /** Docker API version of the engine. Absent until the engine has reported its version. */
   readonly apiVersion?: string | undefined;
-  /** Names that each container can resolve on the engine's own networks, by container ID. */
+  /**
+   * DNS names that each container can resolve on Docker networks of other drivers, keyed by
+   * container ID.
+   */
   readonly engineNames?: Readonly<Record<string, readonly string[]>> | undefined;
 }
 
-/** Complete state that the driver saves on disk. */
+/** Complete state that weft's Docker network driver saves on disk. */
 export interface DriverRecords extends ResolverRecords {
   /** Allocated address pools. BOUNDED by {@link POOLS_MAX}. */
   readonly pools: readonly PoolRecord[];
-  /** Engine networks of the driver. BOUNDED by {@link NETWORKS_MAX}. */
+  /** Docker networks that use the driver `weft`. BOUNDED by {@link NETWORKS_MAX}. */
   readonly networks: readonly EngineNetworkRecord[];
-  /** Endpoints on the driver's networks. BOUNDED by {@link ENDPOINTS_MAX}. */
+  /**
+   * Container endpoints on Docker networks with the driver `weft`. BOUNDED by
+   * {@link ENDPOINTS_MAX}.
+   */
   readonly endpoints: readonly EngineEndpointRecord[];
 }
 
@@ -118,7 +135,7 @@ const ownerSchema = z.object({
   names: z.array(z.string()),
 });
 
-/** Schema of the driver state that an earlier agent saved. */
+/** Schema of the file in which the Docker network driver saves its state across agent restarts. */
 export const driverRecordsSchema: z.ZodType<DriverRecords> = z.object({
   apiVersion: z.string().optional(),
   engineNames: z.record(z.string(), z.array(z.string())).optional(),

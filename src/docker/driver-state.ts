@@ -1,14 +1,14 @@
 import type { EngineEndpointRecord, EngineNetworkRecord } from './driver-records.ts';
 
-/** The driver's in-memory records of engine networks and their endpoints. */
+/** In-memory state of weft's Docker network driver: its networks and their endpoints. */
 export class DriverState {
-  /** Networks by their ID in the engine. BOUNDED by NETWORKS_MAX. */
+  /** Networks with the driver `weft`, keyed by Docker network ID. BOUNDED by NETWORKS_MAX. */
   readonly networks: Map<string, EngineNetworkRecord>;
-  /** Endpoints by their ID in the engine. BOUNDED by ENDPOINTS_MAX. */
+  /** Container endpoints, keyed by Docker endpoint ID. BOUNDED by ENDPOINTS_MAX. */
   readonly #endpoints: Map<string, EngineEndpointRecord>;
   /**
-   * IDs of the endpoints that the running engine process has created through this agent. BOUNDED by
-   * ENDPOINTS_MAX.
+   * IDs of the endpoints that Docker has created since both dockerd and this agent last started.
+   * BOUNDED by ENDPOINTS_MAX.
    */
   readonly #fresh = new Set<string>();
 
@@ -24,7 +24,7 @@ export class DriverState {
     return this.#endpoints;
   }
 
-  /** Returns the endpoints of one engine network. */
+  /** Returns the endpoints of one Docker network. */
   endpointsOf(networkId: string): readonly EngineEndpointRecord[] {
     return [...this.#endpoints.values()].filter((one) => one.networkId === networkId);
   }
@@ -52,12 +52,14 @@ export class DriverState {
     return this.#fresh.has(id);
   }
 
-  /** Clears the set of newly created endpoints after the engine has disconnected. */
+  /**
+   * Clears the set of newly created endpoints after the connection to the Docker Engine is lost.
+   */
   forgetFresh(): void {
     this.#fresh.clear();
   }
 
-  /** Returns the IDs of the cluster networks that back this engine's networks. */
+  /** Returns the IDs of the cluster networks behind this host's Docker networks. */
   clusterIds(): ReadonlySet<string> {
     const ids = [...this.networks.values()].map(({ clusterId }) => clusterId);
     return new Set(ids.filter((id) => id !== undefined));

@@ -25,10 +25,13 @@ export interface EngineFollowerDeps {
   readonly saved: Pick<SavedValue<unknown>, 'save'>;
 }
 
-/** Name of this network driver in the engine. */
+/** Name of weft's network driver in Docker. */
 export const DRIVER_NAME = 'weft';
 
-/** Checks whether a driver name refers to weft. The name of a managed plugin includes a tag. */
+/**
+ * Checks whether a Docker network driver name refers to weft. As a managed plugin, the driver has a
+ * name with a tag (`weft:TAG`).
+ */
 export function isOurDriver(name: string): boolean {
   return name === DRIVER_NAME || name.startsWith(`${DRIVER_NAME}:`);
 }
@@ -37,14 +40,15 @@ export function isOurDriver(name: string): boolean {
 const SHORT_ID_CHARS = 12;
 
 /**
- * Keeps the driver's state consistent with the engine. Tracks the container and the names of each
- * endpoint. After each reconnect, removes the leftovers of deleted networks and containers.
+ * Listener that keeps the network driver's state consistent with the Docker Engine. Tracks the
+ * container and the DNS names of each endpoint. After each reconnect, removes the leftovers of
+ * deleted networks and containers.
  */
 export class EngineFollower implements EngineListener {
   readonly #deps: EngineFollowerDeps;
   /**
-   * Containers with a pending inspection. A value of true requests another inspection. BOUNDED by
-   * the engine's containers.
+   * Containers with a `docker inspect` call in progress, each mapped to true if the call must be
+   * repeated. BOUNDED by the engine's containers.
    */
   readonly #inspecting = new Map<string, boolean>();
 
@@ -145,7 +149,8 @@ export class EngineFollower implements EngineListener {
   }
 
   /**
-   * Inspects a network after a `connect` event, because the event does not name the new endpoint.
+   * Inspects a network after Docker's `connect` event, because the event does not name the new
+   * endpoint.
    */
   async #connected(networkId: string): Promise<void> {
     const network = await this.#deps.client.network(networkId);
@@ -153,7 +158,8 @@ export class EngineFollower implements EngineListener {
   }
 
   /**
-   * Records the container that owns an endpoint, then inspects the container for its other names.
+   * Records the container that owns an endpoint, then inspects the container for its host name and
+   * aliases.
    */
   #setOwner({ id, containerId, name }: NetworkEndpoint): void {
     const endpoint = this.#deps.driverState.endpoints.get(id);

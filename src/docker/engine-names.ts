@@ -22,15 +22,15 @@ export interface EngineNamesDeps {
   /** Returns the IDs of the containers for which to track the resolvable DNS names. */
   readonly wanted: () => ReadonlySet<string>;
   /**
-   * Receives the names that each container can resolve, by container ID. Containers without names
-   * are omitted.
+   * Receives the DNS names that each container can resolve, keyed by container ID. Containers
+   * without such names are omitted.
    */
   readonly changed: (names: ReadonlyMap<string, readonly string[]>) => void;
 }
 
 /**
- * Tracks the DNS names on the engine's own networks, such as a Compose project's network. Serves
- * containers that are also attached to cluster networks.
+ * Tracker of the DNS names on Docker networks of other drivers, such as a Compose project's bridge
+ * network. Only containers that are also attached to a cluster network need these names.
  */
 export class EngineNames implements EngineListener {
   readonly #deps: EngineNamesDeps;
@@ -40,8 +40,8 @@ export class EngineNames implements EngineListener {
    */
   readonly #members = new Map<string, Set<string>>();
   /**
-   * Cached inspections of the containers on the engine's own networks, by ID. BOUNDED by the
-   * engine's containers.
+   * Cached `docker inspect` results of the containers on networks of other drivers, keyed by
+   * container ID. BOUNDED by the engine's containers.
    */
   readonly #seen = new Map<string, EngineContainer>();
   /** True once the engine has listed its networks. */

@@ -12,13 +12,13 @@ import { type DiscoveredMembership, readContainerLabels } from './container-labe
  */
 export type ServingState = 'warm' | 'active' | 'draining';
 
-/** Cluster state that determines the service and the network of a discovered container. */
+/** Cluster state needed to resolve a container's `weft.*` labels to a service and a network. */
 export interface LabelSurroundings {
   readonly services: readonly ServiceAssignment[];
   readonly networks: readonly NetworkAssignment[];
   /**
-   * Returns the ID of the cluster network that backs an engine network, or undefined if no cluster
-   * network does.
+   * Returns the ID of the cluster network behind a local Docker network, or undefined if there is
+   * none.
    */
   readonly clusterNetworkOf: (engineNetworkId: string) => string | undefined;
 }
@@ -30,33 +30,39 @@ export interface SeenContainer {
   readonly isLeaving: boolean;
 }
 
-/** Result of deciding which service and network a discovered container joins. */
+/** Result of deciding which service and network a container joins through its `weft.*` labels. */
 export type LabelPlacement =
   /** The container cannot join its service in its current configuration. */
   | { readonly kind: 'refused'; readonly reason: string }
-  /** The container is reported to the manager, but waits for a missing service or network. */
+  /**
+   * The container's labels name a service or network that is missing. The agent still reports the
+   * container to the manager.
+   */
   | { readonly kind: 'waiting'; readonly reason: string; readonly report: DiscoveredContainer }
   | ({ readonly kind: 'member'; readonly report: DiscoveredContainer } & DiscoveredPlace);
 
-/** Service and network that a discovered container has joined. */
+/** Service and network that a container has joined through its `weft.*` labels. */
 export interface DiscoveredPlace {
   readonly serviceId: string;
   readonly networkId: string;
   readonly weight?: number;
   readonly state: ServingState;
   /**
-   * True if the engine has attached the container to the network. Otherwise the agent attaches the
-   * container.
+   * True if Docker has already attached the container to the chosen cluster network. Otherwise the
+   * agent adds an interface to the container.
    */
   readonly isOnNetwork: boolean;
   /**
-   * True if the engine has attached the container to any cluster network. The container then
-   * resolves names on that network.
+   * True if Docker has attached the container to any cluster network, which then serves the
+   * container's DNS queries.
    */
   readonly hasNames: boolean;
 }
 
-/** Label of the containers that weft starts. The task of such a container defines its service. */
+/**
+ * Label that marks the containers of weft tasks. Such a container's service comes from its task,
+ * not from a `weft.service` label.
+ */
 const TASK_LABEL = 'weft.task';
 
 /**

@@ -53,7 +53,7 @@ export interface NetworkDriverDeps {
   readonly leases: Leases;
   readonly ends: EndpointDevices;
   readonly saved: Pick<SavedValue<unknown>, 'save'>;
-  /** Returns the endpoint that a task of this node is about to create at an address. */
+  /** Returns the endpoint of the local task to which the manager assigned an IP address, if any. */
   readonly expected: (networkId: string, address: string) => ExpectedEndpoint | undefined;
   /** Checks whether this host supports IPv6 on the interfaces of a network. */
   readonly canHaveIpv6: (network: NetworkAssignment) => Promise<boolean>;
@@ -68,8 +68,8 @@ export interface NetworkDriverDeps {
 export class NetworkDriver implements EngineNetworkDriver {
   readonly #deps: NetworkDriverDeps;
   /**
-   * IPv4 addresses that are allocated but have no endpoint yet, by network and MAC address. BOUNDED
-   * by ENDPOINTS_MAX.
+   * IPv4 addresses that Docker has obtained but not yet used in `CreateEndpoint`, keyed by network
+   * and MAC address. BOUNDED by ENDPOINTS_MAX.
    */
   readonly #pending = new Map<string, string>();
 
@@ -249,8 +249,8 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   /**
-   * Ensures that this node holds an address. The lease may have been reclaimed while the agent was
-   * down.
+   * Ensures that this node holds the lease of an IP address. The lease may have been reclaimed
+   * while the agent was down.
    */
   async #ensure(network: NetworkAssignment, address: string): Promise<LeasedAddress> {
     const { leases, expected } = this.#deps;
@@ -315,7 +315,10 @@ export class NetworkDriver implements EngineNetworkDriver {
     return endpoint === undefined ? {} : { 'weft.network': endpoint.clusterId };
   }
 
-  /** Checks whether an address is allocated to the engine but has no endpoint yet. */
+  /**
+   * Checks whether Docker has obtained an IP address from the IPAM driver but has not yet created
+   * its endpoint.
+   */
   isGiven(networkId: string, address: string): boolean {
     for (const [key, given] of this.#pending) {
       if (given === address && key.startsWith(`${networkId} `)) return true;
@@ -324,8 +327,8 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   /**
-   * Discards the pending allocations after the engine has disconnected. A restarted engine creates
-   * no endpoints for those addresses.
+   * Forgets the IP addresses that still await an endpoint, after the Docker Engine has
+   * disconnected. A restarted engine creates no endpoints for those addresses.
    */
   engineGone(): void {
     this.#pending.clear();

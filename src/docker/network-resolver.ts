@@ -9,21 +9,22 @@ import { conflictOf, networkRequest } from './requested-network.ts';
 export interface NetworkResolverDeps {
   readonly log: Log;
   readonly cluster: ClusterNetworks;
-  /** Inspects an engine network. Returns undefined if the engine has no network with that ID. */
+  /** Inspects a Docker network. Returns undefined if Docker has no network with that ID. */
   readonly engineNetwork: (id: string) => Promise<EngineNetwork | undefined>;
   readonly record: (id: string) => EngineNetworkRecord | undefined;
-  /** Saves the record of an engine network once its cluster network is known. */
+  /** Saves the driver's state of a Docker network, once the cluster network behind it is known. */
   readonly save: (record: EngineNetworkRecord) => Promise<void>;
 }
 
 /**
- * Finds the cluster network that backs an engine network. Asks a manager to create a missing
- * cluster network.
+ * Finds the cluster network behind a local Docker network. Asks a manager to create the cluster
+ * network if it is missing.
  */
 export class NetworkResolver {
   readonly #deps: NetworkResolverDeps;
   /**
-   * Pending lookups of cluster networks, by engine network ID. BOUNDED by the engine's networks.
+   * Pending lookups of cluster networks, keyed by Docker network ID. BOUNDED by the engine's
+   * networks.
    */
   readonly #pending = new Map<string, Promise<NetworkAssignment>>();
   /**
@@ -37,10 +38,10 @@ export class NetworkResolver {
   }
 
   /**
-   * Returns the cluster network that backs an engine network.
+   * Returns the cluster network behind a local Docker network.
    *
-   * @throws {DriverError} if the cluster network is unavailable or conflicts with the engine
-   *   network
+   * @throws {DriverError} if the cluster network is unavailable or conflicts with the Docker
+   *   network's settings
    */
   resolve(id: string): Promise<NetworkAssignment> {
     const known = this.#known(id);
@@ -68,7 +69,10 @@ export class NetworkResolver {
     }
   }
 
-  /** Resolves a network like {@link resolve}, but only logs a failure. */
+  /**
+   * Finds or creates the cluster network behind a Docker network. Logs a failure instead of
+   * throwing.
+   */
   async settle(id: string): Promise<void> {
     await this.resolve(id).catch(() => undefined);
   }
@@ -131,8 +135,8 @@ export class NetworkResolver {
 }
 
 /**
- * Returns the name of the cluster network that backs an engine network. The names are equal unless
- * the option `weft.network` is set.
+ * Returns the name of the cluster network behind a Docker network. Both networks have the same name
+ * unless the option `weft.network` is set.
  */
 export function nameOf({ name, options, ipam }: EngineNetwork): string {
   return options[NETWORK_OPTION] ?? ipam.options[NETWORK_OPTION] ?? name;

@@ -19,35 +19,41 @@ import {
   requestPoolSchema,
 } from './plugin-requests.ts';
 
-/** Response to `CreateEndpoint`, with the fields that the request left empty. */
+/**
+ * Response to Docker's `CreateEndpoint` request, with the interface addresses that Docker left to
+ * the driver.
+ */
 export interface CreatedInterface {
   readonly AddressIPv6?: string;
   readonly MacAddress?: string;
 }
 
-/** Response to `Join`. */
+/** Response to libnetwork's `Join` request, which attaches an endpoint to a container. */
 export interface JoinedEndpoint {
-  /** Name of the TAP in the engine's namespace. The engine moves the TAP into the container. */
+  /** Name of the TAP in the host's network namespace. Docker moves the TAP into the container. */
   readonly device: string;
-  /** True if the engine must not connect the container to its own default gateway. */
+  /**
+   * True for an internal network. Docker must then not give the container a default route through
+   * `docker_gwbridge`.
+   */
   readonly isInternal: boolean;
 }
 
-/** Response to `RequestPool`. */
+/** Response to libnetwork's IPAM request `RequestPool`. */
 export interface GivenPool {
   readonly poolId: string;
   /** Subnet in CIDR notation. {@link gateway} uses the same notation. */
   readonly pool: string;
   /**
-   * Gateway address. If undefined, the engine requests the gateway separately, with the user's
-   * address if there is one.
+   * Gateway address of the pool. If undefined, Docker requests the gateway separately and passes
+   * the user's `--gateway` address, if any.
    */
   readonly gateway?: string;
 }
 
 /**
- * Driver operations that a cluster node provides to its engine. Methods throw {@link DriverError}
- * to refuse a request.
+ * Network and IPAM driver operations that a node provides to its Docker Engine. Methods throw
+ * {@link DriverError} to refuse a request.
  */
 export interface EngineNetworkDriver {
   createNetwork(request: CreateNetworkRequest): Promise<void>;
@@ -66,7 +72,7 @@ export interface EngineNetworkDriver {
 
 export interface PluginApiDeps {
   readonly log: Log;
-  /** Returns the driver, or undefined while this host is in no cluster. */
+  /** Returns the Docker network driver, or undefined while this host is in no cluster. */
   readonly driver: () => EngineNetworkDriver | undefined;
 }
 
@@ -81,8 +87,8 @@ const NO_CLUSTER =
   'this host is in no weft cluster: make one with weft init, or take it into one with weft join';
 
 /**
- * Message for a request that the engine retried without its body, for example after an agent
- * restart.
+ * Error message for a plugin request that Docker retried without its body, for example after an
+ * agent restart.
  */
 const REPEATED =
   'the connection to weft broke off, and the engine repeats its request without content: try again';
@@ -124,7 +130,8 @@ function handlesOf({ driver }: PluginApiDeps): ReadonlyMap<string, Handle> {
   const nothing = (): object => ({});
   return new Map<string, Handle>([
     ['Plugin.Activate', () => ({ Implements: ['NetworkDriver', 'IpamDriver'] })],
-    // Each engine network is local to its engine. Only the cluster network behind it spans hosts.
+    // Docker sees a local-scope network on each host. Only the weft cluster network behind it spans
+    // hosts.
     ['NetworkDriver.GetCapabilities', () => ({ Scope: 'local', ConnectivityScope: 'global' })],
     ['NetworkDriver.AllocateNetwork', () => ({ Options: {} })],
     ['NetworkDriver.FreeNetwork', nothing],
@@ -202,7 +209,8 @@ function addressHandles(
   driver: PluginApiDeps['driver'],
 ): readonly [string, Handle][] {
   return [
-    // The MAC address in each request links the IPv4 and IPv6 addresses of an endpoint.
+    // Ask Docker for the MAC in each address request, so that the driver can pair an endpoint's
+    // IPv4 and IPv6 addresses.
     ['IpamDriver.GetCapabilities', () => ({ RequiresMACAddress: true })],
     [
       'IpamDriver.GetDefaultAddressSpaces',
@@ -251,8 +259,8 @@ function on<Body>(schema: ZodType<Body>, handle: (body: Body) => Promise<object>
 }
 
 /**
- * Returns the error message for the engine. An empty body indicates a retry by the engine: see
- * {@link jsonResponse}.
+ * Returns the error message to send to Docker. An empty request body means that Docker retried the
+ * request: see {@link jsonResponse}.
  */
 function errorMessage(error: unknown, body: string): string {
   if (error instanceof DriverError && body === '') return `${REPEATED} (${error.message})`;

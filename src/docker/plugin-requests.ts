@@ -56,7 +56,7 @@ export interface CreateEndpointRequest extends EndpointRequest {
 }
 export interface JoinRequest extends EndpointRequest {
   /**
-   * Path of the container's network namespace, as the engine sees the path. The namespace may not
+   * Path of the container's network namespace, as dockerd sees the path. The namespace may not
    * exist yet.
    */
   readonly SandboxKey: string;

@@ -3,7 +3,7 @@ import { isSame } from './cidr-text.ts';
 import type { RequestedNetwork } from './driver-records.ts';
 
 /**
- * Describes how a cluster network conflicts with an engine network's settings, or returns undefined
+ * Describes how a Docker network's settings conflict with its cluster network, or returns undefined
  * if there is no conflict. Unspecified settings match any value.
  */
 export function conflictOf(
@@ -33,7 +33,10 @@ export function conflictOf(
   return undefined;
 }
 
-/** Builds the request that asks a manager for a network and creates the network if missing. */
+/**
+ * Builds the request that asks a manager to look up a network, and to create the network if it is
+ * missing.
+ */
 export function networkRequest(name: string, asked: RequestedNetwork): NetworkRequest {
   return { name, create: { ...asked, labels: {} } };
 }

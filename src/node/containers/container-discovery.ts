@@ -47,25 +47,25 @@ export interface ContainerDiscoveryDeps {
   readonly engine: HostEngine;
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  /** Engine networks that represent cluster networks. */
+  /** Local Docker networks that represent cluster networks. */
   readonly networks: Pick<
     ContainerNetworks,
     'clusterNetworkOf' | 'enginePath' | 'leases' | 'resolvers'
   >;
-  /** Returns the networks and services of the latest assignments. */
+  /** Returns the networks and services that the leader last assigned to this node. */
   readonly assigned: () => {
     readonly networks: readonly NetworkAssignment[];
     readonly services: readonly ServiceAssignment[];
   };
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** Called when the list of discovered containers to report to the manager changes. */
+  /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
   readonly signal: AbortSignal;
 }
 
 /**
- * Discovery of this host's containers that join a service by their `weft.*` labels. Connects the
- * engine watcher to the code that creates their interfaces and endpoints.
+ * Discovery of this host's containers that join a service by their `weft.*` labels. Watches Docker
+ * events, and creates the overlay interfaces and endpoints of these containers.
  */
 export class ContainerDiscovery {
   readonly #deps: ContainerDiscoveryDeps;
@@ -75,7 +75,10 @@ export class ContainerDiscovery {
   #records: readonly DiscoveredRecord[] = [];
   #unwatch = async (): Promise<void> => {};
 
-  /** @param runDir - Directory for the saved records, which are useless after a reboot. */
+  /**
+   * @param runDir - Directory for the saved state of the discovered containers, which is useless
+   *   after a reboot.
+   */
   constructor(deps: ContainerDiscoveryDeps, runDir: string) {
     const { clock, log, engine, ports } = deps;
     this.#deps = deps;
@@ -114,11 +117,11 @@ export class ContainerDiscovery {
   }
 
   /**
-   * Restores the interfaces that the previous agent created. Call this method only after services
-   * and networks are known.
+   * Restores the container interfaces that the agent created before its restart. Call this method
+   * only after services and networks are known.
    */
   async restore(): Promise<void> {
-    // The saved records need no validation: only agents write the file, atomically, and a reboot
+    // The state file needs no validation: only agents write the file, atomically, and a reboot
     // deletes it.
     const saved = await this.#file.read().catch(() => undefined);
     this.#records = (saved ?? []) as readonly DiscoveredRecord[];
@@ -135,30 +138,36 @@ export class ContainerDiscovery {
     });
   }
 
-  /** Reconciles the discovered containers after the assignments or the engine's networks change. */
+  /**
+   * Reconciles the containers that join services by label, after this node's assignments or
+   * Docker's networks change.
+   */
   changed(): void {
     this.#endpoints.changed();
   }
 
-  /** Records the manager's reasons for rejecting discovered containers. */
+  /** Records the manager's reasons for rejecting the `weft.*` labels of containers. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#endpoints.refused(refusals);
   }
 
   /**
-   * Discovered containers to report to the manager. Undefined until the engine has listed its
-   * containers.
+   * Containers that join services by label, as reported to the manager. Undefined until Docker has
+   * listed its containers.
    */
   get reports(): readonly DiscoveredContainer[] | undefined {
     return this.#endpoints.reports;
   }
 
-  /** Status of every discovered container, for operators. */
+  /** Status of every container that joins a service by label, for display to operators. */
   get status(): readonly DiscoveredStatus[] {
     return this.#endpoints.status;
   }
 
-  /** Stops watching the engine. Leaves the interfaces in place for the next agent. */
+  /**
+   * Stops watching Docker events. Leaves the containers' overlay interfaces in place for a
+   * restarted agent.
+   */
   async close(): Promise<void> {
     this.#endpoints.close();
     this.#containers.close();

@@ -25,7 +25,7 @@ export interface ContainerEndpointsDeps {
   readonly ports: EndpointPorts;
   /** Returns the MTU of the interfaces on a network. */
   readonly mtuBytes: (network: NetworkAssignment) => number;
-  /** Returns the state in which a task's new endpoint is announced. */
+  /** Returns the load-balancing state in which to announce a task's new endpoint. */
   readonly taskState: (taskId: string) => EndpointState;
   /**
    * Translates a path in the engine's mount namespace to a path that this process can open.
@@ -47,7 +47,10 @@ interface Endpoint {
   isSetUp: boolean;
   /** Name servers configured for the container. Undefined if the container specifies none. */
   servers: readonly Ip[] | undefined;
-  /** Upstream resolvers, as JSON, for which the namespace's DNS redirect rules were written. */
+  /**
+   * Upstream resolvers, as JSON, at the time when the container's DNS redirect rules were last
+   * written.
+   */
   redirected: string | undefined;
   readonly closed: AbortController;
 }
@@ -59,10 +62,10 @@ interface Endpoint {
 const MOVE_TIMEOUT_MS = 300_000;
 
 /**
- * Host side of the containers' endpoints.
+ * TAP devices that connect containers to cluster networks.
  *
- * This class creates each TAP in the host's network namespace, and the engine moves the TAP into
- * the container. Once the TAP is up there, this class adds the configuration that the engine omits.
+ * This class creates each TAP in the host's network namespace, and Docker moves the TAP into the
+ * container. Once the TAP is up there, this class adds the configuration that Docker omits.
  */
 export class ContainerEndpoints implements EndpointDevices {
   readonly #deps: ContainerEndpointsDeps;
@@ -106,7 +109,7 @@ export class ContainerEndpoints implements EndpointDevices {
       port = await ports.open(owner, { ...place, ...found });
     }
     const endpoint = this.#register(record, network, port);
-    this.#updateResolver(endpoint); // The previous agent's DNS redirect rules still apply.
+    this.#updateResolver(endpoint); // DNS redirect rules survive an agent restart.
     ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
     if (tapName(port.fd) === record.device) void this.#whenMoved(endpoint);
@@ -170,7 +173,10 @@ export class ContainerEndpoints implements EndpointDevices {
     return links.map(({ name }) => name).filter(isEndpointDevice);
   }
 
-  /** Cancels all pending endpoint setups. Leaves the interfaces in place for the next agent. */
+  /**
+   * Cancels all pending endpoint setups. Leaves the containers' interfaces in place for a restarted
+   * agent.
+   */
   detach(): void {
     for (const { closed } of this.#endpoints.values()) closed.abort();
     this.#endpoints.clear();
@@ -270,16 +276,16 @@ export class ContainerEndpoints implements EndpointDevices {
   #upstreamsOf({ servers, record }: Endpoint): EngineUpstreams | undefined {
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
-    // A task's name servers are the gateways of its networks. The engine reports these servers only
-    // later, so treat a missing list as empty.
+    // A task's name servers are the gateways of its networks. Docker reports a container's name
+    // servers only after its start, so treat a missing list as empty.
     if (record.isTask) return { servers: servers ?? [], isHostAsked: false };
     return servers === undefined ? upstreams : { servers, isHostAsked: false };
   }
 
   /**
-   * Lets the gateway query Docker's embedded DNS server if the container's queries are redirected
-   * to the gateway. Disables these queries if the embedded server itself forwards to the gateway,
-   * which would loop.
+   * Lets weft's DNS server query a container's embedded Docker DNS server, if the container's
+   * queries are redirected to weft. Disables these queries if the embedded server itself forwards
+   * to weft, which would loop.
    */
   #updateResolver(endpoint: Endpoint): void {
     const { ownerId: containerId, record } = endpoint;
@@ -321,7 +327,8 @@ export class ContainerEndpoints implements EndpointDevices {
   #run(endpoint: Endpoint, act: (netnsPath: string, device: string) => Promise<void>): void {
     let namespace = -1;
     try {
-      // Open the namespace now: the TAP's descriptor may be closed before the operation runs.
+      // Open the TAP's network namespace now: the TAP's descriptor may be closed before the queued
+      // operation runs.
       namespace = openTapNamespace(endpoint.port.fd);
     } catch {
       return; // The TAP and its namespace no longer exist.
@@ -331,7 +338,7 @@ export class ContainerEndpoints implements EndpointDevices {
     endpoint.work = endpoint.work
       .then(() => act(`/proc/${process.pid}/fd/${fd}`, name))
       .catch((error: unknown) => {
-        if (endpoint.closed.signal.aborted) return; // The container exited in the meantime.
+        if (endpoint.closed.signal.aborted) return; // The container exited during its setup.
         const fields = { endpoint: endpoint.record.id, error: String(error) };
         this.#deps.log.warn(fields, 'a container could not be set up');
       })

@@ -30,28 +30,37 @@ export interface ContainerNetworksDeps {
   readonly random: Random;
   readonly engine: HostEngine;
   readonly ports: EndpointPorts;
-  /** Returns the networks of the latest assignments. */
+  /** Returns the networks that the leader last assigned to this node. */
   readonly networks: () => readonly NetworkAssignment[];
-  /** Returns the id of the cluster's last recovery, or undefined if there was none. */
+  /**
+   * Returns the id of the cluster's last recovery (`--force-new-cluster` or `--restore`), or
+   * undefined if there was none.
+   */
   readonly recoveryId: () => string | undefined;
-  /** Sends an address request to a manager. */
+  /** Sends a request about IP address leases to a manager. */
   readonly addresses: (request: AddressRequest) => Promise<AddressResponse>;
   readonly network: (request: NetworkRequest) => Promise<NetworkAssignment>;
   readonly mtuBytes: (network: NetworkAssignment) => number;
   /** Returns the endpoint of the local task to which an address is assigned, if any. */
   readonly expected: (networkId: string, address: string) => ExpectedEndpoint | undefined;
   readonly taskState: (taskId: string) => EndpointState;
-  /** DNS server on the networks' gateways. Undefined if this node serves no DNS. */
+  /**
+   * DNS server that listens on the networks' gateway addresses. Undefined if this node serves no
+   * DNS.
+   */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
 }
 
-/** Timeout for a network that this node requested to appear in the node's assignments. */
+/**
+ * Timeout for the leader to assign a network to this node after the node has requested that
+ * network.
+ */
 const ASSIGNMENT_TIMEOUT_MS = 10_000;
 
 /**
- * Networks of this host's engine that represent cluster networks, and the containers attached to
- * them. Serves the engine's network driver requests, watches engine events, and restores the
- * previous agent's state.
+ * Local Docker networks that represent cluster networks, and the containers attached to them.
+ * Serves Docker's network driver requests, watches Docker events, and restores the saved state
+ * after an agent restart.
  */
 export class ContainerNetworks {
   /** Docker's embedded DNS servers in the containers attached to cluster networks. */
@@ -68,8 +77,8 @@ export class ContainerNetworks {
   readonly #engineNames: EngineNames;
   #unfollow = async (): Promise<void> => {};
   /**
-   * Callbacks that wait for a network to appear in the assignments. BOUNDED by the engine's
-   * requests.
+   * Callbacks that wait for the leader to assign a requested network to this node. BOUNDED by the
+   * engine's requests.
    */
   readonly #waiters = new Set<() => void>();
 
@@ -133,7 +142,8 @@ export class ContainerNetworks {
   }
 
   /**
-   * Loads the state that the previous agent saved.
+   * Loads the network driver's state and the address leases that the agent saved before its
+   * restart.
    *
    * @throws {Error} if a file is damaged
    */
@@ -162,20 +172,23 @@ export class ContainerNetworks {
     return this.#leases;
   }
 
-  /** Engine networks to which this node's tasks attach. */
+  /** Local Docker networks to which this node's tasks attach. */
   get forTasks(): TaskNetworks {
     return this.#forTasks;
   }
 
   /**
-   * Returns the id of the cluster network that an engine network represents, or undefined if it
+   * Returns the id of the cluster network that a Docker network represents, or undefined if it
    * represents none.
    */
   clusterNetworkOf(engineNetworkId: string): string | undefined {
     return this.#state.networks.get(engineNetworkId)?.clusterId;
   }
 
-  /** Reopens the previous agent's endpoints whose TAPs are reachable without the engine. */
+  /**
+   * Reopens container endpoints after an agent restart. Skips endpoints whose TAPs cannot be
+   * reached yet.
+   */
   async restore(): Promise<void> {
     const joined = [...this.#state.endpoints.values()].filter(
       (one) => one.sandboxKey !== undefined,
@@ -217,8 +230,8 @@ export class ContainerNetworks {
   }
 
   /**
-   * Wakes the requests that wait for a network, and updates the leases. Called when the assigned
-   * networks change.
+   * Wakes the driver requests that wait for a network, and updates the address leases. Called when
+   * the assigned networks change.
    */
   networksChanged(): void {
     for (const check of this.#waiters) check();
@@ -231,8 +244,8 @@ export class ContainerNetworks {
   }
 
   /**
-   * Stops watching the engine and closes the leases. Containers keep their interfaces for the next
-   * agent.
+   * Stops watching Docker events and stops managing the address leases. Containers keep their
+   * interfaces across an agent restart.
    */
   async close(): Promise<void> {
     await this.#unfollow();
@@ -277,8 +290,8 @@ export class ContainerNetworks {
   }
 
   /**
-   * Waits until a network appears in the assignments. A network is unusable until the packet
-   * threads know it.
+   * Waits until the leader has assigned a network to this node. A network is unusable until the
+   * data plane knows it.
    */
   #whenAssigned(id: string): Promise<NetworkAssignment> {
     return new Promise((resolve, reject) => {

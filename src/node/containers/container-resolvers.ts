@@ -7,12 +7,15 @@ import type { Names } from '../names/names.ts';
 /** Docker's embedded DNS server in a container. */
 export interface ContainerResolver {
   readonly containerId: string;
-  /** Path of the container's network namespace, as the engine sees it. */
+  /** Path of the container's network namespace, as dockerd sees the path. */
   readonly sandboxKey: string;
 }
 
 export interface ContainerResolversDeps {
-  /** DNS server on the networks' gateways. Undefined if this node serves no DNS. */
+  /**
+   * DNS server that listens on the networks' gateway addresses. Undefined if this node serves no
+   * DNS.
+   */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
   /** Returns the engine's Docker API version, or undefined if the engine has not responded yet. */
   readonly apiVersion: () => string | undefined;
@@ -22,32 +25,40 @@ export interface ContainerResolversDeps {
    * @throws {Error} if the engine is unreachable
    */
   readonly enginePath: (path: string) => string;
-  /** Called when {@link ContainerResolvers.containers} changes. */
+  /** Called when the set of containers with a registered embedded DNS server changes. */
   readonly containersChanged: () => void;
-  /** Schedules a save of {@link ContainerResolvers.records}. */
+  /** Schedules a save of the Docker API version and the containers' resolvable DNS names. */
   readonly save: () => void;
 }
 
 /**
- * Registry of Docker's embedded DNS servers in this host's containers. The DNS server on the
- * gateways forwards unknown names to these servers.
+ * Registry of Docker's embedded DNS servers in this host's containers. weft's DNS server forwards
+ * queries for unknown names to these servers.
  */
 export class ContainerResolvers {
   readonly #deps: ContainerResolversDeps;
   readonly #lastApiVersion: string | undefined;
-  /** Resolvers, keyed by the container's overlay address as text. BOUNDED by the containers. */
+  /**
+   * Embedded DNS servers, keyed by the container's overlay address as text. BOUNDED by the
+   * containers.
+   */
   readonly #resolvers = new Map<string, ContainerResolver & { readonly address: Ip }>();
-  /** DNS names on the engine's own networks, keyed by container id. BOUNDED by the containers. */
+  /**
+   * DNS names that each container can resolve on Docker networks of other drivers, keyed by
+   * container id. BOUNDED by the containers.
+   */
   #engineNames: ReadonlyMap<string, readonly string[]>;
 
-  /** @param records - State that the previous agent saved. */
+  /** @param records - DNS state that the agent saved before its restart. */
   constructor(deps: ContainerResolversDeps, { apiVersion, engineNames = {} }: ResolverRecords) {
     this.#deps = deps;
     this.#lastApiVersion = apiVersion;
     this.#engineNames = new Map(Object.entries(engineNames));
   }
 
-  /** State to save for the next agent. */
+  /**
+   * Docker API version and containers' resolvable DNS names, to be saved across an agent restart.
+   */
   get records(): ResolverRecords {
     return { apiVersion: this.#apiVersion, engineNames: Object.fromEntries(this.#engineNames) };
   }
@@ -58,10 +69,10 @@ export class ContainerResolvers {
   }
 
   /**
-   * Returns the engine's default upstream resolvers. Containers without name servers of their own
-   * use these for names that the engine does not know.
+   * Returns Docker's default upstream resolvers. Containers without name servers of their own use
+   * these resolvers for names that Docker does not know.
    *
-   * @returns undefined if the gateways serve no DNS, or the engine's API version is not known yet
+   * @returns undefined if this node serves no DNS, or the Docker API version is not known yet
    */
   upstreams(): EngineUpstreams | undefined {
     const { names, enginePath } = this.#deps;
@@ -78,7 +89,8 @@ export class ContainerResolvers {
 
   /**
    * Registers the embedded DNS server of the container at `address`, or unregisters it if
-   * `resolver` is undefined. The gateways query this server for names that weft does not know.
+   * `resolver` is undefined. weft's DNS server forwards the container's queries for unknown names
+   * to the embedded server.
    */
   set(address: Ip, resolver: ContainerResolver | undefined): void {
     const key = formatIp(address);
@@ -101,8 +113,8 @@ export class ContainerResolvers {
   }
 
   /**
-   * Replaces the DNS names on the engine's own networks. `names` is keyed by the id of each
-   * container on such a network.
+   * Replaces the DNS names that containers can resolve on Docker networks of other drivers. `names`
+   * is keyed by container id.
    */
   setEngineNames(names: ReadonlyMap<string, readonly string[]>): void {
     const before = this.#engineNames;

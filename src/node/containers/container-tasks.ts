@@ -13,13 +13,15 @@ import { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import type { ReadContent } from '../../runtime/task-confinement.ts';
 import type { HostEngine } from '../common/shared-deps.ts';
 
-/** Provider of the engine networks that represent cluster networks for this node's tasks. */
+/**
+ * Provider of the local Docker networks through which this node's tasks attach to cluster networks.
+ */
 export interface TaskNetworks {
   /**
-   * Creates the engine network for a cluster network, unless a suitable one exists.
+   * Creates the local Docker network for a cluster network, unless a suitable one exists.
    *
-   * @returns the engine's name for the network
-   * @throws {Error} with a message for the user, if the engine cannot create the network
+   * @returns the name of the Docker network
+   * @throws {Error} with a message for the user, if Docker cannot create the network
    */
   ensure(network: NetworkAssignment): Promise<string>;
   /** Releases a network that no task of this node needs any more. */
@@ -31,14 +33,14 @@ export interface DockerTasksDeps {
   readonly log: Log;
   readonly engine: HostEngine;
   readonly networks: TaskNetworks;
-  /** Returns the assigned network with this id. */
+  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   readonly content: ReadContent;
 }
 
 /**
- * Options of the container runtime: the cluster ID, the node ID, and the engine's path to the
- * tasks' files.
+ * Options of the container runtime: the cluster ID, the node ID, and the tasks' file directory as
+ * dockerd sees it.
  */
 export interface DockerTasksOptions {
   readonly clusterId: string;
@@ -49,14 +51,14 @@ export interface DockerTasksOptions {
 export interface EngineTaskNetworksDeps {
   readonly log: Log;
   readonly client: Pick<EngineClient, 'networks' | 'createNetwork' | 'removeNetwork'>;
-  /** Mapping from engine networks to the cluster networks that they represent. */
+  /** Mapping from local Docker networks to the cluster networks that they represent. */
   readonly driverState: Pick<DriverState, 'networks'>;
 }
 
-/** Label on the engine networks that the agent created for tasks and later removes. */
+/** Label that marks the Docker networks that the agent created for tasks and must later remove. */
 const TASK_NETWORK_LABEL = 'weft.made-for-tasks';
 
-/** Creates the runtime that runs this node's tasks as containers of its engine. */
+/** Creates the runtime that runs this node's tasks as Docker containers. */
 export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions): DockerRuntime {
   const { clock, log, engine, content } = deps;
   const { client, watcher } = engine;
@@ -74,8 +76,8 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
           if (network === undefined) {
             throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
           }
-          // Pass only the IPv4 gateway. Docker's embedded DNS server forwards over IPv4 only and
-          // would leave an IPv6 name server to the container.
+          // Use only the IPv4 gateway as the name server. Docker's embedded DNS server forwards
+          // over IPv4 only, and would leave an IPv6 name server to the container.
           const name = await deps.networks.ensure(network);
           return { name, nameservers: [network.gateway] };
         },
@@ -96,8 +98,8 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
 }
 
 /**
- * Engine networks to which this node's tasks attach. Reuses a suitable existing network or creates
- * one.
+ * Local Docker networks to which this node's tasks attach. Reuses a suitable existing network or
+ * creates one.
  */
 export class EngineTaskNetworks implements TaskNetworks {
   readonly #deps: EngineTaskNetworksDeps;
@@ -109,10 +111,11 @@ export class EngineTaskNetworks implements TaskNetworks {
   }
 
   /**
-   * Creates the engine network for a cluster network, unless a suitable one exists. Idempotent.
+   * Creates the local Docker network for a cluster network, unless a suitable one exists.
+   * Idempotent.
    *
-   * @returns the engine's name for the network
-   * @throws {Error} with a message for the user, if the engine cannot create the network
+   * @returns the name of the Docker network
+   * @throws {Error} with a message for the user, if Docker cannot create the network
    */
   ensure(network: NetworkAssignment): Promise<string> {
     const pending = this.#ensuring.get(network.id);
@@ -123,7 +126,7 @@ export class EngineTaskNetworks implements TaskNetworks {
   }
 
   /**
-   * Removes a network that no local task needs from the engine, if the agent created the network
+   * Removes a Docker network that no local task needs any more, if the agent created the network
    * for tasks.
    */
   async release(networkId: string): Promise<void> {
@@ -167,7 +170,7 @@ export class EngineTaskNetworks implements TaskNetworks {
    * `internal` flag must match the cluster network's, or tasks could lose external connectivity.
    */
   #suitsTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
-    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // The label survives a loss of the driver's records.
+    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // Docker keeps the label if the driver's state is lost.
     const asked = this.#deps.driverState.networks.get(id)?.asked;
     const hasSubnets =
       asked?.subnet !== undefined && (network.subnet6 === undefined || asked.subnet6 !== undefined);
@@ -175,7 +178,7 @@ export class EngineTaskNetworks implements TaskNetworks {
   }
 
   /**
-   * Returns the name for a new engine network: the cluster network's name, plus `.tasks` if that
+   * Returns the name for a new Docker network: the cluster network's name, plus `.tasks` if that
    * name is taken.
    */
   async #nameForTasks({ name }: NetworkAssignment): Promise<string> {

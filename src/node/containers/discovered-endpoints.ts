@@ -15,10 +15,13 @@ import {
   type WantedInterface,
 } from './discovered-interfaces.ts';
 
-/** Delay before retrying a failed interface creation. Any change triggers the retry earlier. */
+/**
+ * Delay before retrying a failed creation of a container's interface. A change of any container,
+ * service or network triggers the retry earlier.
+ */
 const RETRY_DELAY_MS = 2_000;
 
-/** Saved state of a discovered container, for the next agent. */
+/** State of a container that joins a service by label, saved across agent restarts. */
 export interface DiscoveredRecord {
   readonly id: string;
   readonly membership?: Membership;
@@ -28,7 +31,7 @@ export interface DiscoveredRecord {
   readonly made?: AddedInterface;
 }
 
-/** Status of a discovered container, for operators. */
+/** Status of a container that joins a service by label, for display to operators. */
 export interface DiscoveredStatus {
   readonly id: string;
   readonly name: string;
@@ -60,19 +63,20 @@ export interface DiscoveredEndpointsDeps {
     serviceId: string,
     ports: readonly number[],
   ) => Promise<void>;
-  /** Saves the records for the next agent. Never rejects. */
+  /** Saves the state of the discovered containers across an agent restart. Never rejects. */
   readonly save: (records: readonly DiscoveredRecord[]) => Promise<void>;
-  /** Called when {@link DiscoveredEndpoints.reports} changes. */
+  /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
 }
 
 /** Length of a short container id, as Docker displays it. */
 const SHORT_ID_CHARS = 12;
 
-/** Desired and observed state of one discovered container. */
+/** Desired and observed state of one container that joins a service by label. */
 interface DiscoveredEntry {
   /**
-   * Container as last seen. Undefined once the container has stopped or its labels no longer apply.
+   * Last observed state of the container. Undefined once the container has stopped or its labels no
+   * longer apply.
    */
   seen: SeenContainer | undefined;
   placement: LabelPlacement | undefined;
@@ -84,18 +88,18 @@ interface DiscoveredEntry {
   /** PID of the container process for which the readiness check was started. */
   awaitedPid: number | undefined;
   listeningPid: number | undefined;
-  /** Problems that were last logged for the container. */
+  /** Text of the container's last logged problems, kept to avoid repeating the log line. */
   loggedProblems: string | undefined;
 }
 
-/** Service and network of a discovered container that has joined its service. */
+/** Service and network that a container has joined through its `weft.*` labels. */
 type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
 
 /**
- * Reconciler for the endpoints of discovered containers.
+ * Reconciler for the endpoints of containers that join a service by their `weft.*` labels.
  *
- * Updates interfaces and announcements whenever a container, service or network changes. If the
- * engine already attached a container to the network, only the endpoint's description changes. Any
+ * Updates interfaces and gossip announcements whenever a container, service or network changes. If
+ * Docker already attached a container to the network, only the endpoint's announcement changes. Any
  * other container gets a new interface on the network.
  */
 export class DiscoveredEndpoints {
@@ -106,8 +110,8 @@ export class DiscoveredEndpoints {
    */
   readonly #entries = new Map<string, DiscoveredEntry>();
   /**
-   * Manager's reasons for rejecting discovered containers of this node. The list is BOUNDED by the
-   * manager's response.
+   * Manager's reasons for rejecting the `weft.*` labels of this node's containers. The list is
+   * BOUNDED by the manager's response.
    */
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
@@ -119,8 +123,9 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Restores the previous agent's interfaces and memberships, which apply until the engine lists
-   * its containers. Releases the interfaces of containers that no longer exist.
+   * Restores the containers' saved interfaces and service memberships after an agent restart. The
+   * saved state applies until Docker lists its containers. Releases the interfaces of containers
+   * that no longer exist.
    */
   async restore(records: readonly DiscoveredRecord[]): Promise<void> {
     for (const { id, membership, listeningPid, made } of records) {
@@ -140,8 +145,8 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Reconciles all discovered containers. Called when containers, services, cluster networks or
-   * engine networks may have changed.
+   * Reconciles all containers that join services by label. Called when containers, services,
+   * cluster networks or Docker networks may have changed.
    */
   changed(): void {
     const containers = this.#deps.containers();
@@ -166,15 +171,15 @@ export class DiscoveredEndpoints {
     this.#reportAndSave();
   }
 
-  /** Records and logs the manager's reasons for rejecting discovered containers. */
+  /** Records and logs the manager's reasons for rejecting the `weft.*` labels of containers. */
   refused(refusals: readonly LabelRefusal[]): void {
     this.#refusals = refusals;
     for (const [id, entry] of this.#entries) this.#logProblems(id, entry);
   }
 
   /**
-   * Discovered containers to report to the manager. Undefined until the engine has listed its
-   * containers.
+   * Containers that join services by label, as reported to the manager. Undefined until Docker has
+   * listed its containers.
    */
   get reports(): readonly DiscoveredContainer[] | undefined {
     if (this.#deps.containers() === undefined) return undefined;
@@ -186,7 +191,7 @@ export class DiscoveredEndpoints {
     });
   }
 
-  /** Status of every discovered container, for operators. */
+  /** Status of every container that joins a service by label, for display to operators. */
   get status(): readonly DiscoveredStatus[] {
     return [...this.#entries].flatMap(([id, entry]): DiscoveredStatus[] => {
       const { seen, placement, made } = entry;
@@ -206,7 +211,10 @@ export class DiscoveredEndpoints {
     });
   }
 
-  /** Checks whether the agent gave this address on this network to a discovered container. */
+  /**
+   * Checks whether the agent gave this IP address on this network to an interface that it added to
+   * a container.
+   */
   isUsed(networkId: string, address: string): boolean {
     for (const { made } of this.#entries.values()) {
       if (made?.networkId === networkId && made.address === address) return true;
@@ -228,13 +236,19 @@ export class DiscoveredEndpoints {
     await this.#deps.save([]);
   }
 
-  /** Stops reconciling. Leaves the interfaces in place for the next agent. */
+  /**
+   * Stops reconciling the containers. Leaves their overlay interfaces in place for a restarted
+   * agent.
+   */
   close(): void {
     this.#isClosed = true;
     for (const { retry } of this.#entries.values()) clearTimeout(retry);
   }
 
-  /** Brings a container's announced membership and its interface to the desired state. */
+  /**
+   * Brings a container's announced service membership and its overlay interface to the desired
+   * state.
+   */
   #reconcile(id: string, entry: DiscoveredEntry): void {
     this.#awaitPorts(id, entry);
     const { placement } = entry;
@@ -285,7 +299,10 @@ export class DiscoveredEndpoints {
     if (this.#entries.get(id) === entry) this.#entries.delete(id);
   }
 
-  /** Delays a container's first flow until the container is ready on the TCP ports in its label. */
+  /**
+   * Keeps a container out of load balancing until it is ready on the TCP ports in its `weft.port`
+   * label.
+   */
   #awaitPorts(id: string, entry: DiscoveredEntry): void {
     const { seen, placement } = entry;
     if (seen === undefined || placement?.kind !== 'member') return;
@@ -350,7 +367,8 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Reports the discovered containers to the manager and saves their records, each only if changed.
+   * Reports the discovered containers to the manager and saves their state to disk. Skips either
+   * step if its data is unchanged.
    */
   #reportAndSave(): void {
     if (this.#isClosed) return;
@@ -406,7 +424,7 @@ function desiredInterfaceOf({ seen, placement }: DiscoveredEntry): WantedInterfa
   const { id, name, sandboxKey, dns } = seen.container;
   const { networkId, report } = placement;
   const names = namesOf(seen.container);
-  // The engine's default bridge has no DNS server.
+  // Docker's default bridge network has no embedded DNS server.
   const hasEngineResolver = seen.container.endpoints.some((one) => one.networkName !== 'bridge');
   return {
     id,
@@ -429,7 +447,10 @@ function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
   return [...new Set([name, id.slice(0, SHORT_ID_CHARS), hostname])].filter((one) => one !== '');
 }
 
-/** Returns the service membership to announce for a discovered container. */
+/**
+ * Returns the service, network, weight and load-balancing state to announce for a container that
+ * joins a service by label.
+ */
 function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {
   const { serviceId, networkId, weight } = placement;
   const state = stateOf(entry, placement);

@@ -8,27 +8,28 @@ import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointOwner, EndpointPlace, EndpointPorts } from '../tasks/endpoint-ports.ts';
 
 /**
- * Name of the interface that the agent adds to a discovered container. The number also identifies
- * the interface's routing table, so it avoids the engine's numbers, which start at `eth0`.
+ * Name of the overlay interface that the agent adds to a container. The number in the name also
+ * selects the interface's routing table. The number is high because Docker numbers its own
+ * interfaces from `eth0`.
  */
 export const LABEL_DEVICE = 'weft100';
 
-/** Overlay addresses leased to a discovered container for as long as the container needs them. */
+/** Overlay addresses leased to a container that joins a service by label. */
 export interface LabelLease {
   readonly address: string;
   readonly address6?: string;
 }
 
-/** Desired interface of a discovered container. */
+/** Overlay interface that the agent should add to a container that joins a service by label. */
 export interface WantedInterface {
   /** Id of the container. */
   readonly id: string;
-  /** Name of the container in the engine. */
+  /** Docker name of the container. */
   readonly name: string;
   /** DNS names of the container on the network. */
   readonly names: readonly string[];
   /**
-   * Path of the container's network namespace, as the engine sees it. Changes at each container
+   * Path of the container's network namespace, as dockerd sees the path. Changes at each container
    * start.
    */
   readonly sandboxKey: string;
@@ -44,7 +45,7 @@ export interface WantedInterface {
   readonly hasEngineResolver?: boolean;
 }
 
-/** Interface that the agent added to a container, as saved for the next agent. */
+/** Overlay interface that the agent added to a container, as saved across agent restarts. */
 export interface AddedInterface extends WantedInterface, LabelLease {}
 
 export interface DiscoveredInterfacesDeps {
@@ -57,7 +58,7 @@ export interface DiscoveredInterfacesDeps {
    */
   readonly lease: (wanted: WantedInterface) => Promise<LabelLease>;
   readonly giveBack: (networkId: string, address: string) => Promise<void>;
-  /** Returns the assigned network with this id. */
+  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   /** Returns the MTU of the interfaces on a network, in bytes. */
   readonly mtuBytes: (network: NetworkAssignment) => number;
@@ -84,8 +85,8 @@ export interface ContainerNamespaceOps {
     of: { readonly network: NetworkAssignment; readonly made: AddedInterface },
   ) => Promise<void>;
   /**
-   * Lets the network's gateway query the container's embedded DNS server, if the container's
-   * queries are redirected to that gateway.
+   * Lets weft's DNS server query the container's embedded Docker DNS server, if the container's
+   * queries are redirected to weft.
    */
   readonly addResolver: (made: AddedInterface) => void;
   readonly removeResolver: (made: AddedInterface) => void;
@@ -94,8 +95,8 @@ export interface ContainerNamespaceOps {
 }
 
 /**
- * Overlay interfaces that the agent adds to discovered containers. The engine attached these
- * containers only to other networks, such as its default bridge.
+ * Overlay interfaces that the agent adds to containers that join a service by label. Docker
+ * attached these containers only to other networks, such as its default bridge.
  */
 export class DiscoveredInterfaces {
   readonly #deps: DiscoveredInterfacesDeps;
@@ -123,8 +124,8 @@ export class DiscoveredInterfaces {
   }
 
   /**
-   * Reopens an interface that the previous agent created. Uses the preserved file descriptors if
-   * they exist, and the container's namespace otherwise.
+   * Reopens a container's overlay interface after an agent restart. Uses the preserved TAP
+   * descriptors if they exist, and otherwise opens the TAP in the container's namespace.
    *
    * @throws {Error} if the interface's network or namespace is gone
    */
@@ -202,7 +203,7 @@ export class DiscoveredInterfaces {
   }
 }
 
-/** Returns the endpoint owner that describes a container whose interface the agent added. */
+/** Returns the container id and DNS names to announce for an interface that the agent added. */
 export function ownerOf({ id, name, names }: WantedInterface): EndpointOwner {
   return { named: { id, name, aliases: [] }, serviceId: '', names };
 }

@@ -27,9 +27,9 @@ import type { DiscoveredStatus } from './discovered-endpoints.ts';
 export interface DockerIntegrationEvents {
   /** Called each time the agent connects or reconnects to the engine. Must not reject. */
   readonly connected: () => Promise<void>;
-  /** Called when the result of {@link DockerIntegration.describe} changes. */
+  /** Called when the Docker Engine's reachability, version, plugins or labels change. */
   readonly described: () => void;
-  /** Called when the list of discovered containers to report to the manager changes. */
+  /** Called when the manager needs a new report of the containers that join services by label. */
   readonly labelled: () => void;
 }
 
@@ -44,14 +44,17 @@ export interface DockerIntegrationDeps {
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly requests: ManagerRequests;
   /**
-   * Returns this node's tasks. This is a function because the tasks are constructed after the
-   * integration.
+   * Returns this node's tasks. This is a function because `NodeTasks` is constructed after
+   * {@link DockerIntegration}.
    */
   readonly tasks: () => Pick<NodeTasks, 'content' | 'expected' | 'isRunning'>;
-  /** DNS server on the networks' gateways. Undefined if this node serves no DNS. */
+  /**
+   * DNS server that listens on the networks' gateway addresses. Undefined if this node serves no
+   * DNS.
+   */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
   readonly events: DockerIntegrationEvents;
-  /** Aborted when the node is closed. */
+  /** Signal that aborts when the node shuts down. */
   readonly signal: AbortSignal;
 }
 
@@ -63,13 +66,16 @@ export interface DockerIntegrationOptions {
   readonly runDir: string;
 }
 
-/** Timeout for the engine to become reachable, so that a leaving node can stop its containers. */
+/**
+ * Timeout for the Docker Engine to become reachable, so that a node leaving the cluster can stop
+ * its containers.
+ */
 const LEAVE_TIMEOUT_MS = 30_000;
 
 /**
- * Integration of a node with its host's Docker Engine, which may be unreachable at any time. Covers
- * container tasks, cluster networks for other containers, discovered containers, and the engine's
- * description.
+ * Integration of a node with its host's Docker Engine, which may be unreachable at any time. Runs
+ * container tasks, serves the network driver, discovers containers by label, and reports the
+ * engine's version and plugins.
  */
 export class DockerIntegration {
   /** Runtime for this node's container tasks. */
@@ -78,7 +84,8 @@ export class DockerIntegration {
   readonly #options: DockerIntegrationOptions;
   readonly #facts: EngineFacts;
   /**
-   * Container networks. This field and `#discovery` are undefined until the saved state is loaded.
+   * Docker networks that represent cluster networks. This field and `#discovery` are undefined
+   * until the saved state is loaded.
    */
   #networks: ContainerNetworks | undefined;
   #discovery: ContainerDiscovery | undefined;
@@ -107,14 +114,14 @@ export class DockerIntegration {
   }
 
   /**
-   * Discovered containers to report to the manager. Undefined until the engine has listed its
-   * containers.
+   * Containers that join services by label, as reported to the manager. Undefined until Docker has
+   * listed its containers.
    */
   get labelReports(): readonly DiscoveredContainer[] | undefined {
     return this.#discovery?.reports;
   }
 
-  /** Status of every discovered container, for operators. */
+  /** Status of every container that joins a service by label, for display to operators. */
   get labelled(): readonly DiscoveredStatus[] {
     return this.#discovery?.status ?? [];
   }
@@ -128,7 +135,8 @@ export class DockerIntegration {
   }
 
   /**
-   * Loads the state that the previous agent saved.
+   * Loads the network driver's state and the address leases that the agent saved before its
+   * restart.
    *
    * @throws {Error} if a file is damaged
    */
@@ -172,7 +180,7 @@ export class DockerIntegration {
     );
   }
 
-  /** Reopens those endpoints of the previous agent that are reachable without the engine. */
+  /** Reopens container endpoints after an agent restart, without waiting for the Docker Engine. */
   async restore(): Promise<void> {
     await Promise.all([this.#networks?.restore(), this.#discovery?.restore()]);
   }
@@ -183,7 +191,10 @@ export class DockerIntegration {
     this.#discovery?.start();
   }
 
-  /** Updates container networks and discovered containers after the assignments change. */
+  /**
+   * Updates the containers' networks and service memberships after the leader sends new
+   * assignments.
+   */
   assignmentsChanged(): void {
     this.#networks?.networksChanged();
     this.#discovery?.changed();
@@ -194,14 +205,14 @@ export class DockerIntegration {
     this.#networks?.managerAnswers();
   }
 
-  /** Records the manager's reasons for rejecting discovered containers. */
+  /** Records the manager's reasons for rejecting the `weft.*` labels of containers. */
   labelsRefused(refusals: readonly LabelRefusal[]): void {
     this.#discovery?.refused(refusals);
   }
 
   /**
-   * Resolves once the engine has been unreachable for so long that a leaving node stops waiting for
-   * it.
+   * Resolves once the Docker Engine has been unreachable for `LEAVE_TIMEOUT_MS`. A node that is
+   * leaving the cluster then stops waiting for the engine.
    */
   async whenLost(): Promise<void> {
     await this.docker.isAwayFor(LEAVE_TIMEOUT_MS);
@@ -216,7 +227,7 @@ export class DockerIntegration {
     await this.#networks?.remove();
   }
 
-  /** Stops watching the engine. Containers keep running for the next agent. */
+  /** Stops watching the Docker Engine. Containers keep running across an agent restart. */
   async close(): Promise<void> {
     await this.#discovery?.close();
     await this.#networks?.close();

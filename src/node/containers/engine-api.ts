@@ -10,11 +10,14 @@ export type EngineConnection = Pick<Engine, 'fetch' | 'hasSent' | 'socketPath'>;
 /** Swarm role of this host, as `/_ping` reports it (moby `api/server/router/system`). */
 export type SwarmRole = 'inactive' | 'active/worker' | 'active/manager';
 
-/** Timeout for engine requests whose response weft could also produce without the engine. */
+/**
+ * Timeout for Docker Engine requests, such as `/info`, for which weft can fall back to its own
+ * response.
+ */
 const ENGINE_TIMEOUT_MS = 5_000;
 /**
- * Headers of a ping response that describe the engine: its builder, experimental mode and operating
- * system.
+ * Headers of Docker's `/_ping` response that describe the engine: its builder, experimental mode
+ * and operating system.
  */
 const PING_HEADERS = ['builder-version', 'docker-experimental', 'ostype'];
 
@@ -26,7 +29,10 @@ const versionSchema = z.object({
 });
 const objectSchema = z.looseObject({ Warnings: z.array(z.string()).nullish() });
 
-/** Driver names that select a cluster network. All other drivers belong to the engine. */
+/**
+ * Network driver names that select a cluster network. The local Docker Engine handles all other
+ * drivers.
+ */
 const OUR_DRIVERS = ['overlay', 'weft'];
 
 const DEFAULT_DRIVER = 'bridge';
@@ -49,7 +55,7 @@ const FAMILIES: readonly string[] = [
   ...['weft', 'openapi.json'],
 ];
 
-/** Methods and paths that weft and the engine serve together. */
+/** API methods and paths that need both weft and the local Docker Engine. */
 const SHARED: readonly (readonly [methods: string, path: RegExp])[] = [
   ['GET HEAD', /^\/_ping$/],
   ['GET HEAD', /^\/(version|info|events|networks)$/],
@@ -64,11 +70,11 @@ type ForwardOptions = Pick<EngineRequest, 'body' | 'timeoutMs'>;
 type Forward = (request: Request, options?: ForwardOptions) => Promise<Response | EngineError>;
 
 /**
- * Returns a handler that merges the responses of weft and the engine for `/_ping`, `/version`,
- * `/info`, `/events` and `/networks`. weft alone serves all other paths.
+ * Returns a handler that merges the responses of weft and the Docker Engine for `/_ping`,
+ * `/version`, `/info`, `/events` and `/networks`. weft alone serves all other paths.
  *
- * @param weft - The agent's API. On a host that is not a manager, its response applies only if no
- *   engine can respond instead.
+ * @param weft - Handler of the agent's own API. On a host that is not a manager, the engine's
+ *   response takes precedence.
  */
 export function withEngine(
   weft: FetchHandler,
@@ -114,8 +120,8 @@ async function forward(
 }
 
 /**
- * Merges the `/_ping` responses. Reports the older of the two API versions, which both weft and the
- * engine support.
+ * Merges the `/_ping` responses of weft and the Docker Engine. Reports the older of their API
+ * versions, which both support.
  */
 async function ping(ours: Response, engine: EngineConnection, role: SwarmRole): Promise<Response> {
   const headers = new Headers(ours.headers);
@@ -198,7 +204,8 @@ async function events(
 ): Promise<Response> {
   const [ours, theirs] = await Promise.all([weft(request), forward(engine, request)]);
   const parts = [ours, ...(theirs instanceof EngineError ? [] : [theirs])];
-  // weft and the engine parse the same parameters, so a 400 from either one applies to both.
+  // weft and the Docker Engine parse the same `/events` parameters, so an HTTP 400 from either one
+  // applies to both.
   const refusal = parts.find(({ status }) => status === 400);
   const streams = parts.filter((part) => part.ok && part.body !== null);
   if (refusal === undefined && streams.length > 0) {
@@ -265,8 +272,8 @@ async function list(weft: FetchHandler, forward: Forward, request: Request): Pro
 }
 
 /**
- * Prunes unused networks in both the cluster and the engine. A failure on one side does not stop
- * the other.
+ * Prunes unused networks in both the cluster and the local Docker Engine. A failure of one prune
+ * does not stop the other.
  */
 async function prune(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const ours = await weft(request);
@@ -309,7 +316,7 @@ async function create(weft: FetchHandler, forward: Forward, request: Request): P
   const parsed = createSchema.safeParse(readJson(body));
   const { Driver, Scope } = parsed.data ?? {};
   const driver = Driver || (Scope === 'swarm' ? 'overlay' : DEFAULT_DRIVER);
-  // An invalid body goes to weft, which validates the whole body and rejects it.
+  // Send an invalid `/networks/create` body to weft, which validates the whole body and rejects it.
   if (!parsed.success || Scope === 'swarm' || OUR_DRIVERS.includes(driver))
     return await weft(request);
   const theirs = await forward(request, { body });
@@ -337,8 +344,8 @@ function discard(response: Response): void {
 }
 
 /**
- * Checks whether only the Docker Engine serves a request, which is true unless weft owns or shares
- * the path.
+ * Checks whether an API request is for the Docker Engine alone, because weft plays no part in
+ * serving its path.
  *
  * @param path - Request path without the query string.
  */

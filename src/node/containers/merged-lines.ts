@@ -2,7 +2,8 @@
 type Lines = ReadableStream<Uint8Array>;
 
 /**
- * Maximum length of a line. Exceeds any Docker event, whose largest part is the object's labels.
+ * Maximum length of a line in an event stream. Exceeds any Docker event, whose largest part is the
+ * object's labels.
  */
 const LINE_BYTES_MAX = 1024 * 1024;
 const LINE_FEED = 10;
@@ -48,7 +49,10 @@ type Arrival =
  * would leak one reaction on an idle reader for each line from the other readers.
  */
 class Arrivals {
-  /** Read results that await the consumer. The queue is BOUNDED to one result per reader. */
+  /**
+   * Lines and errors that were read from the source streams but not yet consumed. The queue is
+   * BOUNDED to one result per stream.
+   */
   readonly #arrived: Arrival[] = [];
   #open: number;
   #wake: () => void = () => {};

@@ -20,17 +20,18 @@ export interface CaptureRequest {
   readonly durationMs?: number | undefined;
 }
 
-/** Peer that a capture request can name. The peer's address counts as an alias. */
+/** Peer node that a packet capture can filter on. The peer's IP address also works as its name. */
 export interface NamedPeer extends Named {
   /** Address of the peer's VTEP. */
   readonly address: string;
   /**
-   * Slot of the peer's traffic counters. {@link SLOT_OF_OTHERS} if the peer has no slot of its own.
+   * Index of the peer in the data plane's traffic counters. {@link SLOT_OF_OTHERS} if the peer has
+   * no counters of its own.
    */
   readonly slot: number;
 }
 
-/** Networks, switch ports and peers that a capture on this node can name. */
+/** Networks, switch ports and peers that a packet capture on this node can filter on. */
 export interface CaptureNames {
   readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
   readonly ports: readonly NamedPort[];
@@ -46,11 +47,11 @@ export interface InterfaceName {
 }
 
 /**
- * Builds the frame filter for a capture request. The host interface counts as part of the ingress
- * network.
+ * Builds the frame filter for a packet capture. The host interface `weft0` counts as part of the
+ * ingress network.
  *
- * @throws {LocalApiError} if the request names an unknown object. The error lists the known
- *   objects.
+ * @throws {LocalApiError} if the request names an unknown network, task or peer. The error lists
+ *   the known names.
  */
 export function captureFilter(request: CaptureRequest, names: CaptureNames): CaptureFilter {
   const network = findNamed('networks', request.network, names.networks);

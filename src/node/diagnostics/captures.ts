@@ -19,7 +19,7 @@ import {
 import { PcapngWriter } from './pcapng.ts';
 
 /**
- * Interval between polls of a capture's ring buffer. The packet thread sends no notification,
+ * Interval between polls of a packet capture's ring buffer. The data plane sends no notification,
  * because that would wake the main thread for every packet.
  */
 const POLL_INTERVAL_MS = 20;
@@ -38,7 +38,7 @@ export interface CapturesDeps {
 /** Packet captures running on this node. Each capture produces a pcapng stream. */
 export class Captures {
   readonly #deps: CapturesDeps;
-  /** Running captures, keyed by id. BOUNDED by {@link CAPTURES_MAX}. */
+  /** Running packet captures, keyed by id. BOUNDED by {@link CAPTURES_MAX}. */
   readonly #running = new Map<string, AbortController>();
 
   constructor(deps: CapturesDeps) {
@@ -86,7 +86,7 @@ export class Captures {
     return running !== undefined;
   }
 
-  /** Stops all captures. */
+  /** Stops all packet captures. */
   close(): void {
     for (const running of this.#running.values()) running.abort();
   }
@@ -136,7 +136,7 @@ export class Captures {
       if (file.isComplete || (isStopped && chunk.length === 0)) break;
       if (isStopped) continue;
       if (over.aborted || clock.nowMs() >= deadlineMs) {
-        await running.stop(); // Later iterations read the frames left in the ring buffer.
+        await running.stop(); // The loop still drains the capture's ring buffer.
         isStopped = true;
       } else if (chunk.length === 0) {
         const pauseMs = Math.min(POLL_INTERVAL_MS, deadlineMs - clock.nowMs());
@@ -163,8 +163,8 @@ class CaptureFile {
   readonly #countMax: number;
   readonly #writer = new PcapngWriter();
   /**
-   * Frame counts, keyed by switch port id or by the bitwise complement of a peer's slot. BOUNDED by
-   * the ports and peers.
+   * Captured and dropped frames per pcapng interface. The key is a switch port id, or the bitwise
+   * complement of a peer's counter index. BOUNDED by the ports and peers.
    */
   readonly #interfaces = new Map<number, InterfaceTally>();
   #last: InterfaceTally | undefined;
@@ -210,8 +210,8 @@ class CaptureFile {
   }
 
   /**
-   * Returns the statistics blocks of all interfaces. A dropped frame's interface is unknown, so the
-   * drop counts against the interface of the next captured frame.
+   * Returns the pcapng statistics blocks of all interfaces. A dropped frame's interface is unknown,
+   * so the drop counts against the interface of the next captured frame.
    */
   end(ring: CaptureRecords, timeUs: number): Uint8Array {
     if (this.#last !== undefined && !this.isComplete) this.#last.lost += ring.lost - this.#lost;

@@ -6,12 +6,12 @@ import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
 
 /**
- * Default number of bytes to keep of each frame. The default covers whole frames, as in tcpdump.
+ * Default number of bytes to capture of each frame. The default covers whole frames, as in tcpdump.
  */
 const SNAPLEN_DEFAULT = 262_144;
-/** Minimum snapshot length: the size of an Ethernet header. */
+/** Minimum snapshot length (snaplen) of a packet capture: the size of an Ethernet header. */
 const SNAPLEN_MIN = 14;
-/** Maximum duration of a capture: the longest delay of a timer, about 24 days. */
+/** Maximum duration of a packet capture: the longest delay of a Node.js timer, about 24 days. */
 const DURATION_MS_MAX = 0x7fff_ffff;
 
 const name = z.string({ error: 'expected a name or an id' }).min(1, 'expected a name or an id');

@@ -47,7 +47,7 @@ import {
 export interface DiagnosticsDeps {
   readonly clock: Clock;
   readonly dataPlane: DataPlane;
-  /** Path of the file that holds the packet threads' flow table. */
+  /** Path of the memory-mapped file that holds the data plane's flow table. */
   readonly flowFile: string;
   readonly slots: PeerSlots;
   readonly assignments: () => AssignmentSet | undefined;
@@ -55,16 +55,16 @@ export interface DiagnosticsDeps {
   readonly ports: () => readonly NamedPort[];
   /** Returns the ports that this host publishes in host mode. */
   readonly taskPorts: () => readonly TaskPort[];
-  /** Returns the switch port id of the host interface. */
+  /** Returns the id of the data plane's switch port for the host interface `weft0`. */
   readonly hostInterfacePortId: () => number | undefined;
   readonly members: () => readonly MemberView[];
-  /** Returns the visible entries of the endpoint table. */
+  /** Returns the entries of all live nodes in the gossiped endpoint table. */
   readonly entries: () => readonly VisibleEntry[];
   /** Index of the endpoints and VTEPs that the nodes announce. */
   readonly view: Pick<EndpointIndex, 'endpoints' | 'vteps'>;
   /**
-   * Waits until all live nodes have applied the announcements of this node and of `nodes`. See
-   * {@link DrainingDeps.settled}.
+   * Waits until all live nodes have applied the endpoint announcements of this node and of `nodes`.
+   * See {@link DrainingDeps.settled}.
    */
   readonly settled: DrainingDeps['settled'];
   /** DNS server of this node. Undefined if this node serves no DNS. */
@@ -93,11 +93,11 @@ export class Diagnostics {
   }
 
   /**
-   * Returns a page of the live flows. Reads the memory-mapped flow table without involving a packet
-   * thread.
+   * Returns one page of the tracked connections. Reads the memory-mapped flow table without
+   * involving a packet thread.
    *
-   * @throws {LocalApiError} if the request names an unknown object. The error lists the known
-   *   objects.
+   * @throws {LocalApiError} if the request names an unknown network, task or service. The error
+   *   lists the known names.
    */
   flows(request: FlowRequest): FlowPage {
     this.#flows ??= new FlowTableReader(
@@ -113,10 +113,10 @@ export class Diagnostics {
   }
 
   /**
-   * Returns the endpoints in the endpoint table that match a request.
+   * Returns the gossiped endpoints that match a request's filters.
    *
-   * @throws {LocalApiError} if the request names an unknown object. The error lists the known
-   *   objects.
+   * @throws {LocalApiError} if the request names an unknown network, service or node. The error
+   *   lists the known names.
    */
   endpoints(request: EndpointRequest): EndpointReport[] {
     const { networks = [], services = [], tasks = [] } = this.#deps.assignments() ?? {};
@@ -138,7 +138,10 @@ export class Diagnostics {
     return missing.map((id) => names.get(id) ?? id);
   }
 
-  /** Returns digests of the endpoint table, with which an operator can compare nodes. */
+  /**
+   * Returns hashes of the gossiped endpoint table, with which an operator can check that nodes
+   * agree.
+   */
   digests(): DigestReport[] {
     return digestReports(this.#deps.entries(), this.#deps.assignments()?.networks ?? []);
   }

@@ -21,7 +21,7 @@ export interface EndpointNames {
   readonly tasks: readonly Named[];
 }
 
-/** A task's attachment to a network, as its node announces it. */
+/** Network attachment of a task, as the task's node announces it through gossip. */
 export interface EndpointReport {
   /**
    * Name of the network, or its id if the name is unknown. `node`, `service` and `task` follow the
@@ -46,11 +46,11 @@ export interface EndpointReport {
   readonly closedPorts?: readonly string[];
 }
 
-/** Digest of the endpoint table's entries for one network, or of the whole table. */
+/** Hash of the gossiped endpoint table, covering either one network or the whole table. */
 export interface DigestReport {
   /**
-   * Name of the network. Absent in the last row, which covers all announced entries, including
-   * VTEPs.
+   * Name of the network that the digest covers. Absent for the digest of the whole endpoint table,
+   * which includes VTEPs.
    */
   readonly network?: string;
   readonly networkId?: string;
@@ -69,10 +69,10 @@ export function announcingNodes(entries: readonly VisibleEntry[]): Named[] {
 }
 
 /**
- * Returns the endpoints that match a request, sorted by network, address and node.
+ * Returns the endpoints that match a request's filters, sorted by network, address and node.
  *
- * @throws {LocalApiError} if the request names an unknown object. The error lists the known
- *   objects.
+ * @throws {LocalApiError} if the request names an unknown network, service or node. The error lists
+ *   the known names.
  */
 export function endpointReports(
   entries: readonly VisibleEntry[],
@@ -128,8 +128,8 @@ function endpointReport(
   if (record === undefined) return undefined;
   const { networkId, address, address6, serviceId, taskId, state } = record;
   const { names = [], closedPorts = [] } = record;
-  // The assignments name only this node's tasks. For other tasks, use the name that their node
-  // announces.
+  // This node's assignments hold only the names of local tasks. For a remote task, use the name
+  // that its node announces.
   const announced = namedTask({ id: taskId, name: names[0] ?? taskId });
   const known = nameOf(taskId);
   return {

@@ -5,11 +5,11 @@ import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named } from '../common/find-named.ts';
 
 /**
- * Maximum number of flow table slots to scan for one page. Scanning this many free slots takes
- * about a millisecond.
+ * Maximum number of flow table slots to scan for one page of a flow listing. Scanning this many
+ * free slots takes about a millisecond.
  */
 const SLOTS_PER_PAGE = 65_536;
-/** Maximum number of flows in one page. */
+/** Maximum number of flows in one page of a flow listing. */
 export const FLOWS_PER_PAGE = 1_000;
 
 /** Filters and paging parameters for a flow listing. */
@@ -46,10 +46,10 @@ export interface FlowNames {
     }[];
     readonly ingressVip?: string;
     readonly ingressVip6?: string;
-    /** Internal VIPs that represent the service's host-mode published ports on this host. */
+    /** Host-local VIPs through which this host forwards the service's host-mode published ports. */
     readonly hostVips?: readonly string[];
   })[];
-  /** Tasks whose names this node knows. Other tasks appear by id. */
+  /** Tasks whose names this node knows. The flow listing shows other tasks by id. */
   readonly tasks: readonly Named[];
   /** Endpoints of all nodes. */
   readonly endpoints: readonly FlowEndpoint[];
@@ -93,7 +93,7 @@ export interface FlowPage {
   readonly next?: number;
 }
 
-/** Read access to a flow table, as `FlowTableReader` provides it. */
+/** Read access to the data plane's connection tracking table. */
 export interface FlowSource {
   readonly capacity: number;
   read(slot: number, nowMs: number): FlowRecord | undefined;
@@ -101,7 +101,7 @@ export interface FlowSource {
 
 type Matches = (flow: FlowRecord) => boolean;
 
-/** Placeholder scope for a network that this node does not know. Matches no flow. */
+/** Placeholder VNI for a network that this node does not know. Matches no flow. */
 const NO_SCOPE = -1;
 
 const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
@@ -116,8 +116,8 @@ const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
  * even an empty page may have a next page.
  *
  * @param nowMs - Wall-clock milliseconds since the Unix epoch.
- * @throws {LocalApiError} if the request names an unknown object. The error lists the known
- *   objects.
+ * @throws {LocalApiError} if the request names an unknown network, task or service. The error lists
+ *   the known names.
  */
 export function flowPage(
   table: FlowSource,
@@ -221,7 +221,10 @@ function flowDescriber(names: FlowNames): (flow: FlowRecord) => FlowView {
   };
 }
 
-/** Returns the services' names, keyed by the scope and address of their VIPs. */
+/**
+ * Returns the services' names, keyed by each VIP's address and its VNI (or `HOST_SCOPE` for a
+ * published port).
+ */
 function vipNames(names: FlowNames): ReadonlyMap<string, string> {
   const vnis = vnisOf(names);
   const found = new Map<string, string>();
@@ -250,8 +253,8 @@ function vnisOf({ networks }: FlowNames): ReadonlyMap<string, number> {
 }
 
 /**
- * Returns the lookup keys of an endpoint's addresses, or none if this node does not know the
- * endpoint's network.
+ * Returns a `VNI/address` lookup key for each address of an endpoint. Returns no keys if this node
+ * does not know the endpoint's network.
  */
 function keysOf(
   { networkId, address, address6 }: FlowEndpoint,
@@ -272,8 +275,8 @@ function backendKey({ kind, scope, source, outScope, newDestination }: FlowRecor
 }
 
 /**
- * Returns the name of the service to which a flow's client connected. The host can connect to VIPs
- * in its own scope and to VIPs on networks.
+ * Returns the name of the service to which a flow's client connected. For a flow from the host
+ * interface, checks the VIPs of published ports and then the destination network's VIPs.
  */
 function serviceOf(
   { scope, outScope, destination }: FlowRecord,

@@ -16,8 +16,8 @@ export interface LookupRequest {
   /** Name to resolve, or an address for a reverse lookup. */
   readonly name: string;
   /**
-   * Name or id of the network from which to query. If absent, the lookup queries as the host's own
-   * programs do.
+   * Name or id of the network from which to send the DNS query. If absent, the query goes to the
+   * host's DNS stub.
    */
   readonly network?: string | undefined;
   /**
@@ -34,8 +34,8 @@ export interface LookupRecord {
   readonly ttlSeconds: number;
   readonly data: string;
   /**
-   * Network of the record's address. `of` names the address's owner: a service, task, container or
-   * node.
+   * Network that contains the IP address in this DNS record. `of` names the service, task,
+   * container or node with that address.
    */
   readonly network?: string;
   readonly of?: string;
@@ -45,11 +45,11 @@ export interface LookupRecord {
 export interface LookupReport {
   /** DNS server that received the query, as `address:port`. */
   readonly server: string;
-  /** Network from which the query was made. Absent for a query from the host. */
+  /** Network from which the DNS query was sent. Absent for a query from the host. */
   readonly from?: string;
   readonly name: string;
   readonly type: string;
-  /** Response code, such as `NOERROR`. */
+  /** DNS response code, such as `NOERROR`. */
   readonly result: string;
   /**
    * True if the response is authoritative, so it came from this node rather than an upstream
@@ -59,7 +59,10 @@ export interface LookupReport {
   readonly records: readonly LookupRecord[];
 }
 
-/** Data that a lookup needs to choose a DNS server address and to name the owners of addresses. */
+/**
+ * Data needed to pick the DNS server address to query, and to label each returned IP address with
+ * its holder.
+ */
 export interface LookupSources {
   readonly listening: readonly NameListen[];
   readonly networks: Iterable<ZoneNetwork>;
@@ -199,8 +202,8 @@ function dataText(bytes: Uint8Array, record: RecordView): string {
 }
 
 /**
- * Maps each address to its owner. Omits the owner of an ambiguous address, as on two networks with
- * the same subnet.
+ * Maps each IP address to the service, task, container or node that has it. Leaves an ambiguous
+ * address unlabeled, as on two networks with the same subnet.
  */
 function ownersOf({ networks, nodes }: LookupSources) {
   const owners = new Map<string, Pick<LookupRecord, 'network' | 'of'>>();
@@ -227,7 +230,7 @@ function ownersOf({ networks, nodes }: LookupSources) {
 export interface NamesAddress {
   /** Listening address, as `address:port`. */
   readonly address: string;
-  /** Network that the address serves. Absent for the address that serves the host. */
+  /** Network whose DNS queries this listening address serves. Absent for the host's DNS stub. */
   readonly network?: string;
   /** Reason why the DNS server cannot listen on the address. Absent while the server listens. */
   readonly failure?: string;
@@ -239,12 +242,17 @@ export interface NamesReport {
   readonly host: HostResolver;
 }
 
-/** Builds the response of `GET /names`. */
+/**
+ * Builds the response of `GET /names`: the DNS server's addresses and the host's resolver
+ * configuration.
+ */
 export function namesReport(names: Names, host: HostResolver): NamesReport {
   return { addresses: namesAddresses(names), host };
 }
 
-/** Lists the addresses of the DNS server. The address that serves the host comes last. */
+/**
+ * Lists the listening addresses of the DNS server. The address of the host's DNS stub comes last.
+ */
 export function namesAddresses(names: Names): NamesAddress[] {
   return names.listening().map(({ address, port, network, failure }) => ({
     address: formatIpPort(address, port),

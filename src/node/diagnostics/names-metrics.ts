@@ -3,7 +3,10 @@ import type { Names } from '../names/names.ts';
 
 type Counter = keyof ReturnType<Names['counters']>;
 
-/** Labeled metric, with the DNS server's counter for each label value. */
+/**
+ * Prometheus metric with one label, and the DNS server counter that supplies the sample for each
+ * label value.
+ */
 interface Counted {
   readonly name: string;
   readonly help: string;

@@ -86,7 +86,7 @@ export class PcapngWriter {
   section(application: string, os: string): void {
     this.#begin(SECTION_HEADER);
     this.#uint32(BYTE_ORDER_MAGIC);
-    this.#uint16(1); // The format version is 1.0.
+    this.#uint16(1); // The pcapng format version is 1.0.
     this.#uint16(0);
     this.#uint32(0xffff_ffff);
     this.#uint32(0xffff_ffff);
@@ -139,7 +139,7 @@ export class PcapngWriter {
   #begin(type: number): void {
     this.#blockStart = this.#length;
     this.#uint32(type);
-    this.#uint32(0); // `#end` fills in the block length.
+    this.#uint32(0); // `#end` later fills in this pcapng block length.
   }
 
   #end(): void {
@@ -158,7 +158,7 @@ export class PcapngWriter {
     this.#option(code, ENCODER.encode(text));
   }
 
-  /** Writes an option whose value is a 64-bit count. */
+  /** Writes a pcapng option whose value is a 64-bit count. */
   #countOption(code: number, count: number): void {
     this.#uint16(code);
     this.#uint16(8);

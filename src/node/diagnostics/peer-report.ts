@@ -4,14 +4,14 @@ import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
 import type { Named } from '../common/find-named.ts';
 
-/** Peer with a known VTEP, and the slot of its traffic counters. */
+/** Peer with a known VTEP, and its index in the data plane's per-peer traffic counters. */
 export interface PlacedPeer {
   /** Id of the node. */
   readonly node: string;
   readonly hostname?: string;
   readonly address: Ip;
   readonly port: number;
-  /** Slot of the peer's traffic counters. */
+  /** Index of the peer in the data plane's traffic counters. */
   readonly slot: number;
 }
 
@@ -57,8 +57,8 @@ export interface MemberReport {
 }
 
 /**
- * Control and format characters. Members can send arbitrary text, and these characters must not
- * reach a terminal.
+ * Pattern of Unicode control and format characters. Gossip members can send arbitrary text, and
+ * these characters must not reach a terminal.
  */
 const CONTROLS = /[\p{Cc}\p{Cf}]/gu;
 
@@ -67,7 +67,10 @@ export function peerName({ hostname, node }: PlacedPeer): string {
   return hostname ?? node;
 }
 
-/** Returns the traffic counters of every peer that has its own counter slot, sorted by name. */
+/**
+ * Returns the traffic counters of every peer that the data plane counts separately, sorted by peer
+ * name.
+ */
 export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters): PeerReport[] {
   const apart = peers.filter(({ slot }) => slot !== SLOT_OF_OTHERS);
   const reports = apart.map((peer) => {
@@ -88,8 +91,8 @@ export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters
 /**
  * Describes gossip members for operators.
  *
- * @param nodes - Host names that live nodes announce. For any other node, the `hostname` tag
- *   supplies the name.
+ * @param nodes - Host names that live nodes announce in the endpoint table. For any other node, the
+ *   member's `hostname` tag supplies the name.
  */
 export function memberReports(
   members: readonly MemberView[],

@@ -52,13 +52,13 @@ export interface HostInterfaceOptions {
   readonly tunnelPort: number;
   /** Address of the DNS stub for this host's programs. Absent if there is no stub. */
   readonly stub?: { readonly host: string; readonly port: number };
-  /** Path to which the ruleset for `nft` is written. */
+  /** Path of the file to which the nftables ruleset is written. */
   readonly rulesetFile: string;
 }
 
 /** Attachment of the host interface to the data plane. */
 interface Attachment {
-  /** Switch port id of the host interface. */
+  /** Id of the data plane's switch port for the host interface `weft0`. */
   readonly id: number;
   /** File descriptors of the host interface's TAP queues. */
   readonly fds: readonly number[];
@@ -72,10 +72,12 @@ export class HostInterface {
   readonly #rules: PortRules;
   readonly #dockerUser = new DockerUserChain(HOST_DEVICE);
   readonly #routes: HostRoutes;
-  /** Current attachment to the data plane. Replaced when the interface is recreated. */
+  /**
+   * Current switch port and TAP descriptors of `weft0`. Replaced when the interface is recreated.
+   */
   #attachment: Attachment;
   #isSetUp = false;
-  /** Tail of the queue that serializes changes and comparisons of the interface and its routes. */
+  /** Tail of the promise queue that serializes changes and checks of `weft0` and its routes. */
   #tail: Promise<unknown> = Promise.resolve();
 
   private constructor(
@@ -123,12 +125,15 @@ export class HostInterface {
     return new HostInterface(deps, possible, await attach(deps, possible));
   }
 
-  /** Switch port id of the host interface. */
+  /** Id of the data plane's switch port for the host interface `weft0`. */
   get portId(): number {
     return this.#attachment.id;
   }
 
-  /** Returns the parts of the host's network state that the reconciler must watch after setup. */
+  /**
+   * Returns the checks with which the host reconciler watches `weft0`, its routes, the sysctls and
+   * the firewall rules.
+   */
   parts(): readonly HostPart[] {
     return hostParts({
       device: HOST_DEVICE,
@@ -141,7 +146,7 @@ export class HostInterface {
   }
 
   /**
-   * Routes the ingress network and the internal VIPs of host-mode ports into `weft0`, and enables
+   * Routes the ingress network and the host-local VIPs of host-mode ports into `weft0`, and enables
    * IP forwarding. Later calls do nothing.
    *
    * @returns true if this call did the setup
@@ -189,7 +194,7 @@ export class HostInterface {
 
   #exclusively<Result>(step: () => Promise<Result>): Promise<Result> {
     const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // A failed step must not block the next step.
+    this.#tail = done.catch(() => {}); // A failed step must not block the queued steps.
     return done;
   }
 
@@ -204,16 +209,19 @@ export class HostInterface {
   }
 
   /**
-   * Assigns the gateway addresses of `networks` to the host, and adds routes to the host-reachable
-   * networks. Requires {@link HostInterface.setUp} first.
+   * Assigns the gateway addresses of `networks` to `weft0`, and adds routes to the networks that
+   * the host may reach. Call {@link HostInterface.setUp} first.
    *
-   * @throws {Error} if the routing state cannot be read. Rejected commands are only logged.
+   * @throws {Error} if the routing state cannot be read. Rejected `ip` commands are only logged.
    */
   async reach(networks: readonly NetworkAssignment[]): Promise<void> {
     await this.#exclusively(() => this.#routes.follow(networks));
   }
 
-  /** Gateway addresses that this host holds, on which the DNS server can listen. */
+  /**
+   * Gateway addresses of the overlay networks that are assigned to `weft0`. The DNS server can
+   * listen on these addresses.
+   */
   get gateways(): readonly string[] {
     return this.#routes.gateways;
   }
@@ -265,8 +273,8 @@ export class HostInterface {
   }
 
   /**
-   * Closes the TAP's descriptors once no packet thread uses them. The interface, routes and rules
-   * stay for the next agent.
+   * Closes the TAP descriptors of `weft0` once no packet thread uses them. The interface, routes
+   * and rules survive an agent restart.
    */
   close(): void {
     closeTap(this.#attachment.fds);

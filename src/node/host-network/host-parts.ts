@@ -6,7 +6,10 @@ import { nameOf, type PortConflict, type PortHolders } from '../tables/task-port
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';
 import type { HostRoutes } from './host-routes.ts';
 
-/** Host network state that {@link hostParts} compares and restores. */
+/**
+ * Host network state that the agent checks and repairs: the host interface, its routes and the
+ * firewall rules.
+ */
 export interface HostNetworkState {
   /** Name of the host interface. */
   readonly device: string;
@@ -15,23 +18,27 @@ export interface HostNetworkState {
   readonly dockerUser: DockerUserChain;
   /** Recreates and configures the host interface. */
   readonly recreate: () => Promise<void>;
-  /** Runs a step while no other step changes the host interface or its routes. */
+  /** Runs a function while no other operation changes the host interface or its routes. */
   readonly exclusively: <Result>(step: () => Promise<Result>) => Promise<Result>;
 }
 
 /**
- * Interval between periodic netlink comparisons of next hops and nftables rules, in milliseconds.
+ * Interval between periodic netlink checks that weft's next-hop neighbor entries and nftables rules
+ * still exist, in milliseconds.
  */
 const INTERVAL_MS = 4_000;
 /**
- * Interval between periodic comparisons of all addresses and routes. The interval is long because
- * the kernel reports these changes as events.
+ * Interval between periodic checks of the host interface's addresses and routes. The interval is
+ * long because the kernel also reports their changes as events.
  */
 const ROUTES_INTERVAL_MS = 30_000;
-/** Interval between reads of kernel settings, whose changes cause no event. */
+/** Interval between checks of sysctl settings, whose changes cause no kernel event. */
 const SETTINGS_INTERVAL_MS = 1_000;
 
-/** Kinds of differences, keyed by the object word of the `ip` command that repairs them. */
+/**
+ * Metric label for each kind of repair, keyed by the first word of the repairing `ip` command, such
+ * as `addr`.
+ */
 const KINDS: Readonly<Record<string, HostDifferenceKind>> = {
   link: 'interface',
   addr: 'address',
@@ -53,13 +60,13 @@ export interface WantedPorts {
   readonly ingress: readonly PublishedPort[];
   /** Host-mode ports, each with the name of the local task that receives its traffic. */
   readonly ofTasks: readonly { readonly port: PublishedPort; readonly taskName: string }[];
-  /** Gateway addresses that this host holds. */
+  /** Gateway addresses of the overlay networks that are assigned to the host interface. */
   readonly gateways: readonly string[];
 }
 
 /**
- * Returns the parts of the host's network state that published ports and networks need, in repair
- * order.
+ * Returns the checks for the sysctls, routes and firewall rules that published ports and networks
+ * need, in repair order.
  */
 export function hostParts(state: HostNetworkState): readonly HostPart[] {
   const { table, dockerUser } = state;
@@ -106,8 +113,8 @@ function interfacePart({ device, routes, recreate, exclusively }: HostNetworkSta
     differences: () =>
       exclusively(async (): Promise<readonly HostDifference[]> => {
         const first = await routes.differences();
-        // Confirm any difference with a second read. The kernel's tables are read one by one, so a
-        // concurrent change can produce a false difference.
+        // Confirm any deviation from the desired routing state with a second read. Addresses,
+        // routes and rules are read separately, so a concurrent change can look like a deviation.
         const { isInterfaceMissing, commands } =
           first.commands.length === 0 ? first : await routes.differences();
         if (isInterfaceMissing) return [{ what: 'interface', detail: `${device} is missing` }];
@@ -128,9 +135,9 @@ function interfacePart({ device, routes, recreate, exclusively }: HostNetworkSta
 }
 
 /**
- * Returns the reconciler's check of the host interface's next hops, whose removal causes no kernel
- * event. A missing next hop triggers a full comparison, because an interface that goes down also
- * loses its routes.
+ * Returns the check of the host interface's next-hop neighbor entries, whose removal causes no
+ * kernel event. A missing entry triggers a check of all routes, because an interface that goes down
+ * also loses its routes.
  */
 function nextHopsPart(state: HostNetworkState): HostPart {
   const { device, routes, exclusively } = state;
@@ -153,9 +160,9 @@ function nextHopsPart(state: HostNetworkState): HostPart {
 export class PortRules {
   readonly #deps: PortRulesDeps;
   #conflicts: readonly PortConflict[] = [];
-  /** Ports and gateways of the last successful update, as JSON. */
+  /** Published ports and gateway addresses of the last successful nftables update, as JSON. */
   #applied: string | undefined;
-  /** Tail of the queue that serializes updates, so that the latest update wins. */
+  /** Tail of the promise queue that serializes nftables updates, so that the latest update wins. */
   #applying: Promise<void> = Promise.resolve();
 
   constructor(deps: PortRulesDeps) {
@@ -182,8 +189,8 @@ export class PortRules {
   async #apply({ ingress, ofTasks, gateways }: WantedPorts): Promise<void> {
     const wanted = [...ingress, ...ofTasks.map(({ port }) => port)];
     const key = JSON.stringify([wanted, gateways]);
-    // Recheck while conflicts exist: a port may have become free although the desired ports are
-    // unchanged.
+    // Recheck while port conflicts exist: a busy port may have become free although the desired
+    // ports are unchanged.
     if (key === this.#applied && this.#conflicts.length === 0) return;
     const tasks = new Map(ofTasks.map(({ port, taskName }) => [nameOf(port), taskName]));
     const held = await this.#deps.portHolders(wanted.map(nameOf));

@@ -19,28 +19,37 @@ export type HostDifferenceKind =
 /** Difference between the host's observed network state and the state that weft needs. */
 export interface HostDifference {
   readonly what: HostDifferenceKind;
-  /** Human-readable description of the missing or changed item. */
+  /** Human-readable description of the missing or changed item, such as a route or a sysctl. */
   readonly detail: string;
 }
 
-/** Part of the host's network state that weft needs, with functions to compare and restore it. */
+/**
+ * Part of the host's network state, such as the nftables rules, with functions to check and restore
+ * that part.
+ */
 export interface HostPart {
   readonly name: string;
-  /** Interval between periodic comparisons, in milliseconds. */
+  /** Interval between periodic checks of this part of the host's network state, in milliseconds. */
   readonly intervalMs: number;
-  /** Kernel subsystem whose events trigger a comparison before the interval elapses. */
+  /**
+   * Kernel subsystem whose change events trigger an immediate check of this part of the host's
+   * network state.
+   */
   readonly subsystem?: KernelSubsystem;
-  /** Compares the observed state with the desired state, without starting a child process. */
+  /**
+   * Compares the host's observed network state with the desired state, without starting a child
+   * process.
+   */
   readonly differences: () => Promise<readonly HostDifference[]>;
   /**
-   * Restores the desired state.
+   * Restores this part of the host's network state.
    *
    * @throws {Error} if the kernel rejects a change
    */
   readonly restore: () => Promise<void>;
 }
 
-/** Failed repair that the reconciler keeps retrying. */
+/** Failed repair of the host's network state, which the reconciler keeps retrying. */
 export interface FailedRepair {
   readonly part: string;
   readonly error: string;
@@ -54,18 +63,20 @@ export interface HostReconcilerDeps {
   readonly takeChanges: () => Iterable<KernelSubsystem>;
 }
 
-/** Interval between polls of the kernel's events. */
+/** Interval between polls for the kernel's routing and nftables change events. */
 const POLL_INTERVAL_MS = 1_000;
-/** Maximum delay before retrying a failed repair. */
+/** Maximum delay before retrying a failed repair of the host's network state. */
 const RETRY_DELAY_MS_MAX = 60_000;
-/** Maximum number of log lines for one comparison. */
+/** Maximum number of deviations to log for one check of the host's network state. */
 const LINES_MAX = 20;
 /**
- * Timeout after which the reconciler forgets a difference that has not recurred. The next
- * occurrence is then logged as new.
+ * Timeout after which the reconciler forgets a deviation of the host's network state that has not
+ * recurred. The next occurrence is then logged as new.
  */
 const FORGET_MS = 600_000;
-/** Maximum number of differences to remember for rate-limiting the log. */
+/**
+ * Maximum number of deviations of the host's network state to remember for rate-limiting the log.
+ */
 const DIFFERENCES_MAX = 4_096;
 /**
  * Maximum fraction of time to spend on checking one part of the host's network state. Checks are
@@ -78,7 +89,10 @@ const THROTTLE_MS_MAX = 1_500;
 interface Watched {
   readonly part: HostPart;
   dueMs: number;
-  /** Earliest time of the next comparison, after a failed repair or a slow comparison. */
+  /**
+   * Earliest time at which to check this network state again, after a failed repair or a slow
+   * check.
+   */
   pausedUntilMs: number;
   failure: FailedRepair | undefined;
 }
@@ -93,7 +107,7 @@ export class HostReconciler {
   readonly #watched = new Map<HostPart, Watched>();
   readonly #repairs = new Map<HostDifferenceKind, number>();
   /**
-   * Recent differences, each with the number of its occurrences. BOUNDED by
+   * Recent deviations of the host's network state, each with its number of occurrences. BOUNDED by
    * {@link DIFFERENCES_MAX}.
    */
   readonly #seen = new Map<string, { times: number; lastMs: number }>();
@@ -104,20 +118,20 @@ export class HostReconciler {
     this.#deps = deps;
   }
 
-  /** Number of repairs since the agent started, by kind. */
+  /** Number of repairs of the host's network state since the agent started, by kind. */
   get repairs(): ReadonlyMap<HostDifferenceKind, number> {
     return this.#repairs;
   }
 
-  /** Failed repairs that the reconciler keeps retrying. */
+  /** Failed repairs of the host's network state, which the reconciler keeps retrying. */
   get failures(): readonly FailedRepair[] {
     return Array.from(this.#watched.values(), ({ failure }) => failure ?? []).flat();
   }
 
   /**
-   * Starts watching a part of the host's state.
+   * Starts watching a part of the host's network state, such as the nftables rules.
    *
-   * @returns a function that stops watching the part and waits for any comparison in progress
+   * @returns a function that stops watching the part and waits for any check in progress
    */
   add(part: HostPart): () => Promise<void> {
     const dueMs = this.#deps.clock.nowMs() + part.intervalMs;
@@ -128,7 +142,10 @@ export class HostReconciler {
     };
   }
 
-  /** Starts periodic comparisons, which run until {@link HostReconciler.close}. */
+  /**
+   * Starts periodic checks of the host's network state, which run until
+   * {@link HostReconciler.close}.
+   */
   start(): void {
     this.#timer = setInterval(() => void this.check(), POLL_INTERVAL_MS);
   }
@@ -202,8 +219,8 @@ export class HostReconciler {
   }
 
   /**
-   * Logs one line per difference. Logs a recurring difference only on its 1st, 2nd, 4th, 8th…
-   * occurrence.
+   * Logs one line per deviation of the host's network state. Logs a recurring deviation only on its
+   * 1st, 2nd, 4th, 8th… occurrence.
    */
   #report(differences: readonly HostDifference[], nowMs: number): void {
     for (const [key, { lastMs }] of this.#seen) {
@@ -225,7 +242,10 @@ export class HostReconciler {
   }
 }
 
-/** Throws if a repair left any of the differences in place, as when the kernel lacks a feature. */
+/**
+ * Throws if the host's network state still has a deviation after its repair, as when the kernel
+ * lacks a feature.
+ */
 async function requireRestored(
   part: HostPart,
   differences: readonly HostDifference[],

@@ -17,22 +17,25 @@ import {
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 
-/** Routing table for the gateways' replies to tasks on networks that are not host-reachable. */
+/**
+ * Routing table for replies from gateway addresses to tasks, on networks that the host's own
+ * programs may not reach.
+ */
 const REPLY_TABLE = 4789;
 /**
- * Priority of the reply table's rules. They precede the kernel's rules for the main and default
- * tables, which start at 32,766.
+ * Priority of the `ip rule` entries for replies from gateway addresses. These entries precede the
+ * rules for the main and default tables, which start at 32,766.
  */
 const REPLY_PRIORITY = 4789;
 /**
- * Routing table for host-reachable networks. Its rule matches only locally generated packets.
- * Forwarded packets therefore find no route into a network, even while the nftables rules are
- * missing.
+ * Routing table for overlay networks that the host's own programs may reach. Its `ip rule` matches
+ * only locally generated packets. Forwarded packets therefore find no route into an overlay, even
+ * while the nftables rules are missing.
  */
 const REACH_TABLE = 4790;
 /**
- * Priority of the rule for host-reachable networks: directly before the main table, and after an
- * administrator's rules.
+ * Priority of the `ip rule` that routes the host's own packets into overlay networks. The rule
+ * comes directly before the main table, and after an administrator's rules.
  */
 const REACH_PRIORITY = 32_765;
 /**
@@ -48,8 +51,8 @@ const DEFAULT_ROUTE_PREFIX_MAX = 1;
 
 /**
  * Next hops for all routes into the overlay: unassigned addresses that resolve to the gateway's
- * MAC. The host thus needs only one neighbor entry for all tasks. The IPv4 next hop is the internal
- * VIP of port 0, which no service publishes.
+ * MAC. The host thus needs only one neighbor entry for all tasks. The IPv4 next hop is the unused
+ * first address of {@link TASK_PORT_SUBNET}.
  */
 export const NEXT_HOP: Ip = parseCidr(TASK_PORT_SUBNET).address;
 export const NEXT_HOP6: Ip = linkLocalOf(GATEWAY_MAC).toIp();
@@ -80,7 +83,9 @@ export interface NetworkConflict {
   readonly subnet: string;
   /** Conflicting interface or route, such as `eth0` or `10.0.0.0/8 via 192.168.1.1`. */
   readonly holder: string;
-  /** True if this host's tasks can still use the network's DNS despite the conflict. */
+  /**
+   * True if this host's tasks can still use the network's DNS server despite the subnet overlap.
+   */
   readonly hasNames: boolean;
 }
 
@@ -99,17 +104,17 @@ export interface HostRouteCommands {
   readonly commands6: readonly string[];
 }
 
-/** Desired routing state of the host, with the commands that produce it. */
+/** Desired routing state of the host, with the `ip` commands that produce that state. */
 export interface HostRoutePlan extends HostRouteCommands {
   readonly wanted: WantedRoutes;
   readonly conflicts: readonly NetworkConflict[];
-  /** Gateway addresses that the host holds after the commands have run. */
+  /** Gateway addresses that the host interface has after the planned `ip` commands have run. */
   readonly gateways: readonly Ip[];
 }
 
 /**
- * Plans the commands that assign the gateway addresses of `networks` and add routes to the
- * host-reachable networks.
+ * Plans the `ip` commands that assign the networks' gateway addresses and route the networks that
+ * the host may reach.
  *
  * The host's own configuration takes precedence. A network that overlaps another interface's subnet
  * gets no gateway address and no route. A network that overlaps another route keeps its gateway
@@ -154,8 +159,8 @@ export function planHostRoutes(
 }
 
 /**
- * Plans the commands that turn the observed routing `state` into the desired addresses, routes and
- * rules.
+ * Plans the `ip` commands that turn the observed routing `state` into the desired addresses, routes
+ * and rules.
  */
 export function planDifferences(
   wanted: WantedRoutes,
@@ -186,7 +191,7 @@ function subnetsOf(
 
 /**
  * Finds the host's own interface or route that overlaps `subnet`. Checks interfaces first, because
- * their conflict also prevents DNS.
+ * an overlap with an interface also disables the overlay network's DNS.
  */
 function holderOf(
   subnet: IpCidr,
@@ -280,8 +285,9 @@ function missing<Value>(
 }
 
 /**
- * Formats a gateway address for `ip addr`. The address is deprecated and, for IPv4, link-scoped.
- * Only sockets bound to the address then use it as their source.
+ * Formats a gateway address for `ip addr`. Marks the address as deprecated and, for IPv4,
+ * link-scoped, so that the kernel never picks it as a source address. Sockets bound to the address
+ * can still use it.
  */
 function addressText(ip: Ip): string {
   const kind = isIpv6(ip) ? 'nodad' : 'scope link';

@@ -41,14 +41,17 @@ export interface RouteDifferences {
 
 /**
  * Addresses, routes and routing rules of the host interface. These include the gateway addresses,
- * which serve DNS, and the routes to host-reachable networks. All of this state stays in the kernel
- * when the agent exits.
+ * which serve DNS, and the routes to networks that the host may reach. All of this state stays in
+ * the kernel when the agent exits.
  */
 export class HostRoutes {
   readonly #log: Log;
   readonly #ip: IpCommand;
   readonly #host: InterfaceSettings;
-  /** Networks of the last update. Undefined if that update had failures or conflicts. */
+  /**
+   * Networks for which the host's routes were last updated. Undefined if that update had failures
+   * or subnet conflicts.
+   */
   #done: readonly NetworkAssignment[] | undefined;
   #wanted: WantedRoutes = { gateways: new Set(), routes: new Map(), rules: new Map() };
   #conflicts: readonly NetworkConflict[] = [];
@@ -65,16 +68,17 @@ export class HostRoutes {
     return this.#conflicts;
   }
 
-  /** Gateway addresses that this host holds. */
+  /** Gateway addresses of the overlay networks that are assigned to the host interface. */
   get gateways(): readonly string[] {
     return this.#gateways;
   }
 
   /**
-   * Updates the addresses and routes to match `networks`. While conflicts exist, every call checks
-   * them again. The interface must be up, and calls must not overlap.
+   * Updates the host interface's addresses and routes to match `networks`. While subnet conflicts
+   * exist, every call checks them again. The interface must be up, and calls must not overlap.
    *
-   * @throws {SyscallError} if the routing state cannot be read. Rejected commands are only logged.
+   * @throws {SyscallError} if the routing state cannot be read. Rejected `ip` commands are only
+   *   logged.
    */
   async follow(networks: readonly NetworkAssignment[]): Promise<void> {
     if (isDeepStrictEqual(networks, this.#done)) return;
@@ -98,8 +102,8 @@ export class HostRoutes {
   }
 
   /**
-   * Returns the commands that restore missing next hops. The kernel reports no event when only a
-   * next hop is removed.
+   * Returns the `ip neigh` commands that restore missing next-hop entries. The kernel reports no
+   * event when only such an entry is removed.
    */
   async missingNextHops(): Promise<readonly string[]> {
     const neighbours = await readNeighbours(this.#host.device);
@@ -109,9 +113,9 @@ export class HostRoutes {
   }
 
   /**
-   * Repairs the differences from the desired state. The host interface must exist.
+   * Restores the desired addresses, routes and rules of the host interface, which must exist.
    *
-   * @returns true if the kernel accepted every command. Rejected commands are logged.
+   * @returns true if the kernel accepted every `ip` command. Rejected commands are logged.
    */
   async restore(): Promise<boolean> {
     return await this.#apply(await this.#compare());
@@ -135,7 +139,10 @@ export class HostRoutes {
     };
   }
 
-  /** Runs all commands, even if the kernel rejects some. Returns true if all commands succeeded. */
+  /**
+   * Runs all planned `ip` commands, even if the kernel rejects some. Returns true if all commands
+   * succeeded.
+   */
   async #apply({ commands, commands6 }: HostRouteCommands): Promise<boolean> {
     const refused = [
       ...(commands.length > 0 ? await this.#ip.batchAll(commands, 4) : []),
@@ -158,8 +165,8 @@ export class HostRoutes {
 }
 
 /**
- * Plans the commands that configure the host interface itself. They cover its link state, addresses
- * and next hops, and the routes for the ingress network and host-mode ports.
+ * Plans the `ip` commands that configure the host interface itself. They cover its link state,
+ * addresses and next hops, and the routes for the ingress network and host-mode ports.
  *
  * @param state - Observed routing state. The interface must exist.
  */

@@ -21,19 +21,27 @@ import type { NetworkConflict } from './host-route-plan.ts';
 export interface PortPublisherDeps extends HostInterfaceDeps {
   readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
-  /** Reconciler that watches the host state on which published ports depend. */
+  /**
+   * Reconciler that repairs the routes, sysctls and firewall rules on which published ports depend.
+   */
   readonly reconciler: Pick<HostReconciler, 'add'>;
-  /** Queues a step behind the node's earlier steps, and reports the step's failure. */
+  /**
+   * Queues an asynchronous operation behind the node's earlier operations, and reports the
+   * operation's failure.
+   */
   readonly inTurn: (what: string, step: () => Promise<void>) => void;
   readonly failed: StepFailed;
-  /** Aborted when the node is closed. Published ports do not change after that. */
+  /** Signal that aborts when the node shuts down. Published ports do not change after that. */
   readonly signal: AbortSignal;
 }
 
 /** Options of the host interface, without the addresses that the manager assigns. */
 export type PortPublisherOptions = Omit<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
 
-/** Interval between retries after a port conflict, a subnet conflict or a failed update. */
+/**
+ * Interval between attempts to publish ports after a port conflict, a subnet conflict or a failed
+ * update.
+ */
 const RETRY_INTERVAL_MS = 10_000;
 const STEP_NAME = 'published ports';
 
@@ -64,7 +72,9 @@ export class PortPublisher implements HostPorts {
   readonly #retrying: NodeJS.Timeout;
   /** True if the last update of the published ports failed and must be retried. */
   #hasFailed = false;
-  /** Functions that stop the reconciler from watching the parts of the host's state. */
+  /**
+   * Functions that each cancel one of the reconciler's periodic checks of the host's network state.
+   */
   #watches: readonly (() => Promise<void>)[] = [];
 
   constructor(deps: PortPublisherDeps, options: PortPublisherOptions) {
@@ -96,7 +106,7 @@ export class PortPublisher implements HostPorts {
     return this.#hostInterface?.networkConflicts ?? [];
   }
 
-  /** Switch port id of the host interface. */
+  /** Id of the data plane's switch port for the host interface `weft0`. */
   get hostInterfacePortId(): number | undefined {
     return this.#hostInterface?.portId;
   }
@@ -144,15 +154,15 @@ export class PortPublisher implements HostPorts {
     this.#watches = this.#hostInterface?.parts().map((part) => reconciler.add(part)) ?? [];
   }
 
-  /** Stops repairing the host's state, and waits for any repair in progress. */
+  /** Stops repairing the host's network state, and waits for any repair in progress. */
   async endWatch(): Promise<void> {
     await Promise.all(this.#watches.map((end) => end()));
     this.#watches = [];
   }
 
   /**
-   * Opens the host interface once this node has an ingress address. Adds no routes or rules, but
-   * those of a previous agent still apply.
+   * Opens the host interface once this node has an ingress address. Adds no routes or firewall
+   * rules, but any from before an agent restart still apply.
    */
   async open(assignments: AssignmentSet): Promise<void> {
     const { networks, ingressAddress: address, ingressAddress6 } = assignments;
@@ -168,8 +178,8 @@ export class PortPublisher implements HostPorts {
   }
 
   /**
-   * Implements {@link HostPorts.claim}. Until load balancing starts, the previous agent's rules
-   * keep forwarding to restored tasks.
+   * Allocates and publishes a task's host-mode ports. After an agent restart, the old rules keep
+   * forwarding to the task until load balancing starts.
    */
   async claim(
     task: TaskAssignment,
@@ -188,8 +198,8 @@ export class PortPublisher implements HostPorts {
   }
 
   /**
-   * Allows overlay traffic through the firewall that the engine has just created, which would
-   * otherwise block it.
+   * Allows overlay traffic through the firewall rules that Docker has just created, which would
+   * otherwise block that traffic.
    */
   async passEngine(): Promise<void> {
     await this.#hostInterface
@@ -207,8 +217,8 @@ export class PortPublisher implements HostPorts {
   }
 
   /**
-   * Closes the host interface's descriptors once no packet thread uses them. The interface, routes
-   * and rules stay for the next agent.
+   * Closes the host interface's TAP descriptors once no packet thread uses them. The interface,
+   * routes and rules survive an agent restart.
    */
   close(): void {
     this.#hostInterface?.close();

@@ -14,8 +14,8 @@ import { ZoneBuilder } from './zone-builder.ts';
 /** DNS port (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
 /**
- * Minimum interval between zone updates caused by endpoint changes. Changes within the interval are
- * batched.
+ * Minimum interval between DNS zone updates caused by endpoint changes. Changes within the interval
+ * are batched.
  */
 const UPDATE_INTERVAL_MS = 50;
 
@@ -37,19 +37,22 @@ export interface NamesOptions {
   /** Address of the DNS stub for this host's programs. Absent if there is no stub. */
   readonly stub?: { readonly host: string; readonly port: number };
   /**
-   * Upstream resolvers for all names outside weft. If the list is empty, the host's resolvers are
-   * used.
+   * Upstream resolvers for all DNS names outside the cluster. If the list is empty, the host's
+   * resolvers are used.
    */
   readonly upstreams: readonly { readonly host: string; readonly port: number }[];
 }
 
 /** Address on which the DNS server listens, with its state. */
 export type NameListen = DnsListenState & {
-  /** Name of the network that the address serves. Absent for the host's stub address. */
+  /**
+   * Name of the network whose DNS queries this listening address serves. Absent for the host's DNS
+   * stub.
+   */
   readonly network?: string;
 };
 
-/** Assignments from which the DNS names are derived. */
+/** Assigned networks and services, from which the DNS names are derived. */
 export interface NamesSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
@@ -57,8 +60,8 @@ export interface NamesSources {
 
 /**
  * DNS service of a node. Keeps the DNS server's zones in sync with the assignments and the
- * announced endpoints. Listens on every network's gateway and on the host's stub address. Zones are
- * computed lazily, from the node's first endpoint or query.
+ * announced endpoints. Listens on every network's gateway and on the host's stub address. Computes
+ * the zones only once the node has an endpoint or receives a query.
  */
 export class Names {
   readonly #deps: NamesDeps;
@@ -88,7 +91,7 @@ export class Names {
     this.#server = DnsServer.start({ log: deps.log, forward, beforeStart: () => this.zones() });
   }
 
-  /** Returns the zones. The first call computes the zones and passes them to the DNS server. */
+  /** Returns the DNS zones. The first call computes the zones and passes them to the DNS server. */
   zones(): ZoneBuilder {
     if (this.#zones === undefined) {
       this.#zones = new ZoneBuilder(this.#deps.view);
@@ -112,7 +115,7 @@ export class Names {
     this.#prepareForTasks();
   }
 
-  /** Schedules a zone update after the announced endpoints change. */
+  /** Schedules a DNS zone update after the gossiped endpoints change. */
   viewChanged(): void {
     if (this.#isClosed || this.#cancelUpdate !== undefined) return;
     if (this.#zones === undefined && !this.#hasEndpoint()) return;
@@ -139,7 +142,7 @@ export class Names {
     this.#server.setEngineResolver(address, resolver);
   }
 
-  /** Returns the state of each listening address. */
+  /** Returns the state of each address on which the DNS server should listen. */
   listening(): readonly NameListen[] {
     return this.#server.listening().map((state) => {
       const networkId = state.scope.kind === 'host' ? undefined : state.scope.networkId;
@@ -191,7 +194,8 @@ export class Names {
   }
 
   /**
-   * Lets each client on several networks resolve the names of all its networks through any of them.
+   * Lets a task or container on several networks resolve the DNS names of all those networks
+   * through any one gateway.
    */
   #updateClients(): void {
     const clients = multihomedClientsOf(this.#deps.view);
@@ -227,7 +231,7 @@ export class Names {
 }
 
 /**
- * Returns the network ids of each local task or container on several networks, keyed by each of its
+ * Returns the networks of each multihomed task or container on this node, keyed by each of its IP
  * addresses.
  */
 function multihomedClientsOf(view: EndpointIndex): Map<string, readonly string[]> {

@@ -10,7 +10,7 @@ import { hasWeight } from '../tables/announcements.ts';
 import { eligibleBackends } from '../tables/eligible-backends.ts';
 import type { Announced, EndpointIndex } from '../tables/endpoint-index.ts';
 
-/** Assignments from which the DNS zones are derived. */
+/** Assigned networks and services, from which the DNS zones are derived. */
 export interface ZoneSources {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
@@ -18,18 +18,21 @@ export interface ZoneSources {
 
 /** Changes to the DNS zones since the previous update. */
 export interface ZoneChanges {
-  /** New and changed networks. Unchanged services and endpoints keep their object identity. */
+  /**
+   * DNS zones of new and changed networks. Unchanged services and endpoints keep their JavaScript
+   * object identity.
+   */
   readonly networks: readonly ZoneNetwork[];
   /** Ids of the removed networks. */
   readonly removed: readonly string[];
-  /** Complete list of nodes. Present only if any node changed. */
+  /** Complete list of the nodes that have DNS names. Present only if any node changed. */
   readonly nodes?: readonly ZoneNode[];
 }
 
 /** DNS data of a service on one network, without the service's endpoints. */
 type ServiceFrame = Omit<ZoneService, 'endpoints'>;
 
-/** Parsed assignment of a network and its services. */
+/** DNS data of a network and its services, parsed from the assignments and without endpoints. */
 interface NetworkFrame {
   readonly identity: Omit<ZoneNetwork, 'services' | 'endpoints'>;
   /** True for the ingress network, on which nothing has a DNS name. */
@@ -38,11 +41,13 @@ interface NetworkFrame {
   readonly services: ReadonlyMap<string, ServiceFrame>;
 }
 
-/** Zone of a network as last emitted, with its records grouped by service id. */
+/**
+ * DNS zone of a network as last passed to the DNS server, with its records grouped by service id.
+ */
 interface EmittedZone {
   identity: NetworkFrame['identity'];
   readonly services: Map<string, ZoneService>;
-  /** Endpoints that belong to no service, or whose service has no name on this network. */
+  /** Endpoints that belong to no service, or whose service has no DNS name on this network. */
   readonly loose: Map<string, readonly ZoneEndpoint[]>;
 }
 
@@ -56,9 +61,9 @@ interface EmittedZone {
 export class ZoneBuilder {
   readonly #view: EndpointIndex;
   #frames: ReadonlyMap<string, NetworkFrame> = new Map();
-  /** Zones as last emitted, keyed by network id. */
+  /** DNS zones as last passed to the DNS server, keyed by network id. */
   readonly #emitted = new Map<string, EmittedZone>();
-  /** Ids of the services to recompute, keyed by network id. */
+  /** Ids of the services whose DNS records need recomputing, keyed by network id. */
   #touched = new Map<string, Set<string>>();
   #hostsTouched = true;
   #nodes = '';
@@ -76,7 +81,7 @@ export class ZoneBuilder {
   }
 
   /**
-   * Applies new assignments.
+   * Updates the DNS zones from newly assigned networks and services.
    *
    * @throws {RangeError} if an address or subnet is invalid. The zones then stay unchanged.
    */
@@ -89,7 +94,7 @@ export class ZoneBuilder {
     }
   }
 
-  /** Returns the zone changes since the last call. */
+  /** Returns the changes to the DNS zones since the last call. */
   changes(): ZoneChanges {
     const touched = this.#touched;
     this.#touched = new Map();
@@ -107,7 +112,7 @@ export class ZoneBuilder {
     return { networks, removed, ...(nodes === undefined ? {} : { nodes }) };
   }
 
-  /** Yields the zones of all networks, as of the last call to `changes`. */
+  /** Yields the DNS zones of all networks, as of the last call to `changes`. */
   *networks(): Generator<ZoneNetwork> {
     for (const [id, frame] of this.#frames)
       if (this.#emitted.has(id)) yield this.#networkOf(id, frame);
@@ -123,7 +128,10 @@ export class ZoneBuilder {
     this.#touched.set(networkId, services.add(serviceId));
   }
 
-  /** Marks a network's services for recomputation where the old and new assignments differ. */
+  /**
+   * Marks the DNS records of a network's services for recomputation where the old and new
+   * assignments differ.
+   */
   #compare(id: string, before: NetworkFrame | undefined, after: NetworkFrame | undefined): void {
     const isSame = isEqual(before?.identity, after?.identity);
     const services = new Set([
@@ -140,7 +148,7 @@ export class ZoneBuilder {
   }
 
   /**
-   * Recomputes the given services of a network.
+   * Recomputes the DNS records of the given services on a network.
    *
    * @returns true if the network's zone changed
    */
@@ -168,15 +176,16 @@ export class ZoneBuilder {
   }
 
   /**
-   * Returns a service's reachable endpoints, sorted by address. Skips an endpoint if another
-   * endpoint holds its address.
+   * Returns a service's reachable endpoints, sorted by address. If several endpoints claim one IP
+   * address, only the winning endpoint is included.
    */
   #endpoints(networkId: string, serviceId: string): ZoneEndpoint[] {
     const all: Announced[] = [];
     for (const one of this.#view.at(networkId, serviceId)) {
       if (this.#view.holderOf(networkId, one.record.address) === one) all.push(one);
     }
-    // An endpoint without a service has no sibling backends, so its eligibility is judged alone.
+    // Endpoints without a service do not back up each other, so judge each one's eligibility for
+    // new flows separately.
     const isEligible =
       serviceId === '' ? (one: Announced) => eligibleBackends([one])(one) : eligibleBackends(all);
     return all
@@ -218,7 +227,7 @@ function zoneNodes(view: EndpointIndex): ZoneNode[] {
     const key = hostname.toLowerCase();
     const node = known.get(key) ?? { hostname: key, addresses: new Set() };
     known.set(key, node);
-    node.addresses.add(address); // Two hosts may share a name.
+    node.addresses.add(address); // Two hosts may have the same host name.
   }
   return [...known.values()]
     .sort((a, b) => (a.hostname < b.hostname ? -1 : 1))

@@ -12,7 +12,7 @@ import { formatIp, type Ip, type Ipv6, parseIp, parseIpv6 } from '../../core/ip.
 import type { PortRange } from '../../core/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
 
-/** Key of the endpoint table entry in which a node announces its VTEP. */
+/** Key under which a node announces its VTEP in the gossiped endpoint table. */
 export const VTEP_KEY = 'vtep';
 
 /** A node's VXLAN tunnel endpoint. */
@@ -29,7 +29,7 @@ export interface VtepRecord {
  */
 export type EndpointState = 'warm' | 'active' | 'draining';
 
-/** A task's attachment to a network, as its node announces it. */
+/** Network attachment of a task, as the task's node announces it through gossip. */
 export interface EndpointRecord {
   readonly networkId: string;
   readonly address: Ipv4;
@@ -58,17 +58,20 @@ export interface EndpointRecord {
   readonly weight?: number;
   /**
    * Published TCP ports of the service on which the endpoint does not listen. Absent if there are
-   * none. Agents without per-port readiness ignore this field and still send flows to these ports.
-   * BOUNDED to {@link CLOSED_RANGES_MAX}.
+   * none. Older agents ignore this field and still send flows to these ports. BOUNDED to
+   * {@link CLOSED_RANGES_MAX} ranges.
    */
   readonly closedPorts?: readonly PortRange[];
 }
 
-/** Maximum number of names per endpoint. Further names are not announced. */
+/** Maximum number of DNS names per endpoint. Further names are not announced. */
 export const ENDPOINT_NAMES_MAX = 16;
-/** Maximum number of announced ranges of closed ports. Further ports count as open. */
+/**
+ * Maximum number of port ranges that an endpoint can announce as not listening. Further ports count
+ * as open.
+ */
 export const CLOSED_RANGES_MAX = 64;
-/** Maximum weight of an endpoint. */
+/** Maximum load-balancing weight of an endpoint. */
 export const ENDPOINT_WEIGHT_MAX = 65_535;
 
 /** Maximum length of an IP address as text: an IPv6 address with an embedded IPv4 address. */
@@ -89,15 +92,15 @@ const vtepSchema = z.object({
 const endpointSchema = z.object({
   networkId: z.string(),
   address: addressText,
-  address6: addressText.exactOptional(), // Agents without IPv6 support omit this field.
+  address6: addressText.exactOptional(), // Agents without IPv6 support omit `address6`.
   mac: z.string(),
   serviceId: z.string(),
   taskId: z.string(),
   state: z.enum(['warm', 'active', 'draining']),
   primary: z.boolean(),
   reserve: z.literal(true).exactOptional(),
-  // Ignore invalid values in the following optional fields. A later version may change their
-  // format, and the endpoint must then stay visible.
+  // Ignore invalid names, weights and closed ports. A later weft version may change their format,
+  // and older agents must still accept the endpoint.
   names: z.array(z.string().regex(HOSTNAME)).max(ENDPOINT_NAMES_MAX).optional().catch(undefined),
   weight: z.int().min(0).max(ENDPOINT_WEIGHT_MAX).optional().catch(undefined),
   closedPorts: z
@@ -183,14 +186,14 @@ export function writeEndpointRecord(record: EndpointRecord): Json {
 }
 
 /**
- * Drops invalid and excess names, because a single invalid name would make peers discard the whole
- * list.
+ * Drops an endpoint's invalid and excess DNS names, because one invalid name would make peers
+ * discard the whole list.
  */
 function usable(names: readonly string[]): string[] {
   return names.filter((name) => HOSTNAME.test(name)).slice(0, ENDPOINT_NAMES_MAX);
 }
 
-/** Returns an endpoint's canonical text. Equal endpoints yield equal text. */
+/** Serializes an endpoint as canonical JSON, so that equal endpoints yield equal text. */
 export function endpointText(record: EndpointRecord): string {
   return JSON.stringify(writeEndpointRecord(record));
 }

@@ -26,17 +26,21 @@ export interface ClusterGossipDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** Called when {@link ClusterGossip.view} changes. */
+  /** Called when the gossiped endpoints, VTEPs or member states change. */
   readonly onChanged: () => void;
-  /** Waits until this node's forwarding tables reflect the current {@link ClusterGossip.view}. */
+  /**
+   * Waits until this node's forwarding tables reflect all endpoints and VTEPs that gossip has
+   * delivered.
+   */
   readonly applied: () => Promise<void>;
   /** Called when a peer's address may have changed. */
   readonly onMoved: () => void;
   /** Called when gossip declares a peer dead. */
   readonly onFailed: (nodeId: string) => void;
   /**
-   * Called when a peer announces a recovered cluster (see {@link SIDE_KEY}). `announced` is
-   * undefined once the peer withdraws the announcement.
+   * Called when a peer announces that it belongs to a recovered cluster, as after
+   * `--force-new-cluster` (see {@link SIDE_KEY}). `announced` is undefined once the peer withdraws
+   * the announcement.
    */
   readonly onSide: (nodeId: string, announced: Json | undefined) => void;
 }
@@ -47,31 +51,31 @@ export interface ClusterGossipOptions {
   readonly settings: GossipSettings;
   /** Host name and agent version of this host, which operators see on other nodes. */
   readonly description: Pick<NodeDescription, 'hostname' | 'agentVersion'>;
-  /** Path of the file on a tmpfs that caches the announced endpoints for the next agent. */
+  /** Path of the tmpfs file that caches the gossiped endpoints across an agent restart. */
   readonly memoryFile: string;
 }
 
-/** An endpoint as a node announces it. */
+/** Endpoint that a node has announced through gossip. */
 export interface AnnouncedEndpoint {
   /** Id of the node that announces the endpoint. */
   readonly node: string;
   readonly key: string;
   readonly record: EndpointRecord;
   /**
-   * Canonical text of the endpoint. Equal endpoints have equal text, regardless of node or
+   * Canonical JSON of the endpoint. Equal endpoints have equal text, regardless of node or
    * announcement time.
    */
   readonly text: string;
   /**
-   * True if the endpoint comes from the previous agent's cache, because gossip has not yet reported
-   * its node.
+   * True if the endpoint comes from the cache file, because gossip has not reported its node since
+   * the agent restarted.
    */
   readonly isRemembered: boolean;
 }
 
 /**
- * Histogram buckets for apply latency, in seconds. They range from a single change to a change
- * queued behind the initial table load.
+ * Histogram buckets for the time to apply a gossiped change to the data plane, in seconds. The
+ * largest buckets cover changes queued behind the initial load of the forwarding tables.
  */
 const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 
@@ -93,15 +97,15 @@ export class ClusterGossip {
   readonly #gossip: Gossip;
   readonly #transport: GossipTransport;
   readonly #cache: EndpointCache;
-  /** Seeds to join when gossip starts. Undefined once gossip has started. */
+  /** Seed addresses to contact when gossip starts. Undefined once gossip has started. */
   #pendingSeeds: string[] | undefined = [];
-  /** Last list of seeds passed to the gossip transport, joined by commas. */
+  /** Last list of seed addresses passed to the gossip transport, joined by commas. */
   #seeds = '';
   /** True if a broadcast of new announcements is scheduled for the end of this event loop turn. */
   #isBroadcastScheduled = false;
   /**
-   * Pending requests for peers to confirm announcements. The requests are sent at the end of this
-   * event loop turn. Each key lists the nodes whose announcements need confirmation.
+   * Pending requests that ask all peers to confirm that they have applied endpoint announcements.
+   * The requests are sent at the end of this event loop turn. Each key lists the announcing nodes.
    */
   readonly #confirmations = new Map<string, Promise<readonly string[]>>();
   #closed = false;
@@ -147,7 +151,8 @@ export class ClusterGossip {
   }
 
   /**
-   * Loads the endpoints that the previous agent cached. Gossip sends nothing until {@link start}.
+   * Loads the endpoints that the agent cached before its restart. Gossip sends nothing until
+   * {@link start}.
    */
   async loadSaved(): Promise<void> {
     await this.#cache.load();
@@ -178,7 +183,7 @@ export class ClusterGossip {
     this.join(seeds);
   }
 
-  /** True once {@link start} has succeeded. */
+  /** True once gossip has started. */
   get isStarted(): boolean {
     return this.#pendingSeeds === undefined;
   }
@@ -190,7 +195,7 @@ export class ClusterGossip {
    */
   join(seeds: readonly string[]): void {
     if (this.#pendingSeeds !== undefined) {
-      this.#pendingSeeds = [...seeds]; // Only the latest list of seeds matters.
+      this.#pendingSeeds = [...seeds]; // Only the latest list of gossip seeds matters.
       return;
     }
     if (seeds.join() === this.#seeds) return;
@@ -199,7 +204,8 @@ export class ClusterGossip {
   }
 
   /**
-   * Tries to reach peers at additional addresses, including addresses that did not respond before.
+   * Tries to reach gossip peers at additional addresses, including addresses that did not respond
+   * before.
    */
   seek(seeds: readonly string[]): void {
     if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
@@ -259,7 +265,7 @@ export class ClusterGossip {
     return [...this.#gossip.table.visible()];
   }
 
-  /** Returns all known members, with this node first. */
+  /** Returns all known gossip members, with this node first. */
   members(): readonly MemberView[] {
     return this.#gossip.members();
   }
@@ -269,12 +275,15 @@ export class ClusterGossip {
     return this.members().find(({ name, state }) => name === nodeId && state === 'alive')?.address;
   }
 
-  /** Lifeguard's local health score. 0 means that this node keeps up with the protocol. */
+  /**
+   * Local health score of SWIM's Lifeguard extension. 0 means that this node keeps up with the
+   * gossip protocol.
+   */
   get healthScore(): number {
     return this.#gossip.localHealth;
   }
 
-  /** Returns the numbers of dropped messages and failed streams, by reason. */
+  /** Returns the numbers of dropped gossip messages and failed gossip streams, by reason. */
   faults(): Record<string, number> {
     return this.#transport.counters();
   }
@@ -292,8 +301,8 @@ export class ClusterGossip {
   }
 
   /**
-   * Stops gossip without announcing a leave. To peers, this looks like a crash until the next agent
-   * starts.
+   * Stops gossip without announcing a leave. To peers, this looks like a crash until the agent
+   * restarts.
    */
   async close(): Promise<void> {
     if (this.#closed) return;
@@ -376,8 +385,8 @@ export class ApplyTimes {
   readonly #nowMs: () => number;
   readonly #seconds = new Histogram(BOUNDS);
   /**
-   * Arrival times of the gossip changes not yet applied. The list is BOUNDED, because applying the
-   * changes empties it.
+   * Arrival times of the gossiped changes that the data plane has not yet applied. The list is
+   * BOUNDED, because applying the changes empties it.
    */
   #receivedMs: number[] = [];
 
@@ -386,19 +395,22 @@ export class ApplyTimes {
     this.#nowMs = nowMs;
   }
 
-  /** Latencies of all applied changes, in seconds. */
+  /**
+   * Histogram of the seconds from receiving a gossiped change until the data plane has applied the
+   * change.
+   */
   get seconds(): HistogramCounts {
     return this.#seconds;
   }
 
-  /** Records the arrival of a change. */
+  /** Records the arrival time of a gossiped change, for the latency histogram. */
   received(): void {
     this.#receivedMs.push(this.#nowMs());
   }
 
   /**
-   * Runs `apply` and records the latency of each change received before the call. Records nothing
-   * if `apply` fails.
+   * Runs `apply`, which updates the data plane, and records the latency of each gossiped change
+   * received earlier. Records nothing if `apply` fails.
    */
   async during(apply: () => Promise<void>): Promise<void> {
     const receivedMs = this.#receivedMs;

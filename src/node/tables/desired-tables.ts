@@ -24,7 +24,7 @@ import {
 type SetEndpoint = Extract<DataPlaneCommand, { kind: 'setEndpoint' }>;
 type SetVtep = Extract<DataPlaneCommand, { kind: 'setVtep' }>;
 
-/** Function that assigns a traffic counter slot to each peer's VTEP. */
+/** Function that assigns each peer's VTEP an index in the data plane's traffic counters. */
 export type PlaceVteps = (
   vteps: readonly PlacedVtep[],
 ) => readonly (PlacedVtep & { readonly slot: number })[];
@@ -41,24 +41,27 @@ export class DesiredTables {
   readonly #place: PlaceVteps;
   readonly #reader = new DefinitionReader();
   #definitions: TableDefinitions = NO_DEFINITIONS;
-  /** Keys of each service's VIPs, keyed by service id. */
+  /** Lookup keys of each service's VIPs (see {@link VipDefinition.key}), by service id. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
   /**
-   * True if the network definitions changed and need recomputing. `#changedVnis` and `#changedVips`
-   * mark the other pending recomputations.
+   * True if the assigned networks changed since the forwarding tables were last updated.
+   * `#changedVnis` and `#changedVips` list the other outdated parts.
    */
   #networksChanged = false;
   readonly #changedVnis = new Set<number>();
   readonly #changedVips = new Set<string>();
   /**
-   * Networks in the forwarding tables once all emitted commands are applied. `#vteps`, `#endpoints`
-   * and `#services` hold the other tables.
+   * Networks that the data plane has once it applies all commands produced so far. `#vteps`,
+   * `#endpoints` and `#services` mirror its other forwarding tables.
    */
   #networks: ReadonlyMap<number, SetNetwork> = new Map();
   #vteps: ReadonlyMap<Ip, SetVtep> = new Map();
   /** Remote endpoints in the forwarding tables, keyed by VNI and then by address. */
   readonly #endpoints = new Map<number, Map<Ipv4, SetEndpoint>>();
-  /** Services in the forwarding tables, keyed by VIP key. */
+  /**
+   * Load-balanced VIPs in the forwarding tables, with their backends, keyed by
+   * {@link VipDefinition.key}.
+   */
   readonly #services = new Map<string, MeshService>();
 
   constructor(view: EndpointIndex, place: PlaceVteps) {
@@ -67,7 +70,8 @@ export class DesiredTables {
   }
 
   /**
-   * Applies new assignments.
+   * Updates the desired forwarding tables from newly assigned networks, services and host-mode
+   * ports.
    *
    * @throws {RangeError} if an address or VNI is invalid. The desired state then stays unchanged.
    */
@@ -84,8 +88,8 @@ export class DesiredTables {
   }
 
   /**
-   * Returns the commands that update the forwarding tables from the last emitted state to the
-   * desired state. A network is added before its contents, and removed after them.
+   * Returns the data plane commands for all forwarding table changes since the last call. A network
+   * is added before its endpoints and VIPs, and removed after them.
    */
   changes(): DataPlaneCommand[] {
     const touched = this.#view.takeTouched();
@@ -125,20 +129,21 @@ export class DesiredTables {
       if (!after.has(vni)) changes.remove({ kind: 'removeNetwork', vni });
     }
     for (const [vni, set] of after) {
-      // Comparing JSON is cheap here, because networks are few and small.
+      // Comparing network definitions as JSON is cheap, because they are few and small.
       if (JSON.stringify(before.get(vni)) !== JSON.stringify(set)) changes.set(set);
     }
   }
 
   /**
-   * Recomputes all VTEPs. VTEPs rarely change, and each VTEP's counter slot depends on the whole
-   * set.
+   * Recomputes all VTEP entries at once. VTEPs rarely change, and each VTEP's traffic counter index
+   * depends on the whole set.
    */
   #changeVteps(changes: Changes): void {
     const before = this.#vteps;
     const after = new Map<Ip, SetVtep>();
     const placed = [...this.#place([...this.#view.vteps()])];
-    // Sort by node id, so that every node picks the same port if two nodes claim one address.
+    // Sort by node id, so that every node picks the same UDP port if two nodes claim one VTEP
+    // address.
     placed.sort((a, b) => (a.node < b.node ? -1 : 1));
     for (const { address, port, slot } of placed) {
       after.set(address, { kind: 'setVtep', address, port, slot });
@@ -222,8 +227,8 @@ export class DesiredTables {
 }
 
 /**
- * Commands of one update, collected in dependency order: networks, then their contents, then
- * services.
+ * Data plane commands of one forwarding table update, in dependency order: networks, then VTEPs and
+ * endpoints, then services.
  */
 class Changes {
   readonly #removals: DataPlaneCommand[] = [];
@@ -308,7 +313,7 @@ export function meshService(
   return { scope, vip, gateway, backends };
 }
 
-/** Checks whether two services with the same VIP have the same gateway and backends. */
+/** Checks whether two load-balancer entries for the same VIP have the same gateway and backends. */
 function isSameService(a: MeshService, b: MeshService): boolean {
   return (
     a.gateway === b.gateway &&

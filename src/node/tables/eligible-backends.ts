@@ -6,8 +6,8 @@ import type { Announced } from './endpoint-index.ts';
  * balancing and DNS both use this predicate.
  *
  * Prefers active endpoints on nodes that are not suspect, then any active endpoints, then draining
- * reserves. Endpoints with weight 0 do not influence this choice, and the caller must exclude them
- * separately.
+ * endpoints marked as `reserve`. Endpoints with weight 0 do not influence this choice, and the
+ * caller must exclude them separately.
  *
  * @param candidates - All reachable endpoints of the service.
  */
@@ -16,7 +16,8 @@ export function eligibleBackends(
 ): (candidate: Announced) => boolean {
   const able = candidates.filter(({ record }) => hasWeight(record));
   if (able.some(isTrusted)) return isTrusted;
-  // If all active backends are suspect, this node is probably the isolated one. Keep using them.
+  // If gossip suspects the nodes of all active backends, this node itself is probably isolated.
+  // Keep using those backends.
   return able.some(isActive) ? isActive : isReserve;
 }
 

@@ -39,7 +39,10 @@ export interface EncryptionOptions {
   readonly generation: number;
 }
 
-/** Peer with the public key and address that the manager assigned. */
+/**
+ * Peer for encrypted overlay traffic, with its public key and VTEP address as the manager reports
+ * them.
+ */
 export interface EncryptedPeer {
   readonly nodeId: string;
   readonly publicKey: Uint8Array;
@@ -63,8 +66,8 @@ export function encryptedPeers({ nodeId, nodes }: AssignmentSet): EncryptedPeer[
 }
 
 /**
- * Handshake driver for encrypted networks. Connects the handshake state machine to the clock and
- * the data plane.
+ * Runner of the key exchange for encrypted networks. Connects the handshake state machine to the
+ * clock and the data plane.
  */
 export class Encryption {
   readonly #deps: EncryptionDeps;
@@ -105,7 +108,7 @@ export class Encryption {
         endpoint: { address: vtep, port },
       })),
     );
-    this.#perform(effects); // Closing sessions needs the removed peers' addresses.
+    this.#perform(effects); // Run first: closing sessions needs the old VTEP map.
     this.#vteps.clear();
     this.#nodeIds.clear();
     for (const { nodeId, vtep } of peers) {
@@ -128,7 +131,7 @@ export class Encryption {
         return;
       case 'sessionConfirmed': {
         const { localIndex } = event;
-        this.#apply([{ kind: 'confirmSession', localIndex }]); // Confirm on all packet threads.
+        this.#apply([{ kind: 'confirmSession', localIndex }]); // Update all packet threads.
         this.#perform(channels.confirmed(localIndex));
         return;
       }
@@ -151,7 +154,10 @@ export class Encryption {
     return Object.fromEntries(this.#drops) as Record<HandshakeDrop, number>;
   }
 
-  /** Stops handshakes and timers. Existing sessions last until the data plane closes. */
+  /**
+   * Stops the encryption handshakes and their timers. Existing encrypted sessions last until the
+   * data plane closes.
+   */
   close(): void {
     this.#closed = true;
     this.#cancelTick();

@@ -5,16 +5,25 @@ import type { MemberState } from '../../gossip/member.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
 import type { EndpointIndex, VisibleEntry } from './endpoint-index.ts';
 
-/** Timeout after which cached endpoints expire if gossip has not reported their node. */
+/**
+ * Timeout after which endpoints loaded from the cache file expire, unless gossip has reported their
+ * node.
+ */
 const EXPIRY_MS = 15_000;
 
-/** Delay for batching changes before they are written to the file. */
+/** Delay for batching endpoint changes before they are written to the cache file. */
 const WRITE_DELAY_MS = 250;
 
-/** Minimum size of the appended changes, in characters, before the file is compacted. */
+/**
+ * Minimum size of the changes appended to the endpoint cache file, in characters, before the file
+ * is compacted.
+ */
 const CHANGES_CHARS_MIN = 1_048_576;
 
-/** Schema of one line of the file: an entry, a deleted entry, or (without `key`) a deleted node. */
+/**
+ * Schema of one line of the endpoint cache file: an announced entry, a deleted entry, or (without
+ * `key`) a deleted node.
+ */
 const lineSchema = z.union([
   z.strictObject({
     node: z.string(),
@@ -36,7 +45,10 @@ export class EndpointCache {
   readonly #self: string;
   readonly #log: EndpointLog;
   readonly #onExpired: () => void;
-  /** Nodes whose entries in the index still come from the previous agent's cache. */
+  /**
+   * Nodes whose endpoints still come from the cache file, because gossip has not reported them
+   * since the agent restarted.
+   */
   readonly #cachedNodes = new Set<string>();
   #expiry: NodeJS.Timeout | undefined;
 
@@ -55,8 +67,8 @@ export class EndpointCache {
   }
 
   /**
-   * Loads the cached entries into the index. Call this method before gossip starts. An unreadable
-   * file counts as empty.
+   * Loads the cache file into the endpoint index. Call this method before gossip starts. An
+   * unreadable file counts as empty.
    */
   async load(): Promise<void> {
     for (const [node, entries] of await this.#log.read()) {
@@ -72,14 +84,14 @@ export class EndpointCache {
     }, EXPIRY_MS);
   }
 
-  /** Checks whether a node's entries in the index still come from the previous agent's cache. */
+  /** Checks whether a node's endpoints still come from the cache file rather than from gossip. */
   isCached(node: string): boolean {
     return this.#cachedNodes.has(node);
   }
 
   /**
-   * Applies a change that gossip reports for any node, including this node. Discards that node's
-   * cached entries first.
+   * Applies a gossiped change of any node's endpoints, including this node's. First discards that
+   * node's endpoints that came from the cache file.
    */
   change(change: EndpointChange): void {
     this.#forget(change.node);
@@ -87,7 +99,10 @@ export class EndpointCache {
     if (change.node !== this.#self) this.#log.append(change);
   }
 
-  /** Applies a member's new gossip state to the index and the cache. */
+  /**
+   * Applies a member's new gossip state, such as suspect or dead, to the endpoint index and the
+   * cache.
+   */
   setMember(node: string, state: MemberState): void {
     if (state === 'dead' || state === 'left') this.#forget(node);
     this.#view.suspect(node, state === 'suspect');
@@ -107,8 +122,9 @@ export class EndpointCache {
 }
 
 /**
- * Log file of the peers' announcements: a snapshot of all entries, followed by each later change. A
- * write costs only the size of the change. A killed agent loses only its most recent changes.
+ * Append-only cache file of the peers' endpoint announcements: a snapshot of all entries, followed
+ * by each later change. A write costs only the size of the change. A killed agent loses only its
+ * most recent changes.
  *
  * BOUNDED to about twice the size of the entries. At that size, a new snapshot replaces the file.
  */
@@ -119,17 +135,17 @@ class EndpointLog {
   #timer: NodeJS.Timeout | undefined;
   #writing: Promise<void> = Promise.resolve();
   /**
-   * Size of the file's snapshot, in characters. Undefined if the next write must start a new
-   * snapshot.
+   * Size of the snapshot at the start of the cache file, in characters. Undefined if the next write
+   * must start a new snapshot.
    */
   #snapshotChars: number | undefined;
   #changesChars = 0;
 
   /**
-   * @param path - Path of the file. Must be on a tmpfs, because the contents are stale after a
-   *   reboot.
-   * @param snapshot - Returns all current entries. They may change during iteration, provided that
-   *   {@link append} receives each change.
+   * @param path - Path of the cache file. Must be on a tmpfs, because the contents are stale after
+   *   a reboot.
+   * @param snapshot - Returns all current endpoint table entries of the peers. The entries may
+   *   change during iteration, provided that {@link append} receives each change.
    */
   constructor(path: string, snapshot: () => Iterable<VisibleEntry>) {
     this.#path = path;
@@ -137,8 +153,8 @@ class EndpointLog {
   }
 
   /**
-   * Reads the entries that the previous agent saved, grouped by node. An unreadable file counts as
-   * empty.
+   * Reads the endpoint table entries from the cache file, grouped by node. An unreadable file
+   * counts as empty.
    */
   async read(): Promise<Map<string, Map<string, Json>>> {
     const nodes = new Map<string, Map<string, Json>>();
@@ -157,19 +173,19 @@ class EndpointLog {
     return nodes;
   }
 
-  /** Queues a change to a node's entries for writing. */
+  /** Queues a change of a node's endpoints for writing to the cache file. */
   append({ node, added, changed, removed }: EndpointChange): void {
     for (const { key, value } of added) this.#add({ node, key, value });
     for (const { key, value } of changed) this.#add({ node, key, value });
     for (const key of removed) this.#add({ node, key, isGone: true });
   }
 
-  /** Queues the deletion of all of a node's entries for writing. */
+  /** Queues the deletion of all of a node's endpoints for writing to the cache file. */
   forget(node: string): void {
     this.#add({ node, isGone: true });
   }
 
-  /** Flushes pending changes to the file. */
+  /** Flushes pending changes to the cache file. */
   async close(): Promise<void> {
     this.#flush();
     await this.#writing;
@@ -194,7 +210,7 @@ class EndpointLog {
     const isFull =
       snapshotChars !== undefined &&
       this.#changesChars > Math.max(snapshotChars, CHANGES_CHARS_MIN);
-    this.#snapshotChars = undefined; // If the write fails, the next write starts a new snapshot.
+    this.#snapshotChars = undefined; // After a failed write, rewrite the whole cache file.
     try {
       if (snapshotChars === undefined || isFull) {
         this.#snapshotChars = await replaceLines(this.#path, this.#entryLines());
@@ -205,7 +221,8 @@ class EndpointLog {
         this.#snapshotChars = snapshotChars;
       }
     } catch {
-      // The cache is only an optimization for the next agent. The next change retries the write.
+      // Ignore the write error: the endpoint cache only smooths an agent restart. The next change
+      // retries the write.
     }
   }
 

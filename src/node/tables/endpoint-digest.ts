@@ -1,7 +1,7 @@
 import { sha256 } from '../../io/system.ts';
 import type { VisibleEntry } from './endpoint-index.ts';
 
-/** Number of hexadecimal digits in a digest. */
+/** Number of hexadecimal digits in a digest of the endpoint table. */
 const DIGEST_DIGITS = 16;
 
 /**

@@ -11,7 +11,7 @@ import {
   writeVtepRecord,
 } from './announcements.ts';
 
-/** Currently visible entry of the endpoint table. */
+/** Key-value entry that a live node has announced in the gossiped endpoint table. */
 export interface VisibleEntry {
   readonly node: string;
   readonly key: string;
@@ -45,8 +45,8 @@ export interface Announcer {
 }
 
 /**
- * Endpoint, with the node that announces it. A changed endpoint gets a new object, whereas the
- * announcer object is updated in place.
+ * Endpoint, with the node that announces it. Each endpoint change creates a new `Announced` object,
+ * whereas the node's object in `by` is updated in place.
  */
 export interface Announced {
   readonly by: Announcer;
@@ -54,7 +54,10 @@ export interface Announced {
   readonly record: EndpointRecord;
 }
 
-/** Changes in an {@link EndpointIndex} since the last call to `takeTouched`. */
+/**
+ * Addresses, services and VTEPs that changed in the endpoint index since the last call to
+ * `takeTouched`.
+ */
 export interface Touched {
   /** Addresses whose endpoints changed, keyed by network id. */
   readonly addresses: ReadonlyMap<string, ReadonlySet<Ipv4>>;
@@ -74,7 +77,10 @@ export interface EndpointFollower {
 interface Owner extends Announcer {
   vtep: VtepRecord | undefined;
   isSuspect: boolean;
-  /** Endpoints of the node, keyed by entry key. BOUNDED by gossip's limit on entries per node. */
+  /**
+   * Endpoints of the node, by their key in the gossiped endpoint table. BOUNDED by gossip's limit
+   * on entries per node.
+   */
   readonly endpoints: Map<string, Announced>;
 }
 
@@ -96,7 +102,10 @@ export class EndpointIndex {
   readonly #byService = new Map<string, Set<Announced>>();
   /** Endpoints, keyed by network id and then by service id. */
   readonly #byPlace = new Map<string, Map<string, Set<Announced>>>();
-  /** Registered listeners. BOUNDED by the node's components that listen to the index. */
+  /**
+   * Listeners for endpoint changes. BOUNDED by the node's components that listen to the endpoint
+   * index.
+   */
   readonly #followers: EndpointFollower[] = [];
   #addresses = new Map<string, Set<Ipv4>>();
   #services = new Set<string>();
@@ -113,7 +122,9 @@ export class EndpointIndex {
     return this.#vtepsVersion;
   }
 
-  /** Applies a change to one node's entries. Treats an invalid entry as absent. */
+  /**
+   * Applies a gossiped change of one node's endpoints and VTEP. Treats an invalid entry as absent.
+   */
   change({ node, added, changed, removed }: EndpointChange): void {
     const owner = this.#owners.get(node) ?? this.#newOwner(node);
     for (const { key, value } of added) this.#put(owner, key, value);
@@ -123,7 +134,7 @@ export class EndpointIndex {
     else this.#owners.set(node, owner);
   }
 
-  /** Removes all entries that a node has announced. */
+  /** Removes the VTEP and all endpoints that a node has announced. */
   drop(node: string): void {
     const owner = this.#owners.get(node);
     if (owner === undefined) return;
@@ -144,12 +155,18 @@ export class EndpointIndex {
     }
   }
 
-  /** Registers a listener for all future changes, independently of {@link takeTouched}. */
+  /**
+   * Registers a listener for all future endpoint changes. Listeners do not affect the result of
+   * {@link takeTouched}.
+   */
   follow(follower: EndpointFollower): void {
     this.#followers.push(follower);
   }
 
-  /** Returns the changes since the last call, and resets them. */
+  /**
+   * Returns the addresses, services and VTEPs that changed since the last call, and resets the
+   * change tracking.
+   */
   takeTouched(): Touched {
     const touched = {
       addresses: this.#addresses,
@@ -207,9 +224,9 @@ export class EndpointIndex {
   }
 
   /**
-   * Returns the peer's endpoint that holds an address, or undefined if this node or no node holds
-   * it. Among several reachable claimants, the last in {@link isAfter} order wins, so all nodes
-   * agree.
+   * Returns the remote endpoint that has an IP address, or undefined if the address is local or
+   * unused. If several reachable endpoints claim the address, the last in {@link isAfter} order
+   * wins, so all nodes agree.
    */
   remoteAt(networkId: string, address: Ipv4): Announced | undefined {
     const holder = this.holderOf(networkId, address);
@@ -217,8 +234,8 @@ export class EndpointIndex {
   }
 
   /**
-   * Returns the endpoint that holds an address: this node's own endpoint, or otherwise the result
-   * of {@link remoteAt}.
+   * Returns the reachable endpoint that has an IP address. A local endpoint wins over remote
+   * endpoints that claim the same address.
    */
   holderOf(networkId: string, address: Ipv4): Announced | undefined {
     let found: Announced | undefined;
@@ -347,7 +364,8 @@ export class EndpointIndex {
     addresses.add(address);
     this.#services.add(serviceId);
     this.#notify(networkId, serviceId);
-    // The address may now have a different holder, so notify the services of all its claimants.
+    // A different endpoint may now win this IP address, so notify the services of all endpoints
+    // that claim the address.
     for (const other of listOf(this.#byNetwork.get(networkId)?.get(address))) {
       if (other.record.serviceId !== serviceId) this.#notify(networkId, other.record.serviceId);
     }
@@ -368,7 +386,10 @@ export function isReachable({ isSelf, vtep }: Announcer): boolean {
   return isSelf || vtep !== undefined;
 }
 
-/** Checks whether `a` sorts after `b`, by node and then by key. All nodes agree on this order. */
+/**
+ * Checks whether endpoint `a` sorts after endpoint `b`, by node id and then by endpoint table key.
+ * All nodes agree on this order.
+ */
 export function isAfter(a: Announced, b: Announced): boolean {
   return a.by.node === b.by.node ? a.key > b.key : a.by.node > b.by.node;
 }

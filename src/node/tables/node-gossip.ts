@@ -21,7 +21,10 @@ export interface NodeGossipDeps extends ClusterGossipDeps {
 export interface NodeGossipOptions {
   readonly identity: Identity;
   readonly description: NodeDescription;
-  /** File that stores the gossip keys. It already holds the keys from the join response. */
+  /**
+   * File that stores the gossip encryption keys. The file already holds the keys received when the
+   * node joined the cluster.
+   */
   readonly gossipKeyFile: GossipKeyFile;
   /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
   readonly runDir: string;
@@ -34,7 +37,7 @@ export interface NodeGossipOptions {
 export interface GossipKeysDeps {
   readonly file: GossipKeyFile;
   readonly log: Log;
-  /** Installs keys in gossip. The first key encrypts. */
+  /** Installs the gossip encryption keys. The first key encrypts, and all keys decrypt. */
   readonly apply: (
     keys: readonly Uint8Array[],
     options: { readonly seal: boolean; readonly strict: boolean },
@@ -49,7 +52,7 @@ export class NodeGossip {
   readonly #deps: NodeGossipDeps;
   readonly #settings: GossipSettings;
   readonly #isAddressMissing: boolean;
-  /** True once the warning about settings that differ from the manager's has been logged. */
+  /** True once the agent has warned that its gossip settings differ from the manager's. */
   #hasWarned = false;
 
   constructor(deps: NodeGossipDeps, options: NodeGossipOptions) {
@@ -67,8 +70,8 @@ export class NodeGossip {
   }
 
   /**
-   * Loads the endpoints and keys that the previous agent saved. Gossip sends nothing until
-   * {@link start}.
+   * Loads the endpoints and gossip keys that the agent saved before its restart. Gossip sends
+   * nothing until {@link start}.
    */
   async loadSaved(): Promise<void> {
     await this.peers.loadSaved();
@@ -77,8 +80,8 @@ export class NodeGossip {
 
   /**
    * Starts gossip. In a cluster with gossip encryption, a node without keys first waits for the
-   * manager's keys. A node whose advertised address is missing does not gossip, and restarts once
-   * it has an address.
+   * manager's keys. A node whose advertised address is on no interface does not gossip, and
+   * restarts once it has an address.
    *
    * @throws {Error} if the gossip port is in use
    */
@@ -145,7 +148,7 @@ export class GossipKeys {
   }
 
   /**
-   * Loads and installs the keys that the previous agent saved.
+   * Loads and installs the gossip keys that the agent saved before its restart.
    *
    * @throws {Error} if the key file is damaged
    */
@@ -157,9 +160,9 @@ export class GossipKeys {
   }
 
   /**
-   * Installs the keys that the manager assigned, if they changed. Saves the keys before confirming
-   * them, so that keys on which peers rely survive a restart. If saving fails, the keys are still
-   * used and confirmed.
+   * Installs the gossip keys that the manager assigned, if they changed. Saves the keys before
+   * confirming them to the manager, so that keys on which peers rely survive a restart. If saving
+   * fails, the keys are still used and confirmed.
    *
    * @returns true if the assignment changed
    */

@@ -17,18 +17,21 @@ export interface NodeTablesDeps {
   readonly taskPorts: () => readonly TaskPort[];
 }
 
-/** Empty load-balancing input, used until the node knows which tasks run locally. */
+/**
+ * Empty lists of services and ports to load-balance, used until the node knows which tasks run
+ * locally.
+ */
 const NOTHING = { services: [], taskPorts: [] };
 
 /**
- * Maximum cost of one batch, where one endpoint costs 1. A packet thread forwards nothing while it
- * applies a batch.
+ * Maximum cost of one batch of forwarding table changes, where one endpoint change costs 1. A
+ * packet thread forwards nothing while it applies a batch.
  */
 const BATCH_COST_MAX = 1_000;
 
 /**
- * Cost of a service, excluding its backends: a scan of the flow table, and a Maglev rebuild at the
- * next flow.
+ * Cost of updating one service in the data plane, in units of one endpoint change, excluding
+ * backends. Covers a scan of the flow table and a rebuild of the Maglev table.
  */
 const SERVICE_COST = 200;
 
@@ -37,15 +40,15 @@ type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
 
 /**
  * Forwarding tables of a node. Keeps the packet threads in sync with the assignments and the
- * announced endpoints. Also passes the peers' VTEPs to the path monitor.
+ * announced endpoints. Also passes the peers' VTEPs to the path MTU monitor.
  */
 export class NodeTables {
-  /** Slots of the peers' traffic counters. */
+  /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
   readonly #deps: NodeTablesDeps;
   readonly #desired: DesiredTables;
   readonly #sync: TableSync;
-  /** Version of the VTEP set that the path monitor last received. */
+  /** Version number of the list of peer VTEPs that the path MTU monitor last received. */
   #followedVteps = 0;
   #isBalancing = false;
 
@@ -64,9 +67,9 @@ export class NodeTables {
   }
 
   /**
-   * Starts load balancing, and resolves once the packet threads have applied it. Call this method
-   * only after restoring all of the previous agent's tasks. A table without these tasks would break
-   * their open flows.
+   * Starts load balancing, and resolves once the packet threads have the services' backends. After
+   * an agent restart, call this method only once all tasks are restored. A backend list without
+   * these tasks would break their open flows.
    */
   async balance(): Promise<void> {
     this.#isBalancing = true;
@@ -87,8 +90,8 @@ export class NodeTables {
   }
 
   /**
-   * Sends the latest announcements to the packet threads. May resolve before the changes take
-   * effect.
+   * Sends the latest gossiped endpoint changes to the data plane. May resolve before the changes
+   * take effect.
    */
   follow(): Promise<void> {
     const { view, applyTimes } = this.#deps.peers;
@@ -112,14 +115,14 @@ export class NodeTables {
 
 /**
  * Synchronizer that keeps the forwarding tables in the desired state. Coalesces changes that arrive
- * during an update into one further update. Splits a large update into batches, between which
- * packets are forwarded.
+ * during an update into one further update. Splits a large update into batches, so that packet
+ * forwarding continues between batches.
  */
 export class TableSync {
   readonly #dataPlane: SyncedPlane;
   readonly #log: Log;
   readonly #changes: () => readonly DataPlaneCommand[];
-  /** Latest update of the forwarding tables, which may already have finished. */
+  /** Promise of the latest forwarding table update, which may already have finished. */
   #run: Promise<void> = Promise.resolve();
   /**
    * True while an update of the forwarding tables is in progress and will still check for further
@@ -127,12 +130,15 @@ export class TableSync {
    */
   #isRunning = false;
   #isRerunNeeded = false;
-  /** Cost of the commands sent since the packet threads last acknowledged an update. */
+  /**
+   * Estimated processing cost of the forwarding table changes that the packet threads have not yet
+   * acknowledged.
+   */
   #unacknowledgedCost = 0;
 
   /**
-   * @param changes - Returns the commands for the changes since its last call, in the order to
-   *   apply them.
+   * @param changes - Returns the data plane commands for all forwarding table changes since its
+   *   last call, in execution order.
    */
   constructor(dataPlane: SyncedPlane, log: Log, changes: () => readonly DataPlaneCommand[]) {
     this.#dataPlane = dataPlane;
@@ -151,8 +157,9 @@ export class TableSync {
   }
 
   /**
-   * Sends the changes to the packet threads, and may resolve before they take effect. Waits for an
-   * acknowledgment only if the unacknowledged changes cost more than one batch.
+   * Sends the forwarding table changes to the packet threads, and may resolve before they take
+   * effect. Waits for an acknowledgment only if the unacknowledged changes exceed
+   * {@link BATCH_COST_MAX}.
    */
   async send(): Promise<void> {
     if (this.#isRunning) return await this.sync();
@@ -176,8 +183,9 @@ export class TableSync {
         await this.#applyChanges(this.#changes());
       }
     } finally {
-      // Clear `#isRunning` in the same tick as the last check for changes. A later caller would
-      // otherwise rely on an update that has already finished.
+      // Clear `#isRunning` in the same event loop tick as the last check for forwarding table
+      // changes. A later caller would otherwise wait for an update that has already finished, and
+      // its changes would not be applied.
       this.#isRunning = false;
     }
   }
@@ -187,7 +195,8 @@ export class TableSync {
     this.#unacknowledgedCost = 0;
     const isBatched = this.#dataPlane.isServing && changes.length > 0;
     for (const batch of isBatched ? batches(changes) : [changes]) {
-      // Retrying a failed batch command by command is safe, because the commands are idempotent.
+      // Data plane commands are idempotent, so a failed batch can safely be retried one command at
+      // a time.
       await this.#dataPlane.apply(batch).catch(() => this.#applyEach(batch));
     }
     this.#log.debug({ changes: changes.length }, 'tables changed');
@@ -204,8 +213,8 @@ export class TableSync {
 }
 
 /**
- * Splits `changes` into batches within the cost limit. A single change above the limit gets its own
- * batch.
+ * Splits forwarding table changes into batches that cost at most {@link BATCH_COST_MAX}. A single
+ * change above the limit gets its own batch.
  */
 export function* batches(
   changes: readonly DataPlaneCommand[],

@@ -5,14 +5,14 @@ import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-m
 import type { RoundTrips } from '../../vxlan/path-quality.ts';
 
 /**
- * Maximum number of peers to probe at once. `TURN_MS` is the minimum interval between two such
- * batches.
+ * Maximum number of peers in one round of path MTU probes. `TURN_MS` is the minimum interval
+ * between two rounds.
  */
 const PEERS_PER_TURN = 4;
 const TURN_MS = 10;
 /**
- * Interval between probes of idle paths, shared by all idle paths. A path is idle if its MTU is
- * settled and it carries no traffic.
+ * Interval between MTU probes on idle paths, which take turns: one idle path is probed per
+ * interval. A path is idle if its MTU is known and it carries no traffic.
  */
 const IDLE_INTERVAL_MS = 3_750;
 
@@ -25,7 +25,7 @@ export interface PathMonitorDeps {
   readonly schedule: (atMs: number, task: () => void) => () => void;
   /** Sends commands to the packet threads. */
   readonly apply: (commands: readonly DataPlaneCommand[]) => void;
-  /** Returns the number of datagrams sent to a VTEP, excluding probes. */
+  /** Returns the number of datagrams sent to a VTEP, excluding path MTU probes. */
   readonly sentDatagrams: (address: Ip) => number;
 }
 
@@ -42,7 +42,7 @@ export interface PathReport extends Vtep {
   readonly state: PathState;
   /** Maximum size of an outer packet on this path, in bytes. */
   readonly mtuBytes: number;
-  /** Round-trip times of the probes. Undefined until the first probe reply. */
+  /** Round-trip times of the path MTU probes. Undefined until the first probe reply. */
   readonly roundTrips: RoundTrips | undefined;
   /**
    * Fraction of recent probes that were lost. Undefined until the first probe is answered or times
@@ -56,7 +56,10 @@ interface Path {
   readonly prober: PathMtu;
   /** Path MTU last sent to the packet threads. */
   appliedMtuBytes: number;
-  /** Number of datagrams sent to the VTEP before the last probe. */
+  /**
+   * Number of datagrams sent to the VTEP as of the last MTU probe. An unchanged count means that
+   * the path is idle.
+   */
   sentDatagrams: number;
 }
 
@@ -67,9 +70,12 @@ interface Path {
 export class PathMonitor {
   readonly #deps: PathMonitorDeps;
   readonly #options: PathMtuOptions;
-  /** Paths, keyed by the VTEP's address as text. BOUNDED by the members that gossip reports. */
+  /**
+   * Probe state of the path to each peer, keyed by VTEP address as text. BOUNDED by the members
+   * that gossip reports.
+   */
   #paths: ReadonlyMap<string, Path> = new Map();
-  /** Time of the next probing turn. `#cancel` cancels that turn's timer. */
+  /** Time of the next round of path MTU probes. `#cancel` cancels that round's timer. */
   #nextTurnMs = Number.POSITIVE_INFINITY;
   #cancel: (() => void) | undefined;
   #lastTurnMs = Number.NEGATIVE_INFINITY;
@@ -107,13 +113,16 @@ export class PathMonitor {
     else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
     const commands = this.#changedMtu(path);
     if (commands.length > 0) this.#deps.apply(commands);
-    // Reschedule the timer once a path is idle. The timeout of the answered probe would otherwise
-    // wake the main thread needlessly.
+    // Recompute the probe timer once a path is idle. The timeout of the answered probe would
+    // otherwise wake the main thread needlessly.
     if (this.#isIdle(path)) this.#scheduleTurn();
     else this.#wakeBy(path.prober.dueMs);
   }
 
-  /** Returns a report for each path, in the order passed to {@link PathMonitor.follow}. */
+  /**
+   * Returns the MTU and quality of the path to each VTEP, in the order passed to
+   * {@link PathMonitor.follow}.
+   */
   reports(): readonly PathReport[] {
     return [...this.#paths.values()].map(({ vtep, prober }) => ({
       ...vtep,
@@ -139,13 +148,16 @@ export class PathMonitor {
     return prober.isSettled && this.#deps.sentDatagrams(vtep.address) === sentDatagrams;
   }
 
-  /** Returns the time of a path's next step. An idle path also waits for the shared interval. */
+  /**
+   * Returns the time at which a path's next MTU probe or probe timeout is due. An idle path also
+   * waits for the probe interval that all idle paths share.
+   */
   #dueMs(path: Path): number {
     const { dueMs } = path.prober;
     return dueMs < this.#nextIdleMs && this.#isIdle(path) ? this.#nextIdleMs : dueMs;
   }
 
-  /** Runs one probing turn, starting with the paths that are most overdue. */
+  /** Runs one round of path MTU probes, starting with the paths that are most overdue. */
   #turn(): void {
     const nowMs = this.#deps.clock.nowMs();
     this.#lastTurnMs = nowMs;
@@ -164,8 +176,8 @@ export class PathMonitor {
       const probes = path.prober
         .tick(nowMs)
         .map((probe) => ({ kind: 'probe', to, ...probe }) as const);
-      // Resend the MTU with every probe. A packet thread forgets the MTU of a VTEP that leaves and
-      // returns immediately.
+      // Resend the path MTU to the packet threads with every probe. They forget the MTU of a VTEP
+      // that is removed and immediately added again.
       return probes.length > 0 ? [this.#mtuCommand(path), ...probes] : this.#changedMtu(path);
     });
     if (commands.length > 0) this.#deps.apply(commands);
@@ -182,7 +194,7 @@ export class PathMonitor {
     return { kind: 'setPathMtu', address: path.vtep.address, mtuBytes };
   }
 
-  /** Schedules the next probing turn for the earliest due path. */
+  /** Schedules the next round of MTU probes for the time at which the first path is due. */
   #scheduleTurn(): void {
     this.#cancel?.();
     this.#nextTurnMs = Number.POSITIVE_INFINITY;

@@ -2,14 +2,14 @@ import type { Ip } from '../../core/ip.ts';
 import { PEER_SLOTS, type PeerCounters, SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 
 /**
- * Allocator of the peers' slots in {@link PeerCounters}. A departed peer keeps its slot and
- * counters until another peer needs the slot.
+ * Allocator of slots in the fixed-size array of per-peer traffic counters. A departed peer keeps
+ * its slot and counters until another peer needs the slot.
  */
 export class PeerSlots {
   readonly #counters: PeerCounters;
   /**
-   * Slots, keyed by VTEP address. The peer absent for the longest time comes first. BOUNDED by the
-   * slots.
+   * Traffic counter slot of each peer, keyed by VTEP address. The longest-absent peer comes first
+   * and is evicted first. BOUNDED by the slots.
    */
   readonly #slots = new Map<Ip, number>();
 
@@ -17,13 +17,16 @@ export class PeerSlots {
     this.#counters = counters;
   }
 
-  /** Returns the counter slot of the peer at `address`, or the shared slot if the peer has none. */
+  /**
+   * Returns a peer's index in the traffic counters. Peers without counters of their own share one
+   * index.
+   */
   slotOf(address: Ip): number {
     return this.#slots.get(address) ?? SLOT_OF_OTHERS;
   }
 
   /**
-   * Gives each peer its own slot, as long as slots are available.
+   * Gives each peer its own slot in the array of traffic counters, as long as slots are available.
    *
    * @param peers - All current peers.
    */
@@ -38,7 +41,10 @@ export class PeerSlots {
     return peers.map((peer) => ({ ...peer, slot: this.slotOf(peer.address) }));
   }
 
-  /** Moves a present peer to the end of the eviction order, behind the absent peers. */
+  /**
+   * Marks a peer's traffic counter slot as recently used, so that the slots of departed peers are
+   * reused first.
+   */
   #refresh(address: Ip): void {
     const slot = this.#slots.get(address);
     if (slot === undefined) return;

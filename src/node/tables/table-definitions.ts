@@ -24,19 +24,22 @@ export interface TableSources {
 export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;
 
 /**
- * VIP of a service in one scope and address family, or the internal VIP of a host-mode port. A
- * dual-stack service has two VIPs per scope.
+ * One VIP to load-balance: a service's VIP in one network and address family, or a host-mode port's
+ * host-local VIP. A dual-stack service has two VIPs per network.
  */
 export interface VipDefinition {
-  /** Unique key of the VIP, made of its scope and address. */
+  /**
+   * Unique lookup key of the VIP, as `scope/address`. The scope is the network's VNI, or
+   * `HOST_SCOPE` for a published port.
+   */
   readonly key: string;
   readonly serviceId: string;
   readonly scope: number;
   readonly vip: Ip;
   readonly gateway: Ip;
   /**
-   * Network whose endpoints can be backends of the VIP. If absent, each task's first attachment is
-   * used.
+   * Network whose endpoints can be backends of the VIP. If absent, each task's endpoint on its
+   * first network is used.
    */
   readonly networkId?: string;
   /**
@@ -53,27 +56,27 @@ export interface TableDefinitions {
   readonly vips: ReadonlyMap<string, VipDefinition>;
 }
 
-/** Empty set of definitions. */
+/** Forwarding table definitions without any network or VIP. */
 export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
 
-/** Assigned networks, with the definitions derived from them. */
+/** Assigned networks, with the data plane commands and VIPs derived from them. */
 interface ReadNetworks {
   readonly assigned: readonly NetworkAssignment[];
   readonly byId: ReadonlyMap<string, NetworkAssignment>;
   readonly commands: ReadonlyMap<string, SetNetwork>;
-  /** Cache of each service's VIPs on these networks. */
+  /** Cache of each service's parsed VIPs, valid while the assigned networks stay the same. */
   readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
 }
 
 /**
- * Parser that turns assignments into table definitions. Returns the same definition objects for as
- * long as the assignment objects stay the same.
+ * Parser that turns assignments into the networks and VIPs of the forwarding tables. Returns the
+ * same result objects for as long as the assignment objects stay the same.
  */
 export class DefinitionReader {
   #networks: ReadNetworks = readNetworks([]);
 
   /**
-   * Parses assignments into table definitions.
+   * Parses assignments into the networks and VIPs of the forwarding tables.
    *
    * @throws {RangeError} if an address or VNI is invalid
    */

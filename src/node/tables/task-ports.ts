@@ -27,7 +27,7 @@ export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<Po
 
 /** Snapshot of this host's listening ports. */
 interface HostView {
-  /** Processes that hold the ports which a task requests by number. */
+  /** Processes that already listen on the fixed port numbers that a task wants to publish. */
   readonly holders: ReadonlyMap<PortName, string>;
   /** Listening ports by protocol, for allocating a dynamic port. */
   readonly listening: ReadonlyMap<string, ReadonlySet<number>>;
@@ -53,10 +53,14 @@ export interface TaskPortsDeps {
  */
 export class TaskPorts {
   readonly #deps: TaskPortsDeps;
-  /** Allocated ports, keyed by port name. BOUNDED by the ports of this node's tasks. */
+  /**
+   * Allocated host-mode ports, keyed by a name such as `tcp/8080`. BOUNDED by the ports of this
+   * node's tasks.
+   */
   readonly #ports = new Map<PortName, TaskPort>();
   /**
-   * Ports that tasks were refused. BOUNDED: each port is rechecked, and removed once it is free.
+   * Host-mode ports that tasks could not get because another process uses them. BOUNDED: each port
+   * is rechecked, and removed once it is free.
    */
   readonly #refused = new Map<PortName, PortConflict>();
   /**
@@ -74,7 +78,7 @@ export class TaskPorts {
     return [...this.#ports.values()];
   }
 
-  /** Ports that tasks were refused because another process uses them. */
+  /** Host-mode ports that tasks could not get because another process uses them. */
   get refused(): readonly PortConflict[] {
     return [...this.#refused.values()];
   }
@@ -111,7 +115,7 @@ export class TaskPorts {
   }
 
   /**
-   * Releases a task's ports.
+   * Releases a task's host-mode ports.
    *
    * @returns true if the task held any port
    */
@@ -121,7 +125,10 @@ export class TaskPorts {
     return this.#ports.size < before;
   }
 
-  /** Rechecks the ports that tasks were refused, and forgets those that are now free. */
+  /**
+   * Rechecks the host-mode ports that other processes were using, and clears the conflicts of ports
+   * that are now free.
+   */
   async recheckRefused(): Promise<void> {
     if (this.#refused.size === 0) return;
     const holders = await this.#deps.portHolders([...this.#refused.keys()]);
@@ -132,7 +139,10 @@ export class TaskPorts {
     }
   }
 
-  /** Takes one snapshot of this host's listeners for all of `ports`. */
+  /**
+   * Reads this host's listening sockets once, to check all requested ports against the same
+   * snapshot.
+   */
   async #readListeners(ports: readonly PortAssignment[]): Promise<HostView> {
     const { portHolders, listeningPorts, portRange } = this.#deps;
     const holders = await portHolders(ports.filter((port) => !isDynamic(port)).map(nameOf));

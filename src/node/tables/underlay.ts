@@ -18,10 +18,7 @@ export interface UnderlayTransportDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /**
-   * File descriptor store that supplies the previous agent's sockets and preserves them for the
-   * next agent.
-   */
+  /** File descriptor store that keeps the VXLAN sockets open across agent restarts. */
   readonly fdStore: FdStore;
   readonly failed: StepFailed;
   /** Called when a packet thread dies. */
@@ -46,14 +43,14 @@ export interface UnderlayTransportOptions {
 }
 
 /**
- * Transport of a node's packets to its peers: the data plane, the path monitor and the encrypted
- * channels.
+ * Transport of a node's packets to its peers: the data plane, the path MTU monitor and the
+ * encrypted channels.
  */
 export class UnderlayTransport {
   readonly dataPlane: DataPlane;
-  /** Slots of the peers' traffic counters in the data plane. */
+  /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
-  /** Monitor of the paths to the peers' VTEPs. */
+  /** Monitor of the MTU and quality of the underlay paths to the peers' VTEPs. */
   readonly paths: PathMonitor;
   /** Encrypted channels to the peers. */
   readonly encryption: Encryption;
@@ -105,8 +102,8 @@ export class UnderlayTransport {
     const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
     const advertised = parseIp(identity.advertiseAddress);
-    // A socket cannot use a source address that the host lacks. In that case, let the kernel
-    // choose.
+    // A socket cannot use the advertised address as its source if no interface has that address.
+    // Let the kernel choose the source address instead.
     const vtepAddress = options.isAddressMissing ? anyAddress(advertised) : advertised;
     let transport: UnderlayTransport | undefined;
     const dataPlane = await DataPlane.start(
@@ -144,7 +141,7 @@ export class UnderlayTransport {
     return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
   }
 
-  /** Stops the packet threads. Later packets queue in the kernel for the next agent. */
+  /** Stops the packet threads. Later packets queue in the kernel until the agent restarts. */
   async close(): Promise<void> {
     this.paths.close();
     this.encryption.close();

@@ -18,14 +18,14 @@ import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 
 /**
- * Base number of the source routing tables in a task's namespace. Each additional interface uses
- * this number plus its index.
+ * First routing table number for source-based routing in a task's network namespace. Interface
+ * `ethN`, except `eth0`, uses this number plus N.
  */
 const SOURCE_TABLES = 4789;
 
 export interface AttachmentsDeps {
   readonly ports: EndpointPorts;
-  /** Returns the assigned network with this id. */
+  /** Returns the network with this id from the node's assignments. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   /**
    * Returns the MTU of the interfaces on a network: the underlay MTU minus the encapsulation
@@ -42,7 +42,7 @@ export interface AttachmentsDeps {
   readonly isRunning: (taskId: string) => boolean;
 }
 
-/** Endpoint that is assigned to a task, with its owner and addresses. */
+/** Task endpoint that Docker will request: the task's identity and its assigned IP addresses. */
 export interface ExpectedAttachment {
   readonly owner: EndpointOwner;
   readonly assigned: AddressAssignment;
@@ -51,7 +51,9 @@ export interface ExpectedAttachment {
 /** Network attachments of this node's tasks. */
 export class Attachments implements TaskNetwork {
   readonly #deps: AttachmentsDeps;
-  /** Attached tasks, keyed by task id. BOUNDED by the tasks of this node. */
+  /**
+   * Tasks that are attached to their networks, keyed by task id. BOUNDED by the tasks of this node.
+   */
   readonly #tasks = new Map<string, TaskAssignment>();
 
   constructor(deps: AttachmentsDeps) {
@@ -181,16 +183,16 @@ export class Attachments implements TaskNetwork {
       index === 0
         ? configured
         : configured.then(() => setSourceRoutes(netns, device, SOURCE_TABLES + index, routes));
-    // An inherited interface already works, so do not wait. Reconfiguring only corrects settings
-    // from another agent version.
+    // An interface kept across an agent restart already works, so do not wait for its
+    // reconfiguration. Reconfiguring only corrects settings from another agent version.
     if (opened.isKept) ready.catch((error: unknown) => this.#deps.onConfigFailed(device, error));
     else await ready;
   }
 }
 
 /**
- * Adds source routes, so that packets from an additional network's address leave through that
- * network. The first network has the default route.
+ * Adds source-based routes for a task's additional network, so that packets from that network's
+ * address leave through that network. The task's first network has the default route.
  */
 async function setSourceRoutes(
   netns: string,

@@ -3,8 +3,9 @@ import { type EndpointState, hasWeight } from '../tables/announcements.ts';
 import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 /**
- * Timeout for a service's last active task to wait for a starting replacement. Long enough for a
- * slow program. A replacement that never starts must not block the stop forever.
+ * Timeout for a service's last active task to wait for its replacement to become ready before
+ * stopping. The timeout allows for a slow start, but a replacement that never starts cannot block
+ * the stop forever.
  */
 const SUCCESSOR_TIMEOUT_MS = 15_000;
 
@@ -17,11 +18,11 @@ export interface LeavingTask {
 export interface DrainingDeps {
   readonly log: Log;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  /** Announces a task's endpoint state to all nodes. */
+  /** Announces the load-balancing state of a task's endpoints to all nodes. */
   readonly announce: (taskId: string, state: EndpointState, reserve: boolean) => void;
   /**
-   * Waits until all live nodes, including this node, have applied the announcements of this node
-   * and of `nodes`.
+   * Waits until all live nodes, including this node, have applied the endpoint announcements of
+   * this node and of `nodes`.
    *
    * @returns the names of the nodes that did not confirm in time
    */
@@ -77,7 +78,8 @@ export class Draining {
   async #waitForSuccessor(task: LeavingTask): Promise<void> {
     const timeout = AbortSignal.any([this.#deps.signal, AbortSignal.timeout(SUCCESSOR_TIMEOUT_MS)]);
     while (!timeout.aborted) {
-      // Register the callback before reading the index, so that no change is missed.
+      // Register the wake-up callback before reading the endpoint index, so that no endpoint change
+      // is missed.
       const { promise: changed, resolve } = Promise.withResolvers<void>();
       const wake = (): void => resolve();
       this.#waiting.add(wake);

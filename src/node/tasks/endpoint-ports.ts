@@ -29,13 +29,16 @@ export interface EndpointPortsDeps {
   readonly nextPortId: () => number;
 }
 
-/** Owner of endpoints: a task, or a container that weft did not start. */
+/** Task, or container that weft did not start, to which network endpoints belong. */
 export interface EndpointOwner {
   /** Id and display name of the task or container. */
   readonly named: Named;
-  /** Id of the owner's service. Empty if the owner belongs to no service. */
+  /** Id of the service of the task or container. Empty if it belongs to no service. */
   readonly serviceId: string;
-  /** Additional DNS names of the owner on its networks. See {@link EndpointRecord.names}. */
+  /**
+   * Additional DNS names of the task or container on its networks. See
+   * {@link EndpointRecord.names}.
+   */
   readonly names: readonly string[];
   /** Relative share of the service's new flows. See {@link EndpointRecord.weight}. */
   readonly weight?: number;
@@ -54,7 +57,10 @@ export interface Membership {
   readonly serviceId: string;
   readonly networkId: string;
   readonly weight?: number;
-  /** State to announce for the container's endpoint while the container itself is `active`. */
+  /**
+   * Load-balancing state to announce for the container's endpoint in this service. Applies only
+   * while the container's overall state is `active`.
+   */
   readonly state: EndpointState;
 }
 
@@ -68,25 +74,27 @@ export interface EndpointPlace {
   readonly netnsPath: string;
   readonly device: string;
   /**
-   * Stable name under which the TAP's descriptors are preserved for the next agent. Needed if the
-   * TAP may be moved or renamed.
+   * Stable name under which the TAP's descriptors are preserved across an agent restart. Needed if
+   * the TAP may be moved or renamed.
    */
   readonly keptAs?: string;
 }
 
-/** Switch port of an open endpoint. */
+/** Data plane switch port and TAP descriptor of an open endpoint. */
 export interface OpenedPort {
   readonly portId: number;
   /** File descriptor of the endpoint's TAP. Stays open until the endpoint is closed. */
   readonly fd: number;
-  /** True if the TAP's descriptors were inherited from the previous agent. */
+  /** True if the TAP's descriptors were preserved across an agent restart. */
   readonly isKept: boolean;
   /** True if the TAP has more than one queue. */
   readonly hasManyQueues: boolean;
 }
 
 interface Port extends EndpointPlace {
-  /** DNS names of this endpoint on its network, in addition to the owner's names. */
+  /**
+   * DNS names of this endpoint on its network, in addition to the names of its task or container.
+   */
   names: readonly string[];
   readonly portId: number;
   readonly fds: readonly number[];
@@ -94,16 +102,20 @@ interface Port extends EndpointPlace {
 
 interface Entry {
   owner: EndpointOwner;
-  /** Announced state of the owner's endpoints. Undefined until the first announcement. */
+  /**
+   * Announced load-balancing state of the task's or container's endpoints. Undefined until the
+   * first announcement.
+   */
   state: EndpointState | undefined;
   reserve: boolean;
   /**
-   * Published TCP ports on which the owner does not listen. See {@link EndpointRecord.closedPorts}.
+   * Published TCP ports on which the task or container does not listen. See
+   * {@link EndpointRecord.closedPorts}.
    */
   closedPorts: readonly PortRange[];
   /**
-   * True if the owner stays registered even without endpoints, which come and go with the task's
-   * container.
+   * True if the task stays registered even without endpoints, which exist only while its container
+   * runs.
    */
   isExpected: boolean;
   readonly ports: Port[];
@@ -115,13 +127,13 @@ interface Entry {
 export class EndpointPorts {
   readonly #deps: EndpointPortsDeps;
   /**
-   * Endpoints and state of each owner, keyed by owner id. BOUNDED by this node's tasks and
-   * containers.
+   * Endpoints and state of each task or container, keyed by its id. BOUNDED by this node's tasks
+   * and containers.
    */
   readonly #entries = new Map<string, Entry>();
   /**
-   * Service memberships, keyed by the id of an owner that may have no endpoints yet. BOUNDED by the
-   * discovered containers.
+   * Service memberships from container labels, keyed by container id. The container may have no
+   * endpoints yet. BOUNDED by the discovered containers.
    */
   readonly #memberships = new Map<string, Membership>();
 
@@ -130,8 +142,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Registers an owner before all its endpoints exist. Endpoints that are opened later are
-   * announced with the owner's current state. The owner stays registered until {@link close} is
+   * Registers a task before Docker creates its endpoints. Endpoints that are opened later are
+   * announced with the task's current state. The task stays registered until {@link close} is
    * called without a network.
    */
   expect(owner: EndpointOwner): void {
@@ -142,7 +154,7 @@ export class EndpointPorts {
 
   /**
    * Opens or creates an endpoint's TAP and adds it to the data plane. Announces the endpoint
-   * immediately if its owner is already announced, and otherwise at the owner's next
+   * immediately if its task or container is already announced, and otherwise at the next
    * {@link announce}.
    *
    * @throws {Error} if the namespace or the device cannot be opened, or a packet thread rejects the
@@ -195,8 +207,9 @@ export class EndpointPorts {
   }
 
   /**
-   * Transfers all endpoints of one owner to another owner. The new owner keeps its announced state,
-   * or inherits the old owner's state if it has none. Does nothing if the old owner is unknown.
+   * Transfers all endpoints from one task or container to another. The recipient keeps its
+   * announced state, or inherits the previous holder's state if it has none. Does nothing if
+   * `fromId` is unknown.
    */
   transfer(fromId: string, owner: EndpointOwner): void {
     const from = this.#entries.get(fromId);
@@ -210,10 +223,11 @@ export class EndpointPorts {
   }
 
   /**
-   * Announces the state of an owner's endpoints, which determines whether the owner gets new flows.
+   * Announces the load-balancing state of a task's or container's endpoints, which determines
+   * whether they get new flows.
    *
-   * @param reserve - True if the `draining` owner still gets new flows while its service has no
-   *   active backend.
+   * @param reserve - True if the `draining` endpoints still get new flows while their service has
+   *   no active backend.
    */
   announce(ownerId: string, state: EndpointState, reserve = false): void {
     const entry = this.#entries.get(ownerId);
@@ -223,7 +237,7 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /** Announces the published TCP ports on which an owner does not listen. */
+  /** Announces the published TCP ports on which a task or container does not listen. */
   closePorts(ownerId: string, closedPorts: readonly PortRange[]): void {
     const entry = this.#entries.get(ownerId);
     if (entry === undefined) return;
@@ -232,7 +246,9 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
-  /** Sets an endpoint's DNS names on its network, in addition to its owner's names. */
+  /**
+   * Sets an endpoint's DNS names on its network, in addition to the names of its task or container.
+   */
   setEndpointNames(
     ownerId: string,
     networkId: string,
@@ -249,8 +265,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Updates an owner's announced description without changing its state. Does nothing if the owner
-   * is unknown.
+   * Updates the announced names, service and weight of a task or container, without changing its
+   * load-balancing state. Does nothing if the task or container is unknown.
    */
   describe(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id);
@@ -260,9 +276,9 @@ export class EndpointPorts {
   }
 
   /**
-   * Sets an owner's service membership on one network, or removes the membership if it is
-   * undefined. The membership also applies to endpoints opened later on that network. The rest of
-   * the owner's description stays unchanged.
+   * Makes a container a backend of a service on one network, or ends the membership if `membership`
+   * is undefined. The membership also applies to endpoints opened later on that network. The
+   * container's other announced data stays unchanged.
    */
   join(ownerId: string, membership: Membership | undefined): void {
     const known = this.#memberships.get(ownerId);
@@ -273,13 +289,13 @@ export class EndpointPorts {
     if (entry !== undefined) this.#publish(entry);
   }
 
-  /** Checks whether an owner has an endpoint, optionally on a specific network. */
+  /** Checks whether a task or container has an endpoint, optionally on a specific network. */
   has(ownerId: string, networkId?: string): boolean {
     const ports = this.#entries.get(ownerId)?.ports ?? [];
     return ports.some(({ network }) => networkId === undefined || network.id === networkId);
   }
 
-  /** Lists the switch ports of all endpoints, with the names of their owners. */
+  /** Lists the switch ports of all endpoints, with the names of their tasks or containers. */
   ports(): NamedPort[] {
     return [...this.#entries.values()].flatMap(({ owner, ports }) =>
       ports.map(({ portId, network, address }) => ({
@@ -292,10 +308,10 @@ export class EndpointPorts {
   }
 
   /**
-   * Closes an owner's endpoints on one network, or on all networks. Does not delete the TAP
-   * devices.
+   * Closes the endpoints of a task or container on one network, or on all networks. Does not delete
+   * the TAP devices.
    *
-   * @param address - Address that selects one endpoint, if the owner has several on the network.
+   * @param address - Address that selects one endpoint, if there are several on the network.
    */
   async close(ownerId: string, networkId?: string, address?: Ipv4): Promise<void> {
     const entry = this.#entries.get(ownerId);
@@ -315,7 +331,7 @@ export class EndpointPorts {
     }
   }
 
-  /** Closes the TAP descriptors, and leaves the interfaces in place for the next agent. */
+  /** Closes the TAP descriptors, and leaves the interfaces in place for a restarted agent. */
   detach(): void {
     for (const { ports } of this.#entries.values()) for (const { fds } of ports) closeTap(fds);
     this.#entries.clear();

@@ -41,7 +41,7 @@ export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly servesNames: boolean;
   readonly reported: (status: TaskStatusReport) => void;
   readonly failed: StepFailed;
-  /** Aborted when the node is closed. */
+  /** Signal that aborts when the node shuts down. */
   readonly signal: AbortSignal;
 }
 
@@ -126,14 +126,17 @@ export class NodeTasks {
   }
 
   /**
-   * Loads the secrets and configs that the previous agent saved. Call this method once, before all
-   * others.
+   * Loads the secrets and configs that the agent saved before its restart. Call this method once,
+   * before all others.
    */
   async loadSaved(): Promise<void> {
     await this.#contents.loadSaved();
   }
 
-  /** Restores the previous agent's tasks. Call this method only after the networks are known. */
+  /**
+   * Restores this node's tasks after an agent restart. Call this method only after the networks are
+   * known.
+   */
   async restore(): Promise<void> {
     await this.executor.restore();
   }
@@ -151,7 +154,10 @@ export class NodeTasks {
     this.executor.assign(tasks);
   }
 
-  /** Wakes the draining tasks. Called when the endpoint index changes. */
+  /**
+   * Makes draining tasks check again for a replacement task. Called when the gossiped endpoints
+   * change.
+   */
   viewChanged(): void {
     this.#flows.viewChanged();
   }
@@ -161,7 +167,7 @@ export class NodeTasks {
     await this.#contents.take([], new Set());
   }
 
-  /** Stops managing the tasks, which keep running for the next agent. */
+  /** Stops managing the tasks, which keep running across an agent restart. */
   async close(): Promise<void> {
     this.executor.close();
     await this.#processes.close();

@@ -10,7 +10,10 @@ import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
  * new listener.
  */
 const POLL_INTERVAL_MS = 100;
-/** Maximum interval between polls of a ready task that still has closed ports. */
+/**
+ * Maximum interval between port polls of a task that is ready but does not yet listen on all its
+ * published ports.
+ */
 const POLL_INTERVAL_MS_MAX = 5_000;
 /**
  * Timeout for a task to open all ports that other tasks of its service serve. Starts when the task
@@ -18,8 +21,8 @@ const POLL_INTERVAL_MS_MAX = 5_000;
  */
 const REMAINING_PORTS_TIMEOUT_MS = 10_000;
 /**
- * Delay before the closed ports of a task that is not ready are first reported. Most tasks are
- * ready sooner.
+ * Delay before the agent first reports the ports on which a starting task does not listen. Most
+ * tasks are ready sooner.
  */
 const REPORT_DELAY_MS = 2_000;
 /** Timeout after which a task counts as ready, even if it listens on none of its ports. */
@@ -41,10 +44,11 @@ export interface PortState {
   readonly listening: ReadonlySet<number>;
   /** Ports that other tasks of the service serve. */
   readonly served: ReadonlySet<number>;
-  /** Time since the readiness check started. */
+  /** Time since the agent started polling the task's listening ports. */
   readonly waitedMs: number;
   /**
-   * Time since the task started listening on any port in `served`. 0 if the task listens on none.
+   * Time since the task started listening on any port that its service's other tasks serve. 0 if
+   * the task listens on no such port.
    */
   readonly partlyMs: number;
 }
@@ -69,7 +73,8 @@ function missingPorts(
 }
 
 /**
- * Derives the `served` and `isActive` options of {@link followReadiness} from the endpoint index.
+ * Looks up whether a task is already announced as active, and which ports its service's other tasks
+ * serve. The result supplies options for {@link followReadiness}.
  */
 export function announcedOf(
   view: Pick<EndpointIndex, 'ofService'>,
@@ -110,7 +115,8 @@ export interface FollowOptions {
   /** True if the task already gets flows, as after an agent restart. */
   readonly isActive: boolean;
   /**
-   * Called once the task is ready or has been starting for a while, and after each later change.
+   * Receives the task's readiness once the task is ready or {@link REPORT_DELAY_MS} has passed, and
+   * after each later change.
    */
   readonly report: (readiness: Readiness) => void;
   /** Signal that cancels the readiness check. */

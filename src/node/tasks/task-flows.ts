@@ -29,8 +29,8 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
 /** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
 /**
- * Number of consecutive status requests after which every packet thread has polled all its inputs
- * at least once.
+ * Number of consecutive status requests to the data plane that guarantees that each packet thread
+ * has polled all its inputs.
  */
 const READ_TURNS = 3;
 
@@ -41,23 +41,27 @@ const READ_TURNS = 3;
 const POLL_INTERVAL_MS = 50;
 
 /**
- * Timeout after which half-open connections no longer delay a drain. The first SYN-ACK
- * retransmission happens after 1 s (RFC 6298, section 2). Half-open connections of clients that
- * moved elsewhere would otherwise linger for a minute.
+ * Timeout after which half-open TCP connections no longer delay the draining of a task. The first
+ * SYN-ACK retransmission happens after 1 s (RFC 6298, section 2). Half-open connections of clients
+ * that moved elsewhere would otherwise linger for a minute.
  */
 const HALF_OPEN_MS = 1_000;
 
-/** Ports and time limits for {@link waitUntilUnused}. */
+/** Ports and time limits for waiting until a task has no client connections. */
 export interface UnusedOptions {
-  /** TCP ports of the task to watch. With an empty list, no connection is ever seen. */
+  /**
+   * TCP ports of the task to watch for client connections. With an empty list, the task counts as
+   * unused.
+   */
   readonly ports: readonly number[];
   /**
-   * Minimum time without any connection before the wait ends. Allows packets in flight to arrive.
+   * Minimum time without any client connection before the task counts as unused. Allows packets in
+   * flight to arrive.
    */
   readonly quietMs: number;
-  /** Maximum time to wait. */
+  /** Maximum time to wait for the task's client connections to close. */
   readonly boundMs: number;
-  /** Signal that cancels the wait. */
+  /** Signal that cancels the wait for the client connections to close. */
   readonly signal: AbortSignal;
 }
 
@@ -69,8 +73,8 @@ export class TaskFlows {
   readonly #deps: TaskFlowsDeps;
   readonly #draining: Draining;
   /**
-   * Controllers that cancel the readiness checks, keyed by task id. BOUNDED by this node's tasks
-   * with closed ports.
+   * Abort controllers of the running readiness checks, keyed by task id. BOUNDED by this node's
+   * tasks that do not listen on all their ports.
    */
   readonly #readinessChecks = new Map<string, AbortController>();
 
@@ -80,14 +84,17 @@ export class TaskFlows {
     this.#draining = new Draining({ log, view, settled, signal, announce: announceState });
   }
 
-  /** Wakes the draining tasks. Called when the endpoint index changes. */
+  /**
+   * Makes draining tasks check again for a replacement task. Called when the gossiped endpoints
+   * change.
+   */
   viewChanged(): void {
     this.#draining.viewChanged();
   }
 
   /**
-   * Announces a running task as active once it is ready, and keeps announcing its closed published
-   * ports. See {@link followReadiness}.
+   * Announces a running task as active once it is ready. Keeps announcing the published ports on
+   * which the task does not listen. See {@link followReadiness}.
    */
   async begin(taskId: string): Promise<void> {
     const { known, view, processDirectory, isRunning, announceState, closePorts } = this.#deps;
@@ -121,10 +128,10 @@ export class TaskFlows {
    */
   async end(task: TaskAssignment): Promise<void> {
     const { log, dataPlane, signal, processDirectory } = this.#deps;
-    this.#readinessChecks.get(task.id)?.abort(); // The task must not be announced as `active` again.
+    this.#readinessChecks.get(task.id)?.abort(); // A draining task must not become `active`.
     if (this.#isBalanced(task)) await this.#draining.drain(task);
-    // The status responses prove that the packet threads have read all packets that arrived
-    // earlier.
+    // Exchange status requests with the packet threads. Their responses prove that they have read
+    // all packets that arrived earlier.
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
     if (directory === undefined) return;

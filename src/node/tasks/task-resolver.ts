@@ -3,13 +3,13 @@ import type { NetworkAssignment, TaskAssignment } from '../../manager/protocol/s
 
 /**
  * Resolver options for a task's resolv.conf. The node's DNS server responds immediately or not at
- * all. A query lost during an agent restart is thus retried sooner than the 5 s default of
- * resolv.conf(5).
+ * all, so the timeout is shorter than the 5 s default (resolv.conf(5)). A query lost during an
+ * agent restart is thus retried sooner.
  */
 const OPTIONS = ['timeout:2', 'attempts:3'];
 /**
- * Maximum number of search domains, followed by their maximum total length. Larger lists exceed the
- * limits of musl, and of glibc before 2.26 (resolv.conf(5)).
+ * Maximum number of search domains in resolv.conf. `SEARCH_CHARS_MAX` limits their total length.
+ * Larger lists exceed the limits of musl, and of glibc before 2.26 (resolv.conf(5)).
  */
 const SEARCH_MAX = 6;
 const SEARCH_CHARS_MAX = 256;
