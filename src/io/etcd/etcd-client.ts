@@ -24,23 +24,23 @@ import type { EtcdMember, EtcdStatus, Int64, UnaryMethods } from './etcd-protoco
 import { EtcdWatch, type EtcdWatchOptions } from './etcd-watch.ts';
 
 /**
- * Timeout for a call, including all attempts. Exceeds the roughly 3 s that etcd needs to elect a
- * leader.
+ * Timeout for an etcd call, including all attempts. Exceeds the roughly 3 s that etcd needs to
+ * elect a leader.
  */
 const TIMEOUT_MS = 10_000;
 /**
- * Timeout for one attempt before the client tries the next member. Doubles with each round. A
- * request forwarded to a leader that just failed never receives a response. This timeout detects
- * that case during the election.
+ * Timeout for one attempt before the client tries the next etcd member. Doubles after each cycle
+ * through the members. A request forwarded to a leader that just failed never receives a response.
+ * This timeout detects that case during the election.
  */
 const ATTEMPT_TIMEOUT_MS = 500;
 /**
- * Minimum number of attempts per round. A round tries every member, and repeats members in clusters
- * of one or two.
+ * Minimum number of attempts of an etcd call before the client pauses and doubles the attempt
+ * timeout. Clusters with more members get one attempt per member.
  */
 const ROUND_ATTEMPTS_MIN = 3;
 const ROUND_PAUSE_MS = 100;
-/** Timeout for a request to one specific member. */
+/** Timeout for a request to one specific etcd member. */
 const SINGLE_TIMEOUT_MS = 1_000;
 
 /** Timeout error for streams, whose responses have no gRPC deadline. */
@@ -51,7 +51,8 @@ const SILENT = Object.assign(new Error('no answer in time'), {
 
 export interface EtcdClientOptions {
   /**
-   * Members of one cluster, at least one: `https://HOST:PORT`, `http://HOST:PORT` or `unix:/PATH`.
+   * URLs of the members of one etcd cluster, at least one: `https://HOST:PORT`, `http://HOST:PORT`
+   * or `unix:/PATH`.
    */
   readonly endpoints: readonly string[];
   readonly tls?: EtcdTls;
@@ -59,16 +60,19 @@ export interface EtcdClientOptions {
   /** Advice that is appended to error messages while etcd has no leader. */
   readonly quorumAdvice?: string | undefined;
   readonly log: Log;
-  /** Timeout for a call, including all attempts. Defaults to 10 s. */
+  /** Timeout for an etcd call, including all attempts. Defaults to 10 s. */
   readonly timeoutMs?: number;
 }
 
 export interface CallOptions {
-  /** Timeout that overrides the client's timeout for this call. */
+  /** Timeout for this call, which overrides the etcd client's default timeout. */
   readonly timeoutMs?: number;
-  /** Extra time for a large request, added to the timeouts of the call and of each attempt. */
+  /** Extra time for a large etcd request, added to the timeouts of the call and of each attempt. */
   readonly extraMs?: number;
-  /** Called when an attempt fails but may still have taken effect. */
+  /**
+   * Called when an attempt of the etcd call fails, although etcd may still have applied the
+   * request.
+   */
   readonly onLost?: () => void;
 }
 
@@ -79,13 +83,13 @@ interface Attempt {
 }
 
 /**
- * Result of a status request, which needs no quorum. `status` is absent if the endpoint did not
- * respond.
+ * Result of an etcd status request, which needs no quorum. `status` is absent if the etcd endpoint
+ * did not respond.
  */
 export interface EndpointState {
   readonly url: string;
   readonly status?: EtcdStatus;
-  /** Reason why the endpoint did not respond. */
+  /** Reason why the etcd endpoint did not respond. */
   readonly reason?: string;
 }
 
@@ -100,12 +104,15 @@ export class EtcdClient {
   readonly #endpoints: readonly EtcdEndpoint[];
   #current = 0;
   readonly #credentials: EtcdCredentials;
-  /** Active watches. BOUNDED by the callers, which each cancel their own watches. */
+  /**
+   * Active etcd watches. Their number is BOUNDED by the callers, which each cancel their own
+   * watches.
+   */
   readonly #watches = new Set<EtcdWatch>();
   #isClosed = false;
 
   /**
-   * Creates a client, which connects at its first call.
+   * Creates an etcd client, which connects at its first call.
    *
    * @throws {RangeError} if an endpoint is malformed or the list of endpoints is empty
    */
@@ -123,13 +130,13 @@ export class EtcdClient {
     this.#endpoints = options.endpoints.map((url) => new EtcdEndpoint(rpc, url, options.tls));
   }
 
-  /** Endpoint URLs, as passed in the options. */
+  /** URLs of the etcd endpoints, as passed in the client's options. */
   get endpoints(): readonly string[] {
     return this.#options.endpoints;
   }
 
   /**
-   * Calls a unary method. Retries on other members until the timeout expires.
+   * Calls a unary gRPC method of etcd. Retries on other members until the timeout expires.
    *
    * @throws {StoreError} STORE_NO_QUORUM if no member completed the call in time, STORE_CLOSED
    * @throws {EtcdError} if etcd refuses the request
@@ -143,7 +150,7 @@ export class EtcdClient {
   }
 
   /**
-   * Calls a unary method on one specific endpoint, without failover.
+   * Calls a unary gRPC method on one specific etcd endpoint, without failover.
    *
    * @param url - One of {@link EtcdClient.endpoints}.
    */
@@ -172,7 +179,7 @@ export class EtcdClient {
   }
 
   /**
-   * Renews a lease.
+   * Renews an etcd lease.
    *
    * @returns true if the lease still exists
    * @throws {StoreError} STORE_NO_QUORUM if no member completed the call in time, STORE_CLOSED
@@ -196,7 +203,7 @@ export class EtcdClient {
   }
 
   /**
-   * Starts a watch that resumes at its last revision after a connection or a member fails.
+   * Starts an etcd watch that resumes at its last revision after a connection or a member fails.
    *
    * @returns a function that cancels the watch
    * @throws {StoreError} STORE_CLOSED
@@ -214,7 +221,7 @@ export class EtcdClient {
         return stream;
       },
       lost: (stream: EtcdStream<'Watch/Watch'>): void => {
-        this.#credentials.renew(); // An expired token may have broken the stream.
+        this.#credentials.renew(); // An expired auth token may have broken the watch.
         const endpoint = owners.get(stream);
         if (endpoint !== undefined) this.#leave(endpoint);
       },
@@ -227,7 +234,7 @@ export class EtcdClient {
     };
   }
 
-  /** Cancels all watches and closes all connections. */
+  /** Cancels all watches and closes all connections to etcd. */
   close(): void {
     this.#isClosed = true;
     for (const watch of this.#watches) watch.end();
@@ -282,7 +289,7 @@ export class EtcdClient {
     for (const watch of this.#watches) watch.reopen();
   }
 
-  /** Queries the status of every endpoint and builds an error that explains the outage. */
+  /** Queries the status of every etcd endpoint and builds an error that explains the outage. */
   async #outage(failure: RpcFailure): Promise<StoreError> {
     const ask = async (endpoint: EtcdEndpoint): Promise<EndpointState> => {
       const { url } = endpoint;
@@ -344,7 +351,7 @@ export function describeOutage(
   return parts.join(', ');
 }
 
-/** Describes why the cluster has no leader. Returns undefined if the cluster has a leader. */
+/** Describes why the etcd cluster has no leader. Returns undefined if the cluster has a leader. */
 function problemOf(
   answering: readonly EndpointState[],
   asked: number,
@@ -352,8 +359,8 @@ function problemOf(
 ): string | undefined {
   const voters = members.filter(({ isLearner }) => !isLearner).length;
   const needed = Math.floor(voters / 2) + 1;
-  // Members briefly keep reporting a leader that is dead or partitioned. If all members were
-  // queried, the set of responding members is more reliable.
+  // etcd members briefly keep reporting a leader that is dead or partitioned. If all members were
+  // queried, judge the leader and the quorum by the members that responded.
   const isTooFew = answering.length < needed;
   if (!isTooFew || asked < members.length) {
     const ids = answering.map(({ status }) => status?.header.memberId);

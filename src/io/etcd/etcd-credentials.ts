@@ -27,8 +27,8 @@ export class EtcdCredentials {
   }
 
   /**
-   * Returns the gRPC metadata for a call. Requests a token from `endpoint` if none is cached.
-   * Rejects with gRPC's `ServiceError`.
+   * Returns the gRPC metadata for an etcd call. Requests an auth token from `endpoint` if none is
+   * cached. Rejects with gRPC's `ServiceError`.
    */
   async metadata(endpoint: EtcdEndpoint, timeoutMs: number): Promise<Metadata> {
     const metadata = new this.#rpc.grpc.Metadata();
@@ -40,8 +40,8 @@ export class EtcdCredentials {
   }
 
   /**
-   * Discards the cached token. Tokens expire, and authentication may have been enabled since the
-   * last request.
+   * Discards the cached etcd auth token. Tokens expire, and authentication may have been enabled
+   * since the last request.
    *
    * @returns true if a user is configured, so that a new token can be requested
    */
@@ -50,7 +50,9 @@ export class EtcdCredentials {
     return this.#user !== undefined;
   }
 
-  /** Requests a token. Returns an empty string if etcd has authentication disabled. */
+  /**
+   * Requests an auth token from etcd. Returns an empty string if etcd has authentication disabled.
+   */
   async #authenticate(
     { user, password }: EtcdUser,
     endpoint: EtcdEndpoint,

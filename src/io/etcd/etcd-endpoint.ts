@@ -11,21 +11,21 @@ import type { MethodDefinition, PackageDefinition } from '@grpc/proto-loader';
 import { findApiFile } from '../api-file.ts';
 import type { StreamMethods, UnaryMethods } from './etcd-protocol.ts';
 
-/** Certificates and keys in PEM. */
+/** TLS certificates and key for connecting to etcd, in PEM format. */
 export interface EtcdTls {
-  /** CA of the servers' certificates. Defaults to the CAs that Node trusts. */
+  /** CA of the etcd servers' certificates. Defaults to the CAs that Node.js trusts. */
   readonly ca?: string;
-  /** Client certificate. */
+  /** Client certificate to present to etcd. */
   readonly cert?: string;
   readonly key?: string;
-  /** Name to expect in the servers' certificates. Defaults to the host of the endpoint URL. */
+  /** Name to expect in the etcd servers' certificates. Defaults to the host of the endpoint URL. */
   readonly serverName?: string;
 }
 
 /** Interval between gRPC keepalive pings. etcd refuses more than one ping in 5 s. */
 const KEEPALIVE_MS = 10_000;
 const KEEPALIVE_TIMEOUT_MS = 3_000;
-/** Minimum and maximum delay between connection attempts. */
+/** Minimum and maximum delay between attempts to connect to an etcd member. */
 const RECONNECT_MS_MIN = 100;
 const RECONNECT_MS_MAX = 1_000;
 
@@ -34,10 +34,10 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
   'grpc.initial_reconnect_backoff_ms': RECONNECT_MS_MIN,
   'grpc.max_reconnect_backoff_ms': RECONNECT_MS_MAX,
-  // The message size is BOUNDED by the stored data: listings are paginated, and a transaction
-  // arrives in one message.
+  // gRPC needs no message size limit, because responses are BOUNDED by the data stored in etcd.
+  // Listings are paginated, and a transaction arrives in one message.
   'grpc.max_receive_message_length': -1,
-  // `EtcdClient` decides when to retry, and on which member.
+  // Disable gRPC's retries, because `EtcdClient` decides when to retry, and on which etcd member.
   'grpc.enable_retries': 0,
   'grpc.service_config_disable_resolution': 1,
   'grpc.enable_http_proxy': 0,
@@ -61,7 +61,7 @@ export async function loadEtcdRpc(): Promise<EtcdRpc> {
   return { grpc, definition: await load(fileURLToPath(file), options) };
 }
 
-/** Open bidirectional gRPC stream. */
+/** Bidirectional gRPC stream to an etcd member. */
 export type EtcdStream<M extends keyof StreamMethods> = ClientDuplexStream<
   StreamMethods[M]['request'],
   StreamMethods[M]['response']
@@ -69,7 +69,7 @@ export type EtcdStream<M extends keyof StreamMethods> = ClientDuplexStream<
 
 /** Connection to one etcd member. It connects at the first call and reconnects after a failure. */
 export class EtcdEndpoint {
-  /** URL as passed to the constructor. */
+  /** URL of the etcd member, as passed to the constructor. */
   readonly url: string;
   readonly #rpc: EtcdRpc;
   readonly #client: GrpcClient;
@@ -100,7 +100,7 @@ export class EtcdEndpoint {
     });
   }
 
-  /** Calls a unary method. Rejects with gRPC's `ServiceError`. */
+  /** Calls a unary gRPC method on this etcd member. Rejects with gRPC's `ServiceError`. */
   call<M extends keyof UnaryMethods>(
     method: M,
     request: UnaryMethods[M]['request'],
@@ -125,7 +125,7 @@ export class EtcdEndpoint {
     });
   }
 
-  /** Opens a stream. The caller must handle the stream's `error` event. */
+  /** Opens a gRPC stream to this etcd member. The caller must handle the stream's `error` event. */
   stream<M extends keyof StreamMethods>(method: M, metadata: Metadata): EtcdStream<M> {
     const { path, requestSerialize, responseDeserialize } = this.#method(method);
     return this.#client.makeBidiStreamRequest(
@@ -136,7 +136,7 @@ export class EtcdEndpoint {
     );
   }
 
-  /** Closes the connection. Pending calls fail. */
+  /** Closes the connection to the etcd member. Pending calls fail. */
   close(): void {
     this.#client.close();
   }
@@ -150,7 +150,9 @@ export class EtcdEndpoint {
   }
 }
 
-/** Converts an endpoint URL to a gRPC target (gRPC's naming.md), a host name and a TLS flag. */
+/**
+ * Converts an etcd endpoint URL to a gRPC target (gRPC's naming.md), a host name and a TLS flag.
+ */
 function parseEndpoint(url: string): {
   readonly target: string;
   readonly host: string;

@@ -1,9 +1,9 @@
 /** Reasons for which etcd refuses a request, limited to the cases that callers distinguish. */
 export type EtcdRefusal =
-  /** The requested revision has been compacted. */
+  /** The requested etcd revision has been compacted. */
   | 'COMPACTED'
   | 'LEASE_NOT_FOUND'
-  /** The request has no key. */
+  /** The etcd request specifies no key. */
   | 'NO_KEY'
   /** The transaction has more operations than `--max-txn-ops`. */
   | 'TOO_MANY_OPS'
@@ -13,15 +13,15 @@ export type EtcdRefusal =
   | 'NO_SPACE'
   | 'MEMBER_EXISTS'
   | 'MEMBER_NOT_FOUND'
-  /** The member to promote is already a voting member. */
+  /** The etcd member to promote is already a voting member. */
   | 'NOT_A_LEARNER'
-  /** The member to promote has not caught up with the leader yet. */
+  /** The etcd learner to promote has not caught up with the leader yet. */
   | 'LEARNER_NOT_READY'
-  /** Another learner must be promoted or removed first. */
+  /** etcd cannot add a learner until the existing learner is promoted or removed. */
   | 'TOO_MANY_LEARNERS'
-  /** Membership changes require that enough members have been connected for 5 s. */
+  /** etcd refuses membership changes until enough members have been connected for 5 s. */
   | 'UNHEALTHY'
-  /** The user, password or certificate is invalid or lacks permission. */
+  /** The etcd user, password or client certificate is invalid or lacks permission. */
   | 'DENIED'
   | 'OTHER';
 
@@ -49,7 +49,7 @@ const REFUSALS: readonly (readonly [string, EtcdRefusal])[] = [
 ];
 
 /**
- * Status codes of gRPC (statuscodes.md) after which a retry may succeed, later or on another
+ * Status codes of gRPC (statuscodes.md) after which a retry may succeed, later or on another etcd
  * member.
  */
 const RETRYABLE_CODES: ReadonlySet<number> = new Set([
@@ -62,11 +62,11 @@ const RETRYABLE_CODES: ReadonlySet<number> = new Set([
   14, // UNAVAILABLE
 ]);
 /**
- * Error messages of a member that is starting or cannot vote. A retry on another member may
+ * Error messages of an etcd member that is starting or cannot vote. A retry on another member may
  * succeed.
  */
 const RETRYABLE_MESSAGES = ['not capable', 'not supported for learner', 'not leader'];
-/** Error messages for an invalid or missing auth token. */
+/** Error messages of etcd for an invalid or missing auth token. */
 const TOKEN_MESSAGES = [
   'invalid auth token',
   'revision of auth store is old',
@@ -100,8 +100,8 @@ export function asFailure(error: unknown): RpcFailure {
 }
 
 /**
- * Classifies a failed call. `pass` means retry later or on another member. `token` means retry with
- * a new auth token.
+ * Classifies a failed etcd call. The result `pass` means retry later or on another member. The
+ * result `token` means retry with a new auth token.
  */
 export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass' | 'token' {
   const has = (text: string): boolean => details.includes(text);
@@ -112,8 +112,8 @@ export function judgeFailure({ code, details }: RpcFailure): EtcdRefusal | 'pass
 }
 
 /**
- * Checks whether a failed call may have taken effect, now or later. Unsent and refused requests
- * have no effect.
+ * Checks whether a failed etcd call may have taken effect, or may still do so. Unsent and refused
+ * requests have no effect.
  */
 export function mayBeDone(failure: RpcFailure): boolean {
   const wasSent = !failure.details.startsWith('No connection established');

@@ -28,17 +28,20 @@ const ADOPTION_MS = 10_000;
 const START_MS = 120_000;
 const ANSWER_TIMEOUT_MS = 1_000;
 const ANSWER_INTERVAL_MS = 20;
-/** Minimum and maximum delay between restarts of a member that keeps exiting. */
+/** Minimum and maximum delay between restarts of an etcd process that keeps exiting. */
 const RESTART_MS_MIN = 250;
 const RESTART_MS_MAX = 30_000;
 
 /** Name and directories of this host's etcd member. */
 export interface MemberPlace {
-  /** Directory reserved for the member's data, log and process record. */
+  /** Directory reserved for the etcd member's data, log file and PID file. */
   readonly dataDirectory: string;
-  /** Directory of the member's sockets and the tunnel sockets. Only root has access. */
+  /**
+   * Directory of the etcd member's Unix sockets, including the sockets that tunnel to other
+   * members. Only root has access.
+   */
   readonly socketDirectory: string;
-  /** Member name. All member names have the same length. */
+  /** Name of the etcd member. All member names have the same length. */
   readonly name: string;
 }
 
@@ -51,15 +54,19 @@ export interface MemberOptions extends MemberPlace {
    * Without other members, the local data is the only remaining copy.
    */
   readonly onLost: (error: MemberError) => void;
-  /** Signal that ends supervision like {@link EtcdMember.release}, even during startup. */
+  /**
+   * Abort signal that stops supervising etcd and leaves the process running, even during startup.
+   * See {@link EtcdMember.release}.
+   */
   readonly signal?: AbortSignal;
 }
 
 /**
  * Supervisor of this host's member of the managed etcd. The etcd process listens only on Unix
  * sockets, outlives the agent, and is restarted when it exits.
- *  etcd exits on a full disk and resumes soon after space is freed. For a full database, see
- *  `clearSpaceAlarm`.
+ *
+ * etcd exits on a full disk and resumes soon after space is freed. For a full database, see
+ * `clearSpaceAlarm`.
  */
 export class EtcdMember {
   readonly #options: MemberOptions;
@@ -94,7 +101,7 @@ export class EtcdMember {
     signal?.addEventListener('abort', () => this.#release.abort());
   }
 
-  /** URL of the member's client socket. */
+  /** URL of the Unix socket on which the etcd member serves clients. */
   get endpoint(): string {
     return `unix:${join(this.#options.socketDirectory, CLIENT_SOCKET)}`;
   }
@@ -141,7 +148,7 @@ export class EtcdMember {
     }
     const ended = this.#process.ended(this.#release.signal);
     const isAnswering = await this.#answers(ended, ADOPTION_MS);
-    if (this.#release.signal.aborted) return true; // Do not restart etcd after supervision ends.
+    if (this.#release.signal.aborted) return true; // Supervision has ended: do not restart etcd.
     if (isAnswering) await this.#version.noteFirst();
     if (!isAnswering) log.warn({ pid }, 'restarting etcd: it does not respond');
     return isAnswering;
@@ -163,7 +170,8 @@ export class EtcdMember {
     }
     const refusal = needsData ? await this.#version.refusal() : undefined;
     if (refusal !== undefined) throw new MemberError({ code: 'ETCD_UNFIT', reason: refusal });
-    // etcd replaces a stale peer socket after a kill, but not a stale client socket.
+    // After being killed, etcd replaces its stale peer socket at startup, but not its stale client
+    // socket.
     await rm(join(socketDirectory, CLIENT_SOCKET), { force: true });
     const flags = [...memberFlags(name, dataDirectory, start), ...MEMBER_FLAGS];
     const { ended } = await this.#process.start(socketDirectory, flags);
@@ -220,7 +228,8 @@ export class EtcdMember {
   }
 
   /**
-   * Restarts etcd after each exit, until the member is released or permanently lost. Never rejects.
+   * Restarts etcd after each exit, until supervision ends, the member is removed or its data is
+   * lost. Never rejects.
    */
   async #supervise(): Promise<void> {
     const { log, onLost } = this.#options;
@@ -234,7 +243,7 @@ export class EtcdMember {
       if (isLost(reason)) return onLost(reason);
       log.warn({ error: reason, pauseMs }, 'etcd has exited: restarting it');
       if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) pauseMs = RESTART_MS_MIN;
-      await delay(pauseMs, undefined, { signal }).catch(() => {}); // An abort only ends the delay.
+      await delay(pauseMs, undefined, { signal }).catch(() => {}); // Ignore an aborted delay.
       if (signal.aborted) return;
       pauseMs = Math.min(2 * pauseMs, RESTART_MS_MAX);
       try {
@@ -249,8 +258,8 @@ export class EtcdMember {
 }
 
 /**
- * Stops a member if it runs, and deletes its files and sockets. The caller must end supervision
- * first.
+ * Stops an etcd member if it runs, and deletes its files and sockets. The caller must first stop
+ * the supervisor, which would restart etcd.
  */
 export async function eraseMember(place: MemberPlace): Promise<void> {
   const process = new MemberProcess(place.dataDirectory);
@@ -274,12 +283,17 @@ async function hasData(directory: string): Promise<boolean> {
   return names.some((name) => name.endsWith('.wal'));
 }
 
-/** Checks whether a member serves its peer socket. `/members` responds with or without a leader. */
+/**
+ * Checks whether an etcd member responds on its peer socket. etcd serves `/members` with or without
+ * a leader.
+ */
 async function isAnswered(socketPath: string): Promise<boolean> {
   return (await httpGet(socketPath, '/members')) !== undefined;
 }
 
-/** Sends an HTTP GET to a member's peer socket. Returns the body, or undefined on any failure. */
+/**
+ * Sends an HTTP GET to an etcd member's peer socket. Returns the body, or undefined on any failure.
+ */
 async function httpGet(socketPath: string, path: string): Promise<string | undefined> {
   try {
     const server = { kind: 'unix', path: socketPath } as const;

@@ -1,10 +1,13 @@
 // Message types of api/etcd.proto, in the form that @grpc/proto-loader uses.
 
-/** 64-bit integer as a decimal string. IDs need all 64 bits, while revisions fit in a `number`. */
+/**
+ * 64-bit integer as a decimal string. etcd's member and lease IDs need all 64 bits, while revisions
+ * fit in a `number`.
+ */
 export type Int64 = string;
 
 export interface ResponseHeader {
-  /** ID of the member that responded. */
+  /** ID of the etcd member that responded. */
   readonly memberId: Int64;
   /** Revision of the whole key space when etcd applied the request. */
   readonly revision: Int64;
@@ -19,27 +22,27 @@ export interface KeyValue {
   readonly createRevision: Int64;
   readonly modRevision: Int64;
   readonly value: Buffer;
-  /** ID of the attached lease, or `'0'` if the key has no lease. */
+  /** ID of the etcd lease attached to the key, or `'0'` if the key has no lease. */
   readonly lease: Int64;
 }
 
 export interface RangeRequest {
   readonly key: Buffer;
-  /** Exclusive end of the range. Absent for a single key. */
+  /** Exclusive end of the etcd key range. Absent when reading a single key. */
   readonly rangeEnd?: Buffer;
   readonly limit?: number;
-  /** Revision to read. Defaults to the latest revision. */
+  /** Revision at which etcd reads the keys. Defaults to the latest revision. */
   readonly revision?: number;
   readonly keysOnly?: boolean;
 }
 
 export interface RangeResponse extends Answer {
   readonly kvs: readonly KeyValue[];
-  /** True if the range has more keys than `limit`. */
+  /** True if the requested key range has more keys than the request's `limit`. */
   readonly more: boolean;
 }
 
-/** One operation of a transaction. */
+/** One operation of an etcd transaction. */
 export type RequestOp =
   | { readonly requestRange: RangeRequest }
   | {
@@ -51,7 +54,7 @@ export type RequestOp =
     }
   | { readonly requestDeleteRange: { readonly key: Buffer } };
 
-/** Condition of a transaction. A key that does not exist has revision 0. */
+/** Condition of an etcd transaction. A key that does not exist has revision 0. */
 export interface Compare {
   readonly target: 'MOD';
   readonly key: Buffer;
@@ -66,15 +69,18 @@ export interface TxnRequest {
 
 export interface TxnResponse extends Answer {
   readonly succeeded: boolean;
-  /** One response per operation of the executed branch, `success` or `failure`. */
+  /**
+   * Responses to the operations of the etcd transaction's executed branch (`success` or `failure`),
+   * one per operation.
+   */
   readonly responses: readonly { readonly responseRange?: RangeResponse }[];
 }
 
 export interface WatchEvent {
   readonly type: 'PUT' | 'DELETE';
   /**
-   * Changed key. For a deletion, only `key` and `modRevision` (the revision of the deletion) are
-   * set.
+   * Changed etcd key and its value. For a deletion, only `key` and `modRevision` (the revision of
+   * the deletion) are set.
    */
   readonly kv: KeyValue;
 }
@@ -90,10 +96,15 @@ export type WatchRequest =
   | { readonly progressRequest: Record<string, never> };
 
 export interface WatchResponse extends Answer {
-  /** True in the first response, which only confirms the watch. */
+  /**
+   * True in the first response of an etcd watch, which only confirms that the watch was created.
+   */
   readonly created: boolean;
   readonly canceled: boolean;
-  /** Revision of the compaction if the start revision has been compacted, otherwise `'0'`. */
+  /**
+   * Revision up to which etcd has compacted its history, if the watch's start revision is gone.
+   * Otherwise `'0'`.
+   */
   readonly compactRevision: Int64;
   readonly cancelReason: string;
   readonly events: readonly WatchEvent[];
@@ -102,32 +113,32 @@ export interface WatchResponse extends Answer {
 /** A member of etcd's cluster. */
 export interface EtcdMember {
   readonly ID: Int64;
-  /** Member name. Empty until the member has started. */
+  /** Name of the etcd member. Empty until the member has started. */
   readonly name: string;
   readonly peerURLs: readonly string[];
-  /** Client URLs. Empty until the member has started. */
+  /** Client URLs of the etcd member. Empty until the member has started. */
   readonly clientURLs: readonly string[];
-  /** True if the member replicates the log but cannot vote yet. */
+  /** True if the etcd member replicates the Raft log but cannot vote yet. */
   readonly isLearner: boolean;
 }
 
-/** Alarm that causes all members to refuse writes. */
+/** Alarm of etcd, which causes all members to refuse writes. */
 export interface EtcdAlarm {
   readonly memberID: Int64;
   readonly alarm: 'NOSPACE' | 'CORRUPT';
 }
 
-/** One member's view of itself and of the cluster. */
+/** Status that one etcd member reports about itself and the cluster. */
 export interface EtcdStatus extends Answer {
   readonly version: string;
-  /** Size of the database on disk, in bytes. */
+  /** Size of the etcd member's database on disk, in bytes. */
   readonly dbSize: Int64;
-  /** ID of the leader, or `'0'` if this member knows no leader. */
+  /** ID of the Raft leader, or `'0'` if this etcd member knows no leader. */
   readonly leader: Int64;
   readonly raftIndex: Int64;
   readonly raftTerm: Int64;
   readonly raftAppliedIndex: Int64;
-  /** Alarms of all members: `memberID:1 alarm:NOSPACE`. */
+  /** Active alarms of all etcd members, such as `memberID:1 alarm:NOSPACE`. */
   readonly errors: readonly string[];
   readonly isLearner: boolean;
 }
@@ -141,7 +152,7 @@ interface ById {
   readonly ID: Int64;
 }
 
-/** Unary gRPC methods, with their request and response types. */
+/** Unary gRPC methods of etcd, with their request and response types. */
 export interface UnaryMethods {
   'KV/Range': Method<RangeRequest, RangeResponse>;
   'KV/Txn': Method<TxnRequest, TxnResponse>;
@@ -176,9 +187,9 @@ export interface UnaryMethods {
   >;
 }
 
-/** Bidirectional streaming gRPC methods, with their request and response types. */
+/** Bidirectional streaming gRPC methods of etcd, with their request and response types. */
 export interface StreamMethods {
   'Watch/Watch': Method<WatchRequest, WatchResponse>;
-  /** Lease renewal. The response's `TTL` is `'0'` if the lease no longer exists. */
+  /** Renewal of an etcd lease. The response's `TTL` is `'0'` if the lease no longer exists. */
   'Lease/LeaseKeepAlive': Method<ById, Answer & ById & { readonly TTL: Int64 }>;
 }

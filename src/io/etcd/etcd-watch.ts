@@ -2,42 +2,49 @@ import type { EtcdStream } from './etcd-endpoint.ts';
 import type { WatchEvent, WatchResponse } from './etcd-protocol.ts';
 
 /**
- * Timeout for a response to a progress request. On expiry, the watch reopens on another member. The
- * timeout doubles until a response arrives, because a large change can be slow to transfer.
+ * Timeout for etcd's response to a watch progress request. On expiry, the watch reopens on another
+ * member. The timeout doubles until a response arrives, because a large change can be slow to
+ * transfer.
  */
 const SILENCE_MS = 2_000;
 const SILENCE_MS_MAX = 60_000;
-/** Delay before reopening a failed stream. */
+/** Delay before reopening the failed gRPC stream of an etcd watch. */
 const REOPEN_MS = 100;
 
-/** Key range and callbacks of a watch. */
+/** Key range and callbacks of an etcd watch. */
 export interface EtcdWatchOptions {
   readonly key: Buffer;
-  /** Exclusive end of the range. Absent for a single key. */
+  /** Exclusive end of the watched key range. Absent when watching a single key. */
   readonly rangeEnd?: Buffer;
-  /** Last revision that the caller knows. The watch reports only later changes. */
+  /** Last etcd revision that the caller knows. The watch reports only later changes. */
   readonly afterRevision: number;
-  /** Called once per revision, in order, with all changes of that revision in the range. */
+  /**
+   * Called once per etcd revision, in order, with all changes of that revision in the watched key
+   * range.
+   */
   readonly onChange: (revision: number, events: readonly WatchEvent[]) => void;
   /**
-   * Called if a compaction at `revision` may have removed unreported changes. The watch has then
-   * ended.
+   * Called if etcd's compaction at `revision` may have removed changes that the watch has not
+   * reported. The watch has then ended.
    */
   readonly onCompacted: (revision: number) => void;
 }
 
-/** Provider of gRPC streams for a watch. */
+/** Provider of gRPC streams for an etcd watch. */
 export interface WatchSource {
-  /** Opens a stream to the current member. */
+  /** Opens a watch stream to the etcd member that the client currently uses. */
   open(): Promise<EtcdStream<'Watch/Watch'>>;
-  /** Reports a broken or unresponsive stream, so that the next stream uses another member. */
+  /**
+   * Reports a broken or unresponsive watch stream, so that the next stream uses another etcd
+   * member.
+   */
   lost(stream: EtcdStream<'Watch/Watch'>): void;
 }
 
 /**
- * Watch that resumes after a connection or a member fails. Each stream starts at the last known
- * revision, and the watch skips revisions that it has already reported. etcd 3.4 can lose deletions
- * at exactly the compacted revision, and sometimes repeats events.
+ * Watch of etcd keys that resumes after a connection or a member fails. Each new stream starts at
+ * the last known revision, because etcd 3.4 can lose deletions at exactly the compacted revision.
+ * The watch skips revisions that it has already reported, including events that etcd 3.4 repeats.
  */
 export class EtcdWatch {
   readonly #source: WatchSource;
@@ -65,16 +72,19 @@ export class EtcdWatch {
     this.#stream = undefined;
   }
 
-  /** Moves the watch to a new stream on the current member. */
+  /** Moves the watch to a new gRPC stream, on the etcd member that the client currently uses. */
   reopen(): void {
     const stream = this.#stream;
-    if (stream === undefined) return; // A stream is already being opened.
+    if (stream === undefined) return; // A new stream is already opening.
     this.#stream = undefined;
     stream.cancel();
     void this.#open();
   }
 
-  /** Opens a stream and creates the watch on it. Retries after a failure, and never rejects. */
+  /**
+   * Opens a gRPC stream and creates the etcd watch on that stream. Retries after a failure, and
+   * never rejects.
+   */
   async #open(): Promise<void> {
     try {
       const stream = await this.#source.open();

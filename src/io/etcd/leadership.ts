@@ -6,35 +6,42 @@ import { SYSTEM_CLOCK, systemSchedule } from '../system.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import type { Int64, KeyValue } from './etcd-protocol.ts';
 
-/** Delay between attempts while etcd is unavailable. */
+/** Delay between attempts to read or acquire the leader key while etcd is unavailable. */
 const RETRY_MS = 200;
 
 /**
- * TTL of the leader's lease, in seconds. It exceeds etcd's own election time of about 3 s, so the
- * leader survives a Raft election. A longer TTL would prolong the outage after a leader fails
- * without being declared dead.
+ * TTL of the leading manager's etcd lease, in seconds. The TTL exceeds etcd's own election time of
+ * about 3 s, so the manager stays leader through a Raft election. A longer TTL would prolong the
+ * outage after a leader fails without being declared dead.
  */
 const TTL_S = 5;
-/** TTL of the leader's lease, in milliseconds. */
+/** TTL of the leading manager's etcd lease, in milliseconds. */
 const LEASE_TTL_MS: number = TTL_S * 1_000;
 /**
- * Timeout for revoking a lease. A short timeout suffices, because the lease soon expires anyway.
+ * Timeout for revoking an etcd lease. A short timeout suffices, because the lease soon expires
+ * anyway.
  */
 const REVOKE_TIMEOUT_MS = 2_000;
-/** Interval between lease renewals: three per TTL. */
+/** Interval between renewals of the leader's etcd lease: three per TTL. */
 const RENEW_MS = LEASE_TTL_MS / 3;
 
-/** Tenure of one leader. The term ends when the leader key is overwritten or deleted. */
+/**
+ * Term of one manager as leader. The term ends when the leader key in etcd is overwritten or
+ * deleted.
+ */
 export interface Term {
-  /** Full etcd key of the leader record. */
+  /** Full name of the etcd key that identifies the leader. */
   readonly key: string;
-  /** Revision at which the leader wrote the key. */
+  /** Revision at which the leader wrote the leader key to etcd. */
   readonly revision: number;
 }
 
-/** Current leader, as seen by one candidate. */
+/** State of the leader election, as seen by one manager. */
 export type LeadershipState =
-  /** This candidate is the leader. Pass the term to `EtcdStore.fence`. */
+  /**
+   * This manager is the leader. Pass the term to `EtcdStore.fence`, so that writes fail once the
+   * term ends.
+   */
   | { readonly kind: 'leading'; readonly term: Term }
   | { readonly kind: 'following'; readonly leader: Json; readonly term: Term }
   /** No leader exists, or the leader is unknown. */
@@ -42,31 +49,36 @@ export type LeadershipState =
 
 export interface LeadershipOptions {
   readonly client: EtcdClient;
-  /** Key prefix. The leader key is `PREFIXleader`. */
+  /** Prefix of the cluster's etcd keys. The leader key is this prefix followed by `leader`. */
   readonly prefix: string;
   /**
-   * Value of the leader key while this candidate is the leader. Other candidates read the value.
+   * Value of the leader key in etcd while this manager is the leader. The other managers read the
+   * value.
    */
   readonly value: Json;
   readonly log: Log;
-  /** Called synchronously at each change, so that a deposed leader stops acting immediately. */
+  /**
+   * Called synchronously at each change of leadership, so that a deposed leader stops acting
+   * immediately.
+   */
   readonly onChange: (state: LeadershipState) => void;
 }
 
 /**
- * Candidate in a leader election among managers with the same key prefix. The leader is the
- * candidate whose lease holds the leader key. The leader steps down when it cannot renew the lease.
- * The term fences writes from a deposed leader that has not noticed yet (see `EtcdStore.fence`).
+ * Candidate in a leader election among managers with the same etcd key prefix. The leader is the
+ * candidate whose etcd lease is attached to the leader key. The leader steps down when it cannot
+ * renew the lease. Fencing blocks writes from a deposed leader that has not noticed yet (see
+ * `EtcdStore.fence`).
  */
 export class Leadership {
   readonly #options: LeadershipOptions;
   readonly #key: string;
   #state: LeadershipState = { kind: 'none' };
-  /** Latest revision at which this candidate has observed the leader key. */
+  /** Latest etcd revision at which this manager has observed the leader key. */
   #seen = 0;
   /**
-   * Revision that the leader key must have for a campaign to win; 0 if the key is absent. Undefined
-   * while a leader exists.
+   * Revision that the leader key in etcd must still have for this manager to acquire the key. 0 if
+   * the key is absent, and undefined while a leader exists.
    */
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
@@ -76,21 +88,27 @@ export class Leadership {
    * since the last leader.
    */
   readonly #spentLeases = new Set<Int64>();
-  /** Earliest time to campaign after resigning, so that other candidates can win first. */
+  /**
+   * Earliest time at which this manager campaigns for leadership after resigning, so that other
+   * managers can win first.
+   */
   #standsBackUntilMs = 0;
   #lastAttempt: Promise<void> = Promise.resolve();
   #cancelCampaign: () => void = () => {};
   #endWatch: () => void = () => {};
   #isClosed = false;
 
-  /** Starts watching the leader key, and campaigns whenever there is no leader. */
+  /**
+   * Starts watching the leader key in etcd, and campaigns for leadership whenever there is no
+   * leader.
+   */
   constructor(options: LeadershipOptions) {
     this.#options = options;
     this.#key = `${options.prefix}leader`;
     void this.#follow();
   }
 
-  /** Last known state of the election. */
+  /** Last known state of the leader election. */
   get state(): LeadershipState {
     return this.#state;
   }
@@ -120,7 +138,7 @@ export class Leadership {
     await this.#endLease();
   }
 
-  /** Resigns and stops campaigning. */
+  /** Resigns as leader and stops campaigning for leadership. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#endWatch();
@@ -128,7 +146,7 @@ export class Leadership {
     await this.resign();
   }
 
-  /** Reads the leader key and watches the key from that revision. Never rejects. */
+  /** Reads the leader key from etcd, then watches the key for later changes. Never rejects. */
   async #follow(): Promise<void> {
     this.#endWatch();
     const { client } = this.#options;
@@ -156,7 +174,10 @@ export class Leadership {
     }
   }
 
-  /** Applies the state of the leader key at `revision`, unless a later state is already known. */
+  /**
+   * Updates the election state from the leader key as of etcd revision `revision`, unless a later
+   * revision is already known.
+   */
   #observe(revision: number, kv: KeyValue | undefined): void {
     if (revision <= this.#seen || this.#isClosed) return;
     this.#seen = revision;
@@ -174,7 +195,10 @@ export class Leadership {
     else this.#become({ kind: 'following', leader: JSON.parse(kv.value.toString()), term });
   }
 
-  /** Revokes the current lease. Resolves when etcd confirms or the request times out. */
+  /**
+   * Revokes this manager's current etcd lease. Resolves when etcd confirms or the request times
+   * out.
+   */
   async #endLease(): Promise<void> {
     const lease = this.#lease;
     if (lease === undefined) return;
@@ -194,8 +218,8 @@ export class Leadership {
   }
 
   /**
-   * Records that there is no leader, and schedules an attempt to acquire the leader key. `vacancy`
-   * is the revision that the key must still have.
+   * Records that there is no leader, and schedules an attempt to acquire the leader key in etcd.
+   * `vacancy` is the revision that the key must still have.
    */
   #stand(vacancy: number): void {
     this.#vacancy = vacancy;
@@ -206,7 +230,10 @@ export class Leadership {
     this.#cancelCampaign = systemSchedule(atMs, () => void this.#campaign(vacancy));
   }
 
-  /** Tries to acquire the leader key until the vacancy is filled. Never rejects. */
+  /**
+   * Tries repeatedly to acquire the leader key in etcd, until this or another manager becomes
+   * leader. Never rejects.
+   */
   async #campaign(vacancy: number): Promise<void> {
     while (this.#vacancy === vacancy && !this.#isClosed) {
       try {
@@ -220,8 +247,8 @@ export class Leadership {
   }
 
   /**
-   * Acquires the leader key if the key is still at `revision`. Attempts run one at a time, each
-   * with its own lease.
+   * Acquires the leader key in etcd if the key is still at `revision`. Attempts run one at a time,
+   * each with its own lease.
    *
    * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
    */
@@ -235,7 +262,8 @@ export class Leadership {
     if (this.#isLeading()) return;
     const { client, value } = this.#options;
     const lease = await LeaseKeepalive.grant(client, () => this.#lost(lease));
-    // Set the lease before the write, because the watch event may arrive before the response.
+    // Remember the lease before writing the leader key, because the watch event may arrive before
+    // etcd's response to the write.
     this.#lease = lease;
     const key = Buffer.from(this.#key);
     const text = Buffer.from(JSON.stringify(value));
@@ -253,7 +281,8 @@ export class Leadership {
   }
 
   /**
-   * Steps down after a failed lease renewal. The leader key may still exist, but counts as vacant.
+   * Steps down as leader after a failed etcd lease renewal. The leader key may still exist, but
+   * this manager treats the key as vacant.
    */
   #lost(lease: LeaseKeepalive): void {
     if (lease !== this.#lease) return;
@@ -305,8 +334,8 @@ class LeaseKeepalive {
   }
 
   /**
-   * Revokes the lease, which deletes all attached keys. Resolves when etcd confirms or the request
-   * fails.
+   * Revokes the etcd lease, which deletes all attached keys. Resolves when etcd confirms or the
+   * request fails.
    */
   async end(): Promise<void> {
     this.#stop();
@@ -335,7 +364,7 @@ class LeaseKeepalive {
     this.#cancelRenewal = systemSchedule(atMs, () => void this.#renew());
   }
 
-  /** Renews the lease once and schedules the next renewal. Never rejects. */
+  /** Renews the etcd lease once and schedules the next renewal. Never rejects. */
   async #renew(): Promise<void> {
     const sentAtMs = SYSTEM_CLOCK.nowMs();
     const isThere = await this.#client.renewLease(this.id, LEASE_TTL_MS).catch(() => undefined);

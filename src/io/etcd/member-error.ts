@@ -2,15 +2,24 @@
 export type MemberErrorDetail =
   /** The etcd program is not installed on this host. */
   | { readonly code: 'ETCD_MISSING' }
-  /** The installed etcd version must not open the data. `reason` names the version to install. */
+  /**
+   * The installed etcd version is incompatible with the member's data. `reason` names the version
+   * to install.
+   */
   | { readonly code: 'ETCD_UNFIT'; readonly reason: string }
-  /** The member was removed from the cluster. Its data is useless, and the host must rejoin. */
+  /**
+   * The etcd member was removed from the cluster. Its data is useless, and the host must rejoin.
+   */
   | { readonly code: 'MEMBER_REMOVED' }
   /**
-   * The member's data is missing or corrupt. The member must be removed, and the host must rejoin.
+   * The etcd member's data is missing or corrupt. The member must be removed, and the host must
+   * rejoin.
    */
   | { readonly code: 'MEMBER_DATA_LOST'; readonly reason: string }
-  /** The process failed for another reason. `reason` is usually its last logged error. */
+  /**
+   * The etcd process failed for a reason without its own error code. `reason` is usually etcd's
+   * last logged error.
+   */
   | { readonly code: 'MEMBER_FAILED'; readonly reason: string };
 
 /** Error for an etcd member that is not running. Match on `detail.code`, never on `message`. */
@@ -43,13 +52,13 @@ function describe(detail: MemberErrorDetail): string {
 }
 
 /**
- * Message that etcd logs when peers report its removal, or when it applies the removal
+ * Message that an etcd member logs when it learns of its removal from the cluster
  * (etcdserver/server.go).
  */
 const REMOVAL = 'the member has been permanently removed from the cluster';
 /**
- * Fragments of the corruption errors of etcd, its log (wal/wal.go, raft/log.go) and its database
- * (bbolt/errors.go).
+ * Substrings of etcd's corruption errors, including those of its write-ahead log (wal/wal.go,
+ * raft/log.go) and its database (bbolt/errors.go).
  */
 const DAMAGES = [
   'crc mismatch',
@@ -72,7 +81,8 @@ export function classifyExit(log: string): MemberErrorDetail {
 }
 
 /**
- * Extracts the error from a zap log line or a Go panic line. Returns an empty list for other lines.
+ * Extracts the error from one line of etcd's output: a JSON log line or a Go panic. Returns an
+ * empty list if the line has no error.
  */
 function parseLine(line: string): readonly string[] {
   if (line === '') return [];

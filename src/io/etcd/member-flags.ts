@@ -7,37 +7,37 @@ import { CLIENT_SOCKET, peerUrl } from './peer-socket.ts';
  * `force-new`.
  */
 export type MemberStart =
-  /** Starts as the only member of a new cluster. */
+  /** Starts as the only member of a new etcd cluster. */
   | { readonly kind: 'new' }
   /**
-   * Joins a cluster with the members that `MemberList.invite` returned. After a failure, call
-   * `invite` again.
+   * Joins an etcd cluster, using the member names that `MemberList.invite` returned. After a
+   * failure, call `invite` again.
    */
   | { readonly kind: 'join'; readonly members: readonly string[] }
-  /** Resumes from the existing data. */
+  /** Restarts the etcd member from its existing data. */
   | { readonly kind: 'resume' }
   /**
-   * Resumes from the existing data and removes all other members, to recover from a loss of quorum.
-   * Writes that only other members stored are lost. Use this mode once, then `resume`.
+   * Restarts the etcd member from its data and removes all other members, to recover from a loss of
+   * quorum. Writes that only other members stored are lost. Use this mode once, then `resume`.
    */
   | { readonly kind: 'force-new' };
 
-/** Command-line flags common to all members. */
+/** Command-line flags common to all etcd members. */
 export const MEMBER_FLAGS: readonly string[] = [
-  // An election starts 0.75 to 1.5 s after the leader fails.
+  // With these settings, a Raft election starts 0.75 to 1.5 s after the etcd leader fails.
   '--heartbeat-interval=100',
   '--election-timeout=750',
   '--pre-vote',
   `--max-txn-ops=${ETCD_TXN_OPS}`,
   // 10 MiB is the largest request size that etcd recommends (etcdserver/server.go).
   `--max-request-bytes=${10 * 1024 * 1024}`,
-  // The database quota is twice the history that accumulates before compaction, at 100 transactions
-  // of 2 KB per second.
+  // etcd's database quota is twice the history that accumulates between compactions, assuming 100
+  // transactions of 2 KB per second.
   `--quota-backend-bytes=${4 * 1024 ** 3}`,
-  // The retained history lets a manager resume its watches after a partition of one hour.
+  // etcd retains enough history for a manager to resume its watches after a partition of one hour.
   '--auto-compaction-mode=periodic',
   '--auto-compaction-retention=90m',
-  // Raft entries stay in memory until the next snapshot.
+  // Take snapshots often, because etcd keeps Raft entries in memory until the next snapshot.
   '--snapshot-count=10000',
   '--enable-grpc-gateway=false',
   '--logger=zap',
@@ -46,8 +46,8 @@ export const MEMBER_FLAGS: readonly string[] = [
 ];
 
 /**
- * Returns the flags specific to one member, in addition to {@link MEMBER_FLAGS}. The member listens
- * only on Unix sockets.
+ * Returns the command-line flags specific to one etcd member, in addition to {@link MEMBER_FLAGS}.
+ * The member listens only on Unix sockets.
  */
 export function memberFlags(
   name: string,
@@ -67,7 +67,8 @@ export function memberFlags(
     // etcd derives the IDs of the cluster and its first member from this token and the member
     // names.
     `--initial-cluster-token=${randomUUID()}`,
-    // Without `existing`, a member that has no data would bootstrap its own cluster.
+    // Without the cluster state `existing`, an etcd member that has no data would bootstrap its own
+    // cluster.
     `--initial-cluster-state=${start.kind === 'new' ? 'new' : 'existing'}`,
     ...(start.kind === 'force-new' ? ['--force-new-cluster'] : []),
   ];

@@ -8,25 +8,25 @@ import { nameOfPeerUrl, peerUrl } from './peer-socket.ts';
 export interface ListedMember {
   readonly id: string;
   readonly name: string;
-  /** True if the member has started at least once, and therefore has data. */
+  /** True if the etcd member has started at least once, and therefore has data. */
   readonly hasStarted: boolean;
-  /** True if the member replicates the log but cannot vote yet. */
+  /** True if the etcd member replicates the Raft log but cannot vote yet. */
   readonly isLearner: boolean;
 }
 
-/** Result of {@link MemberList.invite}. */
+/** Result of an attempt to add an etcd member with {@link MemberList.invite}. */
 export type Invitation =
-  /** The new member must start with `{ kind: 'join', members }`. */
+  /** The new etcd member was added, and must start in the mode `{ kind: 'join', members }`. */
   | { readonly kind: 'invited'; readonly members: readonly string[] }
   /**
-   * The member joined earlier and must resume from its data. If the data is lost, remove the member
-   * first.
+   * The etcd member joined earlier and must restart from its data. If the data is lost, remove the
+   * member first.
    */
   | { readonly kind: 'member' }
-  /** Another member is joining, or a member is or was recently down. Retry in a second. */
+  /** Another etcd member is joining, or a member is or was recently down. Retry in a second. */
   | { readonly kind: 'busy'; readonly reason: string };
 
-/** Refusals of a membership change that are temporary. */
+/** Error codes with which etcd temporarily refuses a membership change. */
 const TEMPORARY_REFUSALS: ReadonlySet<EtcdRefusal> = new Set([
   'TOO_MANY_LEARNERS',
   'LEARNER_NOT_READY',
@@ -58,14 +58,14 @@ export class MemberList {
     this.#noteHealth = noteHealth;
   }
 
-  /** Returns all members, sorted by name. */
+  /** Returns all etcd members, sorted by name. */
   async list(): Promise<readonly ListedMember[]> {
     const { members } = await this.#client.call('Cluster/MemberList', {});
     return members.map(toListedMember).sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   /**
-   * Adds a new member as a learner. No other member can join until the learner is promoted.
+   * Adds a new etcd member as a learner. No other member can join until the learner is promoted.
    * {@link MemberList.retain} removes a learner that never starts.
    */
   async invite(name: string): Promise<Invitation> {
@@ -81,7 +81,7 @@ export class MemberList {
     return { kind: 'invited', members: (await this.list()).map((member) => member.name) };
   }
 
-  /** Promotes learners that have caught up. Returns their names. */
+  /** Promotes etcd learners that have caught up with the leader. Returns their names. */
   async promote(): Promise<readonly string[]> {
     const promoted: string[] = [];
     for (const { id, name, isLearner, hasStarted } of await this.list()) {
@@ -95,7 +95,7 @@ export class MemberList {
   }
 
   /**
-   * Removes all members that are not in `names`, provided that the cluster keeps its quorum.
+   * Removes all etcd members that are not in `names`, provided that the cluster keeps its quorum.
    *
    * @returns the names of members that etcd refused to remove for now; retry in a second
    */
@@ -104,7 +104,9 @@ export class MemberList {
   }
 
   /**
-   * Removes the named members, with the same safeguards and result as {@link MemberList.retain}.
+   * Removes the named etcd members, provided that the cluster keeps its quorum.
+   *
+   * @returns the names of members that etcd refused to remove for now; retry in a second
    */
   async remove(names: ReadonlySet<string>): Promise<readonly string[]> {
     const members = await this.list();
@@ -146,7 +148,7 @@ export class MemberList {
   }
 
   /**
-   * Runs a membership change.
+   * Runs an etcd membership change.
    *
    * @returns the reason for a temporary refusal, or undefined on success
    * @throws {EtcdError} if the refusal is permanent
@@ -159,7 +161,8 @@ export class MemberList {
     } catch (error) {
       if (!(error instanceof EtcdError)) throw error;
       const { code } = error.detail;
-      // These errors mean that an earlier attempt of the call succeeded.
+      // Treat an already added, removed or promoted member as success: an earlier attempt of the
+      // call took effect.
       if (['MEMBER_EXISTS', 'MEMBER_NOT_FOUND', 'NOT_A_LEARNER'].includes(code)) return undefined;
       if (!TEMPORARY_REFUSALS.has(code)) throw error;
       if (code === 'UNHEALTHY') this.#noteHealth(false);
@@ -170,7 +173,7 @@ export class MemberList {
 }
 
 /**
- * Returns the members outside `kept` in removal order, learners first. Returns only learners if
+ * Returns the etcd members to remove: those not in `kept`, learners first. Returns only learners if
  * `kept` has no voting member, because the cluster state would be lost.
  */
 export function planRemovals(

@@ -37,9 +37,10 @@ const STOP_INTERVAL_MS = 20;
  * Shell script that starts etcd and rotates its log. etcd's own log files grow without limit, and
  * SIGPIPE kills etcd if its log pipe has no reader. Arguments: the member's directory,
  * LOG_BYTES_MAX, and the command.
- *  The script writes the file `process` before it executes etcd. The next agent therefore finds
- *  etcd even if this agent is killed during the start. Field 22 of /proc/PID/stat is the start time
- *  of the process.
+ *
+ * The script writes the file `process` before it executes etcd. The next agent therefore finds etcd
+ * even if this agent is killed during the start. Field 22 of /proc/PID/stat is the start time of
+ * the process.
  */
 const LAUNCH_SCRIPT = `umask 077
 state=$1 max=$2
@@ -87,7 +88,7 @@ export class MemberProcess {
    * Starts etcd as a detached process that outlives the agent.
    *
    * @param directory - Working directory of etcd.
-   * @returns `ended`, a promise that resolves when etcd has exited and its log is complete
+   * @returns `ended`, a promise that resolves when etcd has exited and its log file is complete
    * @throws {MemberError} ETCD_MISSING
    */
   async start(directory: string, args: readonly string[]): Promise<{ ended: Promise<void> }> {
@@ -117,7 +118,10 @@ export class MemberProcess {
     }
   }
 
-  /** Returns the identity of the etcd process, or undefined if etcd is not running. */
+  /**
+   * Returns the PID, start time and boot ID of the etcd process, or undefined if etcd is not
+   * running.
+   */
   async find(): Promise<ProcessIdentity | undefined> {
     const path = join(this.#directory, 'process');
     const identity = (await readJsonFile(path)) as ProcessIdentity | undefined;
@@ -128,12 +132,12 @@ export class MemberProcess {
   async ended(signal: AbortSignal): Promise<void> {
     const identity = await this.find();
     while (!signal.aborted && identity !== undefined && (await isRunning(identity))) {
-      await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // An abort ends the delay.
+      await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // Ignore an abort.
     }
   }
 
   /**
-   * Checks whether the process runs the currently installed binary, with all of `args` on its
+   * Checks whether the etcd process runs the currently installed binary, with all of `args` on its
    * command line.
    */
   async isCurrent({ pid }: ProcessIdentity, args: readonly string[]): Promise<boolean> {
@@ -159,9 +163,9 @@ export class MemberProcess {
     return text.slice(-LOG_TAIL_CHARS);
   }
 
-  /** Deletes the member's directory, including etcd's data. */
+  /** Deletes the etcd member's directory, including its data. */
   async remove(): Promise<void> {
-    // Retries are necessary because the launch script may still write the last log lines.
+    // Retry the deletion, because the script that launched etcd may still write the last log lines.
     await rm(this.#directory, { recursive: true, force: true, maxRetries: 5 });
   }
 }

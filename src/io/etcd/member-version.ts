@@ -7,30 +7,38 @@ import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 /** A version of etcd. The major version has been 3 since 2016. */
 export interface EtcdVersion {
   readonly minor: number;
-  /** Patch level. Undefined for a cluster version, which has no patch level. */
+  /**
+   * Patch level of the etcd version. Undefined for etcd's cluster version, which has no patch
+   * level.
+   */
   readonly patch: number | undefined;
 }
 
 /** Versions that determine whether an etcd binary may open a member's data. */
 export interface MemberVersions {
-  /** Version of the etcd binary that last wrote the data. */
+  /** Version of the etcd binary that last wrote the member's data. */
   readonly data: EtcdVersion;
-  /** Cluster version recorded in the data, which is the version of the oldest member. */
+  /**
+   * Cluster version that etcd recorded in the member's data: the lowest version among all members.
+   */
   readonly cluster: EtcdVersion | undefined;
 }
 
 /**
- * Minimum 3.5 patch level for an upgrade to 3.6. With older data, promoted members revert to
- * learners and removed members reappear.
+ * Minimum patch level of etcd 3.5 for an upgrade to 3.6. With data from an older patch level,
+ * promoted members revert to learners and removed members reappear.
  */
 const PATCH_BEFORE_3_6 = 26;
 
 /**
- * Pattern of the cluster version in a member's database: a key and its value in the bbolt bucket
- * `cluster`.
+ * Pattern that finds the cluster version in an etcd database file: a key and its value in the bbolt
+ * bucket `cluster`.
  */
 const CLUSTER_VERSION = /clusterVersion3\.(\d+)\.\d/g;
-/** Overlap between file chunks, so that a match across a chunk boundary is found. */
+/**
+ * Overlap between consecutive chunks of etcd's database file, so that the search finds a version
+ * string that spans two chunks.
+ */
 const OVERLAP_CHARS = 32;
 
 const noteSchema = z.object({ version: z.string() });
@@ -78,7 +86,7 @@ export class MemberVersion {
   readonly #database: string;
 
   /**
-   * @param directory - Directory of the member's files.
+   * @param directory - Directory of the etcd member's files.
    * @param dataDirectory - Value of etcd's `--data-dir`.
    */
   constructor(directory: string, dataDirectory: string) {
@@ -87,7 +95,7 @@ export class MemberVersion {
   }
 
   /**
-   * Checks whether the installed etcd may open the data.
+   * Checks whether the installed etcd version may open the member's data.
    *
    * @param running - Version of the running etcd process, if any.
    * @returns undefined if it may; otherwise the reason, with the version to install
@@ -101,14 +109,15 @@ export class MemberVersion {
     return data && refuseVersion(installed, { data, cluster });
   }
 
-  /** Records that the installed etcd version has opened the data. */
+  /** Saves the installed etcd version as the last version that opened the member's data. */
   async note(): Promise<void> {
     const version = await installedVersion();
     if (version !== undefined) await this.#write(version);
   }
 
   /**
-   * Records the installed version if no record exists, as for a member that an older agent started.
+   * Saves the installed etcd version if no version is saved yet, as for a member that an older
+   * agent started.
    */
   async noteFirst(): Promise<void> {
     if ((await this.#read()) === undefined) await this.note();
@@ -132,8 +141,8 @@ async function installedVersion(): Promise<EtcdVersion | undefined> {
 }
 
 /**
- * Reads the cluster version directly from a bbolt database file. Returns the highest match, because
- * free pages may contain older versions.
+ * Reads etcd's cluster version directly from its bbolt database file. Returns the highest version
+ * found, because free pages may contain older versions.
  */
 export async function clusterVersionIn(path: string): Promise<EtcdVersion | undefined> {
   let minor = -1;
@@ -146,7 +155,7 @@ export async function clusterVersionIn(path: string): Promise<EtcdVersion | unde
       rest = text.slice(-OVERLAP_CHARS);
     }
   } catch {
-    // A member that never ran has no database.
+    // An etcd member that never ran has no database file.
   }
   return minor < 0 ? undefined : { minor, patch: undefined };
 }

@@ -2,7 +2,9 @@ import type { EtcdClient } from './etcd-client.ts';
 import { EtcdError } from './etcd-error.ts';
 import { nameOfPeerUrl } from './peer-socket.ts';
 
-/** Timeout for compaction and defragmentation. Defragmentation rewrites the whole database. */
+/**
+ * Timeout for etcd's compaction and defragmentation. Defragmentation rewrites the whole database.
+ */
 const DEFRAGMENT_TIMEOUT_MS = 120_000;
 
 /**
@@ -10,8 +12,9 @@ const DEFRAGMENT_TIMEOUT_MS = 120_000;
  * writes with NO_SPACE until the full member's alarm is cleared. Each manager compacts the history,
  * defragments its own member and clears that member's alarm. The manager then also clears the
  * alarms of absent and removed members.
- *  Watchers that lag behind the compaction see a gap. If the database is still full, the next write
- *  raises the alarm again.
+ *
+ * Watchers that lag behind the compaction see a gap. If the database is still full, the next write
+ * raises the alarm again.
  *
  * @param endpoint - URL of this host's member. Must be one of the client's endpoints.
  * @param isAbsent - Checks whether the named member has no manager that could free its space.
@@ -31,7 +34,7 @@ export async function clearSpaceAlarm(
   try {
     await client.callAt(endpoint, 'KV/Compact', compaction, DEFRAGMENT_TIMEOUT_MS);
   } catch (error) {
-    // Another manager has already compacted this revision.
+    // Another manager has already compacted etcd's history up to this revision.
     if (!(error instanceof EtcdError && error.detail.code === 'COMPACTED')) throw error;
   }
   await client.callAt(endpoint, 'Maintenance/Defragment', {}, DEFRAGMENT_TIMEOUT_MS);

@@ -1,37 +1,38 @@
 import { access, chmod, mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 
-/** Interval between checks for deleted socket files. */
+/** Interval between checks for deleted Unix socket files of etcd. */
 export const SOCKETS_INTERVAL_MS = 2_000;
 /** Maximum length of a socket path: `sun_path` of unix(7), minus the terminating null byte. */
 const SOCKET_PATH_BYTES_MAX = 107;
 
-/** File name of a member's client socket, in the socket directory. */
+/** File name of the Unix socket on which an etcd member serves clients. */
 export const CLIENT_SOCKET = 'client:0';
 
 /**
- * Returns the file name of a member's peer socket. On other hosts, the tunnel to that member has
- * the same name. etcd treats the `host:port` of a `unix` URL as a file name in its working
- * directory. The port is mandatory.
+ * Returns the file name of an etcd member's peer socket. On other hosts, the socket that tunnels to
+ * that member has the same name. etcd treats the `host:port` of a `unix` URL as a file name in its
+ * working directory. The port is mandatory.
  */
 export function peerSocket(name: string): string {
   return `${name}:0`;
 }
 
 /**
- * Returns a member's peer URL. The URL is the same on all hosts and independent of their addresses.
+ * Returns an etcd member's peer URL. The URL is the same on all hosts and independent of their
+ * addresses.
  */
 export function peerUrl(name: string): string {
   return `unix://${peerSocket(name)}`;
 }
 
-/** Extracts the member name from a peer URL. */
+/** Extracts the member name from an etcd peer URL. */
 export function nameOfPeerUrl(url: string): string {
   return url.replace(/^unix:\/\//, '').replace(/:0$/, '');
 }
 
 /**
- * Creates the socket directory with mode 0700, because a connection to the sockets grants full
+ * Creates the directory of etcd's Unix sockets with mode 0700, because the sockets grant full
  * access to etcd.
  *
  * @param name - Name of any member. All names have the same length.

@@ -13,7 +13,7 @@ import {
 } from './peer-socket.ts';
 
 /**
- * Timeout for connecting to a peer. etcd's own timeout is 1.75 s (etcdserver/config.go,
+ * Timeout for connecting to an etcd peer. etcd's own timeout is 1.75 s (etcdserver/config.go,
  * peerDialTimeout).
  */
 const CONNECT_TIMEOUT_MS = 1_000;
@@ -23,14 +23,14 @@ const CONNECT_TIMEOUT_MS = 1_000;
  */
 const RETRY_MS = 250;
 /**
- * Timeout for a half-closed connection. etcd never uses one direction alone, so the other direction
- * closes soon or never.
+ * Timeout for a half-closed etcd peer connection. etcd never uses one direction alone, so the other
+ * direction closes soon or never.
  */
 const HALF_OPEN_MS = 5_000;
 /**
- * Timeout for an idle outgoing connection. Active connections carry three heartbeats in this time.
- * etcd applies this timeout to TCP but not to Unix sockets (rafthttp, ConnReadTimeout). Without the
- * timeout, a peer would stay unreachable after a partition until TCP retransmits.
+ * Timeout for an idle outgoing etcd peer connection. Active connections carry three heartbeats in
+ * this time. etcd applies this timeout to TCP but not to Unix sockets (rafthttp, ConnReadTimeout).
+ * Without the timeout, a peer would stay unreachable after a partition until TCP retransmits.
  */
 const SILENCE_MS = 5_000;
 /**
@@ -39,19 +39,25 @@ const SILENCE_MS = 5_000;
  */
 const UNHEALTHY_MS = 8_000;
 /**
- * Maximum number of connections. etcd uses about six for each of at most eight peers
+ * Maximum number of etcd peer connections. etcd uses about six for each of at most eight peers
  * (embed/etcd.go, reservedInternalFDNum).
  */
 const CONNECTIONS_MAX = 128;
-/** Maximum number of event listeners per stream: enough for two pipelines, TLS and HTTP. */
+/**
+ * Maximum number of Node.js event listeners per tunnel stream: enough for two `pipeline` calls, TLS
+ * and HTTP.
+ */
 const LISTENERS_MAX = 40;
 
 export interface PeerTunnelsOptions {
   /** The working directory of this host's member of etcd. */
   readonly socketDirectory: string;
-  /** Name of this host's member. */
+  /** Name of this host's etcd member. */
   readonly name: string;
-  /** Connects to another manager, which passes the stream to its {@link PeerTunnels.accept}. */
+  /**
+   * Opens a tunnel for etcd traffic to another manager, which passes the stream to its
+   * {@link PeerTunnels.accept}.
+   */
   readonly connect: (peer: string) => Promise<Duplex>;
   readonly log: Log;
 }
@@ -59,9 +65,9 @@ export interface PeerTunnelsOptions {
 /** Local Unix socket through which etcd reaches one peer. */
 interface PeerListener {
   readonly server: Server;
-  /** True unless the last connection attempt failed. */
+  /** True unless the last attempt to connect to the etcd peer failed. */
   isReachable: boolean;
-  /** Earliest time for the next attempt while the peer is unreachable. */
+  /** Earliest time for the next connection attempt while the etcd peer is unreachable. */
   retryAtMs: number;
 }
 
@@ -74,20 +80,20 @@ export class PeerTunnels {
   readonly #options: PeerTunnelsOptions;
   readonly #listeners = new Map<string, PeerListener>();
   /**
-   * Local and remote streams of all open tunnels. BOUNDED by CONNECTIONS_MAX per peer, plus
+   * Both ends of all open tunnels between etcd peers. BOUNDED by CONNECTIONS_MAX per peer, plus
    * CONNECTIONS_MAX for all incoming connections.
    */
   readonly #streams = new Set<Duplex>();
-  /** Connections of this host's member to its peers. */
+  /** Connections of this host's etcd member to its peers. */
   readonly #outgoing = new Set<Socket>();
   #accepted = 0;
   /**
-   * Time of the first refused membership change since the last successful change. See
+   * Time at which etcd first refused a membership change since the last successful change. See
    * {@link PeerTunnels.noteHealth}.
    */
   #unhealthySinceMs: number | undefined;
   #change: Promise<void> = Promise.resolve();
-  /** Member names from the last call of {@link PeerTunnels.setPeers}. */
+  /** Names of the etcd members, from the last call of {@link PeerTunnels.setPeers}. */
   #peers: readonly string[] = [];
   readonly #timer: NodeJS.Timeout;
   #isClosed = false;
@@ -98,8 +104,8 @@ export class PeerTunnels {
   }
 
   /**
-   * Sets the member names, which may include this host's member. Open connections to removed
-   * members stay open.
+   * Sets the etcd members that need a tunnel socket. The names may include this host's member. Open
+   * connections to removed members stay open.
    *
    * @throws {RangeError} if `socketDirectory` is too long for a Unix socket address
    * @throws {Error} if the system cannot create a socket
@@ -111,7 +117,7 @@ export class PeerTunnels {
     return done;
   }
 
-  /** Accepts a tunnel from another manager and connects it to the local member. */
+  /** Accepts a tunnel from another manager and connects the tunnel to the local etcd member. */
   accept(stream: Duplex): void {
     stream.on('error', () => {}); // The 'close' handler cleans up after a stream error.
     if (this.#isClosed || this.#accepted >= CONNECTIONS_MAX) {
@@ -128,9 +134,9 @@ export class PeerTunnels {
 
   /**
    * Records that etcd applied a membership change, or refused a change because it considers a peer
-   * down. If the refusals persist, closes the outgoing connections so that etcd reconnects. A
-   * message that fails late can mark a working peer as down. Only a new connection clears that mark
-   * (rafthttp, `peerStatus`).
+   * down. If the refusals persist, closes the outgoing connections so that etcd reconnects. A late
+   * failure of a Raft message can make etcd mark a working peer as down. Only a new connection
+   * clears that mark (rafthttp, `peerStatus`).
    */
   noteHealth(isHealthy: boolean): void {
     if (isHealthy) {
@@ -145,7 +151,7 @@ export class PeerTunnels {
     for (const socket of this.#outgoing) socket.destroy();
   }
 
-  /** Closes all connections and removes the sockets. etcd then considers all peers down. */
+  /** Closes all tunnels and removes their Unix sockets. etcd then considers all peers down. */
   async close(): Promise<void> {
     this.#isClosed = true;
     clearInterval(this.#timer);
@@ -226,7 +232,7 @@ export class PeerTunnels {
     }
   }
 
-  /** Connects to a peer, with a timeout shorter than etcd's dial timeout. */
+  /** Connects to the manager of an etcd peer, with a timeout shorter than etcd's dial timeout. */
   async #reach(name: string): Promise<Duplex> {
     const { promise: late, reject } = Promise.withResolvers<never>();
     let isLate = false;

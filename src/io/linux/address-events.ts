@@ -15,7 +15,7 @@ const RT_SCOPE_LINK = 253;
 const BUFFER_BYTES = 32 * 1024;
 
 /**
- * Subscription to address changes in this network namespace, through rtnetlink(7). The kernel
+ * Subscription to IP address changes in this network namespace, through rtnetlink(7). The kernel
  * queues the messages until the caller reads them.
  */
 export class AddressEvents {
@@ -28,7 +28,7 @@ export class AddressEvents {
   }
 
   /**
-   * Opens the subscription.
+   * Subscribes to IP address changes through rtnetlink.
    *
    * @throws {SyscallError} if the kernel refuses
    */
@@ -50,8 +50,8 @@ export class AddressEvents {
   }
 
   /**
-   * Reads all queued messages. Returns true if an address was added or removed, ignoring link-local
-   * addresses.
+   * Reads all queued rtnetlink messages. Returns true if an IP address was added or removed,
+   * ignoring link-local addresses.
    */
   take(): boolean {
     let hasChanged = false;
@@ -70,8 +70,8 @@ export class AddressEvents {
   }
 
   /**
-   * Calls `onMessage` once, when a message is ready for {@link AddressEvents.take}. Replaces any
-   * earlier callback.
+   * Calls `onMessage` once, when an rtnetlink message is ready to read with
+   * {@link AddressEvents.take}. Replaces any earlier callback.
    */
   wait(onMessage: () => void): void {
     this.#cancelWait?.();

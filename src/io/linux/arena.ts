@@ -20,8 +20,8 @@ const MAP_FIXED = 0x10;
 const MAP_FIXED_NOREPLACE = 0x10_0000;
 const MFD_CLOEXEC = 1;
 /**
- * Address range in which arenas are mapped. V8 stores integers below 2^31 without a heap
- * allocation.
+ * Virtual address range in which packet memory (arenas) is mapped. V8 handles addresses below 2^31
+ * as integers without a heap allocation.
  */
 const LOW_START = 0x4000_0000;
 const LOW_END = 0x8000_0000;
@@ -29,29 +29,30 @@ const LOW_END = 0x8000_0000;
 /**
  * Fixed memory region for frames, headers, iovecs and msghdrs. The kernel and the checksum routine
  * access the region without a copy, and the packet loop allocates nothing.
- *  Offsets are relative to the arena; add `base` to get an address. V8 places WebAssembly memory at
- *  high addresses, and each such system call argument would allocate 16 bytes. The arena is
- *  therefore backed by a memfd, which is also mapped below 2 GiB, at `base`. The arena is never
- *  freed.
+ *
+ * Offsets are relative to the arena; add `base` to get an address. V8 places WebAssembly memory at
+ * high addresses, and each such system call argument would allocate 16 bytes. The arena is
+ * therefore backed by a memfd, which is also mapped below 2 GiB, at `base`. The arena is never
+ * freed.
  */
 export class Arena {
   readonly memory: WebAssembly.Memory;
   readonly bytes: Uint8Array;
   /**
-   * View of the arena. The default is network byte order; pass `true` for the kernel's
-   * little-endian structures.
+   * `DataView` of the arena's memory. Accessors default to network byte order; pass `true` for the
+   * kernel's little-endian structures.
    */
   readonly view: DataView;
   /**
-   * Address of the first byte. All arena addresses are below 2^31, so V8 treats them as small
-   * integers.
+   * Virtual address of the arena's first byte. All arena addresses are below 2^31, so V8 treats
+   * them as small integers.
    */
   readonly base: number;
-  #next = ALIGNMENT_BYTES; // Offset 0 is reserved and means "none".
+  #next = ALIGNMENT_BYTES; // Arena offset 0 is reserved to mean "no buffer".
 
   /**
-   * @param capacityBytes - Size, rounded up to whole WebAssembly pages.
-   * @throws {SyscallError} if the kernel is out of memory, or no range below 2 GiB is free
+   * @param capacityBytes - Size of the memory arena, rounded up to whole WebAssembly pages.
+   * @throws {SyscallError} if the kernel is out of memory, or no address range below 2 GiB is free
    */
   constructor(capacityBytes: number) {
     const pages = Math.ceil(capacityBytes / PAGE_BYTES);
@@ -61,7 +62,10 @@ export class Arena {
     this.base = mapLow(addressOf(this.bytes), this.bytes.length);
   }
 
-  /** Reserves `length` zeroed bytes permanently. Returns their offset, which is 64-byte aligned. */
+  /**
+   * Reserves `length` zeroed bytes of the memory arena permanently. Returns their offset, which is
+   * 64-byte aligned.
+   */
   allocate(length: number): number {
     const start = this.#next;
     this.#next = Math.ceil((start + length) / ALIGNMENT_BYTES) * ALIGNMENT_BYTES;
@@ -69,18 +73,21 @@ export class Arena {
     return start;
   }
 
-  /** Stores the address of arena offset `target` at `offset` (a 64-bit pointer field). */
+  /**
+   * Writes a 64-bit pointer into the memory arena at `offset`. The pointer refers to arena offset
+   * `target`.
+   */
   setPointer(offset: number, target: number): void {
     this.setSize(offset, this.base + target);
   }
 
-  /** Stores a `size_t` below 2^32 at `offset`. */
+  /** Writes a `size_t` value below 2^32 into the memory arena at `offset`. */
   setSize(offset: number, value: number): void {
     this.view.setUint32(offset, value, true);
     this.view.setUint32(offset + 4, 0, true);
   }
 
-  /** Fills in one `struct iovec` (16 bytes) at `offset`. */
+  /** Writes one `struct iovec` (16 bytes) into the memory arena at `offset`. */
   setIovec(offset: number, target: number, length: number): void {
     this.setPointer(offset, target);
     this.setSize(offset + 8, length);

@@ -47,10 +47,11 @@ export interface FlowEnds {
 
 /** Conntrack entry of a UDP flow. */
 export interface TrackedFlow {
-  /** Tuple of the client's packets before NAT. */
+  /** Conntrack tuple of the client's packets before NAT. */
   readonly original: FlowEnds;
   /**
-   * Tuple of the expected replies. Its source is the destination of the client's packets after NAT.
+   * Conntrack tuple of the expected replies. Its source is the destination of the client's packets
+   * after NAT.
    */
   readonly reply: FlowEnds;
 }
@@ -107,7 +108,10 @@ export function parseUdpFlow(
   return reply === undefined ? undefined : { original, reply };
 }
 
-/** Builds a dump filter that selects UDP entries. Kernels before Linux 5.8 ignore the filter. */
+/**
+ * Builds a conntrack dump filter that selects UDP entries. Kernels before Linux 5.8 ignore the
+ * filter.
+ */
 function udpOnly(): readonly Uint8Array[] {
   const protocol = nested(CTA_TUPLE_PROTO, [
     attribute(CTA_PROTO_NUM, new Uint8Array([IPPROTO_UDP])),
@@ -120,8 +124,8 @@ function udpOnly(): readonly Uint8Array[] {
 }
 
 /**
- * Returns the attributes that identify one entry. A delete request without a tuple would flush the
- * whole table.
+ * Returns the netlink attributes that identify one conntrack entry. A delete request without a
+ * tuple would flush the whole conntrack table.
  */
 function identityOf({ body }: NetlinkMessage): readonly Uint8Array[] {
   const attributes = attributesOf(body, NFGENMSG_BYTES);
@@ -140,8 +144,8 @@ function header(family: number): Uint8Array {
 }
 
 /**
- * Parses a UDP tuple. Returns undefined for a destination port outside `ports`, before parsing the
- * addresses.
+ * Parses the conntrack tuple of a UDP flow. Returns undefined for a destination port outside
+ * `ports`, before parsing the addresses.
  */
 function endsOf(tuple: Uint8Array | undefined, ports?: ReadonlySet<number>): FlowEnds | undefined {
   const parts = attributesOf(tuple ?? NOTHING);

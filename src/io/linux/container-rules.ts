@@ -4,7 +4,8 @@ import { type RunCommand, runCommand } from '../process.ts';
 import { runInNetns } from './netns.ts';
 
 /**
- * Number of the routing table for replies through `eth0`. `eth1` uses the next number, and so on.
+ * Number of the policy routing table for replies through a container's `eth0`. `eth1` uses the next
+ * number, and so on.
  */
 export const ANSWER_TABLE = 4_789;
 
@@ -13,13 +14,13 @@ export const ENGINE_RESOLVER = '127.0.0.11';
 /** Firewall mark that exempts weft's own queries to {@link ENGINE_RESOLVER} from redirection. */
 export const ENGINE_RESOLVER_MARK = 0x7765_6674;
 /**
- * Timeout for a DNS response from weft, after which containers query the engine. A running agent
- * always responds sooner.
+ * Timeout for a DNS response from weft, after which containers fall back to Docker's embedded DNS
+ * server. A running agent always responds sooner.
  */
 const UNANSWERED_SECONDS = 10;
 /**
- * Interval after which containers query weft again. A starting agent reloads the rules, which ends
- * the interval early.
+ * Interval after which containers retry weft's DNS server, having fallen back to Docker's. A
+ * starting agent reloads the nftables rules, which ends the interval early.
  */
 const UNANSWERED_RETRY_SECONDS = 120;
 
@@ -29,10 +30,10 @@ export interface ContainerInterface {
   readonly name: string;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
-  /** Gateway address of the network. */
+  /** Gateway address of the overlay network. */
   readonly gateway: Ipv4;
   readonly gateway6?: Ipv6;
-  /** True for a multiqueue TAP, which gets no qdisc. */
+  /** True if the interface is a multiqueue TAP. weft sets the qdisc of such a TAP to `noqueue`. */
   readonly hasManyQueues: boolean;
 }
 
@@ -45,11 +46,11 @@ export interface NameRedirect {
    * - `container`: queries from the container to Docker's embedded DNS server
    */
   readonly queries: readonly Ip[] | 'container';
-  /** Name of the container's interface on the network. */
+  /** Name of the container's interface on the overlay network. */
   readonly device: string;
   readonly gateway: Ipv4;
   readonly gateway6?: Ipv6;
-  /** Source address of redirected queries. */
+  /** Source address of redirected DNS queries, after SNAT. */
   readonly address: Ipv4;
   readonly address6?: Ipv6;
 }
@@ -105,23 +106,26 @@ export async function redirectNames(
 function preparations(redirect: NameRedirect | undefined): readonly string[] {
   if (redirect === undefined) return [];
   const { queries, device, gateway, gateway6 } = redirect;
-  // The container's queries have the source 127.0.0.1. Without `route_localnet`, they can only be
-  // routed to lo.
+  // The container's DNS queries have the source address 127.0.0.1. Without `route_localnet`, the
+  // kernel routes them only to the loopback interface.
   if (queries === 'container') return [`echo 1 >/proc/sys/net/ipv4/conf/${device}/route_localnet`];
   return queries.flatMap((server) => {
     const via = isIpv6(server) ? gateway6 : formatIpv4(gateway);
     if (via === undefined) return [];
     const ip = isIpv6(server) ? 'ip -6' : 'ip';
     const to = formatIp(server);
-    // Without a route, the query would fail before it reaches the NAT rules. Link-local resolvers
-    // already have a route.
+    // Without a route to the resolver, a DNS query would fail before it reaches the NAT rules.
+    // Link-local resolvers already have a route.
     return [`${ip} route get ${to} >/dev/null 2>&1 || ${ip} route add ${to} via ${via} || :`];
   });
 }
 
-/** Renders the nftables ruleset that {@link redirectNames} loads. */
+/**
+ * Renders the nftables ruleset that redirects a container's DNS queries, for {@link redirectNames}.
+ */
 export function renderRedirect(redirect: NameRedirect | undefined): string {
-  // Add the table first, because deleting a missing table fails and nft 1.0.6 has no `destroy`.
+  // Add the nftables table before deleting it, because deleting a missing table fails and nft 1.0.6
+  // has no `destroy`.
   const cleared = 'add table inet weft\ndelete table inet weft\n';
   if (redirect === undefined) return cleared;
   const { queries } = redirect;
@@ -137,8 +141,8 @@ function chain(name: string, hook: string, rules: readonly string[]): string {
 }
 
 /**
- * Renders the chains that redirect queries from Docker's embedded DNS server to `servers`. Returns
- * undefined if no server can be redirected.
+ * Renders the nftables chains that intercept queries from Docker's embedded DNS server to the
+ * upstream resolvers `servers`. Returns undefined if no resolver's queries can be redirected.
  */
 function ofEngine(
   { gateway, gateway6, address, address6 }: NameRedirect,
@@ -165,11 +169,13 @@ function ofEngine(
 }
 
 /**
- * Renders the chains that redirect the container's queries to Docker's embedded DNS server. They
- * run before Docker's rules (priority -100), and the first matching NAT rule wins.
- *  While weft does not respond, the kernel sends queries to Docker's server again. The set `asked`
- *  holds the server's address from the first unanswered query until a response arrives. The set
- *  `recent` holds the address for the first {@link UNANSWERED_SECONDS} seconds of that period.
+ * Renders the nftables chains that divert the container's queries from Docker's embedded DNS server
+ * to weft. The chains run before Docker's rules (priority -100), and the first matching NAT rule
+ * wins.
+ *
+ * While weft does not respond, the kernel sends queries to Docker's server again. The set `asked`
+ * holds the server's address from the first unanswered query until a response arrives. The set
+ * `recent` holds the address for the first {@link UNANSWERED_SECONDS} seconds of that period.
  */
 function ofContainer({ device, gateway, address }: NameRedirect): string {
   const [to, from] = [formatIpv4(gateway), formatIpv4(address)];
@@ -194,7 +200,8 @@ function ofContainer({ device, gateway, address }: NameRedirect): string {
     chain('input', 'filter hook input priority 0', [
       `ip saddr ${to} meta l4proto { tcp, udp } th sport 53 delete @asked { ct original ip daddr }`,
     ]),
-    // Without this rule, `route_localnet` would expose services on 127.0.0.1 to the network.
+    // Drop incoming packets for 127.0.0.0/8. Otherwise `route_localnet` would expose the
+    // container's loopback services to the network.
     chain('prerouting', 'filter hook prerouting priority -300', [
       `iifname "${device}" ip daddr 127.0.0.0/8 drop`,
     ]),
@@ -223,8 +230,8 @@ function setUpScript(link: ContainerInterface): string {
   const { name, address6, hasManyQueues } = link;
   const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
   const settings = [
-    // Disable reverse-path filtering, because client packets arrive here while the default route
-    // may use another interface.
+    // Disable reverse-path filtering, because client packets arrive on the overlay interface while
+    // the default route may use another interface.
     ['ipv4/conf/all/rp_filter', 0],
     [`ipv4/conf/${name}/rp_filter`, 0],
     ...(address6 === undefined
@@ -240,7 +247,8 @@ function setUpScript(link: ContainerInterface): string {
       : [
           `${ip} route replace default via ${gateway} dev ${name} table ${table}`,
           `while ${ip} rule del from ${from} 2>/dev/null; do :; done`,
-          // Specific routes of the main table still apply. Only the default route is overridden.
+          // Specific routes of the main routing table still apply to replies. The policy rules
+          // override only the default route.
           `${ip} rule add from ${from} lookup main suppress_prefixlength 0 priority ${ANSWER_TABLE}`,
           `${ip} rule add from ${from} lookup ${table} priority ${ANSWER_TABLE + 1}`,
         ],

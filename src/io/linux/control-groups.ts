@@ -9,13 +9,16 @@ const PARENT = 'weft';
  * (Documentation/scheduler/sched-bwc.rst).
  */
 const CPU_PERIOD_US = 100_000;
-/** Minimum CPU quota that the kernel accepts. */
+/** Minimum CPU quota of a cgroup that the kernel accepts, in microseconds. */
 const CPU_QUOTA_US_MIN = 1_000;
 /** Maximum number of attempts to remove a cgroup. A killed process stays in its cgroup briefly. */
 const REMOVE_ROUNDS_MAX = 100;
 const REMOVE_ROUND_MS = 20;
 
-/** Controllers that weft uses. With cgroup v1, each may have a separate hierarchy (cgroups(7)). */
+/**
+ * Names of the cgroup controllers that weft uses. With cgroup v1, each may have a separate
+ * hierarchy (cgroups(7)).
+ */
 export type Controller = 'cpu' | 'memory' | 'pids';
 
 /** Combined resource limits of the processes in a cgroup. An absent field means no limit. */
@@ -26,7 +29,7 @@ export interface GroupLimits {
   readonly pids?: number;
 }
 
-/** Mount point and cgroup version of a controller. */
+/** Mount point and version (v1 or v2) of a cgroup controller. */
 interface Hierarchy {
   readonly path: string;
   readonly version: 1 | 2;
@@ -117,8 +120,8 @@ export class ControlGroups {
   }
 
   /**
-   * Enables a controller for weft's cgroups. cgroup v2 requires this at each level of the
-   * hierarchy.
+   * Enables a controller for weft's cgroups. cgroup v2 requires enabling the controller at each
+   * level of the hierarchy.
    */
   async #enable(root: string, controller: Controller): Promise<void> {
     await mkdir(join(root, PARENT), { recursive: true });
@@ -165,7 +168,7 @@ export class ControlGroups {
   async remove(name: string): Promise<void> {
     for (const directory of this.#directories(name)) {
       await removeGroup(directory);
-      await rmdir(dirname(directory)).catch(() => {}); // The parent stays while it has other cgroups.
+      await rmdir(dirname(directory)).catch(() => {}); // A non-empty parent cgroup remains.
     }
   }
 
@@ -208,7 +211,10 @@ function controllersFor(limits: GroupLimits): readonly Controller[] {
   ];
 }
 
-/** Finds the hierarchy of each controller. Prefers a v1 hierarchy over the unified hierarchy. */
+/**
+ * Finds the mounted hierarchy of each cgroup controller. Prefers a v1 hierarchy over the unified
+ * hierarchy.
+ */
 function findHierarchies(
   mountinfo: string,
   controllersOf: (path: string) => string,

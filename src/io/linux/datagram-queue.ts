@@ -20,21 +20,23 @@ import {
 } from './udp-socket.ts';
 
 /**
- * Maximum number of queued messages. A message is one datagram or a run of equal-sized datagrams.
+ * Maximum number of messages queued for one `sendmmsg` call. A message is one datagram or a
+ * `UDP_SEGMENT` batch of equal-sized datagrams.
  */
 const MESSAGES_MAX = 64;
-/** Maximum number of iovecs in all queued messages. */
+/** Maximum number of iovecs in all messages queued for one `sendmmsg` call. */
 const IOVECS_MAX = 1024;
 const NAME_BYTES = 32;
 const CONTROL_BYTES = 32;
-/** Size of a control message with one 16-bit value, padded to 8 bytes. */
+/** Size of the `UDP_SEGMENT` control message (cmsg), whose 16-bit value is padded to 8 bytes. */
 const SEGMENT_CONTROL_BYTES = CMSGHDR_BYTES + 8;
 
-/** Maximum number of buffers per datagram. */
+/** Maximum number of separate buffers that form one outgoing datagram. */
 const PIECES_MAX = 2;
 
 /**
- * Destination address and port of datagrams. The queue compares destinations by object identity.
+ * Destination address and port of UDP datagrams. The send queue compares destinations by object
+ * identity.
  */
 export interface Destination {
   readonly words: AddressWords;
@@ -46,7 +48,7 @@ export interface Destination {
   segmentError?: number;
 }
 
-/** Callback for datagrams that the kernel accepted. */
+/** Callback for outgoing datagrams that the kernel accepted for sending. */
 export type SendReport = (destination: Destination, datagrams: number, bytes: number) => void;
 /**
  * Callback for datagrams that the kernel refused. `error` is EMSGSIZE if any datagram exceeded the
@@ -54,11 +56,11 @@ export type SendReport = (destination: Destination, datagrams: number, bytes: nu
  */
 export type SendFailure = (destination: Destination, datagrams: number, error: number) => void;
 
-/** System calls for sending. Tests replace them to simulate the errors of some kernels. */
+/** System calls that send datagrams. Tests replace them to simulate the errors of some kernels. */
 export interface SendCalls {
   readonly sendmsg: (fd: number, message: number, flags: number) => number;
   readonly sendmmsg: (fd: number, messages: number, count: number, flags: number) => number;
-  /** Returns the errno of the last failed call. */
+  /** Returns the errno of the last failed system call. */
   readonly errno: () => number;
 }
 
@@ -73,16 +75,17 @@ export interface DatagramQueueOptions {
 }
 
 /**
- * Send queue of one UDP socket. Consecutive equal-sized datagrams to one destination form a run,
- * which becomes one `UDP_SEGMENT` message. A shorter datagram ends the run. One `sendmmsg` call
+ * Send queue of one UDP socket. Consecutive equal-sized datagrams to one destination form a batch,
+ * which becomes one `UDP_SEGMENT` message. A shorter datagram ends the batch. One `sendmmsg` call
  * sends all messages. The queue does not copy data, so buffers must stay unchanged until
  * {@link DatagramQueue.flush}.
- *  The kernel refuses `UDP_SEGMENT` with EIO on IPsec routes and, before Linux 6.11, on devices
- *  without checksum offload. The queue then immediately resends the datagrams individually.
+ *
+ * The kernel refuses `UDP_SEGMENT` with EIO on IPsec routes and, before Linux 6.11, on devices
+ * without checksum offload. The queue then immediately resends the datagrams individually.
  */
 export class DatagramQueue {
   readonly fd: number;
-  /** Total numbers of send calls, sent datagrams and sent bytes, for the owner's metrics. */
+  /** Total numbers of send system calls, sent datagrams and sent bytes, for metrics. */
   sends = 0;
   datagrams = 0;
   bytes = 0;
@@ -97,7 +100,8 @@ export class DatagramQueue {
   readonly #controls: number;
   readonly #iovecs: number;
   /**
-   * Arena offset of the iovecs for one datagram, used when a refused run is resent individually.
+   * Memory arena offset of the iovecs for resending one datagram, after the kernel refused a
+   * `UDP_SEGMENT` batch.
    */
   readonly #pieces: number;
   readonly #destinations: (Destination | undefined)[] = new Array(MESSAGES_MAX).fill(undefined);
@@ -105,13 +109,14 @@ export class DatagramQueue {
   readonly #sizes = new Int32Array(MESSAGES_MAX);
   #messageCount = 0;
   #iovecCount = 0;
-  // Destination of the last message, while further datagrams may join that message.
+  // Destination of the last queued `UDP_SEGMENT` batch. Undefined if no further datagram may join
+  // that batch.
   #tail: Destination | undefined;
   #tailSegmentBytes = 0;
   #tailSegments = 0;
   #tailBytes = 0;
   #tailIovecs = 0;
-  /** End offset and length of the last iovec of the last message. */
+  /** End offset and length of the buffer in the most recently queued iovec. */
   #tailEnd = 0;
   #tailLength = 0;
 
@@ -133,14 +138,14 @@ export class DatagramQueue {
     for (let index = 0; index < MESSAGES_MAX; index += 1) this.#prepare(index);
   }
 
-  /** Queues the datagram in [start, start + length) of the arena. */
+  /** Queues for sending the datagram at offsets [start, start + length) of the memory arena. */
   add(destination: Destination, start: number, length: number): void {
     this.#begin(destination, length, 1);
     if (this.#tailIovecs > 0 && start === this.#tailEnd) this.#extendIovec(length);
     else this.#addIovec(start, length);
   }
 
-  /** Queues one datagram that consists of two arena ranges. */
+  /** Queues for sending one datagram that consists of two separate buffers in the memory arena. */
   addTwo(
     destination: Destination,
     first: number,
@@ -164,7 +169,10 @@ export class DatagramQueue {
     else this.#sendAll(count);
   }
 
-  /** Reserves space for a datagram of `bytes` in the last message, or starts a new message. */
+  /**
+   * Reserves space for a datagram of `bytes` in the last `UDP_SEGMENT` batch, or starts a new
+   * batch.
+   */
   #begin(destination: Destination, bytes: number, iovecs: number): void {
     const joins =
       this.#tail === destination &&
@@ -175,7 +183,7 @@ export class DatagramQueue {
     if (!joins) this.#beginMessage(destination, bytes, iovecs);
     this.#tailSegments += 1;
     this.#tailBytes += bytes;
-    // A shorter datagram can only be the last of a run.
+    // In a `UDP_SEGMENT` batch, only the last datagram may be shorter.
     if (bytes < this.#tailSegmentBytes) this.#tail = undefined;
   }
 
@@ -195,7 +203,7 @@ export class DatagramQueue {
     this.#tailIovecs = 0;
   }
 
-  /** Completes the header of the last message. */
+  /** Completes the `msghdr` of the last queued message with its iovec count and segment size. */
   #endTail(): void {
     const index = this.#messageCount - 1;
     this.#tail = undefined;
@@ -261,15 +269,16 @@ export class DatagramQueue {
     const datagrams = this.#counts[index] ?? 0;
     const error = this.#calls.errno();
     if (destination === undefined) return;
-    // Before Linux 6.14, a run of datagrams that exceed the path MTU fails with EINVAL.
+    // Before Linux 6.14, a `UDP_SEGMENT` batch of datagrams that exceed the path MTU fails with
+    // EINVAL.
     const isRefused = error === EIO || error === EINVAL || error === EMSGSIZE;
     if (datagrams > 1 && isRefused) this.#sendSingly(index, destination, error);
     else this.#onFailure(destination, datagrams, error);
   }
 
   /**
-   * Resends the datagrams of message `index` individually, after the kernel refused the run with
-   * `error`.
+   * Resends the datagrams of a `UDP_SEGMENT` batch individually, after the kernel refused the batch
+   * with `error`.
    */
   #sendSingly(index: number, destination: Destination, error: number): void {
     const { base, view } = this.#arena;
@@ -314,7 +323,9 @@ export class DatagramQueue {
     if (sent > 0 && !isTooLarge) destination.segmentError = error;
   }
 
-  /** Initializes the constant fields of a message. */
+  /**
+   * Initializes the constant fields of one `mmsghdr`, its socket address and its control message.
+   */
   #prepare(index: number): void {
     const { view } = this.#arena;
     const message = this.#messages + index * MMSGHDR_BYTES;

@@ -9,8 +9,8 @@ import { readNftRules } from './nft-reader.ts';
  */
 const CHAIN = 'DOCKER-USER';
 /**
- * Firewall programs that Docker uses, with the nftables family of each. They select the same
- * backend as for Docker: nftables or legacy.
+ * Firewall programs that Docker uses, with the nftables family of each. Using the same programs
+ * gives weft the same iptables backend as Docker: nftables or legacy.
  */
 const TOOLS = [
   { program: 'iptables', family: 'ip' },
@@ -40,7 +40,7 @@ export class DockerUserChain {
   readonly #rules: readonly (readonly string[])[];
   readonly #run: RunCommand;
 
-  /** @param device - Name of the interface. */
+  /** @param device - Name of the network interface whose forwarded packets the rules accept. */
   constructor(device: string, run: RunCommand = runCommand) {
     this.#device = device;
     this.#rules = ['-i', '-o'].map((direction) => [CHAIN, direction, device, '-j', 'ACCEPT']);
@@ -48,8 +48,9 @@ export class DockerUserChain {
   }
 
   /**
-   * Inserts rules that accept packets from and to the interface. Skips families without the chain.
-   * The chain exists only with an engine, and for IPv6 only if Docker's IPv6 support is enabled.
+   * Inserts `DOCKER-USER` rules that accept packets from and to the interface. Skips address
+   * families without that chain. The chain exists only with Docker, and for IPv6 only if Docker's
+   * IPv6 support is enabled.
    *
    * @returns the chains that no longer drop the packets, such as `ip filter FORWARD`
    */
@@ -68,7 +69,8 @@ export class DockerUserChain {
   }
 
   /**
-   * Describes each `DOCKER-USER` chain that lacks the interface's rules. Starts no process.
+   * Returns a message for each `DOCKER-USER` chain that lacks the interface's accept rules. Queries
+   * the kernel directly, without running iptables.
    *
    * @throws {SyscallError} if the kernel refuses to list rules
    */
@@ -86,7 +88,7 @@ export class DockerUserChain {
     return found;
   }
 
-  /** Deletes the interface's rules from the chain. */
+  /** Deletes the interface's accept rules from the `DOCKER-USER` chain. */
   async remove(): Promise<void> {
     for (const { program } of TOOLS) {
       const known = await this.#list(program);
@@ -97,7 +99,10 @@ export class DockerUserChain {
     }
   }
 
-  /** Lists the rules of the chain. Returns undefined if the chain or the program is missing. */
+  /**
+   * Lists the rules of the `DOCKER-USER` chain. Returns undefined if the chain or the iptables
+   * program is missing.
+   */
   async #list(program: string): Promise<readonly string[] | undefined> {
     try {
       return (await this.#run([program, ...WAIT, '-S', CHAIN])).split('\n');
@@ -120,7 +125,7 @@ function countLegacyRules(
   device: string,
 ): number | undefined {
   const { domain, level, names } = FAMILIES[family];
-  // Check /proc first, because querying a missing table would create the table.
+  // Check /proc first, because querying a missing iptables-legacy table would create the table.
   if (!linesOf(names).includes('filter')) return undefined;
   const fd = socket(domain, SOCK_RAW_CLOEXEC, IPPROTO_RAW);
   if (fd < 0) return undefined;
@@ -136,8 +141,8 @@ function countLegacyRules(
 }
 
 /**
- * Reads a structure of the `filter` table with getsockopt(2). Returns undefined if the kernel
- * refuses.
+ * Reads the summary or the rules of the iptables-legacy `filter` table with getsockopt(2). Returns
+ * undefined if the kernel refuses.
  */
 function read(
   fd: number,

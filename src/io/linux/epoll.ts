@@ -41,7 +41,7 @@ export class Epoll {
   }
 
   /**
-   * Starts watching `fd`.
+   * Adds `fd` to the epoll instance, to wait until the descriptor is readable.
    *
    * @param token - Non-negative integer below 2^32, returned by {@link Epoll.token}.
    */
@@ -53,7 +53,7 @@ export class Epoll {
     check(epollCtl(this.#fd, EPOLL_CTL_ADD, fd, event), 'epoll_ctl', `watch descriptor ${fd}`);
   }
 
-  /** Stops watching `fd`. An already closed descriptor is not an error. */
+  /** Removes `fd` from the epoll instance. An already closed descriptor is not an error. */
   remove(fd: number): void {
     epollCtl(this.#fd, EPOLL_CTL_DEL, fd, null);
   }
@@ -73,7 +73,10 @@ export class Epoll {
     throw new SyscallError('epoll_wait', 'wait for packets', reason);
   }
 
-  /** Returns the token of the `index`th readable descriptor of the last {@link Epoll.wait}. */
+  /**
+   * Returns the caller-chosen token of the `index`th descriptor that the last {@link Epoll.wait}
+   * reported as readable.
+   */
   token(index: number): number {
     return this.#arena.view.getUint32(this.#events + index * EVENT_BYTES + EVENT_DATA_OFFSET, true);
   }
@@ -89,14 +92,14 @@ const ONE = new Uint8Array(new BigUint64Array([1n]).buffer);
  * Event descriptor (eventfd(2)) with which one thread wakes another thread from {@link Epoll.wait}.
  */
 export class WakeUp {
-  /** Descriptor number, to pass to the waiting thread. */
+  /** Number of the eventfd descriptor, to pass to the waiting thread. */
   readonly fd: number;
 
   constructor() {
     this.fd = check(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC), 'eventfd', 'make a wake-up descriptor');
   }
 
-  /** Makes the descriptor readable. */
+  /** Makes the eventfd readable, which wakes the waiting thread. */
   signal(): void {
     writeBuffer(this.fd, ONE, ONE.length);
   }
@@ -106,7 +109,9 @@ export class WakeUp {
   }
 }
 
-/** Resets the descriptor of a {@link WakeUp}. Call this function on the waiting thread. */
+/**
+ * Resets the eventfd of a {@link WakeUp} after a wake-up. Call this function on the waiting thread.
+ */
 export function clearWakeUp(arena: Arena, fd: number, scratch: number): void {
   readAt(fd, arena.base + scratch, 8);
 }

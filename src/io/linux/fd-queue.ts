@@ -21,10 +21,11 @@ const CMSG_SPACE_BYTES = 24;
 const CMSG_DATA = 16;
 
 /**
- * Size of the send buffer. Each message uses at most a kilobyte, so thousands of descriptors fit.
+ * Size of the socket's send buffer. Each queued file descriptor uses at most a kilobyte, so
+ * thousands of descriptors fit.
  */
 const SEND_BUFFER_BYTES = 8 * 1024 * 1024;
-/** Maximum length of a descriptor's name. */
+/** Maximum length of the name under which a file descriptor is queued, in bytes. */
 export const FD_NAME_BYTES_MAX = 255;
 
 /** File descriptor, with the name under which it was queued. */
@@ -47,7 +48,7 @@ export class FdQueue {
   readonly #control: number;
   readonly #message: number;
 
-  /** Takes ownership of both ends, which {@link FdQueue.close} closes. */
+  /** Takes ownership of both ends of the socket pair, which {@link FdQueue.close} closes. */
   constructor(inlet: number, outlet: number) {
     this.inlet = inlet;
     this.outlet = outlet;
@@ -62,7 +63,7 @@ export class FdQueue {
   }
 
   /**
-   * Creates an empty queue.
+   * Creates an empty queue of file descriptors.
    *
    * @throws {SyscallError} if the socket pair cannot be created
    */
@@ -98,7 +99,7 @@ export class FdQueue {
     return sendmsg(this.inlet, arena.base + this.#message, 0) >= 0;
   }
 
-  /** Dequeues the oldest descriptor. Returns undefined if the queue is empty. */
+  /** Dequeues the oldest file descriptor. Returns undefined if the queue is empty. */
   receive(): NamedFd | undefined {
     const arena = this.#arena;
     arena.setIovec(this.#vector, this.#name, FD_NAME_BYTES_MAX);
@@ -109,7 +110,7 @@ export class FdQueue {
     return { name, fd: arena.view.getInt32(this.#control + CMSG_DATA, true) };
   }
 
-  /** Dequeues all descriptors. */
+  /** Dequeues all file descriptors. */
   receiveAll(): readonly NamedFd[] {
     const all: NamedFd[] = [];
     for (let one = this.receive(); one !== undefined; one = this.receive()) all.push(one);

@@ -5,14 +5,20 @@ import { FdQueue, socketPair } from './fd-queue.ts';
 import { check, close, pidfdGetfd, pidfdOpen } from './ffi.ts';
 
 const SHELL = '/bin/sh';
-/** Name of the keeper process in `ps`, followed there by the agent's run directory. */
+/**
+ * Name in `ps` of the keeper process, which keeps file descriptors open across agent restarts. The
+ * agent's run directory follows the name.
+ */
 const KEEPER_NAME = 'weft-keeper';
 /**
- * Shell script of the keeper process. It blocks forever, because its stdin is connected to its own
- * stdout.
+ * Shell script of the process that keeps file descriptors open across agent restarts. The script
+ * blocks forever, because its stdin is connected to its own stdout.
  */
 const KEEPER_SCRIPT = 'read -r never';
-/** Descriptor numbers of the queue's ends in the keeper process. */
+/**
+ * Descriptor numbers that the keeper process uses for the socket pair in which the saved file
+ * descriptors are queued.
+ */
 const KEEPER_INLET = 3;
 const KEEPER_OUTLET = 4;
 
@@ -20,14 +26,16 @@ const KEEPER_OUTLET = 4;
  * Store that keeps file descriptors open while no agent runs. TAPs keep their carrier, ports stay
  * bound, and the kernel queues arriving packets. An idle keeper process holds the descriptors in an
  * {@link FdQueue}, from which the next agent retrieves them.
- *  An agent that cannot access the previous keeper opens new descriptors instead.
+ *
+ * An agent that cannot access the previous keeper opens new descriptors instead.
  */
 export class FdStore {
   readonly #queue: FdQueue;
   readonly #pid: number;
   readonly #file: string;
   /**
-   * Descriptors from the previous agent that are still unclaimed. BOUNDED by that agent's ports.
+   * File descriptors inherited from the previous agent and not yet claimed. BOUNDED by that agent's
+   * TAPs and sockets.
    */
   readonly #offered: Map<string, number>;
 
@@ -44,8 +52,8 @@ export class FdStore {
   }
 
   /**
-   * Attaches to the previous agent's keeper process, or starts a new keeper. No other agent may use
-   * the same directory.
+   * Attaches to the keeper process that holds the previous agent's file descriptors, or starts a
+   * new keeper. No other agent may use the same directory.
    *
    * @param directory - Run directory of the agent, which holds the keeper's PID file. Without the
    *   PID file, the keeper is found by its command line.
@@ -60,7 +68,8 @@ export class FdStore {
       return new FdStore(found, pid, file, offer(found));
     }
     if (pid !== undefined) {
-      // The old keeper's descriptors would prevent reopening the same TAPs and ports.
+      // Kill the process that holds the previous agent's file descriptors. Those descriptors would
+      // prevent reopening the same TAPs and ports.
       log.warn({ pid }, 'cannot access the descriptors of the previous agent: closing them');
       killProcess(pid);
     }
@@ -71,8 +80,8 @@ export class FdStore {
   }
 
   /**
-   * Claims the descriptor that the previous agent stored under `name`. The caller owns the result,
-   * and the store keeps a duplicate.
+   * Claims the file descriptor that the previous agent stored under `name`. The caller owns the
+   * descriptor, and a duplicate stays stored for the next agent.
    */
   take(name: string): number | undefined {
     const fd = this.#offered.get(name);
@@ -81,16 +90,18 @@ export class FdStore {
   }
 
   /**
-   * Stores a duplicate of `fd` until {@link drop}, even if the caller closes `fd`.
+   * Keeps a duplicate of `fd` open for the next agent until {@link drop}, even if the caller closes
+   * `fd`.
    *
-   * @returns false if the store is full
+   * @returns false if no more descriptors can be stored
    */
   keep(name: string, fd: number): boolean {
     return this.#queue.send({ name, fd });
   }
 
   /**
-   * Claims the descriptors that the previous agent stored as a group, in order.
+   * Claims the file descriptors that the previous agent stored as a numbered group under `name`, in
+   * order.
    *
    * @param count - Maximum number to claim. Further descriptors of the group are closed.
    */
@@ -108,10 +119,10 @@ export class FdStore {
   }
 
   /**
-   * Stores duplicates of `fds` as a group, starting at index `first`. Earlier indexes are already
-   * stored.
+   * Stores duplicates of `fds` for the next agent, as a numbered group under `name`. Skips the
+   * descriptors before index `first`, which are already stored.
    *
-   * @returns false if the store is full
+   * @returns false if no more descriptors can be stored
    */
   keepGroup(name: string, fds: readonly number[], first: number): boolean {
     return fds
@@ -120,14 +131,17 @@ export class FdStore {
       .every((isKept) => isKept);
   }
 
-  /** Closes the stored duplicates of a group's descriptors with indexes in [first, end). */
+  /**
+   * Closes the file descriptors stored for the next agent in the group `name`, at indexes [first,
+   * end).
+   */
   dropGroup(name: string, first: number, end: number): void {
     const names = new Set<string>();
     for (let index = first; index < end; index += 1) names.add(memberName(name, index));
     if (names.size > 0) this.drop(names);
   }
 
-  /** Closes the stored duplicates of the named descriptors. */
+  /** Closes the duplicates of the named file descriptors that were stored for the next agent. */
   drop(names: ReadonlySet<string>): void {
     for (const one of this.#queue.receiveAll()) {
       if (!names.has(one.name)) this.#queue.send(one);
@@ -140,21 +154,24 @@ export class FdStore {
   }
 
   /**
-   * Closes the previous agent's unclaimed descriptors. Call this method after all ports are
-   * reattached.
+   * Closes the previous agent's unclaimed file descriptors. Call this method after claiming all
+   * TAPs and sockets that are still needed.
    */
   dropOffered(): void {
     if (this.#offered.size > 0) this.drop(new Set(this.#offered.keys()));
   }
 
-  /** Detaches from the keeper. Stored descriptors stay open for the next agent. */
+  /**
+   * Detaches from the keeper process, which keeps the stored file descriptors open for the next
+   * agent.
+   */
   close(): void {
     this.#queue.close();
     for (const fd of this.#offered.values()) close(fd);
     this.#offered.clear();
   }
 
-  /** Kills the keeper process, which closes all stored descriptors. */
+  /** Kills the keeper process, and so closes all file descriptors stored for the next agent. */
   async end(): Promise<void> {
     this.close();
     killProcess(this.#pid);
@@ -162,7 +179,10 @@ export class FdStore {
   }
 }
 
-/** Returns the stored name of a group's `index`th descriptor. Index 0 uses the group's name. */
+/**
+ * Returns the name under which the `index`th file descriptor of a group is stored. Index 0 uses the
+ * group's name.
+ */
 function memberName(name: string, index: number): string {
   return index === 0 ? name : `${name}, ${index}`;
 }
@@ -196,8 +216,8 @@ function keeperArguments(directory: string): readonly string[] {
 }
 
 /**
- * Duplicates a keeper's queue into this process. Returns undefined if the keeper has exited or
- * access is denied.
+ * Copies the socket pair that holds the stored file descriptors from the keeper process, with
+ * pidfd_getfd(2). Returns undefined if the keeper has exited or access is denied.
  */
 function reach(pid: number): FdQueue | undefined {
   const pidfd = pidfdOpen(pid);

@@ -1,9 +1,9 @@
 import koffi from 'koffi';
 
 /**
- * Handle of libc, for the system calls that Node does not offer. No other module loads native code.
- * Hot paths pass pointers as numbers (`uintptr_t`). The caller must keep a reference to the buffer,
- * because an address does not prevent garbage collection.
+ * Handle of libc, for the system calls that Node.js does not offer. No other module loads native
+ * code. Hot paths pass pointers as numbers (`uintptr_t`). The caller must keep a reference to the
+ * buffer, because an address does not prevent garbage collection.
  */
 const libc = koffi.load('libc.so.6');
 
@@ -175,8 +175,8 @@ export const mallopt: Syscall<[parameter: number, value: number]> = declare(
   'int mallopt(int param, int value)',
 );
 
-// System call numbers, identical on all architectures (asm-generic/unistd.h). glibc has no wrappers
-// before 2.36.
+// Numbers of the pidfd system calls, identical on all architectures (asm-generic/unistd.h). glibc
+// has no wrappers for them before 2.36.
 const SYS_PIDFD_OPEN = 434;
 const SYS_PIDFD_GETFD = 438;
 const syscall3: Syscall<[number: number, a: number, b: number, c: number]> = declare(
@@ -202,14 +202,14 @@ export const madvise: Syscall<[address: number, length: number, advice: number]>
 );
 
 /**
- * Returns the address of the first byte of `bytes`. The address is valid only while `bytes` is
- * referenced.
+ * Returns the memory address of the first byte of `bytes`. The address is valid only while `bytes`
+ * is referenced.
  */
 export function addressOf(bytes: Uint8Array): number {
   return Number(koffi.address(bytes));
 }
 
-/** Returns the errno of the last failed call on this thread. */
+/** Returns the errno of the last failed system call on this thread. */
 export function errno(): number {
   return koffi.errno();
 }
@@ -264,8 +264,8 @@ export function mapAt(
 }
 
 /**
- * Subset of OpenSSL's EVP interface for encrypting and decrypting records. Contexts and buffers are
- * passed as addresses.
+ * Subset of OpenSSL's EVP interface for encrypting and decrypting packets. Cipher contexts and
+ * buffers are passed as memory addresses.
  */
 export interface Evp {
   /** Returns the address of the AES-256-GCM cipher, from EVP_aes_256_gcm(3). */
@@ -295,15 +295,15 @@ export interface Evp {
 }
 
 /**
- * Loads the EVP functions from a library.
+ * Loads OpenSSL's EVP functions from a shared library.
  *
  * @param library - Shared object to load, or null for the OpenSSL that is built into Node's binary.
  * @returns undefined if the library is missing or lacks the EVP functions of OpenSSL 3
  */
 export function loadEvp(library: string | null): Evp | undefined {
   try {
-    // Node exports the same symbols. Without `deep`, the library's internal calls would bind to
-    // Node's OpenSSL.
+    // Node.js exports the same OpenSSL symbols. Without `deep` binding, the loaded library's
+    // internal calls would go to Node's OpenSSL.
     const code = library === null ? koffi.load(null) : koffi.load(library, { deep: true });
     const functions = {
       aes256Gcm: code.func('uintptr_t EVP_aes_256_gcm()'),
@@ -322,7 +322,7 @@ export function loadEvp(library: string | null): Evp | undefined {
     };
     return functions as unknown as Evp;
   } catch {
-    return undefined; // Koffi throws if the library or a symbol is missing.
+    return undefined; // The FFI library Koffi throws if the shared library or a symbol is missing.
   }
 }
 
@@ -387,7 +387,8 @@ export function onceReadable(fd: number, onReadable: () => void): () => void {
   let pending: NodeJS.Immediate | undefined;
   const handle = koffi.node.poll(fd, { readable: true }, () => {
     handle.close();
-    // Defer the call, because Node runs no microtasks after a koffi callback.
+    // Defer the callback, because Node.js runs no microtasks after a callback from the FFI library
+    // Koffi.
     pending = setImmediate(onReadable);
   });
   handle.unref();

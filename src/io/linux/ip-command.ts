@@ -2,7 +2,7 @@ import { CommandError, type RunCommand, runCommand } from '../process.ts';
 
 /** An address of an interface, as `ip -j addr` shows it. */
 export interface InterfaceAddress {
-  /** Address text: `a.b.c.d`, or IPv6 in the form of RFC 5952. */
+  /** IP address as text: `a.b.c.d`, or IPv6 in the form of RFC 5952. */
   readonly address: string;
   /** Prefix length in bits. */
   readonly prefix: number;
@@ -18,7 +18,7 @@ export interface InterfaceState {
   readonly addresses: readonly InterfaceAddress[];
 }
 
-/** Batch command that `ip` rejected, with the error message. */
+/** Command of an `ip -batch` run that failed, with its error message. */
 export interface RefusedCommand {
   readonly command: string;
   readonly reason: string;
@@ -31,13 +31,16 @@ export interface RefusedCommand {
 export class IpCommand {
   readonly #run: RunCommand;
 
-  /** @param run - Runs the program. Pass a prefixed runner to work in another namespace. */
+  /**
+   * @param run - Function that runs the `ip` program. To work in another namespace, pass a function
+   *   that prepends `nsenter`.
+   */
   constructor(run: RunCommand = runCommand) {
     this.#run = run;
   }
 
   /**
-   * Runs one command.
+   * Runs one `ip` command.
    *
    * @param args - Arguments of `ip`.
    * @returns the standard output
@@ -48,7 +51,7 @@ export class IpCommand {
   }
 
   /**
-   * Runs several commands in one process, in order, and stops at the first failure. Earlier
+   * Runs several `ip` commands in one process, in order, and stops at the first failure. Earlier
    * commands are not rolled back, so use idempotent verbs (`replace`, `set`).
    *
    * @param netns - Name or path of the network namespace. Undefined selects the current namespace.
@@ -63,7 +66,7 @@ export class IpCommand {
   }
 
   /**
-   * Runs several commands in one process, in order, and continues after failures.
+   * Runs several `ip` commands in one process, in order, and continues after failures.
    *
    * @param lines - See {@link IpCommand.batch}.
    * @param family - Address family, for commands that do not imply a family.
@@ -119,7 +122,10 @@ function ipIn(netns: string | undefined): readonly string[] {
   return netns.includes('/') ? ['nsenter', `--net=${netns}`, '--', 'ip'] : ['ip', '-n', netns];
 }
 
-/** The fields that {@link parseInterfaces} reads; iproute2's `print_linkinfo` writes them. */
+/**
+ * Fields of one interface in the output of `ip -j addr show` (iproute2's `print_linkinfo`), limited
+ * to those that weft reads.
+ */
 interface IpAddrJson {
   readonly ifname: string;
   readonly address?: string;
@@ -130,7 +136,7 @@ interface IpAddrJson {
     readonly local: string;
     readonly prefixlen: number;
     readonly scope?: string;
-    /** True for a temporary address (RFC 8981), which changes daily. */
+    /** True for a temporary IPv6 address (RFC 8981), which changes daily. */
     readonly temporary?: boolean;
     readonly deprecated?: boolean;
   }[];

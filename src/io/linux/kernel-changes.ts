@@ -21,15 +21,24 @@ const NFNLGRP_NFTABLES = 7;
 /** Size of `nlmsghdr`, and offset of its port id. */
 const HEADER_BYTES = 16;
 const PORT_ID_OFFSET = 12;
-/** Size of the receive buffer. Only the headers of events are read. */
+/**
+ * Size of the netlink socket's receive buffer. A small buffer suffices, because weft only needs to
+ * know that an event occurred.
+ */
 const RECEIVE_BYTES = 4_096;
-/** Maximum number of reads per socket in one {@link KernelChanges.take}. */
+/**
+ * Maximum number of reads per netlink socket in one check for kernel changes
+ * ({@link KernelChanges.take}).
+ */
 const READS_MAX = 256;
 
-/** A source of the kernel's events. `route` covers interfaces, addresses, routes and rules. */
+/**
+ * Kernel subsystem that sends netlink events. `route` covers interfaces, addresses, routes and
+ * routing rules.
+ */
 export type KernelSubsystem = 'route' | 'nftables';
 
-/** A netlink socket that receives the events of one subsystem. */
+/** Netlink socket that receives the events of one kernel subsystem: routing or nftables. */
 interface EventSocket {
   readonly subsystem: KernelSubsystem;
   readonly fd: number;
@@ -48,8 +57,8 @@ export class KernelChanges {
   }
 
   /**
-   * Opens the netlink sockets. If the kernel refuses a socket, changes of that subsystem go
-   * undetected.
+   * Subscribes to netlink events for routing and nftables. If the kernel refuses a subscription,
+   * changes of that subsystem go undetected.
    */
   static open(log: Log): KernelChanges {
     const groups = [
@@ -69,15 +78,15 @@ export class KernelChanges {
   }
 
   /**
-   * Returns the subsystems that have changed since the last call. Ignores this process's own
-   * changes to nftables elements.
+   * Returns the kernel subsystems (routing, nftables) that have changed since the last call.
+   * Ignores this process's own changes to nftables set elements.
    */
   take(): ReadonlySet<KernelSubsystem> {
     const changed = new Set<KernelSubsystem>();
     for (const { subsystem, fd } of this.#sockets) {
       for (let reads = 0; reads < READS_MAX; reads++) {
-        // The read truncates each message to its header. ENOBUFS means that the kernel dropped
-        // messages, which counts as a change.
+        // The read truncates each netlink message to its header. ENOBUFS means that the kernel
+        // dropped messages, which counts as a change.
         const bytes = readAt(fd, addressOf(this.#header), HEADER_BYTES);
         if (bytes < 0 && errno() === EAGAIN) break;
         const isOwn =

@@ -25,14 +25,17 @@ const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
 const LINK_HEADER_BYTES = 16;
 
-/** Maximum size of one read from the kernel. A link message takes about 1.5 KiB. */
+/** Maximum size of one read from the rtnetlink socket. A link message takes about 1.5 KiB. */
 const BUFFER_BYTES = 32 * 1024;
-/** Timeout of each read, after which the loop checks whether any waiter remains. */
+/**
+ * Timeout of each rtnetlink read, after which the read loop checks whether any caller still waits
+ * for an interface change.
+ */
 const READ_MS = 1_000;
 
 const read = promisify(readCallback);
 
-/** New state of a network interface. */
+/** State of a network interface after a change, as rtnetlink reports it. */
 export interface LinkChange {
   readonly name: string;
   /** MAC address as `aa:bb:cc:dd:ee:ff`. */
@@ -51,7 +54,10 @@ interface Waiting {
  */
 export class LinkEvents {
   readonly #log: Log;
-  /** Pending waits. BOUNDED by the callers: one wait per endpoint that is being set up. */
+  /**
+   * Callers that wait for an interface change. BOUNDED: one caller per endpoint that is being set
+   * up.
+   */
   readonly #waiting = new Set<Waiting>();
   #isReading = false;
 

@@ -7,7 +7,8 @@ const SYN_RECV = '03';
 const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08']);
 
 /**
- * Fallback range of ephemeral ports (moby `daemon/libnetwork/portallocator`, RFC 6335 section 6).
+ * Range of ephemeral ports to use if the host's range cannot be read (moby
+ * `daemon/libnetwork/portallocator`, RFC 6335 section 6).
  */
 const DYNAMIC_PORTS = { first: 49_153, last: 65_535 };
 
@@ -18,7 +19,7 @@ const AF_INET = 2;
 const AF_INET6 = 10;
 const IPPROTO_TCP = 6;
 const TCP_LISTEN = 10;
-/** Size of `inet_diag_req_v2`, and offset of its mask of states. */
+/** Size of `inet_diag_req_v2`, and offset of its bit mask of TCP states. */
 const REQUEST_BYTES = 56;
 const STATES_OFFSET = 4;
 /** Offset of the local port in `inet_diag_msg`. */
@@ -26,7 +27,7 @@ const PORT_OFFSET = 4;
 
 /** A socket that holds a port on this host. */
 export interface Listener {
-  /** Local address: `a.b.c.d`, or an IPv6 address in eight groups. */
+  /** Local address of the socket: `a.b.c.d`, or an IPv6 address in eight groups. */
   readonly address: string;
   readonly port: number;
   /** Inode of the socket, used to find the processes that have the socket open. */
@@ -128,8 +129,8 @@ export async function portHolders(
 }
 
 /**
- * Filters out the TCP ports without a listener. This check is much cheaper than
- * {@link portHolders}.
+ * Filters out the TCP ports that have no listening socket. This check is much cheaper than finding
+ * the owning processes with {@link portHolders}.
  */
 export async function possiblyHeld(ports: readonly PortName[]): Promise<readonly PortName[]> {
   if (!ports.some((name) => name.startsWith('tcp'))) return ports;
@@ -176,9 +177,10 @@ async function processesWithSockets(
   const found = new Map<number, string>(); // The map is BOUNDED by the number of `inodes`.
   if (inodes.size === 0) return found;
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
-  // The lowest process id is the likeliest owner: workers inherit the socket of their parent.
+  // Scan in PID order, because the lowest PID most likely opened the socket. Child processes
+  // inherit their parent's socket.
   for (const pid of pids.sort((a, b) => Number(a) - Number(b))) {
-    // Processes may exit and descriptors may close during the scan.
+    // Ignore errors, because processes may exit and descriptors may close during the scan of /proc.
     const descriptors = await readdir(`/proc/${pid}/fd`).catch(() => []);
     const links = await Promise.all(
       descriptors.map((fd) => readlink(`/proc/${pid}/fd/${fd}`).catch(() => '')),

@@ -19,7 +19,7 @@ const O_PATH = 0o10_000_000;
 export interface TmpfsSize {
   readonly bytes: number;
   readonly files: number;
-  /** Permission bits of the root directory. */
+  /** Permission bits of the tmpfs's root directory. */
   readonly mode: number;
 }
 
@@ -61,7 +61,7 @@ export function hideMounts(): void {
 
 /**
  * Bind-mounts `source` recursively at `target`. Does not follow a symbolic link at `source`,
- * because its owner could use the link to reach other files.
+ * because the link's owner could use it to reach other files.
  *
  * @throws {SyscallError} if the kernel refuses
  */
@@ -94,8 +94,9 @@ export function coverReadOnly(source: string, target: string): void {
 }
 
 /**
- * Resolves `path` once and calls `action` with a pinned path. The pinned path refers to the same
- * file despite concurrent renames or replacements. Does not follow a symbolic link at `path`.
+ * Opens `path` with `O_PATH` and calls `action` with the descriptor's path in /proc. That path
+ * refers to the same file despite concurrent renames or replacements. Does not follow a symbolic
+ * link at `path`.
  *
  * @throws {SyscallError} if `path` does not exist
  */

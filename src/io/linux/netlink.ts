@@ -18,7 +18,9 @@ const NLMSG_ERROR = 2;
 const NLMSG_DONE = 3;
 const MESSAGE_HEADER_BYTES = 16;
 const ATTRIBUTE_HEADER_BYTES = 4;
-/** Mask that removes the flags for nesting and network byte order from an attribute's type. */
+/**
+ * Mask that removes the flags for nesting and network byte order from a netlink attribute's type.
+ */
 const ATTRIBUTE_TYPE_MASK = 0x3fff;
 const NLA_F_NESTED = 0x8000;
 
@@ -33,25 +35,31 @@ export const NETLINK_NETFILTER = 12;
  */
 export const OWN_CHANGES_PORT_ID: number = 2 ** 30 + process.pid;
 
-/** Size of a read buffer. The kernel fills at most 32 KiB per read of a dump. */
+/** Size of a netlink read buffer. The kernel returns at most 32 KiB per read of a dump. */
 const BUFFER_BYTES = 64 * 1024;
 /**
- * Timeout of a read. The kernel normally responds during the system call that sends the request.
+ * Timeout of a netlink read. The kernel normally responds during the system call that sends the
+ * request.
  */
 const READ_TIMEOUT_S = 5;
-/** Maximum number of attempts at a dump that concurrent changes interrupt (`NLM_F_DUMP_INTR`). */
+/**
+ * Maximum number of attempts at a netlink dump, if concurrent changes keep interrupting the dump
+ * (`NLM_F_DUMP_INTR`).
+ */
 const DUMP_ATTEMPTS_MAX = 5;
 /**
- * Maximum number of synchronous reads per response, enough for a short response and its terminator.
- * The thread pool reads the rest.
+ * Maximum number of synchronous reads per netlink response, enough for a short response and its
+ * final message. Further reads run in the Node.js thread pool.
  */
 const DIRECT_READS_MAX = 2;
 
 const read = promisify(readCallback);
-/** Buffer for synchronous reads. The data is copied out immediately after each read. */
+/**
+ * Shared buffer for synchronous netlink reads. The data is copied out immediately after each read.
+ */
 const directBuffer = new Uint8Array(BUFFER_BYTES);
 
-/** One message without its netlink header. */
+/** Type, flags and payload of one netlink message. */
 export interface NetlinkMessage {
   readonly type: number;
   readonly flags: number;
@@ -63,17 +71,21 @@ export interface NetlinkRequest {
   /** Description of the operation, which completes the error message "Cannot …". */
   readonly what: string;
   readonly type: number;
-  /** True to request all entries of a table instead of one entry. */
+  /** True to request a netlink dump of all entries of a kernel table, instead of one entry. */
   readonly isDump?: boolean;
-  /** Family-specific header, followed by attributes. */
+  /** Payload of the netlink request: the family-specific header, followed by attributes. */
   readonly body: readonly Uint8Array[];
 }
 
-/** A netlink(7) socket in the network namespace of the calling thread. One request at a time. */
+/**
+ * A netlink(7) socket in the network namespace of the calling thread. The socket supports one
+ * request at a time.
+ */
 export class NetlinkSocket {
   readonly #fd: number;
   /**
-   * Buffer for reads in the thread pool. Allocated on demand, because few responses are that long.
+   * Buffer for asynchronous reads of long netlink responses. Allocated on demand, because long
+   * responses are rare.
    */
   #poolBuffer: Uint8Array | undefined;
   #sequence = 1;
@@ -83,7 +95,7 @@ export class NetlinkSocket {
   }
 
   /**
-   * Opens a socket.
+   * Opens a netlink socket.
    *
    * @param family - {@link NETLINK_ROUTE} or {@link NETLINK_NETFILTER}.
    * @throws {SyscallError} if the kernel refuses
@@ -98,7 +110,8 @@ export class NetlinkSocket {
         'setsockopt',
         'limit the time of netlink answers',
       );
-      // Linux 4.20 and later filter dumps in the kernel. Older kernels send all entries.
+      // With this option, Linux 4.20 and later filter netlink dumps in the kernel. Older kernels
+      // send all entries.
       setsockopt(fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, new Uint8Array([1, 0, 0, 0]), 4);
       const address = netlinkAddress();
       check(bind(fd, address, address.length), 'bind', 'open netlink');
@@ -110,7 +123,7 @@ export class NetlinkSocket {
   }
 
   /**
-   * Sends a request and returns the messages of the response.
+   * Sends a netlink request and returns the messages of the kernel's response.
    *
    * @throws {SyscallError} with the kernel's errno if the request fails
    */
@@ -182,7 +195,7 @@ export function netlinkAddress(portId = 0, groups = 0): Uint8Array {
   return new Uint8Array(view.buffer);
 }
 
-/** Encodes an attribute, including its padding. */
+/** Encodes a netlink attribute, including its padding. */
 export function attribute(type: number, value: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(align(ATTRIBUTE_HEADER_BYTES + value.length));
   const view = new DataView(bytes.buffer);
@@ -192,24 +205,27 @@ export function attribute(type: number, value: Uint8Array): Uint8Array {
   return bytes;
 }
 
-/** Encodes a nested attribute. */
+/** Encodes a nested netlink attribute. */
 export function nested(type: number, attributes: readonly Uint8Array[]): Uint8Array {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
 }
 
-/** Encodes a 32-bit attribute in host byte order. */
+/** Encodes a 32-bit netlink attribute in host byte order. */
 export function attribute32(type: number, value: number): Uint8Array {
   const bytes = new Uint8Array(4);
   new DataView(bytes.buffer).setUint32(0, value, true);
   return attribute(type, bytes);
 }
 
-/** Encodes a null-terminated string attribute. */
+/** Encodes a string as a null-terminated netlink attribute. */
 export function attributeText(type: number, text: string): Uint8Array {
   return attribute(type, new TextEncoder().encode(`${text}\0`));
 }
 
-/** Calls `take` for each attribute, starting at offset `first`. Stops at a malformed attribute. */
+/**
+ * Calls `take` for each netlink attribute, starting at offset `first`. Stops at a malformed
+ * attribute.
+ */
 export function eachAttribute(
   bytes: Uint8Array,
   first: number,
@@ -226,7 +242,10 @@ export function eachAttribute(
   }
 }
 
-/** Returns the attributes that start at offset `first`, keyed by type. */
+/**
+ * Parses the netlink attributes that start at offset `first`. Returns their values, keyed by
+ * attribute type.
+ */
 export function attributesOf(bytes: Uint8Array, first = 0): ReadonlyMap<number, Uint8Array> {
   const found = new Map<number, Uint8Array>();
   eachAttribute(bytes, first, (type, value) => found.set(type, value));
@@ -234,22 +253,22 @@ export function attributesOf(bytes: Uint8Array, first = 0): ReadonlyMap<number, 
 }
 
 /**
- * Decodes a 32-bit attribute in host byte order. Returns undefined if the attribute is absent or
- * too short.
+ * Decodes a 32-bit netlink attribute in host byte order. Returns undefined if the attribute is
+ * absent or too short.
  */
 export function number32(value: Uint8Array | undefined): number | undefined {
   if (value === undefined || value.length < 4) return undefined;
   return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true);
 }
 
-/** Decodes a null-terminated string attribute. */
+/** Decodes a netlink attribute that holds a null-terminated string. */
 export function textOf(value: Uint8Array | undefined): string {
   return value === undefined ? '' : new TextDecoder().decode(value).replace(/\0.*$/s, '');
 }
 
 /**
- * Decodes an IPv4 or IPv6 address. Returns undefined if the attribute is absent or has another
- * length.
+ * Decodes the IPv4 or IPv6 address in a netlink attribute. Returns undefined if the attribute is
+ * absent or has another length.
  */
 export function ipIn(value: Uint8Array | undefined): Ip | undefined {
   if (value === undefined) return undefined;
@@ -259,7 +278,10 @@ export function ipIn(value: Uint8Array | undefined): Ip | undefined {
   return ipFromWords(view.getInt32(0), view.getInt32(4), view.getInt32(8), view.getInt32(12));
 }
 
-/** Formats a MAC address as `aa:bb:cc:dd:ee:ff`; empty if the attribute is absent. */
+/**
+ * Formats the MAC address in a netlink attribute as `aa:bb:cc:dd:ee:ff`. Returns an empty string if
+ * the attribute is absent.
+ */
 export function macIn(value: Uint8Array | undefined): string {
   return Array.from(value ?? [], (byte) => byte.toString(16).padStart(2, '0')).join(':');
 }

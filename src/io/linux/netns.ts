@@ -16,16 +16,16 @@ export const NETNS_DIRECTORY = '/run/netns';
 export const NETNS_PREFIX = 'weft-';
 
 /**
- * Returns the path of a named namespace, for `nsenter --net=` and `setns`. Returns a path argument
- * unchanged.
+ * Returns the path of a named network namespace, for `nsenter --net=` and `setns`. An argument that
+ * is already a path is returned unchanged.
  */
 export function netnsPath(name: string): string {
   return name.includes('/') ? name : `${NETNS_DIRECTORY}/${name}`;
 }
 
 /**
- * Returns a {@link RunCommand} that runs in the network namespace with this name or path. /sys
- * still shows the host.
+ * Returns a function that runs commands in the network namespace with this name or path. For those
+ * commands, /sys still shows the host's interfaces.
  */
 export function runInNetns(name: string, run: RunCommand = runCommand): RunCommand {
   return withPrefix(run, ['nsenter', `--net=${netnsPath(name)}`, '--']);
@@ -39,9 +39,9 @@ const TASK_SYSCTLS: Sysctls = {
   // The task has its own network stack, so its user may bind port 80 and ping, as in Docker.
   'net/ipv4/ip_unprivileged_port_start': '0',
   'net/ipv4/ping_group_range': '0 2147483647',
-  // A task on several networks may receive a request on one interface and reply on another. Set
-  // both `all` and `default`: a new namespace inherits the host's values, and the higher of `all`
-  // and the interface's value applies.
+  // Disable reverse-path filtering: a task on several networks may receive a request on one
+  // interface and reply on another. Set both `all` and `default`, because a new namespace inherits
+  // the host's values. The kernel applies the higher of `all` and the interface's value.
   'net/ipv4/conf/all/rp_filter': '0',
   'net/ipv4/conf/default/rp_filter': '0',
   'net/ipv4/conf/all/forwarding': '0',
@@ -122,8 +122,8 @@ export async function writeSysctls(sysctls: Sysctls, run: RunCommand = runComman
 }
 
 /**
- * Checks whether a named namespace exists. A namespace file is a mount point, so a plain file left
- * by a host crash does not count.
+ * Checks whether a named network namespace exists. A namespace file is a mount point, so a plain
+ * file left by a host crash does not count.
  */
 export async function netnsExists(name: string): Promise<boolean> {
   const [file, directory] = await Promise.all([
@@ -134,7 +134,8 @@ export async function netnsExists(name: string): Promise<boolean> {
 }
 
 /**
- * Creates the namespace if it is missing, brings up its loopback, and applies the task sysctls.
+ * Creates a task's network namespace if it is missing, brings up its loopback, and sets the sysctls
+ * for tasks.
  *
  * @param name - Namespace name, starting with {@link NETNS_PREFIX}.
  * @throws {CommandError} if `ip` fails
@@ -168,10 +169,12 @@ export async function deleteNetns(name: string): Promise<void> {
   await new IpCommand().command(['netns', 'delete', name]);
 }
 
-/** Lists the namespaces whose names start with `prefix`, including stale namespace files. */
+/**
+ * Lists the network namespaces whose names start with `prefix`, including stale namespace files.
+ */
 export async function listNetns(prefix: string = NETNS_PREFIX): Promise<readonly string[]> {
   const names = await readdir(NETNS_DIRECTORY).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT') return []; // This host has never had a named namespace.
+    if (error.code === 'ENOENT') return []; // Without /run/netns, no named namespace exists.
     throw error;
   });
   return names.filter((name) => name.startsWith(prefix)).sort();
@@ -214,7 +217,8 @@ export async function processesInNetns(name: string): Promise<readonly number[]>
   const pids = (await readdir('/proc')).filter((entry) => /^\d+$/.test(entry));
   const inside = await Promise.all(
     pids.map(async (pid) => {
-      // A process may exit during the scan, and a zombie has no namespace.
+      // Ignore errors, because a process may exit during the scan of /proc, and a zombie has no
+      // network namespace.
       const netns = await stat(`/proc/${pid}/ns/net`).catch(() => undefined);
       return netns?.ino === wanted.ino && netns.dev === wanted.dev;
     }),
@@ -234,13 +238,17 @@ export interface InterfaceConfig {
   /** Maximum size of a GSO packet from the network stack, including headers. */
   readonly gsoMaxBytes?: number;
   /**
-   * True for a multiqueue TAP, which gets no qdisc. Linux would allocate a qdisc for each of 256
-   * possible queues, which takes megabytes. The TAP's own queues already drop excess packets.
+   * True for a multiqueue TAP, whose qdisc weft sets to `noqueue`. Otherwise Linux would allocate a
+   * qdisc for each of 256 possible queues, which takes megabytes. The TAP's own queues already drop
+   * excess packets.
    */
   readonly hasManyQueues?: boolean;
   /** Next hop of a default route through this interface. */
   readonly gateway?: Ipv4;
-  /** IPv6 configuration. Set only on a dual-stack network, and only if {@link canHaveIpv6}. */
+  /**
+   * IPv6 configuration of the interface. Set only on a dual-stack network, and only if the host and
+   * the MTU allow IPv6 ({@link canHaveIpv6}).
+   */
   readonly ipv6?: InterfaceIpv6;
 }
 

@@ -36,14 +36,14 @@ const REGISTER_BYTES = 4;
 const WHAT = 'change elements of nftables';
 
 /**
- * Maximum number of elements per transaction. The elements must fit in a netlink attribute of 64
- * KiB.
+ * Maximum number of set elements per nftables transaction. The elements must fit in a netlink
+ * attribute of 64 KiB.
  */
 export const ELEMENTS_MAX = 512;
 
 /**
- * Adds and deletes set elements of an `inet` table in one netlink transaction, without starting a
- * process.
+ * Adds and deletes set elements of an nftables `inet` table in one netlink transaction, without
+ * running `nft`.
  *
  * @param changes - At most {@link ELEMENTS_MAX} elements, which consist of ports and addresses.
  * @throws {Error} if the kernel refuses; the table is then unchanged
@@ -63,10 +63,11 @@ export async function changeNftElements(
     WHAT,
   );
   const address = netlinkAddress(OWN_CHANGES_PORT_ID);
-  // A failed bind is harmless. Without the reserved netlink port ID, weft mistakes this change for
-  // another program's and compares the table once more.
+  // A failed bind is harmless. Without its reserved netlink port ID, weft attributes this nftables
+  // change to another program and merely rechecks its table.
   bind(fd, address, address.length);
-  // Writing and closing can wait for a transaction of another program, so both run in the thread pool.
+  // Writing to or closing the netlink socket can block on another program's nftables transaction.
+  // Both calls therefore run in the thread pool.
   try {
     await promisify(write)(fd, batch);
     requireNoRefusal(fd);
@@ -76,8 +77,8 @@ export async function changeNftElements(
 }
 
 /**
- * Throws the first error that the kernel reported. The kernel processes a batch during the write
- * and responds only to errors.
+ * Throws the first error that the kernel reported for an nftables batch. The kernel processes the
+ * batch during the write, and responds only with errors.
  */
 function requireNoRefusal(fd: number): void {
   const answer = Buffer.alloc(NLMSG_HEADER_BYTES + 4);
@@ -104,7 +105,7 @@ function changeMessage(table: string, { verb, set, elements }: ElementChange): U
 }
 
 /**
- * Encodes the key or the data of an element.
+ * Encodes the key or the value of an nftables set or map element as a netlink attribute.
  *
  * @param text - Value in nft syntax, such as `10.0.0.2 . 80`.
  */

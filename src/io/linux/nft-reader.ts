@@ -24,8 +24,8 @@ const NFT_MSG_GETGEN = 16;
 const NFT_MSG_GETOBJ = 19;
 const NFGENMSG_BYTES = 4;
 /**
- * Attribute type of the table name, identical in messages for tables, chains, rules, sets, elements
- * and objects.
+ * Netlink attribute type of the nftables table name, identical in messages for tables, chains,
+ * rules, sets, elements and objects.
  */
 const NFTA_TABLE = 1;
 const NFTA_GEN_ID = 1;
@@ -39,14 +39,14 @@ const NFTA_SET_ELEM_KEY = 1;
 const NFTA_SET_ELEM_DATA = 2;
 const NFTA_DATA_VALUE = 1;
 /**
- * Attribute types that define the behavior of each nftables object. Other attributes, such as
- * handles and counters, change with each load.
+ * Netlink attribute types that define the behavior of each nftables object. Other attributes, such
+ * as handles and counters, change whenever the ruleset is loaded.
  */
 const DEFINING_ATTRIBUTES = {
-  chain: [3, 4, 5, 7], // A chain's name, hook, policy and type.
-  rule: [2, 4], // A rule's chain and expressions.
-  set: [2, 3, 4, 5, 6, 7], // A set's name, flags, and the type and length of key and data.
-  object: [2, 3, 4], // A stateful object's name, type and data.
+  chain: [3, 4, 5, 7], // An nftables chain's name, hook, policy and type.
+  rule: [2, 4], // An nftables rule's chain and expressions.
+  set: [2, 3, 4, 5, 6, 7], // An nftables set's name, flags, and type and length of key and data.
+  object: [2, 3, 4], // A stateful nftables object's name, type and data.
 } as const;
 const FAMILIES = { inet: 1, ip: 2, ip6: 10 } as const;
 const NOTHING = new Uint8Array();
@@ -57,8 +57,8 @@ export type NftFamily = keyof typeof FAMILIES;
 /** Snapshot of an nftables table, read from the kernel. */
 export interface NftTableState {
   /**
-   * Serialized chains, rules, objects and set definitions. Equal strings mean equal tables, apart
-   * from the elements of named sets.
+   * Serialized chains, rules, objects and set definitions of an nftables table. Equal strings mean
+   * equal tables, apart from the elements of named sets.
    */
   readonly structure: string;
   /** Returns the elements of a named map or set in nft syntax, in any order. */
@@ -108,7 +108,8 @@ export async function readNftTable(
       const name = textOf(attributesOf(body, NFGENMSG_BYTES).get(NFTA_SET_NAME));
       const lists = await dump(NFT_MSG_GETSETELEM, attributeText(NFTA_SET_ELEM_LIST_SET, name));
       const found = elementsIn(lists);
-      // Names that start with `__` denote anonymous sets, which are part of a rule.
+      // In nftables, set names that start with `__` denote anonymous sets, which are part of a
+      // rule.
       if (name.startsWith('__')) structure.push(...found.map(rawText).sort());
       else elements.set(name, found);
     }
@@ -120,7 +121,7 @@ export async function readNftTable(
 }
 
 /**
- * Reads the rules of a chain.
+ * Reads the rules of an nftables chain.
  *
  * @returns the raw netlink expressions of each rule; undefined if there is no such chain
  * @throws {SyscallError} if the kernel refuses
@@ -183,7 +184,10 @@ function elementText(element: Uint8Array, type: string): string {
   return `${key} : ${dataText(attributes.get(NFTA_SET_ELEM_DATA), dataType)}`;
 }
 
-/** Formats the key or data of an element. The fields of a concatenation are aligned to 4 bytes. */
+/**
+ * Formats the key or the value of an nftables set or map element. The fields of a concatenation are
+ * aligned to 4 bytes.
+ */
 function dataText(data: Uint8Array | undefined, type: string): string {
   const value = attributesOf(data ?? NOTHING).get(NFTA_DATA_VALUE) ?? NOTHING;
   let at = 0;

@@ -5,23 +5,28 @@ import { changeNftElements, ELEMENTS_MAX } from './nft-elements.ts';
 import { readNftGeneration, readNftTable } from './nft-reader.ts';
 import { type ElementChange, type ElementSet, renderChanges } from './published-port-elements.ts';
 
-/** Difference between the kernel's current table and the table that weft loaded. */
+/** Difference between an nftables table in the kernel and the version that weft loaded. */
 export type TableDifference = 'missing' | 'changed';
 
 /**
- * Maximum number of load attempts. A load is repeated if another program changed nftables at the
- * same time.
+ * Maximum number of attempts to load an nftables table. weft repeats the load if another program
+ * changed nftables at the same time.
  */
 const LOADS_MAX = 3;
 
-/** A table of family `inet` that belongs to weft alone. */
+/** An nftables table of family `inet` that belongs to weft alone. */
 export class NftTable {
   readonly name: string;
   readonly #file: string;
   readonly #run: RunCommand;
-  /** Snapshot of the table after the last load, without the elements of named sets. */
+  /**
+   * Snapshot of the nftables table after weft last loaded it, without the elements of named sets.
+   */
   #structure: string | undefined;
-  /** Last ruleset generation at which the table was known to be correct. Undefined if unknown. */
+  /**
+   * Last nftables generation number at which the kernel's table matched the table that weft loaded.
+   * Undefined if unknown.
+   */
   #generation: number | undefined;
 
   /** @param file - Path of the input file for `nft`. The file is not deleted afterwards. */
@@ -32,7 +37,7 @@ export class NftTable {
   }
 
   /**
-   * Loads a ruleset, which must define this table and affect no other table.
+   * Loads an nftables ruleset, which must define this table and affect no other table.
    *
    * @throws {CommandError} if `nft` fails; the table is then unchanged
    */
@@ -47,10 +52,11 @@ export class NftTable {
   }
 
   /**
-   * Changes elements of the table. A small change starts no process.
+   * Adds and deletes set elements of the nftables table. A small change uses netlink instead of
+   * running `nft`.
    *
-   * @param untouched - Other tables that this change does not affect. They stay verified without a
-   *   new comparison.
+   * @param untouched - Other weft tables that this change does not affect. They need no new
+   *   comparison with the kernel afterwards.
    * @throws {Error} if the kernel refuses; the table is then unchanged
    */
   async change(changes: readonly ElementChange[], untouched: readonly NftTable[]): Promise<void> {
@@ -66,8 +72,8 @@ export class NftTable {
   }
 
   /**
-   * Compares the kernel's table with the loaded table. Reads only the generation number unless
-   * another program has changed nftables.
+   * Compares the kernel's nftables table with the version that weft loaded. Reads only the
+   * generation number unless another program has changed nftables.
    *
    * @param elements - Expected elements of the named maps and sets.
    * @returns undefined if the tables are equal, or no table was loaded
@@ -87,19 +93,20 @@ export class NftTable {
   }
 
   /**
-   * Removes the table if it exists.
+   * Removes the nftables table if it exists.
    *
    * @throws {CommandError} if `nft` fails
    */
   async remove(): Promise<void> {
     this.#structure = undefined;
-    // Add the table first, because deleting a missing table fails and nft 1.0.6 has no `destroy`.
+    // Add the nftables table before deleting it, because deleting a missing table fails and nft
+    // 1.0.6 has no `destroy`.
     await this.#run(['nft', `add table inet ${this.name}; delete table inet ${this.name}`]);
   }
 
   /**
-   * Runs `nft` on a file. `nft -f -` reopens /dev/stdin, which fails because Node passes a socket
-   * as stdin.
+   * Writes nftables commands to a file and runs `nft -f` on the file. `nft -f -` would fail to
+   * reopen /dev/stdin, because Node.js passes a socket as stdin.
    */
   async #runFile(text: string): Promise<void> {
     await mkdir(dirname(this.#file), { recursive: true, mode: 0o755 });

@@ -9,15 +9,18 @@ import {
   toPort,
 } from './published-port-elements.ts';
 
-/** Host interface through which the host reaches VIPs. */
+/** Host interface (`weft0`), through which the host reaches service VIPs. */
 export interface Uplink {
   /** Interface name, such as `weft0`. */
   readonly device: string;
-  /** IPv4 address of the interface. Loopback clients are source-NATed to this address. */
+  /**
+   * IPv4 address of the host interface. Connections from loopback addresses to published ports are
+   * source-NATed to this address.
+   */
   readonly address: Ipv4;
   /**
-   * IPv6 address of the interface. Absent on a host without IPv6, which then publishes ports only
-   * on IPv4.
+   * IPv6 address of the host interface. Absent on a host without IPv6, which then publishes ports
+   * only on IPv4.
    */
   readonly address6?: Ipv6;
   /** UDP port of the VXLAN overlay. */
@@ -33,24 +36,28 @@ export interface Uplink {
 const DSTNAT_PRIORITY = -100;
 
 /**
- * Renders the ruleset for `nft -f`. The ruleset replaces table `inet weft` and affects no other
- * table.
- *  DNAT uses one map per protocol and family, so the lookup cost does not grow with the number of
- *  ports. Client addresses are preserved, except 127.0.0.0/8 and ::1, which cannot leave loopback
- *  (RFC 1122 section 3.2.1.3 g; RFC 4291 section 2.5.3). Those clients are source-NATed to the
- *  uplink's address. Link-local clients are not served, because their packets must not be routed
- *  (RFC 4291 section 2.5.6).
- *  The NAT rules enable connection tracking for the whole host. VXLAN datagrams are exempt, because
- *  tracking them would waste time and entries.
- *  The host does not route between or into overlays. It forwards only connections to published
- *  ports through the uplink. Only the host and the uplink may reach the gateway addresses, so
- *  underlay neighbors cannot query weft's DNS server.
- *  Every table must accept a packet. If another table drops forwarded packets, as Docker's FORWARD
- *  policy does, that table must allow the uplink. {@link forwardDropChains} finds such tables, and
- *  docker-user-chain.ts handles Docker's table.
+ * Renders the nftables ruleset for published ports. The ruleset replaces table `inet weft` and
+ * affects no other table.
+ *
+ * DNAT uses one map per protocol and family, so the lookup cost does not grow with the number of
+ * ports. Client addresses are preserved, except 127.0.0.0/8 and ::1, which cannot leave loopback
+ * (RFC 1122 section 3.2.1.3 g; RFC 4291 section 2.5.3). Those clients are source-NATed to the
+ * address of the host interface (`weft0`). Link-local clients are not served, because their packets
+ * must not be routed (RFC 4291 section 2.5.6).
+ *
+ * The NAT rules enable connection tracking for the whole host. VXLAN datagrams are exempt, because
+ * tracking them would waste time and conntrack entries.
+ *
+ * The host does not route between or into overlays. It forwards only connections to published ports
+ * through `weft0`. Only the host and packets from `weft0` may reach the gateway addresses, so
+ * underlay neighbors cannot query weft's DNS server.
+ *
+ * A packet passes only if every nftables table accepts it. If another table drops forwarded
+ * packets, as Docker's FORWARD policy does, that table must allow `weft0`.
+ * {@link forwardDropChains} finds such tables, and docker-user-chain.ts handles Docker's table.
  *
  * @param ports - Published ports. Their order does not affect the result.
- * @param gateways - Gateway addresses assigned to the uplink.
+ * @param gateways - Gateway addresses assigned to the host interface.
  * @throws {RangeError} if a port or address is invalid, or a port is published twice
  */
 export function renderPublishedPorts(
@@ -112,8 +119,8 @@ ${dnat}
 }
 
 /**
- * Renders the rules that exempt weft's DNS addresses from DNAT, even if a published port has the
- * same number.
+ * Renders the nftables rules that exempt weft's DNS server addresses from DNAT, even if a service
+ * publishes the DNS port.
  */
 function renderExempt({ address6, stub }: Uplink): string[] {
   const gateways6 = address6 === undefined ? [] : ['    ip6 daddr @gateways6 return'];
@@ -131,8 +138,8 @@ function renderDnat({ protocol, family, name }: PortMap): string {
 }
 
 /**
- * Finds chains outside table `inet weft` whose policy drops forwarded packets. External clients
- * cannot reach published ports until those chains allow the uplink.
+ * Finds nftables chains outside table `inet weft` whose policy drops forwarded packets. External
+ * clients cannot reach published ports until those chains allow the host interface (`weft0`).
  *
  * @param json - Output of `nft -j list chains`.
  * @returns chain names such as `ip filter FORWARD`

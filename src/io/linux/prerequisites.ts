@@ -7,11 +7,11 @@ import { isOlder, parseVersion, type Version } from './versions.ts';
 
 /** Requirement that this host does not meet, with instructions for the operator. */
 export interface MissingPrerequisite {
-  /** Missing item, such as `CAP_NET_ADMIN`, `/dev/net/tun` or `nft`. */
+  /** Name of the missing prerequisite, such as `CAP_NET_ADMIN`, `/dev/net/tun` or `nft`. */
   readonly what: string;
-  /** Reason why weft needs the item. */
+  /** Reason why weft needs the missing prerequisite. */
   readonly why: string;
-  /** Command that fixes the problem on Debian and its derivatives. */
+  /** Command that provides the missing prerequisite on Debian and its derivatives. */
   readonly fix: string;
 }
 
@@ -19,7 +19,7 @@ export interface MissingPrerequisite {
  * Host checks that {@link missingPrerequisites} runs. Tests replace them to simulate every result.
  */
 export interface HostProbes {
-  /** Returns the effective capabilities as a bit set (capabilities(7)). */
+  /** Returns this process's effective Linux capabilities as a bit set (capabilities(7)). */
   capabilities(): Promise<bigint>;
   /** Opens /dev/net/tun. Returns undefined on success, otherwise the errno's name. */
   openTun(): string | undefined;
@@ -48,7 +48,10 @@ const PROGRAMS = [
   { name: 'timeout', why: 'it ends health checks', package: 'coreutils' },
 ] as const;
 
-/** Minimum kernel version: the first with `pidfd_getfd`. NAT in `inet` tables needs only 5.2. */
+/**
+ * Minimum Linux version: the first with `pidfd_getfd`. NAT in nftables `inet` tables needs only
+ * Linux 5.2.
+ */
 const KERNEL_MIN: Version = [5, 6];
 /**
  * Minimum nftables version: the first in which one map can translate a port to an address and a
@@ -58,8 +61,8 @@ const NFTABLES_MIN: Version = [0, 9, 5];
 const DISTRIBUTIONS = 'Debian 11, Ubuntu 22.04, RHEL 9 and newer ones have it';
 
 /**
- * Sample of the rules that publish ports. `nft --check` validates them against the kernel without
- * installing them.
+ * Sample of the nftables rules that publish ports. `nft --check` validates them against the kernel
+ * without installing them.
  */
 const PROBE_RULES = `table inet weft-probe {
   map targets { type inet_service : ipv4_addr . inet_service; }
@@ -145,7 +148,7 @@ async function outdated(probes: HostProbes, hasNft: boolean): Promise<MissingPre
 }
 
 function tunFix(code: string): string {
-  // The device node exists, but its driver is not loaded.
+  // /dev/net/tun exists, but the tun driver is not loaded.
   if (code === 'ENODEV' || code === 'ENXIO') return 'modprobe tun';
   if (code === 'ENOENT') {
     return 'modprobe tun; mkdir -p /dev/net; mknod -m 666 /dev/net/tun c 10 200';
@@ -153,7 +156,7 @@ function tunFix(code: string): string {
   return 'run weft as root: sudo weft … (in a container: --device /dev/net/tun)';
 }
 
-/** Probes of the real host. */
+/** Prerequisite checks that inspect the real host. */
 export const LINUX_PROBES: HostProbes = {
   async capabilities() {
     const status = await readFile('/proc/self/status', 'utf8');
@@ -178,7 +181,7 @@ export const LINUX_PROBES: HostProbes = {
       await runCommand(['nft', '--check', PROBE_RULES]);
       return true;
     } catch {
-      return false; // The caller blames the outdated kernel or nftables version.
+      return false; // The caller reports the kernel or nftables version as too old.
     }
   },
 };

@@ -24,8 +24,9 @@ export function releaseProgramPages(): void {
 }
 
 /**
- * Returns the read-only mappings of `program` that have only clean, file-backed pages and are safe
- * to drop. Relocated data is read-only but modified, so it is excluded.
+ * Returns the read-only memory mappings of the executable `program` that are safe to drop, because
+ * their pages are clean and file-backed. Relocated data is read-only but modified, so it is
+ * excluded.
  *
  * @param smaps - Contents of /proc/PID/smaps (proc_pid_smaps(5)).
  */

@@ -15,13 +15,13 @@ export interface PublishedPort {
 }
 
 /**
- * DNAT map for one protocol and address family. Each family needs its own map, because a map has
- * one value type.
+ * DNAT map of nftables for one protocol and address family. Each family needs its own map, because
+ * a map has one value type.
  */
 export interface PortMap {
   readonly protocol: PublishedPort['protocol'];
   readonly family: 'ipv4' | 'ipv6';
-  /** The name of the map in rules. */
+  /** Name by which nftables rules refer to the DNAT map. */
   readonly name: string;
 }
 
@@ -32,24 +32,27 @@ const PORT_MAPS: readonly PortMap[] = [
   { protocol: 'udp', family: 'ipv6', name: 'udp6-ports' },
 ];
 
-/** A map or set of table `inet weft`, with its elements. */
+/** Map or set of the nftables table `inet weft`, with its elements. */
 export interface ElementSet {
   readonly kind: 'map' | 'set';
   readonly name: string;
-  /** Data type in nft(8) syntax. */
+  /** Data type of the nftables map or set, in nft(8) syntax. */
   readonly type: string;
-  /** Elements in nft syntax, sorted. */
+  /** Elements of the nftables map or set, sorted and in nft syntax. */
   readonly elements: readonly string[];
 }
 
-/** Returns the DNAT maps for a host with or without IPv6. */
+/**
+ * Returns the nftables DNAT maps for published ports. Includes the IPv6 maps only if the host has
+ * IPv6.
+ */
 export function portMaps(hasIpv6: boolean): readonly PortMap[] {
   return PORT_MAPS.filter(({ family }) => family === 'ipv4' || hasIpv6);
 }
 
 /**
- * Lists the maps and sets of table `inet weft` with their elements. The order of `ports` and
- * `gateways` does not affect the result.
+ * Lists the maps and sets of the nftables table `inet weft` with their elements. The order of
+ * `ports` and `gateways` does not affect the result.
  *
  * @throws {RangeError} if a port or address is invalid, or a port is published twice
  */
@@ -69,22 +72,22 @@ export function elementSets(
   return [...maps, set, { ...set, name: 'gateways6', type: 'ipv6_addr', elements: elements6 }];
 }
 
-/** Renders the definition of a map or set, for the body of a table. */
+/** Renders the definition of an nftables map or set, for use inside a `table` block. */
 export function renderElementSet({ kind, name, type, elements }: ElementSet): string {
   const given = elements.length === 0 ? '' : `\n    elements = ${listOf(elements)}`;
   return `  ${kind} ${name} {\n    type ${type}${given}\n  }`;
 }
 
-/** Elements to add to or delete from one map or set. */
+/** Elements to add to or delete from one nftables map or set. */
 export interface ElementChange {
   readonly verb: 'add' | 'delete';
   readonly set: string;
-  /** Elements in nft syntax. */
+  /** Elements to add or delete, in nft syntax. */
   readonly elements: readonly string[];
 }
 
 /**
- * Lists the changes that turn the elements of `before` into the elements of `after`.
+ * Lists the additions and deletions that turn the nftables maps and sets `before` into `after`.
  *
  * @param before - Previous contents of the same maps and sets as `after`, in the same order.
  */
@@ -96,7 +99,7 @@ export function elementChanges(
     .flatMap(({ name, elements }, index): ElementChange[] => {
       const old = new Set(before[index]?.elements);
       const added = elements.filter((element) => !old.delete(element));
-      // Deletions come first, so that a key can be added again with a new value.
+      // Deletions come first, so that an nftables map key can be added again with a new value.
       return [
         { verb: 'delete', set: name, elements: [...old] },
         { verb: 'add', set: name, elements: added },
@@ -105,7 +108,7 @@ export function elementChanges(
     .filter(({ elements }) => elements.length > 0);
 }
 
-/** Renders changes of a table of family `inet` as commands for `nft`. */
+/** Renders additions and deletions of set elements in an `inet` table as `nft` commands. */
 export function renderChanges(table: string, changes: readonly ElementChange[]): string {
   return changes
     .map(({ verb, set, elements }) => `${verb} element inet ${table} ${set} ${listOf(elements)}\n`)

@@ -22,11 +22,14 @@ const FORWARDING6 = 'net/ipv6/conf/all/forwarding';
 export interface PublishedPortTableOptions {
   readonly uplink: Uplink;
   /**
-   * Subnets that published ports are translated to. No host program has an address in these
-   * subnets.
+   * Subnets of the addresses to which DNAT forwards published ports. No host program has an address
+   * in these subnets.
    */
   readonly targets: readonly IpCidr[];
-  /** Path of the input file for `nft`, which holds the last large change or the whole ruleset. */
+  /**
+   * Path of the input file for `nft`, which holds the whole ruleset or the last large update of set
+   * elements.
+   */
   readonly file: string;
 }
 
@@ -36,17 +39,17 @@ export interface PublishedPortTableDeps {
   readonly run?: RunCommand;
 }
 
-/** Published ports and gateway addresses that the table contains. */
+/** Published ports and gateway addresses that weft's nftables table contains. */
 interface Published {
   readonly ports: readonly PublishedPort[];
   readonly gateways: readonly string[];
-  /** The ports and gateways, converted to nftables elements. */
+  /** Published ports and gateway addresses, converted to elements of nftables maps and sets. */
   readonly elements: readonly ElementSet[];
 }
 
 /** Forwarding sysctl whose value another program has changed. */
 export interface SettingDifference {
-  /** Path below /proc/sys. */
+  /** Path of the sysctl below /proc/sys. */
   readonly setting: string;
   readonly value: string;
 }
@@ -55,9 +58,10 @@ const LOOPBACK = parseCidr('127.0.0.0/8');
 
 /**
  * Published ports of this host: the nftables table `inet weft` and the sysctls that it needs.
- *  After a change, an established TCP connection keeps its original destination. A UDP flow keeps
- *  its destination only if that destination is still correct. Other UDP flows lose their conntrack
- *  entries, so the new rules apply.
+ *
+ * After a published port changes, an established TCP connection keeps its original destination. A
+ * UDP flow keeps its destination only if that destination is still correct. Other UDP flows lose
+ * their conntrack entries, so the new rules apply.
  */
 export class PublishedPortTable {
   readonly #log: Log;
@@ -67,11 +71,11 @@ export class PublishedPortTable {
   readonly #rules: NftTable;
   readonly #timeouts: NftTable;
   /**
-   * Ports and gateways from the last successful update. Undefined while the contents of the
-   * kernel's table are unknown.
+   * Published ports and gateway addresses from the last successful nftables update. Undefined while
+   * the contents of the kernel's table are unknown.
    */
   #published: Published | undefined;
-  /** Last queued operation. Operations run one at a time, so the latest change wins. */
+  /** Last queued nftables operation. Operations run one at a time, so the latest change wins. */
   #tail: Promise<void> = Promise.resolve();
 
   constructor(
@@ -88,10 +92,12 @@ export class PublishedPortTable {
   }
 
   /**
-   * Enables IP forwarding and the routing of loopback clients through the uplink, which must exist.
-   * weft never disables forwarding again, because other software may have come to rely on it.
+   * Enables IP forwarding, and lets the host interface (`weft0`) route packets of loopback clients.
+   * The interface must exist. weft never disables forwarding again, because other software may have
+   * come to rely on it.
    *
-   * @param passed - Chains with a drop policy that already allow the uplink. They cause no warning.
+   * @param passed - Firewall chains with a drop policy that already allow the interface. They cause
+   *   no warning.
    * @throws {CommandError} if the kernel refuses a setting
    */
   async enableForwarding(passed: readonly string[] = []): Promise<void> {
@@ -109,7 +115,8 @@ export class PublishedPortTable {
   }
 
   /**
-   * Lists the sysctls whose values have changed since {@link enableForwarding}. Starts no process.
+   * Lists the sysctls whose values differ from those that {@link enableForwarding} set. Reads
+   * /proc/sys directly, without starting a process.
    */
   settingDifferences(): readonly SettingDifference[] {
     const wanted: Sysctls = {
@@ -123,7 +130,10 @@ export class PublishedPortTable {
     });
   }
 
-  /** Describes each weft table that differs from the loaded version. Starts no process. */
+  /**
+   * Returns a message for each of weft's nftables tables that differs from the version that weft
+   * loaded. Does not run `nft`.
+   */
   async tableDifferences(): Promise<readonly string[]> {
     const found: string[] = [];
     await this.#serially(async () => {
@@ -140,8 +150,8 @@ export class PublishedPortTable {
   }
 
   /**
-   * Extends the conntrack timeouts of half-closed connections through the uplink. Only warns if the
-   * kernel lacks timeout policies.
+   * Extends the conntrack timeouts of half-closed TCP connections through the host interface. If
+   * the kernel lacks timeout policies, only logs a warning.
    */
   async extendTimeouts(): Promise<void> {
     await this.#serially(async () => {
@@ -154,8 +164,8 @@ export class PublishedPortTable {
   }
 
   /**
-   * Atomically replaces the set of published ports. Sends only the changed elements to the kernel,
-   * and runs `nft` only for large changes.
+   * Atomically replaces the set of published ports. Sends only the changed nftables elements to the
+   * kernel, and runs `nft` only for large changes.
    *
    * @param ports - Complete list of published ports. Ports not in the list are unpublished.
    * @param gateways - See {@link renderPublishedPorts}.
@@ -174,7 +184,7 @@ export class PublishedPortTable {
   }
 
   /**
-   * Reloads the tables that another program has changed or deleted.
+   * Reloads weft's nftables tables if another program has changed or deleted them.
    *
    * @throws {CommandError} if `nft` fails
    */
@@ -195,7 +205,10 @@ export class PublishedPortTable {
     this.#published = wanted;
   }
 
-  /** Updates the elements of the existing table. Returns false if a full load is necessary. */
+  /**
+   * Updates the map and set elements of the existing nftables table. Returns false if the whole
+   * table must be reloaded.
+   */
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
@@ -211,7 +224,7 @@ export class PublishedPortTable {
   }
 
   /**
-   * Removes the tables if they exist.
+   * Removes weft's nftables tables if they exist.
    *
    * @throws {CommandError} if `nft` fails
    */
@@ -240,7 +253,10 @@ export class PublishedPortTable {
     await this.#setForwarding(FORWARDING6);
   }
 
-  /** Deletes the conntrack entries of stale UDP flows to `ports`, or to all ports if undefined. */
+  /**
+   * Deletes the conntrack entries of UDP flows whose destination no longer matches the published
+   * ports. Checks only flows to `ports`, or all flows if `ports` is undefined.
+   */
   async #forgetStaleFlows(ports: ReadonlySet<number> | undefined): Promise<void> {
     const isStale = staleFlowTest(this.#targets, this.#published, localAddresses());
     try {
@@ -253,12 +269,15 @@ export class PublishedPortTable {
 
   #serially(change: () => Promise<void>): Promise<void> {
     const done = this.#tail.then(change);
-    this.#tail = done.catch(() => {}); // A failed change must not block later changes.
+    this.#tail = done.catch(() => {}); // A failed nftables change must not block later changes.
     return done;
   }
 }
 
-/** Returns the per-interface sysctls of the uplink. A write to `conf/all` can also change them. */
+/**
+ * Returns the per-interface sysctls that the host interface (`weft0`) needs. A write to `conf/all`
+ * can also change them.
+ */
 function settingsOf({ device, address6 }: Uplink): Sysctls {
   return {
     [`net/ipv4/conf/${device}/forwarding`]: '1',
@@ -268,8 +287,8 @@ function settingsOf({ device, address6 }: Uplink): Sysctls {
 }
 
 /**
- * Returns the published UDP ports whose destination has changed. Returns undefined if the previous
- * state is unknown.
+ * Returns the published UDP ports whose DNAT destination has changed. Returns undefined if the
+ * previously published ports are unknown.
  */
 function changedUdpPorts(
   before: readonly PublishedPort[] | undefined,
@@ -293,11 +312,11 @@ function changedUdpPorts(
 }
 
 /**
- * Returns a predicate for stale UDP flows, whose destination differs from the destination of a new
- * flow. Flows redirected by the operator's rules and flows that this host merely routes are never
- * stale.
+ * Returns a predicate for stale UDP conntrack entries. An entry is stale if the current DNAT rules
+ * would send a new flow elsewhere. Flows redirected by the operator's rules and flows that this
+ * host merely routes are never stale.
  *
- * @param targets - Subnets that published ports are translated to.
+ * @param targets - Subnets of the addresses to which DNAT forwards published ports.
  * @param local - Addresses of this host.
  */
 export function staleFlowTest(

@@ -70,10 +70,10 @@ const LINK_LOCAL = /^(fe80|ff00):/i;
 export interface RouteState {
   readonly subnet: IpCidr;
   readonly table: number;
-  /** Outgoing interface. Absent for a route with several next hops or no next hop. */
+  /** Outgoing interface of the route. Absent for a route with several next hops or no next hop. */
   readonly device?: string;
   readonly via?: Ip;
-  /** Preferred source address, used if the sender has not bound an address. */
+  /** Preferred source address of the route, used if the sender has not bound an address. */
   readonly source?: Ip;
   readonly metric: number;
   readonly mtuBytes?: number;
@@ -83,7 +83,7 @@ export interface RouteState {
 export interface RoutingRule {
   readonly family: 4 | 6;
   readonly from?: Ip;
-  /** Incoming interface. `lo` matches locally generated packets. */
+  /** Incoming interface that the routing rule matches. `lo` matches locally generated packets. */
   readonly input?: string;
   readonly table: number;
   readonly priority: number;
@@ -93,7 +93,7 @@ export interface RoutingRule {
 export interface InterfaceAddress {
   readonly device: string;
   readonly address: Ip;
-  /** On-link subnet of the address. */
+  /** On-link subnet that contains the interface's address. */
   readonly subnet: IpCidr;
 }
 
@@ -114,13 +114,14 @@ export interface PermanentNeighbor {
   readonly mac: string;
 }
 
-/** Interfaces, addresses, routes and rules of this host. */
+/** Interfaces, addresses, routes and policy routing rules of this host. */
 export interface RoutingState {
   readonly links: readonly LinkState[];
   /** Addresses of all interfaces, except IPv6 link-local addresses. */
   readonly addresses: readonly InterfaceAddress[];
   /**
-   * Unicast routes of all tables, except local routes and IPv6 link-local and multicast prefixes.
+   * Unicast routes of all routing tables, except local routes and IPv6 link-local and multicast
+   * prefixes.
    */
   readonly routes: readonly RouteState[];
   readonly rules: readonly RoutingRule[];
@@ -259,8 +260,8 @@ class TableReader {
   }
 
   /**
-   * Returns the name of an interface, or undefined for an unselected interface. Older kernels do
-   * not filter dumps.
+   * Returns the name of the interface with this index, or undefined if the caller did not request
+   * that interface. Older kernels include all interfaces in a netlink dump.
    */
   #nameOf(index: number | undefined): string | undefined {
     return index === undefined ? undefined : this.#names.get(index);
@@ -271,7 +272,10 @@ class TableReader {
   }
 }
 
-/** Reads the interfaces, keyed by index. If `device` is given, reads only that interface. */
+/**
+ * Reads the network interfaces through rtnetlink, keyed by interface index. If `device` is given,
+ * reads only that interface.
+ */
 async function readLinks(
   socket: NetlinkSocket,
   device: string | undefined,
@@ -325,8 +329,8 @@ async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
 }
 
 /**
- * Dumps a kernel table for IPv4 and IPv6. Filters by family, because a kernel without IPv6 returns
- * entries of other families.
+ * Requests a netlink dump for IPv4 and for IPv6. Filters each response by address family, because a
+ * kernel without IPv6 returns entries of other families.
  */
 async function dumpFamilies(
   socket: NetlinkSocket,

@@ -45,8 +45,8 @@ export function runInNetns<Result>(netnsPath: string, work: () => Result): Resul
 }
 
 /**
- * Switches back to the original namespace. Crashes the thread on failure, because later code would
- * run in the wrong namespace.
+ * Switches the thread back to its original network namespace. Crashes the thread on failure,
+ * because later code would run in the wrong namespace.
  */
 function returnTo(original: number): void {
   try {

@@ -10,7 +10,8 @@ interface Waiting {
 }
 
 /**
- * Timeout after which the idle thread exits. Tasks often start in bursts, which reuse the thread.
+ * Idle timeout of the thread that creates mount namespaces. Tasks often start in bursts, which
+ * reuse the thread.
  */
 const IDLE_MS = 3_000;
 
@@ -23,8 +24,8 @@ export class SecretMountsOpener {
   #worker: Worker | undefined;
   #idle: NodeJS.Timeout | undefined;
   /**
-   * Pending requests, in the order of their responses. BOUNDED by the callers: one entry per task
-   * that is being prepared.
+   * Pending requests for mount namespaces, in the order in which the worker thread responds.
+   * BOUNDED by the callers: one entry per task that is being prepared.
    */
   #waiting: Waiting[] = [];
 
@@ -45,7 +46,7 @@ export class SecretMountsOpener {
     });
   }
 
-  /** Stops the thread and rejects pending requests. */
+  /** Stops the thread that creates mount namespaces, and rejects pending requests. */
   async close(): Promise<void> {
     await this.#end();
     this.#fail(new Error('Cannot make a mount namespace: the agent stops'));
@@ -63,7 +64,7 @@ export class SecretMountsOpener {
     });
     worker.on('error', (error: Error) => {
       if (this.#worker !== worker) return;
-      this.#worker = undefined; // The next request starts a new thread.
+      this.#worker = undefined; // The next request starts a new worker thread.
       this.#fail(error);
     });
     this.#worker = worker;
@@ -82,7 +83,7 @@ export class SecretMountsOpener {
     const worker = this.#worker;
     this.#worker = undefined;
     await worker?.terminate();
-    mallocTrim(0); // Returns the thread's unused heap to the kernel.
+    mallocTrim(0); // Return the exited thread's heap to the kernel.
   }
 
   #fail(error: Error): void {

@@ -2,21 +2,25 @@ import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
 import { createSecretMounts, SecretMountError, type SecretMounts } from './secret-mounts.ts';
 
-/** Request to create a mount namespace. The thread responds in request order. */
+/**
+ * Request to the worker thread to create a mount namespace. The thread responds to requests in
+ * order.
+ */
 export interface SecretMountsRequest {
   readonly scratch: string;
   readonly view: SecretMounts;
 }
 
 /**
- * Descriptor of the new namespace, or an error message. `path` names the file that caused the
- * error.
+ * File descriptor of the new mount namespace, or an error message. `path` names the file that
+ * caused the error.
  */
 export type SecretMountsResponse =
   | { readonly namespace: number }
   | { readonly message: string; readonly path?: string };
 
-// Save the compile cache now, because an idle thread is terminated without saving it.
+// Save Node's compile cache now, because this worker thread is terminated when idle, without saving
+// the cache.
 flushCompileCache();
 parentPort?.on('message', (request: SecretMountsRequest) => {
   parentPort?.postMessage(answer(request));

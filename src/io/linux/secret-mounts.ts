@@ -30,16 +30,17 @@ import {
 
 /** File that is visible only inside a task's mount namespace. */
 export interface SecretFile {
-  /** Absolute path in the namespace. */
+  /** Absolute path of the file in the task's mount namespace. */
   readonly path: string;
   readonly uid: number;
   readonly gid: number;
-  /** Permission bits. */
+  /** Permission bits of the file. */
   readonly mode: number;
   readonly data: Uint8Array;
   /**
-   * True to mount over a symbolic link at `path` instead of over its target. The host may replace
-   * the target, as with /etc/resolv.conf, which would remove the mount.
+   * True to mount the file over a symbolic link at `path`, instead of over the file that the link
+   * points to. The host may replace the linked file, as with /etc/resolv.conf, which would remove
+   * the mount.
    */
   readonly overLink?: true;
 }
@@ -48,14 +49,15 @@ export interface SecretFile {
 export interface SecretMounts {
   readonly files: readonly SecretFile[];
   /**
-   * Directories that appear empty in the namespace. Directories missing on the host are ignored.
+   * Directories that appear empty in the task's mount namespace. Directories missing on the host
+   * are ignored.
    */
   readonly hidden?: readonly string[];
 }
 
 /**
- * Error for a file that cannot be placed at its path. `reason` completes the message "Cannot put …
- * at PATH: ".
+ * Error for a file that cannot be mounted at its path in a task's mount namespace. `reason`
+ * completes the message "Cannot put … at PATH: ".
  */
 export class SecretMountError extends Error {
   override readonly name = 'SecretMountError';
@@ -70,8 +72,8 @@ export class SecretMountError extends Error {
 }
 
 /**
- * Maximum number of stacked mounts at the scratch directory: the original, plus copies from a
- * rebuilt ancestor and the rebuilt root.
+ * Maximum number of mounts stacked on the temporary mount point of the secrets tmpfs. Bind-mounting
+ * an ancestor directory and the root directory can each add a copy of the original mount.
  */
 const COPIES_MAX = 3;
 
@@ -80,16 +82,22 @@ const O_CLOEXEC = 0o2_000_000;
 /** Path of the calling thread's mount namespace. */
 const NAMESPACE = '/proc/thread-self/ns/mnt';
 
-/** Extra tmpfs capacity for files that the task creates in rebuilt directories. */
+/**
+ * Spare tmpfs capacity for files that a task creates in directories that weft recreated on the
+ * tmpfs to add secrets.
+ */
 const SPARE_BYTES = 16 * 1024 * 1024;
 const SPARE_FILES = 8_192;
 const PAGE_BYTES = 4_096;
-/** Maximum number of entries in a rebuilt directory. Each entry needs its own bind mount. */
+/**
+ * Maximum number of entries in a host directory that weft recreates on a tmpfs to add a secret.
+ * Each entry needs its own bind mount.
+ */
 const ENTRIES_MAX = 4_096;
 
 /**
- * Magic numbers of pseudo-filesystems (linux/magic.h). Their directories cannot be rebuilt, because
- * the kernel generates the entries.
+ * Magic numbers of pseudo-filesystems (linux/magic.h). weft cannot add secrets to their
+ * directories, because the kernel generates the directory entries.
  */
 const KERNEL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x9fa0, // procfs
@@ -99,30 +107,38 @@ const KERNEL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x0000_1cd1, // devpts
 ]);
 
-/** File or new directory tree on the tmpfs, to be mounted at `at`. */
+/**
+ * File or new directory tree on the tmpfs that holds a task's secrets, to be mounted at the path
+ * `at`.
+ */
 interface Tree {
-  /** Path on the tmpfs. */
+  /** Path of the file or directory on the tmpfs that holds the task's secrets. */
   readonly source: string;
   readonly at: string;
 }
 
-/** Plan of the mounts for a namespace. */
+/** Plan of the mounts that add secrets and configs to a task's mount namespace. */
 interface Placement {
-  /** Files to mount over existing files. */
+  /** Secret and config files to mount over files that exist on the host. */
   readonly covers: Tree[];
-  /** New entries, keyed by their existing parent directory. */
+  /**
+   * Files and directories to add that do not exist on the host, keyed by their existing parent
+   * directory.
+   */
   readonly additions: Map<string, Tree[]>;
 }
 
 /**
  * Creates a mount namespace that adds the files of `view`, read-only, to the host's filesystem. The
  * files are invisible outside the namespace.
- *  If a path does not exist on the host, its nearest existing directory is rebuilt on a tmpfs. The
- *  rebuilt directory has a bind mount for each existing entry, plus the new entries. Writes below
- *  existing entries still reach the host. Entries later created, replaced or removed directly in
- *  that directory are not shared between host and namespace.
- *  The calling thread temporarily enters the namespace, so it must have no other work. All calls
- *  are synchronous, because Node's other threads stay in the host's namespace.
+ *
+ * If a path does not exist on the host, its nearest existing directory is rebuilt on a tmpfs. The
+ * rebuilt directory has a bind mount for each existing entry, plus the new entries. Writes below
+ * existing entries still reach the host. Entries later created, replaced or removed directly in
+ * that directory are not shared between host and namespace.
+ *
+ * The calling thread temporarily enters the namespace, so it must have no other work. All calls are
+ * synchronous, because Node's other threads stay in the host's namespace.
  *
  * @param scratch - Directory that serves as the temporary mount point of the tmpfs.
  * @returns a descriptor that keeps the namespace alive and is valid on all threads
@@ -144,14 +160,17 @@ export function createSecretMounts(scratch: string, view: SecretMounts): number 
 }
 
 /**
- * Opens the calling thread's mount namespace. Bypasses Node's `fs`, which would close the
+ * Opens the calling thread's mount namespace. Bypasses Node's `fs` module, which would close the
  * descriptor when the thread exits.
  */
 function openNamespace(): number {
   return check(open(NAMESPACE, O_CLOEXEC), 'open', 'open a mount namespace');
 }
 
-/** Sets up all mounts in the thread's current namespace. Returns a descriptor of that namespace. */
+/**
+ * Mounts a task's secrets and configs in the thread's current mount namespace. Returns a file
+ * descriptor of that namespace.
+ */
 function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number {
   hideMounts();
   const pages = files.map(({ data }) => Math.ceil(data.length / PAGE_BYTES));
@@ -161,7 +180,8 @@ function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number 
   const { covers, additions } = placeAll(scratch, files);
   for (const { source, at } of covers) named(at, () => coverReadOnly(source, at));
   hideAll(join(scratch, 'empty'), hidden);
-  // Rebuild the deepest directories first, so that a rebuilt parent includes its rebuilt children.
+  // Recreate the deepest directories on the tmpfs first, so that the copy of a parent includes the
+  // copies of its subdirectories.
   const directories = [...additions.keys()].sort((a, b) => b.length - a.length);
   const copyOf = (index: number): string => join(scratch, `rebuilt-${index}`);
   for (const [index, directory] of directories.entries()) {
@@ -171,7 +191,8 @@ function arrange(scratch: string, { files, hidden = [] }: SecretMounts): number 
   const namespace = openNamespace();
   const root = directories.indexOf('/');
   if (root >= 0) enterRoot(scratch, copyOf(root));
-  // Detach the scratch tmpfs, including the copies that rebuilding an ancestor created.
+  // Unmount the tmpfs from its temporary mount point, including the duplicates that bind mounts of
+  // ancestor directories created.
   for (let copies = 0; copies < COPIES_MAX && detachMount(scratch); copies += 1);
   return namespace;
 }
@@ -209,7 +230,10 @@ function reasonOf(code: string): string {
   return code;
 }
 
-/** Writes all files to the tmpfs, grouped into the trees to mount. Returns the mount plan. */
+/**
+ * Writes a task's secret and config files to the tmpfs, grouped by mount point. Returns the mounts
+ * to create.
+ */
 function placeAll(scratch: string, files: readonly SecretFile[]): Placement {
   const covers: Tree[] = [];
   const additions = new Map<string, Tree[]>();
@@ -250,7 +274,8 @@ function nearest({ path, overLink }: SecretFile): {
   readonly directory: string;
   readonly missing: readonly string[];
 } {
-  // Clean the path lexically, without resolving links, as Docker does (Go's filepath.Clean).
+  // Normalize the path lexically, without resolving symbolic links, as Docker does (Go's
+  // filepath.Clean).
   const clean = normalize(path).replace(/(.)\/+$/, '$1');
   if (!clean.startsWith('/')) {
     throw new SecretMountError({ path, reason: 'it is no absolute path' });
@@ -286,7 +311,7 @@ function resolveLinks(path: string, known: string): string {
 /** Writes a file and creates its parent directories up to `root`. */
 function write(path: string, root: string, file: SecretFile): void {
   if (path !== root) mkdirSync(dirname(path), { recursive: true });
-  // Set the modes explicitly, so that the umask cannot lock out the task's user.
+  // Set the directory permissions explicitly, so that the umask cannot lock out the task's user.
   for (let above = dirname(path); above.length >= root.length; above = dirname(above)) {
     chmodSync(above, 0o755);
   }
@@ -296,9 +321,11 @@ function write(path: string, root: string, file: SecretFile): void {
 }
 
 /**
- * Mounts a copy of `directory` over the original, with the same entries plus `trees`.
- *  The path is resolved only once. The task's user may own the parent and could swap `directory`
- *  for a link to a forbidden directory.
+ * Mounts a tmpfs copy of `directory` over the original, with the same entries plus the new files in
+ * `trees`.
+ *
+ * The path is resolved only once. The task's user may own the parent and could swap `directory` for
+ * a link to a forbidden directory.
  */
 function rebuild(directory: string, copy: string, trees: readonly Tree[]): void {
   withPath(directory, (pinned) => {
@@ -333,14 +360,14 @@ function rebuildAt(
 }
 
 /**
- * Recreates one directory entry in the copy, as a symbolic link or a bind mount. Skips an entry
- * that no longer exists.
+ * Recreates one entry of a host directory in its tmpfs copy, as a symbolic link or a bind mount.
+ * Skips an entry that no longer exists.
  */
 function copyEntry(entry: Dirent, directory: string, copy: string): void {
   const from = join(directory, entry.name);
   const to = join(copy, entry.name);
   try {
-    // Check with lstat too, because a file may be mounted over the link.
+    // Confirm the entry's type with lstat, because a file may be mounted over the symbolic link.
     if (entry.isSymbolicLink() && lstatSync(from).isSymbolicLink()) {
       const { uid, gid } = lstatSync(from);
       symlinkSync(readlinkSync(from), to);
@@ -359,10 +386,12 @@ function makeMountPoint(path: string, isDirectory: boolean): void {
   else closeSync(openSync(path, 'wx', 0o600));
 }
 
-/** Installs the rebuilt root as the root of the namespace, for all processes that enter later. */
+/**
+ * Makes the tmpfs copy of `/` the root of the mount namespace, for all processes that enter later.
+ */
 function enterRoot(scratch: string, root: string): void {
   check(chdir(root), 'chdir', `enter ${root}`);
   moveMount('.', '/');
-  detachMount(scratch); // `scratch` still resolves below the old root directory.
+  detachMount(scratch); // Before chroot, `scratch` still resolves in the old root.
   check(chroot('.'), 'chroot', 'change the root');
 }

@@ -18,8 +18,8 @@ const IPV4_SOURCE_PORT = 20;
 const IPV6_SOURCE_PORT = 40;
 
 /**
- * Maximum number of attempts to get a source port with the required remainder. With N senders, one
- * attempt in N succeeds.
+ * Maximum number of attempts to get a UDP source port with a given remainder modulo the number of
+ * sending sockets. With N sockets, one attempt in N succeeds.
  */
 const ATTEMPTS_MAX = 1_000;
 
@@ -55,10 +55,10 @@ export function openSharedPort(
 }
 
 /**
- * Opens sending socket `index` of `count`, on a source port that equals `index` modulo `count`. A
- * receiver with `count` sockets, or half or a quarter as many, then gets an even load (see
- * {@link openSharedPort}). Flows with the same `index` reach the same receiving socket from every
- * sending thread.
+ * Opens UDP sending socket number `index` of `count`, on a source port that equals `index` modulo
+ * `count`. Receivers select a socket by source port (see {@link openSharedPort}). A receiver with
+ * `count` sockets, or half or a quarter as many, then gets an even load. Flows with the same
+ * `index` reach the same receiving socket from every sending thread.
  *
  * @throws {SyscallError} if the address does not belong to this host
  */
@@ -66,7 +66,8 @@ export function openSender(address: Ip, index: number, count: number): number {
   for (let attempt = 1; ; attempt += 1) {
     const fd = openUdp(address, 0);
     const suits = udpPort(fd) % count === index;
-    // The last attempt accepts any source port, which only loads the receiver's sockets unevenly.
+    // The last attempt accepts any source port. At worst, the receiver's `SO_REUSEPORT` sockets
+    // then get an uneven load.
     if (suits || attempt === ATTEMPTS_MAX) return fd;
     close(fd);
   }
@@ -82,7 +83,8 @@ function spread(fd: number, sourcePortAt: number, count: number): void {
     [BPF_MODULO, count],
     [BPF_RETURN_ACCUMULATOR, 0],
   ] as const;
-  // `sock_fprog` and the instructions share one buffer, so both stay referenced during the call.
+  // `sock_fprog` and the BPF instructions share one buffer, so neither can be garbage-collected
+  // during the system call.
   const bytes = new Uint8Array(SOCK_FPROG_BYTES + program.length * SOCK_FILTER_BYTES);
   const view = new DataView(bytes.buffer);
   view.setUint16(0, program.length, true);

@@ -11,7 +11,7 @@ export interface TapRequest {
   readonly queues: number;
 }
 
-/** Response with the open TAP, or with an error message and code. */
+/** Response of the thread that opens TAPs: the open TAP, or an error message and code. */
 export interface TapAnswer {
   readonly id: number;
   readonly tap?: TapQueues;
@@ -19,7 +19,8 @@ export interface TapAnswer {
   readonly code?: string;
 }
 
-// Save the compile cache now, because an idle thread is terminated without saving it.
+// Save Node's compile cache now, because this worker thread is terminated when idle, without saving
+// the cache.
 flushCompileCache();
 parentPort?.on('message', (request: TapRequest) => {
   parentPort?.postMessage(answer(request));

@@ -19,7 +19,7 @@ interface Waiting {
 }
 
 /**
- * Timeout after which the idle thread exits. Tasks often start in bursts, which reuse the thread.
+ * Idle timeout of the thread that opens TAPs. Tasks often start in bursts, which reuse the thread.
  */
 const IDLE_MS = 3_000;
 
@@ -32,8 +32,8 @@ export const OWN_NETNS = '/proc/self/ns/net';
 /** An open TAP. */
 export interface OpenedTap {
   /**
-   * One descriptor per queue: the requested number, or one for a single-queue device. Valid on
-   * every thread.
+   * File descriptors of the TAP, one per queue, valid on every thread. A single-queue device has
+   * one, even if more were requested.
    */
   readonly fds: readonly number[];
   /** Segmentation offloads negotiated for this TAP. */
@@ -49,8 +49,9 @@ export interface OpenedTap {
  * Opener of TAPs in other network namespaces. It uses a dedicated thread, because `setns` moves the
  * whole thread, and the control and packet threads must never move. The thread takes about 10 MB,
  * so it starts on demand and exits when idle.
- *  A TAP that the previous agent left in the {@link FdStore} is adopted instead. That TAP never
- *  lost its carrier and still holds the packets that its task sent.
+ *
+ * A TAP that the previous agent left in the {@link FdStore} is adopted instead. That TAP never lost
+ * its carrier and still holds the packets that its task sent.
  */
 export class TapOpener {
   readonly #idleMs: number;
@@ -58,19 +59,20 @@ export class TapOpener {
   #idle: NodeJS.Timeout | undefined;
   #nextId = 1;
   /**
-   * Pending requests, keyed by ID. BOUNDED by the callers: one entry per attachment in progress.
+   * Pending requests to open a TAP, keyed by request ID. BOUNDED by the callers: one entry per
+   * network attachment in progress.
    */
   readonly #waiting = new Map<number, Waiting>();
   readonly #fdStore: FdStore | undefined;
   /**
-   * Names of open TAPs in the descriptor store, keyed by their first descriptor. BOUNDED by the
-   * callers: one entry per port.
+   * Names under which open TAPs are stored for the next agent, keyed by each TAP's first file
+   * descriptor. BOUNDED by the callers: one entry per switch port.
    */
   readonly #kept = new Map<number, string>();
 
   /**
-   * @param keeper - Store that keeps opened TAPs open for the next agent.
-   * @param idleMs - Timeout after which the idle thread exits, in milliseconds.
+   * @param fdStore - File descriptor store that keeps TAPs open for the next agent.
+   * @param idleMs - Idle timeout of the thread that opens TAPs, in milliseconds.
    */
   constructor(fdStore?: FdStore, idleMs: number = IDLE_MS) {
     this.#fdStore = fdStore;
@@ -123,7 +125,8 @@ export class TapOpener {
   }
 
   /**
-   * Closes a TAP and removes its descriptors from the descriptor store. The device itself remains.
+   * Closes a TAP, including the duplicate descriptors stored for the next agent. The device itself
+   * remains.
    */
   discard(fds: readonly number[]): void {
     const [first = -1] = fds;
@@ -140,7 +143,7 @@ export class TapOpener {
   }
 
   /**
-   * Adopts up to `queues` queues of a device from the previous agent.
+   * Adopts up to `queues` queues of a TAP that the previous agent left open.
    *
    * @returns undefined if no queue is stored, or the device no longer exists
    */
@@ -154,8 +157,8 @@ export class TapOpener {
     const [first] = adopted;
     if (first !== undefined && !adopted.includes(undefined)) return { fds, ...first };
     if (fds.length === 0) return undefined;
-    // The device was deleted or renamed. Release a renamed device, which would otherwise keep its
-    // addresses and routes.
+    // The TAP was deleted or renamed. Clear the persistent flag of a renamed TAP, which would
+    // otherwise keep its addresses and routes.
     for (const fd of fds) if (device !== undefined && tapName(fd) !== device) releaseTap(fd);
     closeTap(fds);
     this.#fdStore?.dropGroup(name, 0, fds.length);
@@ -172,7 +175,7 @@ export class TapOpener {
     });
   }
 
-  /** Stops the thread and rejects pending requests. */
+  /** Stops the thread that opens TAPs, and rejects pending requests. */
   async close(): Promise<void> {
     await this.#end();
     this.#fail(new Error('Cannot open a TAP: the opener was closed'));
@@ -181,9 +184,9 @@ export class TapOpener {
   async #end(): Promise<void> {
     clearTimeout(this.#idle);
     const worker = this.#worker;
-    this.#worker = undefined; // The next request starts a new thread.
+    this.#worker = undefined; // The next request starts a new worker thread.
     await worker?.terminate();
-    mallocTrim(0); // Returns the thread's unused heap to the kernel.
+    mallocTrim(0); // Return the exited thread's heap to the kernel.
   }
 
   #start(): Worker {

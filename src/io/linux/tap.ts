@@ -83,8 +83,8 @@ export function openTap(device: string, queues: number): TapQueues {
   }
   const isMulti = queues > 1;
   const first = openQueue(device, isMulti);
-  // The kernel refuses a multiqueue flag that differs from the existing device, so retry with the
-  // other value.
+  // The kernel refuses to open an existing TAP with a different multiqueue flag, so retry with the
+  // opposite flag.
   const { fd, offloads } = first ?? mustOpenQueue(device, !isMulti);
   const fds = [fd];
   if (first === undefined) return { fds, offloads };
@@ -167,22 +167,22 @@ function setUpQueue(fd: number, device: string): TapOffloads {
  */
 export function adoptTap(fd: number, device: string | undefined): AdoptedQueue | undefined {
   const interfaceOf = readInterface(fd);
-  if (interfaceOf === undefined) return undefined; // EBADFD: the device was deleted.
+  if (interfaceOf === undefined) return undefined; // EBADFD: the TAP device was deleted.
   const { name, flags } = interfaceOf;
   if (device !== undefined && name !== device) return undefined;
   return { offloads: setUpQueue(fd, name), isSingle: (flags & IFF_MULTI_QUEUE) === 0 };
 }
 
-/** Properties of a queue that {@link adoptTap} adopted. */
+/** Properties of a TAP queue that {@link adoptTap} took over from an earlier agent. */
 export interface AdoptedQueue {
   readonly offloads: TapOffloads;
-  /** True if the device was created without multiqueue support. */
+  /** True if the TAP was created without multiqueue support. */
   readonly isSingle: boolean;
 }
 
 /**
- * Returns the current name of the TAP of `fd`, in any namespace. Returns undefined if the device
- * was deleted.
+ * Returns the current interface name of the TAP that `fd` refers to, in any namespace. Returns
+ * undefined if the device was deleted.
  */
 export function tapName(fd: number): string | undefined {
   return readInterface(fd)?.name;
@@ -241,7 +241,7 @@ export function openTapIn(netnsPath: string, device: string, queues: number): Ta
  * descriptor closes.
  */
 export function releaseTap(fd: number): void {
-  ioctlNumber(fd, TUNSETPERSIST, 0); // The ioctl fails harmlessly for a deleted device.
+  ioctlNumber(fd, TUNSETPERSIST, 0); // The ioctl fails harmlessly for a deleted TAP.
 }
 
 /** Closes the descriptors of a TAP. The device remains, because it is persistent. */

@@ -1,9 +1,9 @@
 import { readOwnSysctl } from './netns.ts';
 
 /**
- * Timeout for half-closed connections in conntrack, in seconds. With the kernel's default of 60,
- * slower responses are lost. The value is below the timeout of established connections, because
- * connections to dead hosts linger in this state.
+ * Timeout for half-closed TCP connections in conntrack, in seconds. With the kernel's default of
+ * 60, a response that takes longer is lost. The value is below the timeout of established
+ * connections, because connections to dead hosts linger in this state.
  */
 const HALF_CLOSED_S = 3_600;
 
@@ -24,13 +24,13 @@ const STATES: readonly (readonly [state: string, setting: string])[] = [
   ['unack', 'timeout_unacknowledged'],
 ];
 
-/** Name of the table that {@link renderTcpTimeouts} defines. */
+/** Name of the nftables table that holds weft's conntrack timeout policies. */
 export const TCP_TIMEOUTS_TABLE = 'weft-timeouts';
 
 /**
- * Renders the ruleset that keeps half-closed connections through `device` alive. The ruleset uses a
- * separate table that is never replaced. Deleting a timeout policy would remove it from all
- * existing connections.
+ * Renders the nftables ruleset that extends the conntrack timeout of half-closed TCP connections
+ * through `device`. The ruleset uses a separate table that is never replaced. Deleting a timeout
+ * policy would remove it from all existing connections.
  *
  * @param device - Name of the host interface.
  */
@@ -75,8 +75,8 @@ ${rules.join('\n')}
 export type TcpSettings = Readonly<Record<string, number>>;
 
 /**
- * Reads this host's conntrack TCP timeouts. A policy overrides all timeouts, so it must repeat the
- * host's values.
+ * Reads this host's conntrack TCP timeouts. An nftables timeout policy overrides all timeouts, so
+ * weft's policy must repeat the host's values.
  */
 function readSettings(): TcpSettings {
   const known = STATES.flatMap(([, setting]) => {

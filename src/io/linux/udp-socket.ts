@@ -51,7 +51,7 @@ export const MSG_IOV_COUNT = 24;
 export const MSG_CONTROL = 32;
 export const MSG_CONTROL_LENGTH = 40;
 export const MSG_FLAGS = 48;
-/** Flags of messages (linux/socket.h). */
+/** Flags of sendmsg(2) and recvmsg(2), from linux/socket.h. */
 export const MSG_TRUNC = 0x20;
 export const MSG_DONTWAIT = 0x40;
 /** Size of `struct mmsghdr`: a msghdr, a length of 32 bits, padding. */
@@ -65,8 +65,9 @@ export const CMSGHDR_BYTES = 16;
  */
 const SOCKET_BUFFER_BYTES = 8 * 1024 * 1024;
 /**
- * Maximum number of segments in one send. The kernel allows 64 (`UDP_MAX_SEGMENTS`, 128 since Linux
- * 6.9). Kernels before 5.16 count the headers as payload and therefore refuse 64 full segments.
+ * Maximum number of datagrams in one `UDP_SEGMENT` send. The kernel allows 64 (`UDP_MAX_SEGMENTS`,
+ * 128 since Linux 6.9). Kernels before 5.16 count the headers as payload and therefore refuse 64
+ * full segments.
  */
 export const UDP_SEGMENTS_MAX = 63;
 /**
@@ -121,7 +122,8 @@ export function openUdp(
   setOversize(fd, family, oversize);
   if (family === AF_INET6) {
     setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, ON, 4);
-    // VTEPs may send without an outer checksum (RFC 7348 section 5, RFC 6935).
+    // Accept a zero UDP checksum over IPv6, because VTEPs may omit the outer checksum (RFC 7348
+    // section 5, RFC 6935).
     setsockopt(fd, SOL_UDP, UDP_NO_CHECK6_RX, ON, 4);
   }
   const name = socketAddress(address, port);

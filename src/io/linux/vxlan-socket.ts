@@ -22,30 +22,45 @@ import {
 
 const RECEIVE_BYTES = 65_536;
 /**
- * Maximum number of messages per `recvmmsg` call. Batching applies only after a message of at most
- * `SMALL_BYTES`.
+ * Maximum number of messages per `recvmmsg` call. The receiver reads several only if the previous
+ * message had at most `SMALL_BYTES`.
  */
 const BATCH = 8;
 const SMALL_BYTES = 2048;
-/** Strides of the per-message buffers, addresses and control data in a batch. */
+/**
+ * Distances in bytes between consecutive data buffers, source addresses and control messages of a
+ * `recvmmsg` batch.
+ */
 const BUFFER_STRIDE = RECEIVE_BYTES + 64;
 const NAME_STRIDE = 32;
 const CONTROL_STRIDE = 64;
 
 /**
- * Receiver of a VXLAN socket. With `UDP_GRO`, one message holds many datagrams of one flow. While
- * messages are small because the kernel could not coalesce them, one `recvmmsg` call reads several.
+ * Receiver of a VXLAN socket. With `UDP_GRO`, one received message holds many datagrams of one
+ * flow. While messages are small because the kernel could not coalesce datagrams, one `recvmmsg`
+ * call reads several messages.
  */
 export class VxlanReceiver {
   readonly fd: number;
-  /** True if the kernel supports `UDP_GRO`. Otherwise each message is one datagram. */
+  /**
+   * True if the kernel supports `UDP_GRO`. Otherwise each read of the socket returns one datagram.
+   */
   readonly hasGro: boolean;
-  /** Arena offset of the data from the last {@link VxlanReceiver.receive}. */
+  /**
+   * Offset in the memory arena of the VXLAN datagrams that the last {@link VxlanReceiver.receive}
+   * returned.
+   */
   buffer: number;
-  /** Source address of the message from the last {@link VxlanReceiver.receive}. */
+  /**
+   * Underlay source address of the VXLAN datagrams that the last {@link VxlanReceiver.receive}
+   * returned.
+   */
   readonly source: AddressWords = new AddressWords();
   sourcePort = 0;
-  /** Size of each datagram in the last received message. The final datagram may be shorter. */
+  /**
+   * Size of each datagram in the last received `UDP_GRO` message. The final datagram may be
+   * shorter.
+   */
   segmentBytes = 0;
   readonly #arena: Arena;
   readonly #isIpv6: boolean;
@@ -90,12 +105,18 @@ export class VxlanReceiver {
     }
   }
 
-  /** True if messages of the last batch are still unread, even though the socket may be empty. */
+  /**
+   * True if messages from the last `recvmmsg` call are still unread, even though the socket may be
+   * empty.
+   */
   get hasMore(): boolean {
     return this.#next < this.#count;
   }
 
-  /** Receives the next message. Returns its size, or a negative number if no message is pending. */
+  /**
+   * Receives the next VXLAN datagram, or several that `UDP_GRO` coalesced. Returns the total size,
+   * or a negative number if nothing is pending.
+   */
   receive(): number {
     if (this.hasMore) return this.#take(this.#next++);
     const wanted = this.#isSmall ? BATCH : 1;
@@ -143,11 +164,14 @@ export class VxlanReceiver {
  * {@link VxlanSender.flush}.
  */
 export class VxlanSender {
-  /** All send queues, for metrics: the flow queues and {@link VxlanSender.fragmenting}. */
+  /**
+   * Send queues of all VXLAN sockets, for metrics: one per source port for flows, plus
+   * {@link VxlanSender.fragmenting}.
+   */
   readonly queues: readonly DatagramQueue[];
   /**
-   * Queue for datagrams that may be fragmented. Flush after each datagram, so that `UDP_SEGMENT` is
-   * never used.
+   * Send queue for VXLAN datagrams that the kernel may fragment. Flush after each datagram, so that
+   * `UDP_SEGMENT` is never used.
    */
   readonly fragmenting: DatagramQueue;
   readonly #flowMask: number;

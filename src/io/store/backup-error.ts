@@ -2,9 +2,9 @@ import { newerFormat } from '../../core/migration.ts';
 
 /** Reason why a backup cannot be restored. */
 export type BackupErrorDetail =
-  /** The file is missing, or the system refuses to read the file. */
+  /** The backup file is missing, or the operating system refuses to read the file. */
   | { readonly code: 'BACKUP_UNREADABLE'; readonly path: string; readonly reason: string }
-  /** The file is not a backup, or its header is damaged. */
+  /** The file is not a weft backup, or its header is damaged. */
   | { readonly code: 'BACKUP_FOREIGN'; readonly path: string }
   /** A newer weft version wrote the backup. */
   | {

@@ -24,8 +24,8 @@ const BACKUP_VERSION = 1;
 
 const NEWLINE = 0x0a;
 /**
- * Maximum length of a line, larger than any value. The limit stops a file without newlines from
- * exhausting memory.
+ * Maximum length of a line in a backup, larger than any stored value. The limit stops a file
+ * without newlines from exhausting memory.
  */
 const LINE_BYTES_MAX = 16 * 1024 * 1024;
 const READ_BYTES = 256 * 1024;
@@ -51,10 +51,10 @@ const trailerSchema = z.object({ entries: z.int(), sha256: z.string(), mac: z.st
 
 /** Metadata at the start of a backup. */
 export interface BackupHeader {
-  /** Creation time in ISO 8601. */
+  /** Creation time of the backup, in ISO 8601 format. */
   readonly time: string;
   readonly clusterId: string;
-  /** Revision of the store at the time of the backup. */
+  /** Revision of the cluster store at the time of the backup. */
   readonly revision: number;
   readonly stateKey: WrappedKey;
 }
@@ -73,29 +73,29 @@ function parseHeader(path: string, line: Buffer): BackupHeader {
   throw new BackupError({ code: 'BACKUP_VERSION', path, found, expected: BACKUP_VERSION });
 }
 
-/** Entry count and hash of all lines before the trailer. */
+/** Number of entries in a backup, and hash of all lines before the backup's last line. */
 export interface BackupSum {
   readonly entries: number;
   readonly sha256: string;
 }
 
-/** Accumulator that computes a {@link BackupSum} line by line. */
+/** Accumulator that computes a backup's entry count and hash, line by line. */
 export class BackupDigest {
   readonly #hash: Hash = createHash('sha256');
-  #entries = -1; // The header line does not count as an entry.
+  #entries = -1; // The backup's header line does not count as an entry.
 
   add(line: string | Uint8Array): void {
     this.#hash.update(line);
     this.#entries += 1;
   }
 
-  /** Returns the sum. Call once, after the last entry. */
+  /** Returns the backup's entry count and hash. Call once, after the last entry. */
   finish(): BackupSum {
     return { entries: this.#entries, sha256: this.#hash.digest('hex') };
   }
 }
 
-/** Formats an entry as a backup line. */
+/** Formats a key and value of the cluster store as one line of a backup. */
 export function formatEntry(key: string, value: string): string {
   const line = toLine([key, value]);
   invariant(line.length <= LINE_BYTES_MAX, 'values are shorter than a line of a backup may be');
@@ -103,7 +103,7 @@ export function formatEntry(key: string, value: string): string {
 }
 
 /**
- * Parses an entry line.
+ * Parses a line of a backup into a key and value of the cluster store.
  *
  * @throws {BackupError} BACKUP_DAMAGED if the line is not an entry
  */
@@ -121,7 +121,10 @@ export function formatTrailer(sum: BackupSum, stateKey: Uint8Array): string {
   return toLine({ ...sum, mac });
 }
 
-/** Parsed line of a backup. An `end` line means that all earlier lines match the trailer's hash. */
+/**
+ * Parsed line of a backup. The kind `end` marks the last line, and means that all earlier lines
+ * match the backup's hash.
+ */
 export type BackupLine =
   | { readonly kind: 'header'; readonly header: BackupHeader }
   | { readonly kind: 'entry'; readonly json: Buffer }
@@ -184,7 +187,7 @@ async function* readLines(path: string): AsyncGenerator<Buffer> {
   if (begun.length > 0) yield Buffer.concat(begun);
 }
 
-/** Explanations of common errno codes. */
+/** Explanations of the common errno codes for an unreadable backup file. */
 const READ_FAULTS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such file',
   EISDIR: 'it is a directory',

@@ -16,23 +16,26 @@ import { ValueSealing } from './sealed.ts';
 import type { StateKeyFile } from './state-key.ts';
 import { unwrapKey, wrapKey } from './wrapped-key.ts';
 
-/** Approximate number of characters to buffer for each write. */
+/** Approximate number of characters to buffer for each write of a backup. */
 const CHUNK_CHARS = 64 * 1024;
 
 /** Inputs for creating a backup. */
 export interface BackupSource {
-  /** Store underneath the {@link SealedStore}. Its values go into the backup still encrypted. */
+  /**
+   * Cluster store to back up, without its decrypting wrapper ({@link SealedStore}). The values go
+   * into the backup still encrypted.
+   */
   readonly store: Store;
-  /** 32-byte key that decrypts the values. */
+  /** 32-byte key that decrypts the values of the cluster store. */
   readonly stateKey: Uint8Array;
   readonly clusterId: string;
-  /** Wall-clock time. */
+  /** Wall-clock time to record in the backup, in milliseconds. */
   readonly nowMs: number;
   /**
-   * Unlock key of an autolocked cluster, or a passphrase, that encrypts the state key in the
-   * backup. Without a secret, the backup contains the state key in plaintext, like a manager's
-   * state directory. Anyone with such a backup can read all cluster secrets, including future
-   * secrets in any copy of the store.
+   * Unlock key of an autolocked cluster, or a passphrase, that encrypts the store's encryption key
+   * in the backup. If absent, the backup contains that key in plaintext, like a manager's state
+   * directory. Anyone with such a backup can read all cluster secrets, including future secrets in
+   * any copy of the store.
    */
   readonly secret?: string;
 }
@@ -83,7 +86,7 @@ export interface Backup extends Omit<BackupHeader, 'stateKey'> {
   /** Unlock key that decrypted the backup. Present only if the cluster uses autolock. */
   readonly unlockKey?: string;
   readonly entries: number;
-  /** Trailer line, which uniquely identifies the backup. */
+  /** Last line of the backup file, whose hash uniquely identifies the backup. */
   readonly end: string;
 }
 
@@ -99,7 +102,8 @@ export async function readBackup(path: string, secret?: string): Promise<Backup>
   for await (const line of readBackupLines(path)) {
     if (line.kind === 'header') header = line.header;
     if (line.kind !== 'end' || header === undefined) continue;
-    // The hash has now ruled out file damage, so a decryption failure must mean a wrong secret.
+    // The backup's hash has ruled out file damage, so a decryption failure must mean a wrong unlock
+    // key or passphrase.
     const stateKey = await openKey(path, header, secret);
     if (line.line !== formatTrailer(line.sum, stateKey)) {
       const reason = 'it was modified without its state key';
@@ -123,15 +127,21 @@ export async function readBackup(path: string, secret?: string): Promise<Backup>
 
 /** Destination of a restore. */
 export interface RestoreTarget {
-  /** Empty store, which will be placed underneath the {@link SealedStore}. */
+  /**
+   * Empty cluster store that receives the backup's entries, without its encrypting wrapper
+   * ({@link SealedStore}).
+   */
   readonly store: Store;
-  /** File that receives the backup's state key. The key is locked if the cluster used autolock. */
+  /**
+   * File that receives the store's encryption key from the backup. If the cluster used autolock,
+   * the unlock key encrypts that key.
+   */
   readonly stateKeyFile: StateKeyFile;
 }
 
 /**
- * Restores a backup. After a failure or a crash, {@link checkFinished} refuses the store until the
- * restore is repeated.
+ * Restores a backup into an empty cluster store. After a failure or a crash, {@link checkFinished}
+ * refuses the store until the restore is repeated.
  *
  * @throws {StoreError} STORE_NOT_EMPTY, or STATE_KEY_UNUSABLE if the key file holds a different key
  * @throws {BackupError} BACKUP_DAMAGED if the backup file has changed since it was verified
@@ -139,7 +149,8 @@ export interface RestoreTarget {
 export async function restoreBackup(backup: Backup, target: RestoreTarget): Promise<void> {
   const { stateKey: key, unlockKey } = backup;
   const entries = async function* (): AsyncGenerator<CopiedEntry> {
-    // The store is now empty and marked as unfinished, so it holds no data that needs another key.
+    // Write the key file only now. The destination store is known to be empty, so no data needs a
+    // different encryption key.
     await target.stateKeyFile.create({ key, ...(unlockKey !== undefined && { unlockKey }) });
     yield* readEntries(backup);
   };

@@ -3,8 +3,8 @@ import { StoreError } from '../../core/store-error.ts';
 import { encodeValue } from './transaction.ts';
 
 /**
- * Key that marks a store as being filled. It is written first and deleted last, so a crash at any
- * point is detectable.
+ * Marker key in the destination store of an unfinished copy or restore. The key is written first
+ * and deleted last, so a crash at any point is detectable.
  */
 const UNFINISHED_KEY = 'unfinished-copy';
 
@@ -15,13 +15,16 @@ const UNFINISHED_KEY = 'unfinished-copy';
 const OPS_MAX = 500;
 const BYTES_MAX = 512 * 1024;
 
-/** Entry to copy, without revisions. Revisions are specific to each store. */
+/**
+ * Key and value to copy between cluster stores. Revisions are omitted, because each store assigns
+ * its own.
+ */
 export type CopiedEntry = Pick<StoreEntry, 'key' | 'value'>;
 
 /**
- * Copies a snapshot of one store into an empty store. Later writes to the source are not copied, so
- * stop the manager before a migration. Encrypted values underneath a {@link SealedStore} are copied
- * unchanged and keep the same state key.
+ * Copies a snapshot of one cluster store into an empty store. Later writes to the source are not
+ * copied, so stop the manager before a migration. Encrypted values are copied unchanged and need
+ * the same encryption key (see {@link SealedStore}).
  *
  * @returns the revision of the snapshot
  * @throws {StoreError} STORE_UNFINISHED if the source is itself an incomplete copy; otherwise as
@@ -35,8 +38,9 @@ export async function copyStore(source: Store, target: Store): Promise<number> {
 }
 
 /**
- * Writes entries into an empty store, in transactions of bounded size. A failure leaves the store
- * marked as unfinished. The next call then empties the store and starts over.
+ * Writes the entries of a copy or restore into an empty cluster store, in transactions of bounded
+ * size. A failure leaves the store marked as unfinished. The next call then empties the store and
+ * starts over.
  *
  * @param entries - Entries to write. Iteration starts only after the store is empty and marked as
  *   unfinished.
@@ -68,7 +72,7 @@ export async function checkFinished(store: Store): Promise<void> {
 }
 
 /**
- * Checks that the store is empty, as a new cluster requires.
+ * Checks that the cluster store is empty, as a new cluster requires.
  *
  * @throws {StoreError} STORE_NOT_EMPTY, or STORE_UNFINISHED
  */
@@ -79,9 +83,10 @@ export async function checkEmpty(store: Store): Promise<void> {
 }
 
 /**
- * Marks the store as unfinished and deletes the entries of an interrupted fill.
+ * Marks the destination store of a copy or restore as unfinished. Deletes the entries that an
+ * interrupted earlier attempt left there.
  *
- * @returns a condition that fails if another caller starts to fill the store
+ * @returns a transaction condition that fails if another copy or restore starts on the same store
  */
 async function markUnfinished(store: Store): Promise<StoreCondition> {
   const { entries } = await store.list('');
@@ -102,12 +107,13 @@ async function markUnfinished(store: Store): Promise<StoreCondition> {
   return mark;
 }
 
-/** Buffer that groups writes into transactions of bounded size. */
+/** Buffer that groups writes to the cluster store into transactions of bounded size. */
 class Batch {
   readonly #store: Store;
   readonly #condition: StoreCondition;
   /**
-   * Buffered operations. BOUNDED by OPS_MAX and BYTES_MAX; a single operation may exceed BYTES_MAX.
+   * Operations for the next store transaction. BOUNDED by OPS_MAX and BYTES_MAX; a single operation
+   * may exceed BYTES_MAX.
    */
   #ops: StoreOp[] = [];
   #bytes = 0;

@@ -4,15 +4,17 @@ import { EtcdError, type EtcdRefusal } from '../etcd/etcd-error.ts';
 import type { KeyValue, RangeResponse, UnaryMethods } from '../etcd/etcd-protocol.ts';
 import { type EtcdLayout, type Head, toHead } from './etcd-layout.ts';
 
-/** Minimum value of etcd's `--max-txn-ops` that the store requires. etcd's default is 128. */
+/**
+ * Minimum value of etcd's `--max-txn-ops` that the cluster store requires. etcd's default is 128.
+ */
 export const ETCD_TXN_OPS = 10_240;
 
-/** Number of entries per page of a range request. */
+/** Number of keys per page of an etcd range request. */
 const PAGE_ENTRIES = 1_000;
 
 /**
- * Result of reading the head key, which records the store's last transaction. No later transaction
- * exists up to the etcd revision `atRevision`.
+ * Result of reading the etcd key that records the cluster store's last transaction. No later
+ * transaction exists up to the etcd revision `atRevision`.
  */
 export interface HeadReading {
   readonly head: Head;
@@ -20,14 +22,17 @@ export interface HeadReading {
 }
 
 /**
- * Entries of the store and the record of its last transaction, read at one revision. Entries are
- * sorted by key.
+ * Entries of the cluster store and the record of its last transaction, read at one etcd revision.
+ * Entries are sorted by key.
  */
 export interface Listing extends HeadReading {
   readonly kvs: readonly KeyValue[];
 }
 
-/** Wrapper of the etcd client for one store. It converts etcd's refusals to store errors. */
+/**
+ * Wrapper of the etcd client for one cluster store. The wrapper converts etcd's errors to
+ * `StoreError`.
+ */
 export class EtcdAccess {
   readonly client: EtcdClient;
   readonly layout: EtcdLayout;
@@ -61,7 +66,8 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the head key, which records the store's last transaction. The read is linearizable.
+   * Reads the etcd key that records the cluster store's last transaction (the head key). The read
+   * is linearizable.
    *
    * @param revision - Revision of etcd at which to read. Defaults to the latest.
    * @returns undefined if the store has not been created yet
@@ -73,8 +79,8 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the entries whose keys start with `prefix`. The read is linearizable, and all pages have
-   * the same revision.
+   * Reads from etcd the store entries whose keys start with `prefix`. The read is linearizable, and
+   * all result pages have the same revision.
    *
    * @throws {StoreError} as {@link EtcdAccess.call}
    */
@@ -99,8 +105,8 @@ export class EtcdAccess {
   }
 
   /**
-   * Reads the pages after `first` and returns all entries. Returns undefined if etcd has compacted
-   * `revision` meanwhile.
+   * Reads the remaining pages of an etcd range request, and returns the entries of all pages.
+   * Returns undefined if etcd has compacted `revision` meanwhile.
    */
   async #readOn(
     first: RangeResponse,
@@ -125,7 +131,7 @@ export class EtcdAccess {
   }
 }
 
-/** Returns the etcd refusal that caused a store error, if any. */
+/** Returns the reason why etcd refused a request, if such a refusal caused this `StoreError`. */
 export function refusalOf(error: unknown): EtcdRefusal | undefined {
   const cause = error instanceof StoreError ? error.cause : undefined;
   return cause instanceof EtcdError ? cause.detail.code : undefined;

@@ -7,26 +7,31 @@ import { toHead } from './etcd-layout.ts';
 import { decodeEntry, decodeLater, type StoredEntry } from './transaction.ts';
 import { Watchers } from './watchers.ts';
 
-/** Delay between attempts to reload the store while etcd is unavailable. */
+/** Delay between attempts to reload the cluster store while etcd is unavailable. */
 const RESYNC_PAUSE_MS = 500;
 
 export interface FollowerDeps {
   readonly access: EtcdAccess;
   readonly log: Log;
-  /** Difference between etcd's revisions and the store's revisions. */
+  /**
+   * Constant offset between revision numbers: etcd's revision minus the cluster store's revision.
+   */
   readonly offset: number;
 }
 
-/** Store transaction, as received from the etcd watch. */
+/** Transaction of the cluster store, as received from the etcd watch. */
 interface Change {
-  /** Revision in etcd's numbering. */
+  /**
+   * Revision of the transaction in etcd's numbering, which differs from the cluster store's
+   * numbering.
+   */
   readonly revision: number;
   readonly events: readonly StoreEvent[];
 }
 
 /**
- * Revision after which a watcher receives events. It is unknown until all writes issued before the
- * watch have finished.
+ * Revision after which a watcher of the cluster store receives events. The revision is unknown
+ * until all writes issued before the watch have finished.
  */
 interface Start {
   readonly afterWrite: number;
@@ -34,38 +39,45 @@ interface Start {
 }
 
 /**
- * Source of events for the watchers of an etcd store. One etcd watch delivers all changes,
- * including this store's own writes. A watcher must not see writes that were issued before its
- * watch. Changes are therefore held back while a write's outcome is unknown. All revisions here are
- * etcd's, except those in the events of {@link watch}.
+ * Source of events for the watchers of a cluster store in etcd. One etcd watch delivers all
+ * changes, including this manager's own writes. A watcher must not see writes that were issued
+ * before its watch. Changes are therefore held back while a write's outcome is unknown. This class
+ * uses etcd's revision numbers, except in the events of {@link watch}.
  */
 export class EtcdFollower {
   readonly #deps: FollowerDeps;
   readonly #watchers: Watchers;
   /**
-   * Cache of all entries, which supplies the previous value in events. Requesting previous values
-   * from etcd 3.4 costs 0.5 ms per key. BOUNDED by the size of the store.
+   * Cache of all entries of the cluster store, which supplies the previous value in watch events.
+   * Requesting previous values from etcd 3.4 costs 0.5 ms per key. BOUNDED by the size of the
+   * store.
    */
   #entries: Map<string, StoredEntry>;
   #endWatch: () => void = () => {};
-  /** Revision of the last received transaction. */
+  /** Revision in etcd of the last store transaction that the watch has received. */
   #received: number;
   /**
-   * Changes received but not yet delivered. BOUNDED by the changes that arrive while one write is
-   * pending.
+   * Changes received from etcd but not yet delivered to watchers. BOUNDED by the changes that
+   * arrive while one write is pending.
    */
   #changes: Change[] = [];
   #delivered: number;
-  /** Revision up to which all changes are known to precede this store's next write. */
+  /**
+   * Revision in etcd up to which all changes are known to precede this manager's next write.
+   * Watchers may receive those changes.
+   */
   #settled: number;
   #writesCalled = 0;
   #writesDone = 0;
-  /** Watches that wait for earlier writes to finish. BOUNDED by the callers. */
+  /** Store watches that start only after earlier writes have finished. BOUNDED by the callers. */
   #starts: Start[] = [];
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #isClosed = false;
 
-  /** @param listing - Listing of the whole store. */
+  /**
+   * @param listing - All entries of the cluster store, read at the revision at which the etcd watch
+   *   starts.
+   */
   constructor(deps: FollowerDeps, listing: Listing) {
     const { head, atRevision } = listing;
     this.#deps = deps;
@@ -77,7 +89,7 @@ export class EtcdFollower {
     this.#follow(atRevision);
   }
 
-  /** Revision of the last received transaction. */
+  /** Revision in etcd of the last store transaction that the watch has received. */
   get received(): number {
     return this.#received;
   }
@@ -107,15 +119,16 @@ export class EtcdFollower {
   }
 
   /**
-   * Registers a new write, whose outcome must later be passed to {@link settle}. Writes run one at
-   * a time.
+   * Registers a pending write to etcd, whose outcome must later be passed to {@link settle}. Writes
+   * run one at a time.
    */
   expect(): void {
     this.#writesCalled += 1;
   }
 
   /**
-   * Records that the oldest pending write has finished.
+   * Records that the oldest pending write to etcd has finished, and delivers the watch events that
+   * waited for the write.
    *
    * @param revision - Revision of etcd when the write finished, or 0 if unknown.
    */
@@ -128,13 +141,18 @@ export class EtcdFollower {
     this.#deliver();
   }
 
-  /** Resolves when watchers have received the transaction of `revision`. */
+  /**
+   * Resolves when the store's watchers have received the transaction with etcd revision `revision`.
+   */
   reached(revision: number): Promise<void> {
     if (this.#delivered >= revision) return Promise.resolve();
     return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
   }
 
-  /** Cancels all watches and resolves all pending {@link reached} calls. */
+  /**
+   * Cancels all store watches, and resolves the {@link reached} calls that still wait for a
+   * revision.
+   */
   close(): void {
     this.#isClosed = true;
     this.#endWatch();
@@ -162,8 +180,8 @@ export class EtcdFollower {
   #receive(revision: number, raw: readonly WatchEvent[]): void {
     const { layout } = this.#deps.access;
     const head = raw.find(({ kv }) => layout.isHead(kv.key));
-    // Each transaction writes the head key and names its predecessor, so a mismatch means missed
-    // changes.
+    // Each store transaction records the revision of its predecessor in etcd, so a mismatch means
+    // that the watch missed changes.
     if (head === undefined || toHead(head.kv).value.after !== this.#received) {
       void this.#resync();
       return;
@@ -188,7 +206,10 @@ export class EtcdFollower {
     return previous === undefined ? [] : [{ kind: 'delete', key, revision, previous }];
   }
 
-  /** Delivers the queued changes that no pending write holds back. */
+  /**
+   * Delivers queued etcd changes to the store's watchers. Stops at a change that might come from a
+   * still pending write.
+   */
   #deliver(): void {
     const isWriting = (): boolean => this.#writesDone < this.#writesCalled;
     for (let next = this.#changes[0]; next !== undefined; next = this.#changes[0]) {
@@ -209,8 +230,8 @@ export class EtcdFollower {
   }
 
   /**
-   * Resumes the watch after a compaction at `revision`. Resynchronizes only if a store transaction
-   * was missed. Never rejects.
+   * Resumes the etcd watch after a compaction at `revision`. Reloads the cluster store unless the
+   * watch has provably missed no transaction. Never rejects.
    */
   async #resumeFrom(revision: number): Promise<void> {
     this.#endWatch();
@@ -221,7 +242,8 @@ export class EtcdFollower {
   }
 
   /**
-   * Reloads the whole store after missed changes, and reports a gap to the watchers. Never rejects.
+   * Reloads the whole cluster store after the etcd watch missed changes, and notifies the watchers
+   * of the gap. Never rejects.
    */
   async #resync(): Promise<void> {
     this.#endWatch();

@@ -3,44 +3,50 @@ import { prefixEnd } from './keys.ts';
 import type { StoredEntry } from './transaction.ts';
 
 /**
- * Name of the head key, which records the store's last transaction. The key sorts just before
- * {@link ENTRIES}, so one watch range covers both.
+ * Name of the etcd key that records the cluster store's last transaction (the head key). The key
+ * sorts just before the store's entries ({@link ENTRIES}), so one watch range covers both.
  */
 const HEAD = 'head';
 const ENTRIES = 'keys/';
 
-/** Record of the store's last transaction. Every transaction writes this record to the head key. */
+/**
+ * Record of the cluster store's last transaction. Every transaction writes this record to one fixed
+ * etcd key, the head key.
+ */
 export interface HeadValue {
-  /** Store revision before the first transaction. */
+  /** Initial revision of the cluster store, before its first transaction in etcd. */
   readonly base: number;
-  /** Unique ID of the last transaction. */
+  /** Unique ID of the cluster store's last transaction. */
   readonly id: string;
-  /** Revision in etcd of the previous transaction, or 0 if there is none. */
+  /** Revision in etcd of the store transaction before the last, or 0 if there is none. */
   readonly after: number;
 }
 
-/** Value and revisions of the head key, which records the store's last transaction. */
+/**
+ * Value and revisions of the etcd key that records the cluster store's last transaction (the head
+ * key).
+ */
 export interface Head {
   readonly value: HeadValue;
-  /** Revision in etcd of the last transaction. */
+  /** Revision in etcd of the cluster store's last transaction. */
   readonly modRevision: number;
-  /** Revision in etcd at which the store was created. */
+  /** Revision in etcd at which the cluster store was created. */
   readonly createRevision: number;
 }
 
-/** A range of keys: `rangeEnd` is exclusive. */
+/** Range of etcd keys. `rangeEnd` is exclusive. */
 export interface KeyRange {
   readonly key: Buffer;
   readonly rangeEnd: Buffer;
 }
 
 /**
- * Layout of a store in etcd: `PREFIXhead` and `PREFIXkeys/KEY`. Other keys under the prefix are
- * free for other uses.
+ * Layout of the cluster store in etcd. `PREFIXhead` records the last transaction, and
+ * `PREFIXkeys/KEY` holds each entry. Other keys under the prefix are free for other uses.
  */
 export class EtcdLayout {
   readonly head: Buffer;
-  /** Range that covers the head key and all entries. */
+  /** Range of etcd keys that covers all store entries and the record of the last transaction. */
   readonly all: KeyRange;
   readonly #entries: string;
   readonly #entriesBytes: number;
@@ -52,14 +58,15 @@ export class EtcdLayout {
     this.all = { key: this.head, rangeEnd: this.range('').rangeEnd };
   }
 
-  /** Returns the etcd key of an entry. */
+  /** Returns the etcd key under which an entry of the cluster store is saved. */
   key(key: string): Buffer {
     return Buffer.from(this.#entries + key);
   }
 
-  /** Returns the etcd range of the entries whose keys start with `prefix`. */
+  /** Returns the etcd key range of the store entries whose keys start with `prefix`. */
   range(prefix: string): KeyRange {
-    // The range end always exists, because the slash in ENTRIES can be incremented.
+    // The key range always has an end, because the prefix contains a slash, which can be
+    // incremented.
     const end = prefixEnd(this.#entries + prefix) as string;
     return { key: this.key(prefix), rangeEnd: Buffer.from(end) };
   }
@@ -83,7 +90,7 @@ export class EtcdLayout {
   }
 }
 
-/** Parses the head key, which records the store's last transaction. */
+/** Parses the etcd key that records the cluster store's last transaction (the head key). */
 export function toHead(kv: KeyValue): Head {
   return {
     value: JSON.parse(kv.value.toString()) as HeadValue,

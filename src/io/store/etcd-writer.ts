@@ -15,21 +15,23 @@ import { type Head, type HeadValue, toHead } from './etcd-layout.ts';
 import { checkTransaction, encodeValue } from './transaction.ts';
 
 /**
- * Extra timeout per operation of a transaction. etcd needs 0.5 s for 10,000 operations on two idle
- * cores, and an early retry doubles that time.
+ * Extra timeout per operation of an etcd transaction. etcd needs 0.5 s for 10,000 operations on two
+ * idle cores, and an early retry doubles that time.
  */
 const OPERATION_MS = 1;
 
 export interface WriterDeps {
   readonly access: EtcdAccess;
   readonly follower: EtcdFollower;
-  /** Difference between etcd's revisions and the store's revisions. */
+  /**
+   * Constant offset between revision numbers: etcd's revision minus the cluster store's revision.
+   */
   readonly offset: number;
-  /** Store revision before the first transaction, as in {@link HeadValue}. */
+  /** Initial revision of the cluster store, before its first transaction in etcd. */
   readonly base: number;
 }
 
-/** Transaction that a caller has requested, prepared for etcd. */
+/** Transaction of the cluster store, converted to etcd operations. */
 interface Write {
   /** Unique ID of the transaction. */
   readonly id: string;
@@ -43,32 +45,37 @@ interface Write {
   readonly doubtful: readonly Buffer[];
 }
 
-/** State in etcd that decides the outcome of a write, read at one revision. */
+/**
+ * State of the etcd keys that decide whether a store transaction can commit, read at one revision.
+ */
 interface Situation {
   readonly head: Head;
-  /** Revision of etcd at the time of the read. */
+  /** Revision of etcd at which the transaction's keys were read. */
   readonly atRevision: number;
   readonly isFenced: boolean;
   /** First key whose transaction condition fails. Undefined if all conditions hold. */
   readonly conflict: string | undefined;
-  /** True if any key that a delete-only transaction names exists (see {@link Write.doubtful}). */
+  /**
+   * True if a delete-only transaction would change the store, because at least one of its keys
+   * exists.
+   */
   readonly isChange: boolean;
 }
 
-/** Result of a write, with etcd's revision at that time. */
+/** Result of a store transaction, with etcd's revision at the time of the result. */
 interface Outcome {
   readonly result: StoreResult;
   readonly atRevision: number;
 }
 
 /**
- * Writer that sends a store's transactions to etcd one at a time. Each transaction compares the
- * head key's revision and writes its own ID there. A resent transaction therefore applies at most
- * once, and a lost response can be reconstructed.
+ * Writer that sends the cluster store's transactions to etcd one at a time. Each transaction checks
+ * the revision of one fixed key (the head key) and writes its own ID there. A resent transaction
+ * therefore applies at most once, and a lost response can be reconstructed.
  */
 export class EtcdWriter {
   readonly #deps: WriterDeps;
-  /** Revision in etcd of the last transaction that this writer knows. */
+  /** Revision in etcd of the last store transaction that this manager knows. */
   #head = 0;
   #last: Promise<unknown> = Promise.resolve();
   #fence: Term | undefined;
@@ -82,13 +89,13 @@ export class EtcdWriter {
     return this.#fence;
   }
 
-  /** Sets the leadership term that later writes require. */
+  /** Sets the leadership term for fencing. Later writes succeed only while that term lasts. */
   set fence(fence: Term | undefined) {
     this.#fence = fence;
     this.#isFenced = false;
   }
 
-  /** Runs a transaction, as specified by `Store.transact`. */
+  /** Runs a transaction of the cluster store in etcd, as specified by `Store.transact`. */
   async transact(
     conditions: readonly StoreCondition[],
     ops: readonly StoreOp[],
@@ -137,8 +144,8 @@ export class EtcdWriter {
   }
 
   /**
-   * Completes a transaction that changes nothing, using only reads. Returns undefined if a write is
-   * necessary.
+   * Completes a store transaction that changes nothing, using only etcd reads. Returns undefined if
+   * a write is necessary.
    */
   async #withoutChange(write: Write): Promise<Outcome | undefined> {
     if (write.ops.length > write.doubtful.length) return undefined;
@@ -177,7 +184,8 @@ export class EtcdWriter {
   }
 
   /**
-   * Returns the outcome for a failed condition, or undefined if all conditions hold.
+   * Returns the conflict result if a transaction condition has failed, or undefined if all
+   * conditions hold.
    *
    * @throws {StoreError} STORE_FENCED if the write's leadership term has ended
    */
@@ -217,7 +225,10 @@ export class EtcdWriter {
     };
   }
 
-  /** Builds the range requests whose responses {@link EtcdWriter.#read} interprets. */
+  /**
+   * Builds the etcd reads that show whether a transaction's conditions and leadership term still
+   * hold. {@link EtcdWriter.#read} interprets the responses.
+   */
   #reads({ conditions, fence, doubtful }: Write): RequestOp[] {
     const { layout } = this.#deps.access;
     const keys = [
@@ -250,8 +261,8 @@ export class EtcdWriter {
   }
 
   /**
-   * Searches the head key's history for a write whose response was lost, from `last` back to
-   * revision `after`.
+   * Searches etcd's history of store transactions for a write whose response was lost, from `last`
+   * back to revision `after`.
    *
    * @returns the write's revision, or undefined if the write was not applied. It then never will
    *   be, because another transaction took its place or its conditions fail.

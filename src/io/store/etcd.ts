@@ -21,11 +21,14 @@ import { decodeEntry } from './transaction.ts';
 export interface EtcdStoreOptions {
   /** Client of the etcd cluster. Closing the store does not close the client. */
   readonly client: EtcdClient;
-  /** Key prefix. The store owns the etcd keys that start with `PREFIXhead` or `PREFIXkeys/`. */
+  /**
+   * Prefix of the cluster store's etcd keys. The store owns the keys that start with this prefix
+   * followed by `head` or `keys/`.
+   */
   readonly prefix: string;
   readonly log: Log;
   /**
-   * Initial revision of a newly created store: 0, or the last revision of the store that it
+   * Initial revision of a newly created cluster store: 0, or the last revision of the store that it
    * replaces.
    */
   readonly baseRevision?: number;
@@ -34,9 +37,10 @@ export interface EtcdStoreOptions {
 /**
  * Cluster store in etcd, for clusters with several managers. Normally one manager writes at a time.
  * A transaction that races with another transaction is resent.
- *  Store revisions are etcd revisions minus a fixed offset. They grow by one per transaction, or by
- *  more if other clients write to the same etcd. A call that fails with STORE_NO_QUORUM may still
- *  have been applied; the error message states this.
+ *
+ * Store revisions are etcd revisions minus a fixed offset. They grow by one per transaction, or by
+ * more if other clients write to the same etcd. A call that fails with STORE_NO_QUORUM may still
+ * have been applied; the error message states this.
  */
 export class EtcdStore implements Store {
   readonly #access: EtcdAccess;
@@ -46,7 +50,7 @@ export class EtcdStore implements Store {
   #isClosed = false;
 
   /**
-   * Opens the store, and creates it if it does not exist.
+   * Opens the cluster store in etcd, and creates the store if it does not exist.
    *
    * @throws {StoreError} STORE_NO_QUORUM, or STORE_UNAVAILABLE if etcd is unsuitable; the message
    *   includes advice
@@ -82,8 +86,8 @@ export class EtcdStore implements Store {
   }
 
   /**
-   * Returns the revision of the last transaction by any manager. A caller that waits for this
-   * revision sees all earlier writes.
+   * Returns the revision of the last store transaction by any manager. A watcher that has reached
+   * this revision has seen all earlier writes.
    */
   async head(): Promise<number> {
     this.#checkOpen();
@@ -142,8 +146,8 @@ export class EtcdStore implements Store {
 }
 
 /**
- * Checks that etcd accepts {@link ETCD_TXN_OPS} operations. The probe uses empty keys, which etcd
- * rejects only after it has counted the operations.
+ * Checks that etcd accepts {@link ETCD_TXN_OPS} operations per transaction. The test transaction
+ * uses empty keys, which etcd rejects only after it has counted the operations.
  */
 async function checkTransactionSize(access: EtcdAccess): Promise<void> {
   const nothing = { target: 'MOD', key: Buffer.alloc(0), modRevision: 0 } as const;
@@ -155,7 +159,10 @@ async function checkTransactionSize(access: EtcdAccess): Promise<void> {
   }
 }
 
-/** Creates the store's head key, unless another manager has already created the key. */
+/**
+ * Creates the etcd key that records the cluster store's last transaction, unless another manager
+ * has already created the key.
+ */
 async function makeHead(access: EtcdAccess, base: number): Promise<void> {
   const { head } = access.layout;
   const value: HeadValue = { base, id: randomUUID(), after: 0 };

@@ -3,7 +3,8 @@ const SURROGATE_LAST = 0xdfff;
 const CODE_POINT_MAX = 0x10_ffff;
 
 /**
- * Rejects keys without a unique UTF-8 encoding, because stores compare keys by their bytes.
+ * Rejects store keys without a unique UTF-8 encoding, because the cluster store compares keys by
+ * their bytes.
  *
  * @throws {RangeError} if `key` is empty or has a lone surrogate
  */
@@ -23,7 +24,8 @@ export function compareKeys(a: string, b: string): number {
   const length = Math.min(a.length, b.length);
   for (let at = 0; at < length; at += 1) {
     if (a.charCodeAt(at) === b.charCodeAt(at)) continue;
-    // If only the low surrogates differ, their order equals the order of the full code points.
+    // If two strings first differ in a UTF-16 low surrogate, those surrogates sort like the full
+    // code points.
     return codePointAt(a, at) - codePointAt(b, at);
   }
   return a.length - b.length;

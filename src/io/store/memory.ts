@@ -12,9 +12,9 @@ import { compareKeys } from './keys.ts';
 import { decodeEntry, planTransaction, type StoredEntry } from './transaction.ts';
 import { Watchers } from './watchers.ts';
 
-/** In-memory store for tests and simulations. */
+/** In-memory cluster store for tests and simulations. */
 export class MemoryStore implements Store {
-  /** Entries in no particular order. BOUNDED by the caller's writes. */
+  /** Entries of the in-memory store, in no particular order. BOUNDED by the caller's writes. */
   readonly #entries = new Map<string, StoredEntry>();
   readonly #watchers: Watchers;
   #revision = 0;

@@ -10,8 +10,8 @@ export interface BackupSchedule {
   /** Maximum interval between automatic backups. */
   readonly intervalMs: number;
   /**
-   * Interval between a cluster's first two backups. Later intervals double up to `intervalMs`,
-   * which is also the default.
+   * Interval between a cluster's first two backups. Later intervals double, up to `intervalMs`.
+   * Defaults to `intervalMs`.
    */
   readonly firstIntervalMs?: number;
 }
@@ -23,11 +23,11 @@ export interface BackupName {
   readonly revision: number;
 }
 
-/** Actions for one run of the backup rotation. */
+/** Backup files to write and remove in one run of the backup rotation. */
 export interface BackupPlan {
   /** The name of the backup to write; undefined if none is due. */
   readonly write: string | undefined;
-  /** Names of the backups to remove after the write. */
+  /** File names of the old backups to remove after the new backup is written. */
   readonly remove: readonly string[];
 }
 
@@ -45,8 +45,8 @@ export function formatBackupName({ clusterId, atMs, revision }: BackupName): str
 }
 
 /**
- * Parses a name from {@link formatBackupName}, with one-second precision. Returns undefined for
- * other names.
+ * Parses the file name of a backup, whose time has one-second precision. Returns undefined for
+ * other file names.
  */
 export function parseBackupName(name: string): BackupName | undefined {
   const { id = '', date = '', time = '', revision } = NAME.exec(name)?.groups ?? {};
@@ -57,10 +57,11 @@ export function parseBackupName(name: string): BackupName | undefined {
 }
 
 /**
- * Plans the next write and removals. A backup is due if the state has changed and the newest backup
- * is at least one interval old. A new cluster changes most, so it has the shortest intervals.
+ * Decides whether to write a new backup, and which old backups to remove. A backup is due if the
+ * cluster state has changed and the newest backup is at least one interval old. A new cluster
+ * changes most, so it has the shortest intervals.
  *
- * @param now - Name fields of a backup written now.
+ * @param now - Cluster ID, time and revision of a backup written now.
  * @param names - All file names in the directory. Files of other clusters and programs are ignored.
  */
 export function planBackup(
@@ -68,7 +69,8 @@ export function planBackup(
   now: BackupName,
   names: readonly string[],
 ): BackupPlan {
-  // A backup dated in the future predates a backward clock change, so it is removed first.
+  // A backup dated in the future means that the clock was set back. Treat that backup as the
+  // oldest.
   const order = ({ atMs }: BackupName): number => (atMs <= now.atMs ? atMs : 0);
   const existing = names
     .flatMap((name) => {
@@ -115,8 +117,8 @@ export class RotatingBackups {
     const plan = planBackup(this.#schedule, { clusterId, atMs, revision }, names);
     const path = plan.write && join(this.#directory, plan.write);
     if (path !== undefined) await writeBackup(path, source);
-    // Remove partial backups left by a crash. Their names never recur, so no later write replaces
-    // them.
+    // Remove partial backups left by a crash. Backup file names are unique, so no later backup
+    // would overwrite those files.
     const unfinished = names.filter((name) => isUnfinished(name, clusterId));
     for (const name of [...plan.remove, ...unfinished]) await rm(join(this.#directory, name));
     return path;

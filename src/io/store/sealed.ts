@@ -12,24 +12,29 @@ import { StoreError } from '../../core/store-error.ts';
 import { XaesGcm } from '../xaes-gcm.ts';
 import { encodeValue } from './transaction.ts';
 
-/** Versioned encoding of store values. Reads every known version and writes the latest. */
+/**
+ * Versioned format of the cluster store's values. The implementation reads every known format
+ * version and writes the latest.
+ */
 export interface ValueFormats {
   /**
-   * Decodes a stored value.
+   * Decodes a value of the cluster store from its versioned format.
    *
-   * @throws {NewerFormatError} if the value has a version that this weft does not know
+   * @throws {NewerFormatError} if the value has a format version that this weft release does not
+   *   know
    */
   read(key: string, value: Json): Json;
   write(key: string, value: Json): Json;
 }
 
-/** Identity encoding, for values without versions. */
+/** Default format, which reads and writes store values unchanged, without a format version. */
 const PLAIN_VALUES: ValueFormats = { read: (_, value) => value, write: (_, value) => value };
 
 /**
- * Store wrapper that encrypts values with the state key. Keys and value lengths remain visible in
- * the underlying store. Values are authenticated, so they cannot be modified or moved to another
- * key undetected. A rollback to an earlier value of the same key is not detected.
+ * Wrapper that encrypts the cluster store's values with the state key. Entry names and value
+ * lengths remain visible in the underlying store. Values are authenticated, so they cannot be
+ * modified or moved to another entry undetected. A rollback to an earlier value of the same entry
+ * is not detected.
  */
 export class SealedStore implements Store {
   readonly #store: Store;
@@ -48,7 +53,7 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Reads and decrypts an entry.
+   * Reads and decrypts an entry of the cluster store.
    *
    * @throws {StoreError} STORE_SEALED if the state key does not decrypt the entry, RECORD_VERSION
    */
@@ -58,7 +63,7 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Lists and decrypts entries.
+   * Lists and decrypts the store entries whose keys start with `prefix`.
    *
    * @throws {StoreError} STORE_SEALED if the state key does not decrypt an entry, RECORD_VERSION
    */
@@ -78,9 +83,10 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Watches a prefix and decrypts the events. An event's `previous` value is decrypted on first
-   * access, which may throw STORE_SEALED. A new value that fails to decrypt is reported as a gap.
-   * The next `list` then names the bad key.
+   * Watches a key prefix of the cluster store and decrypts the events. An event's `previous` value
+   * is decrypted on first access, which may throw STORE_SEALED. If a new value fails to decrypt,
+   * the watch ends and calls `onGap`, as after missed changes. The next `list` call then fails and
+   * names the entry.
    */
   watch(
     prefix: string,
@@ -105,7 +111,8 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Decrypts events. If `mayFail` is true, returns undefined instead of throwing a `StoreError`.
+   * Decrypts the values in store watch events. If `mayFail` is true, returns undefined instead of
+   * throwing a `StoreError`.
    */
   #openEvents(events: readonly StoreEvent[], mayFail: boolean): StoreEvent[] | undefined {
     try {
@@ -144,7 +151,8 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Returns an entry whose value is decrypted on first access, because most callers never read it.
+   * Returns a store entry whose value is decrypted on first access, because most callers never read
+   * the value.
    */
   #openLater(entry: StoreEntry): StoreEntry {
     const { key, revision, createRevision } = entry;
@@ -163,8 +171,8 @@ export class SealedStore implements Store {
 }
 
 /**
- * Encryption of store values with XAES-256-GCM, encoded in base64. The entry's key is the
- * associated data.
+ * Encryption of store values with XAES-256-GCM, encoded in base64. The name of the store entry is
+ * the associated data.
  */
 export class ValueSealing {
   readonly #cipher: XaesGcm;
@@ -175,7 +183,7 @@ export class ValueSealing {
   }
 
   /**
-   * Encrypts a value for the entry `key`.
+   * Encrypts a value for the store entry named `key`.
    *
    * @throws {TypeError} if `value` cannot be serialized as JSON
    */
@@ -185,7 +193,7 @@ export class ValueSealing {
   }
 
   /**
-   * Decrypts the value of the entry `key`.
+   * Decrypts the value of the store entry named `key`.
    *
    * @throws {StoreError} STORE_SEALED if `sealed` is not a result of {@link seal} for `key`
    */
@@ -194,13 +202,13 @@ export class ValueSealing {
   }
 
   /**
-   * Verifies that `sealed` decrypts, and returns it unchanged.
+   * Verifies that an encrypted store value can be decrypted, and returns the value still encrypted.
    *
    * @throws {StoreError} STORE_SEALED as {@link open}
    */
   check(key: string, sealed: Json): string {
     this.#decrypt(key, sealed);
-    return sealed as string; // The cast is safe: decryption throws for any other type.
+    return sealed as string; // The cast is safe: decryption throws for a non-string.
   }
 
   #decrypt(key: string, sealed: Json): Buffer {

@@ -24,14 +24,14 @@ const MIGRATIONS: readonly string[] = [];
 const SCHEMA_VERSION = MIGRATIONS.length + 1;
 
 /**
- * Permissions that restrict the store to root. It holds the only copy of the cluster state,
- * including join tokens.
+ * File permissions that restrict the SQLite store to root. The store holds the only copy of the
+ * cluster state, including join tokens.
  */
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 
-// Schema of version 1. `entries` is a rowid table, because large values such as address pools make
-// WITHOUT ROWID tables slow.
+// Version 1 of the SQLite schema. `entries` is a rowid table, because large values such as address
+// pools make WITHOUT ROWID tables slow.
 const SCHEMA = `
   CREATE TABLE entries (
     key TEXT NOT NULL PRIMARY KEY,
@@ -53,24 +53,24 @@ const SQLITE_BUSY = 5;
 const SQLITE_CORRUPT = 11;
 const SQLITE_NOTADB = 26;
 /**
- * Result codes for an unavailable file: PERM, NOMEM, READONLY, IOERR, FULL, CANTOPEN, PROTOCOL,
- * NOLFS, AUTH.
+ * SQLite result codes for an unavailable database file: PERM, NOMEM, READONLY, IOERR, FULL,
+ * CANTOPEN, PROTOCOL, NOLFS, AUTH.
  */
 const SQLITE_UNAVAILABLE: ReadonlySet<number> = new Set([3, 7, 8, 10, 13, 14, 15, 22, 23]);
 
-/** Options for opening the file of a store. */
+/** Options for opening the SQLite file of the cluster store. */
 export interface StoreFileOptions {
   /** Path of the database file. Missing directories are created. */
   readonly path: string;
-  /** Timeout for the blocking wait until another process releases the file. */
+  /** Timeout for the blocking wait until another process unlocks the SQLite file. */
   readonly busyTimeoutMs: number;
-  /** True to refuse a missing or empty file instead of creating a new store. */
+  /** True to refuse a missing or empty SQLite file instead of creating a new cluster store. */
   readonly mustExist: boolean;
 }
 
 /**
- * Opens the database of a store with an exclusive lock. Does not modify a file that is corrupt,
- * foreign or from a newer version.
+ * Opens the cluster store's SQLite database with an exclusive lock. Does not modify a file that is
+ * corrupt, from another program or from a newer weft version.
  *
  * @throws {StoreError} with any code except STORE_CLOSED
  */
@@ -80,14 +80,15 @@ export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptio
   return withStoreErrors(path, () => {
     const database = new DatabaseSync(path, { timeout: busyTimeoutMs });
     try {
-      // Lock the file exclusively, because watchers would miss writes from another process.
+      // Lock the SQLite file exclusively, because the store's watchers would miss writes from
+      // another process.
       database.exec('PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL');
       prepareSchema(path, database, mustExist);
       database.exec('PRAGMA journal_mode = WAL');
       checkIntegrity(path, database);
       if ((statSync(path).mode & 0o777) !== FILE_MODE) chmodSync(path, FILE_MODE);
       // From here on, SQLite syncs only at checkpoints (sqlite.org/wal.html). Each commit still
-      // writes the WAL, and `GroupSync` makes the WAL durable.
+      // writes the WAL, and weft syncs the WAL itself (`GroupSync`).
       database.exec('PRAGMA synchronous = NORMAL');
       return database;
     } catch (error) {
@@ -98,7 +99,8 @@ export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptio
 }
 
 /**
- * Runs `work` and converts its SQLite and system errors for the database at `path`.
+ * Runs `work`, and converts its SQLite and system errors to a `StoreError` that names the database
+ * at `path`.
  *
  * @throws {StoreError} for each failure that is not a bug
  */
@@ -116,7 +118,8 @@ function makeFile(path: string): void {
     const directory = dirname(resolve(path));
     const firstMade = mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
     closeSync(openSync(path, 'a', FILE_MODE));
-    // SQLite syncs only the file's own directory, so sync the newly created ancestors here.
+    // SQLite syncs only the directory that contains the database, so sync the newly created
+    // ancestor directories here.
     const top = firstMade === undefined ? directory : dirname(firstMade);
     for (let made = directory; made !== top; made = dirname(made)) syncDirectory(dirname(made));
   });
@@ -132,8 +135,8 @@ function syncDirectory(path: string): void {
 }
 
 /**
- * Creates or migrates the schema under an exclusive lock. Refuses the database of another program
- * or a newer version.
+ * Creates or migrates the SQLite schema under an exclusive lock. Refuses a database from another
+ * program or a newer weft version.
  */
 function prepareSchema(path: string, database: DatabaseSync, mustExist: boolean): void {
   database.exec('BEGIN EXCLUSIVE');
@@ -166,8 +169,8 @@ function prepareSchema(path: string, database: DatabaseSync, mustExist: boolean)
 }
 
 /**
- * Applies the migrations after `version`. Runs in the transaction that read the version, so a crash
- * leaves the old schema intact.
+ * Applies the schema migrations after `version`. Runs in the SQLite transaction that read the
+ * version, so a crash leaves the old schema intact.
  */
 function migrateSchema(database: DatabaseSync, version: number): void {
   if (version === SCHEMA_VERSION) return;
@@ -175,7 +178,10 @@ function migrateSchema(database: DatabaseSync, version: number): void {
   database.exec(`PRAGMA user_version = ${SCHEMA_VERSION}`);
 }
 
-/** Checks every page, so that corruption is found at startup and not during a failover. */
+/**
+ * Checks every page of the SQLite database, so that corruption is found at startup and not during a
+ * failover.
+ */
 function checkIntegrity(path: string, database: DatabaseSync): void {
   const row = database.prepare('PRAGMA quick_check(1)').get();
   const outcome = String(row?.quick_check);
@@ -201,7 +207,7 @@ export function toStoreError(path: string, error: unknown): unknown {
   if (error instanceof SyntaxError) {
     return new StoreError({ code: 'STORE_CORRUPT', path, reason }, options);
   }
-  // The low byte of an extended result code is the primary code.
+  // The low byte of an extended SQLite result code is the primary result code.
   const code = 'errcode' in error ? Number(error.errcode) & 0xff : 0;
   if (code === SQLITE_BUSY) return new StoreError({ code: 'STORE_BUSY', path }, options);
   if (code === SQLITE_CORRUPT) {
@@ -220,8 +226,8 @@ export function toStoreError(path: string, error: unknown): unknown {
 }
 
 /**
- * Describes why the store's directory is not writable, if so. SQLite reports a read-only filesystem
- * only as an I/O error.
+ * Returns the reason why the database's directory is not writable, or undefined if it is writable.
+ * SQLite reports a read-only filesystem only as an I/O error.
  */
 function readOnlyFault(path: string): string | undefined {
   try {

@@ -23,7 +23,7 @@ import {
 import { Watchers } from './watchers.ts';
 
 /**
- * Timeout for the previous agent to release the file. The wait blocks the thread, but only at
+ * Timeout for the previous agent to unlock the SQLite file. The wait blocks the thread, but only at
  * startup.
  */
 const BUSY_TIMEOUT_MS_DEFAULT = 5_000;
@@ -38,7 +38,7 @@ export interface SqliteStoreOptions {
   readonly path: string;
   readonly log: Log;
   readonly busyTimeoutMs?: number;
-  /** True to refuse a missing or empty file instead of creating a new store. */
+  /** True to refuse a missing or empty SQLite file instead of creating a new cluster store. */
   readonly mustExist?: boolean;
 }
 
@@ -59,10 +59,11 @@ interface Waiter {
 
 /**
  * Cluster store in one exclusively locked SQLite file, for clusters with one manager.
- *  Each call runs synchronously, so calls take effect in call order. Its promise resolves once the
- *  result is durable. Syncs do not block, and concurrent transactions share the next sync. After a
- *  failed sync, all calls reject with a {@link StoreError}. Only reopening the store shows whether
- *  the last transactions survived.
+ *
+ * Each call runs synchronously, so calls take effect in call order. Its promise resolves once the
+ * result is durable. Syncs do not block, and concurrent transactions share the next sync. After a
+ * failed sync, all calls reject with a {@link StoreError}. Only reopening the store shows whether
+ * the last transactions survived.
  */
 export class SqliteStore implements Store {
   readonly #path: string;
@@ -73,7 +74,7 @@ export class SqliteStore implements Store {
   #isClosed = false;
 
   /**
-   * Opens the store at `options.path`.
+   * Opens the cluster store in the SQLite file at `options.path`.
    *
    * @throws {StoreError} STORE_MISSING, STORE_CORRUPT, STORE_FOREIGN, STORE_VERSION, STORE_BUSY or
    *   STORE_UNAVAILABLE
@@ -108,8 +109,9 @@ export class SqliteStore implements Store {
         end === undefined
           ? this.#statements.listFrom.iterate(prefix)
           : this.#statements.listRange.iterate(prefix, end);
-      // The cast is safe: the statements select the fields of StoredEntry, and the table is STRICT.
-      // Decoding row by row avoids holding all rows both as text and as values.
+      // The cast is safe: the SQL statements select the fields of StoredEntry, and the SQLite table
+      // is STRICT. Decoding row by row avoids holding all rows in memory both as JSON text and as
+      // parsed values.
       const entries = Array.from(rows as Iterable<unknown> as Iterable<StoredEntry>, decodeEntry);
       return { entries, revision: this.#revision() };
     });
@@ -141,7 +143,7 @@ export class SqliteStore implements Store {
   }
 
   /**
-   * Waits until all earlier commits are durable. `isWritten` is true if the caller has just
+   * Waits until all earlier SQLite commits are on disk. `isWritten` is true if the caller has just
    * committed a change.
    */
   async #durable(isWritten = false): Promise<void> {
@@ -156,7 +158,8 @@ export class SqliteStore implements Store {
   #commit(conditions: readonly StoreCondition[], ops: readonly StoreOp[]): TransactionPlan {
     this.#database.exec('BEGIN IMMEDIATE');
     try {
-      // Cache the reads, because most written keys also appear in a condition.
+      // Cache the SQLite reads, because most keys that a transaction writes also appear in one of
+      // its conditions.
       const known = new Map<string, StoredEntry | undefined>();
       const snapshot = {
         revision: this.#revision(),
@@ -228,26 +231,28 @@ export class GroupSync {
   readonly #path: string;
   #descriptor: number | undefined;
   /**
-   * Callers that wait for the next sync. BOUNDED by the pending calls of {@link GroupSync.sync}.
+   * Callers that wait for the next fdatasync. BOUNDED by the pending calls of
+   * {@link GroupSync.sync}.
    */
   #waiting: Waiter[] = [];
   #loop: Promise<void> | undefined;
   #failure: { readonly reason: unknown } | undefined;
 
   /**
-   * @param path - Path of the file, which must exist by the first sync and must never be replaced.
+   * @param path - Path of the file to sync. The file must exist by the first fdatasync and must
+   *   never be replaced.
    */
   constructor(path: string) {
     this.#path = path;
   }
 
-  /** True if all requested syncs have succeeded. */
+  /** True if no fdatasync is pending and none has failed. */
   get isSettled(): boolean {
     return this.#loop === undefined && this.#failure === undefined;
   }
 
   /**
-   * Resolves when all writes before the call are durable. Calls resolve in order.
+   * Resolves when all earlier writes to the file are on disk. Calls resolve in order.
    *
    * @throws {Error} the system's error, if this sync or an earlier sync failed
    */
@@ -259,14 +264,17 @@ export class GroupSync {
     return promise;
   }
 
-  /** Waits for pending syncs and closes the file. Do not call `sync` afterwards. */
+  /** Waits for pending fdatasync calls and closes the file. Do not call `sync` afterwards. */
   async close(): Promise<void> {
     await this.#loop;
     if (this.#descriptor !== undefined) await promisify(close)(this.#descriptor);
     this.#descriptor = undefined;
   }
 
-  /** Syncs until no caller waits. Passes failures to the waiting callers, and never rejects. */
+  /**
+   * Calls fdatasync repeatedly until no caller waits. Passes failures to the waiting callers, and
+   * never rejects.
+   */
   async #run(): Promise<void> {
     while (this.#waiting.length > 0) {
       const group = this.#waiting;

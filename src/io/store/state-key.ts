@@ -12,29 +12,40 @@ import {
   wrappedKeySchema,
 } from './wrapped-key.ts';
 
-/** State key as a manager loads it at startup: usable or locked. */
+/**
+ * Encryption key of the cluster store (the state key), as a manager loads it at startup: usable, or
+ * locked by autolock.
+ */
 export type StateKey =
   | { readonly kind: 'open'; readonly key: Uint8Array }
-  /** The state key is encrypted, and only the unlock key decrypts it. */
+  /** The store's encryption key is itself encrypted, and only the unlock key decrypts it. */
   | { readonly kind: 'locked' };
 
-/** Schema of version 1 of the key file, which has no version field. */
+/**
+ * Schema of the file that holds the store's encryption key, in format version 1, which has no
+ * version field.
+ */
 const fileSchema = z.strictObject({ stateKey: wrappedKeySchema, sha256: z.string() });
 
 const versionSchema = z.object({ version: z.int() });
 
 /**
- * File with the state key of a manager's {@link SealedStore}. Without autolock, the key is in
- * plaintext and protects only store copies that leave the host without this file. With autolock
- * (`docker swarm update --autolock`), the unlock key encrypts the state key. Updates are atomic,
- * even across a crash.
- *  Locking does not rotate the state key, so old disk blocks may still contain the plaintext key.
+ * File with the state key, which encrypts a manager's cluster store ({@link SealedStore}). Without
+ * autolock, the key is in plaintext and protects only store copies that leave the host without this
+ * file. With autolock (`docker swarm update --autolock`), the unlock key encrypts the state key.
+ * Updates are atomic, even across a crash.
+ *
+ * Enabling autolock does not rotate the state key, so old disk blocks may still contain the
+ * plaintext key.
  */
 export class StateKeyFile {
   readonly #path: string;
-  /** Decrypted state key, cached so that the lock can change without the previous unlock key. */
+  /**
+   * Plaintext of the store's encryption key, cached so that autolock can be changed without the
+   * previous unlock key.
+   */
   #key: Uint8Array | undefined;
-  /** Promise that settles when the last queued write has finished. */
+  /** Promise that settles when the last queued write of the key file has finished. */
   #writing: Promise<void> = Promise.resolve();
 
   constructor(path: string) {
@@ -42,10 +53,11 @@ export class StateKeyFile {
   }
 
   /**
-   * Creates the key file. Does nothing if the file already holds the same `key`.
+   * Creates the file that holds the store's encryption key (the state key). Does nothing if the
+   * file already holds the same `key`.
    *
    * @param options - `key` is the state key of an existing cluster; the default is a random key.
-   *   `unlockKey` encrypts the key from the start.
+   *   `unlockKey` encrypts the state key from the start.
    * @throws {StoreError} STATE_KEY_UNUSABLE if the file holds another key, whose loss would make a
    *   store unreadable; UNLOCK_KEY_MALFORMED
    */
@@ -62,14 +74,15 @@ export class StateKeyFile {
   }
 
   /**
-   * Reads the key file.
+   * Reads the file that holds the store's encryption key.
    *
    * @returns undefined if the file does not exist
    * @throws {StoreError} STATE_KEY_UNUSABLE if the file is damaged or not a key file, STORE_VERSION
    */
   async read(): Promise<StateKey | undefined> {
     await this.#writing;
-    // A crash while removing the lock may have left the plaintext key in a temporary file.
+    // A crash while disabling autolock may have left the store's encryption key in plaintext in a
+    // temporary file.
     await removeUnfinished(this.#path);
     const wrapped = await this.#readFile();
     if (wrapped === undefined) return undefined;
@@ -79,8 +92,8 @@ export class StateKeyFile {
   }
 
   /**
-   * Decrypts the state key in memory and leaves the file locked. Ignores `unlockKey` if the file is
-   * not locked.
+   * Decrypts the store's encryption key in memory with the unlock key, and leaves the key file
+   * encrypted. Ignores `unlockKey` if the file is not encrypted.
    *
    * @throws {StoreError} UNLOCK_KEY_MALFORMED, UNLOCK_KEY_WRONG, STATE_KEY_UNUSABLE
    */
@@ -92,8 +105,8 @@ export class StateKeyFile {
   }
 
   /**
-   * Encrypts the state key with `unlockKey`, replacing any earlier lock. Resolves when the file is
-   * durable.
+   * Encrypts the store's key file with `unlockKey`, which replaces any earlier unlock key. Resolves
+   * when the file is on disk.
    *
    * @throws {StoreError} STORE_LOCKED if the state key has not been loaded; UNLOCK_KEY_MALFORMED
    */
@@ -102,7 +115,7 @@ export class StateKeyFile {
   }
 
   /**
-   * Writes the state key in plaintext.
+   * Writes the store's encryption key to its file in plaintext, so that no unlock key is needed.
    *
    * @throws {StoreError} STORE_LOCKED if the state key has not been loaded
    */
@@ -110,17 +123,17 @@ export class StateKeyFile {
     await this.#write(this.#opened());
   }
 
-  /** Returns the error for a store whose key file is missing. */
+  /** Returns the error for a cluster store whose encryption key file is missing. */
   missing(): StoreError {
     return this.#unusable('the file is missing');
   }
 
-  /** Drops the cached key, after the caller has moved the file away. */
+  /** Drops the store's encryption key from memory, after the caller has moved the key file away. */
   forget(): void {
     this.#key = undefined;
   }
 
-  /** Deletes the key file, which makes the manager's store unreadable. */
+  /** Deletes the encryption key file, which makes the manager's cluster store unreadable. */
   async remove(): Promise<void> {
     await this.#writing;
     await removeUnfinished(this.#path);
@@ -133,9 +146,11 @@ export class StateKeyFile {
     return this.#key;
   }
 
-  /** Writes the key file. Writes run in call order, so the last call wins. */
+  /**
+   * Writes the store's encryption key to its file. Writes run in call order, so the last call wins.
+   */
   async #write(key: Uint8Array, unlockKey?: string): Promise<void> {
-    if (unlockKey !== undefined) parseUnlockKey(unlockKey); // Reject a passphrase, which wrapKey() allows.
+    if (unlockKey !== undefined) parseUnlockKey(unlockKey); // Reject a malformed unlock key.
     const before = this.#writing;
     const write = async (): Promise<void> => {
       await before;
@@ -179,8 +194,8 @@ async function isWrapped(wrapped: WrappedKey, key: Uint8Array, secret?: string):
 }
 
 /**
- * Returns the checksum of a wrapped key. Without a checksum, a corrupted plaintext key would look
- * valid.
+ * Returns the checksum of the encryption key as stored on disk. Without a checksum, a corrupted
+ * plaintext key would look valid.
  */
 function digestOf(stateKey: WrappedKey): string {
   return createHash('sha256').update(JSON.stringify(stateKey)).digest('hex');

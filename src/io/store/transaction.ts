@@ -9,8 +9,8 @@ import type {
 import { checkKey } from './keys.ts';
 
 /**
- * Entry in its stored form. The value is text, so callers that later mutate their objects cannot
- * affect the store.
+ * Entry of the cluster store in its stored form. The value is JSON text, so callers that later
+ * mutate their objects cannot affect the store.
  */
 export interface StoredEntry {
   readonly key: string;
@@ -21,24 +21,27 @@ export interface StoredEntry {
 }
 
 /**
- * Store contents against which a transaction is planned. They must not change until the plan is
- * applied.
+ * Contents of the cluster store against which a transaction is evaluated. The contents must not
+ * change until the transaction's writes are applied.
  */
 export interface Snapshot {
-  /** The revision of the last transaction; 0 before the first one. */
+  /** Revision of the cluster store's last transaction; 0 before the first transaction. */
   readonly revision: number;
   readonly read: (key: string) => StoredEntry | undefined;
 }
 
-/** Write to one key: stores `stored`, or deletes the key if `stored` is undefined. */
+/**
+ * Write to one key of the cluster store: saves the entry `stored`, or deletes the key if `stored`
+ * is undefined.
+ */
 export interface PlannedWrite {
   readonly key: string;
   readonly stored: StoredEntry | undefined;
 }
 
 /**
- * Planned result and effects of a transaction. `writes` and `events` are empty if the transaction
- * changes nothing.
+ * Result, writes and watch events of a store transaction, computed before the transaction is
+ * applied. `writes` and `events` are empty if the transaction changes nothing.
  */
 export interface TransactionPlan {
   readonly result: StoreResult;
@@ -46,7 +49,7 @@ export interface TransactionPlan {
   readonly events: readonly StoreEvent[];
 }
 
-/** Decodes a stored entry. Each call returns a separate copy of the value. */
+/** Parses the JSON value of a store entry. Each call returns a separate copy of the value. */
 export function decodeEntry(stored: StoredEntry): StoreEntry {
   const { key, text, revision, createRevision } = stored;
   return { key, value: JSON.parse(text) as Json, revision, createRevision };
@@ -71,8 +74,9 @@ export function decodeLater(stored: StoredEntry): StoreEntry {
 }
 
 /**
- * Plans a transaction by the rules of `Store.transact`, for stores that hold text. As in etcd, a
- * transaction that only deletes absent keys does not increment the revision.
+ * Computes the result, writes and watch events of a store transaction, by the rules of
+ * `Store.transact`. As in etcd, a transaction that only deletes absent keys does not increment the
+ * revision.
  *
  * @throws {RangeError} if a key is invalid or is written twice
  * @throws {TypeError} if a value cannot be serialized as JSON
@@ -111,7 +115,7 @@ export function planTransaction(
 }
 
 /**
- * Validates the keys of a transaction.
+ * Validates the keys that a store transaction compares or writes.
  *
  * @throws {RangeError} if a key is invalid or is written twice
  */

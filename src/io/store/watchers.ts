@@ -3,7 +3,10 @@ import type { StoreEvent } from '../../core/store.ts';
 
 interface Watcher {
   readonly prefix: string;
-  /** Revision at which the watch started. The watcher receives only later transactions. */
+  /**
+   * Revision of the cluster store at which the watch started. The watcher receives only later
+   * transactions.
+   */
   readonly afterRevision: number;
   readonly onEvents: (events: readonly StoreEvent[]) => void;
   readonly onGap?: (() => void) | undefined;
@@ -14,14 +17,17 @@ interface Transaction {
   readonly events: readonly StoreEvent[];
 }
 
-/** Watchers of one store. They receive transactions one at a time, in order. */
+/** Watchers of one cluster store. They receive transactions one at a time, in order. */
 export class Watchers {
   readonly #log: Log;
-  /** Active watchers. BOUNDED by the callers, which each cancel their own watches. */
+  /**
+   * Active watchers of the cluster store. Their number is BOUNDED by the callers, which each cancel
+   * their own watches.
+   */
   readonly #watchers = new Set<Watcher>();
   /**
-   * Transactions not yet delivered. BOUNDED by the writes that watchers issue from their callbacks;
-   * otherwise empty.
+   * Store transactions not yet delivered to watchers. BOUNDED by the writes that watchers issue
+   * from their callbacks; otherwise empty.
    */
   readonly #queue: Transaction[] = [];
   #isDelivering = false;
@@ -31,7 +37,7 @@ export class Watchers {
   }
 
   /**
-   * Starts a watch.
+   * Starts a watch of the cluster store.
    *
    * @param watcher - Watcher whose `afterRevision` is the store's current revision.
    * @returns a function that cancels the watch
@@ -57,7 +63,7 @@ export class Watchers {
     this.#isDelivering = false;
   }
 
-  /** Cancels all watches. */
+  /** Cancels all watches of the cluster store. */
   clear(): void {
     this.#watchers.clear();
   }

@@ -20,8 +20,8 @@ const SCRYPT = { N: 2 ** 15, r: 8, p: 3, maxmem: 64 * 1024 * 1024 };
 const SALT_BYTES = 16;
 
 /**
- * Associated data of a wrapped key. It prevents other ciphertexts under the same key from passing
- * as a state key.
+ * AEAD associated data for encrypting the store's encryption key. The label prevents other
+ * ciphertexts under the same unlock key from passing as the store's key.
  */
 const PURPOSE = Buffer.from('weft state key');
 
@@ -34,8 +34,8 @@ const sealedSchema = base64Schema(XAES_KEY_BYTES + XAES_OVERHEAD_BYTES);
 const PREFIX = 'SWMKEY-1-';
 
 /**
- * Stored form of a state key, in base64: plaintext, or encrypted with an unlock key or a
- * passphrase.
+ * Stored form of the cluster store's encryption key, in base64: plaintext, or encrypted with an
+ * unlock key or a passphrase.
  */
 export type WrappedKey =
   | { readonly lock: 'none'; readonly key: string }
@@ -54,7 +54,8 @@ export const wrappedKeySchema: z.ZodType<WrappedKey> = z.discriminatedUnion('loc
 ]);
 
 /**
- * Converts a state key to its stored form.
+ * Converts the cluster store's encryption key to its stored form, optionally encrypted with
+ * `secret`.
  *
  * @param stateKey - 32-byte key.
  * @param secret - Unlock key (`SWMKEY-1-...`), or any other text as a passphrase. Without a secret,
@@ -73,7 +74,7 @@ export async function wrapKey(stateKey: Uint8Array, secret?: string): Promise<Wr
 }
 
 /**
- * Recovers a state key from its stored form.
+ * Recovers the cluster store's encryption key from its stored form.
  *
  * @param secret - Secret that was passed to {@link wrapKey}. Ignored for a plaintext key.
  * @returns the 32-byte key
